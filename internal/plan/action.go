@@ -4,96 +4,106 @@ import (
 	"slices"
 )
 
-// Verb is what an action does.
+// Verb identifies the kind of an [Action].
 type Verb string
 
-// The verbs. Each is one call, or one that can be repeated after it was cut off.
+// Each verb is carried out by a single call, or by a sequence of calls that is safe to repeat after an
+// interruption.
 const (
-	// StartNode starts RabbitMQ in Node's container: on its data, or as a node that joins the cluster by peer
-	// discovery.
+	// StartNode starts RabbitMQ in Node's container, either on its existing data or as a new node that joins
+	// the cluster through peer discovery.
 	StartNode Verb = "start"
-	// FoundCluster starts RabbitMQ in Node's container; the stack is new, so that it may found the cluster.
+	// BootstrapCluster starts RabbitMQ in Node's container when the stack is new, so the node may form a new
+	// cluster.
 	FoundCluster Verb = "found"
-	// SetDataAside moves the data of Node, which is about to start, to another place on its volume.
+	// SetDataAside moves Node's data to another directory on its volume before the node starts.
 	SetDataAside Verb = "set-data-aside"
-	// StopNode stops RabbitMQ and the Erlang VM of Node; its container ends.
+	// StopNode stops RabbitMQ and the Erlang VM on Node. The container then exits.
 	StopNode Verb = "stop"
-	// RestartNode stops RabbitMQ and the Erlang VM of Node, whose container starts again.
+	// RestartNode stops RabbitMQ and the Erlang VM on Node. The container is then restarted.
 	RestartNode Verb = "restart"
 
-	// TransferLeadership makes the replica of Queue on Target its leader instead of that on Node.
+	// TransferLeadership transfers the leadership of Queue from Node to Target.
 	TransferLeadership Verb = "transfer-leadership"
-	// DrainNode puts Node into maintenance mode: it closes its listeners and hands its leaders over.
+	// DrainNode puts Node into maintenance mode, which closes its listeners and transfers its leaders.
 	DrainNode Verb = "drain"
-	// ReviveNode ends the maintenance mode of Node.
+	// ReviveNode takes Node out of maintenance mode.
 	ReviveNode Verb = "revive"
 
-	// StartApp starts RabbitMQ in the Erlang VM of Node, StopApp stops it there.
+	// StartApp starts RabbitMQ in the running Erlang VM of Node.
 	StartApp Verb = "start-app"
-	StopApp  Verb = "stop-app"
-	// ResetNode stops RabbitMQ on Node, wipes its data and ends its Erlang VM; its container starts again. It
-	// takes Node out of the cluster it is in.
+	// StopApp stops RabbitMQ on Node and leaves the Erlang VM running.
+	StopApp Verb = "stop-app"
+	// ResetNode removes Node from its current cluster. It stops RabbitMQ, deletes the node's data and stops
+	// the Erlang VM. The container is then restarted.
 	ResetNode Verb = "reset"
 
-	// RememberReplicas writes into the cluster that Node has lost the replicas of Queues, instead of what was
-	// remembered of Node before. With no queues, nothing is remembered any more.
+	// RecordLostReplicas records in the cluster that Node has lost its replicas of Queues. It replaces any
+	// previous record for Node. If Queues is empty, it deletes the record.
 	RememberReplicas Verb = "remember-replicas"
 	// AddReplica adds a replica of Queue on Node.
 	AddReplica Verb = "add-replica"
 	// RemoveReplica removes the replica of Queue on Node.
 	RemoveReplica Verb = "remove-replica"
-	// ForgetNode removes Node from the cluster. RabbitMQ does not run on it.
+	// ForgetNode removes Node from the cluster. RabbitMQ must not be running on Node.
 	ForgetNode Verb = "forget"
-	// EnableFlags enables all stable feature flags.
+	// EnableFeatureFlags enables all stable feature flags.
 	EnableFlags Verb = "enable-flags"
-	// DeleteUser deletes User, whom an earlier configuration of the stack named.
+	// DeleteUser deletes User, which was created for a previous configuration of the stack.
 	DeleteUser Verb = "delete-user"
 
-	// ChangeNodes creates, replaces or starts the containers of Nodes together, and waits until each is a member
-	// in good order. Of a deployment.
+	// ChangeNodes creates, replaces or starts the containers of Nodes together, and waits until each node is a
+	// healthy member. Only a deployment uses this verb and the ones below.
 	ChangeNodes Verb = "change"
-	// CancelReconcile ends the reconcile job of an earlier deployment that has not come to its end: it may still
-	// want other nodes than this one, and would make new ones leave. Of a deployment, before anything else.
+	// CancelReconcile stops an unfinished reconcile job from a previous deployment. That job may be working
+	// towards a different set of nodes, and would remove the new ones from the cluster. This is the first
+	// action of a deployment.
 	CancelReconcile Verb = "cancel-reconcile"
-	// ReconcileCluster runs the reconcile job. Of a deployment.
+	// ReconcileCluster runs the reconcile job.
 	ReconcileCluster Verb = "form"
-	// DeleteNode deletes the container and the volume of Node. Of a deployment.
+	// DeleteNode deletes the container and the volume of Node.
 	DeleteNode Verb = "delete"
 )
 
-// Action is one thing to do. Only the fields that its verb names are set.
+// Action is a single step of a [Decision]. Only the fields mentioned in the documentation of its verb are
+// set.
 type Action struct {
 	Verb  Verb
 	Node  NodeName
 	Nodes []NodeName
 	Queue QueueID
-	// QueueType is the type of Queue: quorum queues and streams have calls of their own.
+	// QueueType is the type of Queue. Quorum queues and streams are changed with different calls.
 	QueueType QueueType
 	Target    NodeName
 	User      string
 	Queues    []QueueID
-	// MayFound says, of [ChangeNodes], whether the containers may found the cluster. It is known while no node
-	// of the stack is known to have data. Later, containers keep what they were told, and new ones may not.
+	// MayBootstrap specifies whether the containers of a [ChangeNodes] action may form a new cluster. It is
+	// only set while no node of the stack is known to have data. When it is unknown, existing containers keep
+	// their setting, and new containers may not form a cluster.
 	MayFound Maybe[bool]
-	// Needs is the precondition: all of it must hold of a fresh state, see [Action.Unmet].
+	// Preconditions must all hold in a freshly observed state before the action runs. See [Action.Unmet].
 	Needs []Condition
-	// BestEffort: if it fails, the actions after it are as right as before.
+	// BestEffort is true if a failure of this action does not invalidate the actions that follow it.
 	BestEffort bool
 }
 
-// AfterFailure returns what is still to be done of the rest of a decision when an action has failed. Queues
-// don't depend on each other, so one that fails holds up only itself and what is about no single queue.
-func AfterFailure(failed Action, rest []Action) []Action {
+// RemainingAfterFailure returns the actions that can still run after an action has failed. Queues are
+// independent of each other, so a failure for one queue only cancels the actions for that queue and the
+// actions that are not specific to a queue.
+func AfterFailure(failed Action, remaining []Action) []Action {
 	if failed.BestEffort {
-		return rest
+		return remaining
 	}
-	return otherQueues(failed.Queue, rest)
+	return actionsForOtherQueues(failed.Queue, remaining)
 }
 
-// AfterChange is AfterFailure for an action that is not right any more, for an unmet condition.
-func AfterChange(unmet Condition, rest []Action) []Action { return otherQueues(unmet.Queue, rest) }
+// RemainingAfterUnmet is like [RemainingAfterFailure], for an action that was skipped because a
+// precondition no longer holds.
+func AfterChange(unmet Condition, remaining []Action) []Action {
+	return actionsForOtherQueues(unmet.Queue, remaining)
+}
 
-func otherQueues(queue QueueID, actions []Action) []Action {
+func actionsForOtherQueues(queue QueueID, actions []Action) []Action {
 	if queue == (QueueID{}) {
 		return nil
 	}
@@ -102,16 +112,16 @@ func otherQueues(queue QueueID, actions []Action) []Action {
 	})
 }
 
-// Of is the part of a [ChangeNodes] action that is about one of its nodes. Each node's part is checked right
-// before that node is touched: the ones before it may serve by then.
+// ForNode returns the part of a [ChangeNodes] action that applies to one of its nodes. Each part is checked
+// just before its node is changed, because the nodes changed earlier may be serving by then.
 func (a Action) Of(node NodeName) Action {
 	a.Nodes = []NodeName{node}
 	a.Needs = slices.DeleteFunc(slices.Clone(a.Needs), func(c Condition) bool { return c.Node != node })
 	return a
 }
 
-// Condition is a predicate over a state, applied to something. As the reason of a wait it is what is waited
-// for.
+// Condition applies a predicate to a node, a queue or both. It is used as a precondition of an action, and
+// to describe what a decision is waiting for.
 type Condition struct {
 	Predicate Predicate
 	Rule      Rule
@@ -119,5 +129,5 @@ type Condition struct {
 	Queue     QueueID
 }
 
-// Predicate names a property of a state. predicates.go defines each.
+// Predicate names a property of a [State]. The predicates are defined in predicates.go.
 type Predicate string

@@ -5,64 +5,73 @@ import (
 	"slices"
 )
 
-// BackupPlan says which nodes a backup copies. Each is stopped for that, one at a time.
+// BackupPlan lists the nodes that a backup copies. The nodes are stopped one at a time while they are
+// copied.
 type BackupPlan struct {
-	// Nodes are in the order in which they are copied. The last one's metadata count.
+	// Nodes lists the nodes in the order in which they are copied. The backup uses the metadata of the last
+	// node.
 	Nodes []NodeName
-	// Homes say which of them has the replica that counts, for each durable queue that has one which runs.
+	// Sources maps each durable queue that has a running replica to the node whose replica the backup uses.
 	Homes map[QueueID]NodeName
-	// Down are the durable queues of which no replica runs, or none with a leader.
+	// Down lists the durable queues that have no running replica or no leader.
 	Down []QueueID
-	// Interrupted are the durable queues that are unavailable while one of the nodes is stopped.
+	// Interrupted lists the durable queues that are unavailable while one of the nodes is stopped.
 	Interrupted []QueueID
 }
 
-// Backup chooses few nodes that together have a replica of every durable queue.
+// Backup chooses a small set of nodes that together have a replica of every durable queue.
 func Backup(s State) BackupPlan {
 	b := BackupPlan{Homes: map[QueueID]NodeName{}}
-	sources := map[QueueID][]NodeName{}
+	candidates := map[QueueID][]NodeName{}
 	for _, q := range s.Queues {
 		switch {
 		case !q.Durable || q.Exclusive:
 		case q.HasLeader():
-			sources[q.QueueID] = q.nodes(func(r Replica) bool { return r.Online.Is(true) && !r.Voter.Is(false) })
+			candidates[q.QueueID] = q.nodes(func(r Replica) bool { return r.Online.Is(true) && !r.Voter.Is(false) })
 		default:
 			b.Down = append(b.Down, q.QueueID)
 		}
 	}
-	for open := maps.Clone(sources); len(open) > 0 || len(b.Nodes) == 0; {
-		next := s.bestSource(open)
+
+	for uncovered := maps.Clone(candidates); len(uncovered) > 0 || len(b.Nodes) == 0; {
+		next := s.bestSource(uncovered)
 		if next == "" || slices.Contains(b.Nodes, next) {
 			break
 		}
 		b.Nodes = append(b.Nodes, next)
-		maps.DeleteFunc(open, func(_ QueueID, on []NodeName) bool { return slices.Contains(on, next) })
+		maps.DeleteFunc(uncovered,
+			func(_ QueueID, replicaNodes []NodeName) bool { return slices.Contains(replicaNodes, next) })
 	}
+
 	for _, q := range s.Queues {
-		on, runs := sources[q.QueueID]
-		for _, node := range b.Nodes { // the last one, so that most queues are from the same moment
-			if slices.Contains(on, node) {
+		replicaNodes, hasLeader := candidates[q.QueueID]
+		// Prefer the last node, so that most queues are copied at the same moment.
+		for _, node := range b.Nodes {
+			if slices.Contains(replicaNodes, node) {
 				b.Homes[q.QueueID] = node
 			}
 		}
-		switch _, covered := b.Homes[q.QueueID]; {
-		case runs && !covered:
+		_, covered := b.Homes[q.QueueID]
+		switch {
+		case hasLeader && !covered:
 			b.Down = append(b.Down, q.QueueID)
-		case covered && len(on)-1 < majority(q.online().voters):
+		case covered && len(replicaNodes)-1 < majority(q.countOnline().voters):
 			b.Interrupted = append(b.Interrupted, q.QueueID)
 		}
 	}
 	return b
 }
 
-// bestSource returns the serving node to copy next, for some queues with the nodes that have them. A node
-// that alone has a queue is needed in any case. Of the others, the first that has most is taken.
-func (s *State) bestSource(open map[QueueID][]NodeName) (best NodeName) {
+// bestSource returns the serving node to copy next. The argument maps each queue that is not covered yet to
+// the nodes with a replica of it. A node with the only replica of a queue has to be copied in any case, so
+// it is preferred. Otherwise the result is the first node that covers the most queues.
+func (s *State) bestSource(uncovered map[QueueID][]NodeName) (best NodeName) {
 	weights := map[NodeName]int{}
-	for _, on := range open {
-		for _, node := range on {
-			if weights[node]++; len(on) == 1 {
-				weights[node] += len(open)
+	for _, replicaNodes := range uncovered {
+		for _, node := range replicaNodes {
+			weights[node]++
+			if len(replicaNodes) == 1 {
+				weights[node] += len(uncovered)
 			}
 		}
 	}
@@ -74,9 +83,10 @@ func (s *State) bestSource(open map[QueueID][]NodeName) (best NodeName) {
 	return best
 }
 
-// PauseNode returns the action that stops a node for a backup. It needs what a node of a roll needs.
+// StopForBackup returns the action that stops a node for a backup. It includes the preconditions of a
+// rolling restart.
 func PauseNode(node NodeName) Action {
 	a := TakeOutOfService(node)
-	a.Needs = append(a.Needs, about(Serves, node), about(NotStopping, node))
+	a.Needs = append(a.Needs, requires(Serves, node), requires(NotStopping, node))
 	return a
 }

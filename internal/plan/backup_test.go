@@ -9,49 +9,51 @@ import (
 )
 
 func TestABackupCopiesFewNodes(t *testing.T) {
-	leaderless, transient := quorum("leaderless", 1, 2, 3), classic("transient", 2)
-	leaderless.Leader, transient.Durable = "", false
-	for name, test := range map[string]struct {
-		view              *plan.State
+	leaderless := quorum("leaderless", 1, 2, 3)
+	leaderless.Leader = ""
+	transient := classic("transient", 2)
+	transient.Durable = false
+	for name, tc := range map[string]struct {
+		state             *plan.State
 		nodes             []int
-		homes             map[string]int
+		sources           map[string]int
 		down, interrupted []string
 	}{
-		"no queues": {view: serving(3), nodes: []int{1}},
-		"one node has all": {
-			view:  serving(5, quorum("a", 1, 2, 4), quorum("b", 3, 4, 5), transient),
-			nodes: []int{4}, homes: map[string]int{"a": 4, "b": 4},
+		"no queues": {state: serving(3), nodes: []int{1}},
+		"one node has every queue": {
+			state: serving(5, quorum("a", 1, 2, 4), quorum("b", 3, 4, 5), transient),
+			nodes: []int{4}, sources: map[string]int{"a": 4, "b": 4},
 		},
-		"classic queues decide": {
-			view:  serving(3, quorum("a", 1, 2, 3), classic("b", 2), classic("c", 3)),
-			nodes: []int{2, 3}, homes: map[string]int{"a": 3, "b": 2, "c": 3}, interrupted: []string{"b", "c"},
+		"classic queues determine the nodes": {
+			state: serving(3, quorum("a", 1, 2, 3), classic("b", 2), classic("c", 3)),
+			nodes: []int{2, 3}, sources: map[string]int{"a": 3, "b": 2, "c": 3}, interrupted: []string{"b", "c"},
 		},
-		"two replicas have no spare": {
-			view:  serving(3, quorum("a", 2, 3), leaderless),
-			nodes: []int{2}, homes: map[string]int{"a": 2}, interrupted: []string{"a"}, down: []string{"leaderless"},
+		"a queue with two replicas is interrupted": {
+			state: serving(3, quorum("a", 2, 3), leaderless),
+			nodes: []int{2}, sources: map[string]int{"a": 2}, interrupted: []string{"a"}, down: []string{"leaderless"},
 		},
 	} {
 		want := plan.BackupPlan{Homes: map[plan.QueueID]plan.NodeName{}}
 		id := func(name string) plan.QueueID { return quorum(name, 1).QueueID }
-		for _, n := range test.nodes {
+		for _, n := range tc.nodes {
 			want.Nodes = append(want.Nodes, rabbit(n))
 		}
-		for queue, n := range test.homes {
+		for queue, n := range tc.sources {
 			want.Homes[id(queue)] = rabbit(n)
 		}
-		for _, queue := range test.down {
+		for _, queue := range tc.down {
 			want.Down = append(want.Down, id(queue))
 		}
-		for _, queue := range test.interrupted {
+		for _, queue := range tc.interrupted {
 			want.Interrupted = append(want.Interrupted, id(queue))
 		}
-		assert.Equal(t, want, plan.Backup(*test.view), name)
+		assert.Equal(t, want, plan.Backup(*tc.state), name)
 	}
 }
 
-func TestABackupPausesNoNodeThatAQueueNeeds(t *testing.T) {
-	view := serving(3, quorum("a", 1, 2, 3))
-	assert.Empty(t, plan.PauseNode(rabbit(1)).Unmet(*view, plan.Desired{}))
-	view.Queues[0].Replicas[2].CaughtUp = plan.Known(false)
-	assert.NotEmpty(t, plan.PauseNode(rabbit(1)).Unmet(*view, plan.Desired{}))
+func TestBackupDoesNotStopNodeThatAQueueNeeds(t *testing.T) {
+	state := serving(3, quorum("a", 1, 2, 3))
+	assert.Empty(t, plan.PauseNode(rabbit(1)).Unmet(*state, plan.Desired{}))
+	state.Queues[0].Replicas[2].CaughtUp = plan.Known(false)
+	assert.NotEmpty(t, plan.PauseNode(rabbit(1)).Unmet(*state, plan.Desired{}))
 }

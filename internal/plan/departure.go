@@ -6,58 +6,64 @@ import (
 	"warren/topology"
 )
 
-// refuseDeparting refuses to let nodes leave if something stands in the way even after all nodes that can
-// come back are back. It reports whether it did.
+// refuseDeparting refuses to remove the leaving nodes if that would be unsafe even after every node that
+// can recover has recovered. It reports whether it added a refusal.
 func (p *planner) refuseDeparting() bool {
 	before := len(p.Refusals)
-	leavers := p.Leavers()
-	if len(leavers) == 0 {
+	leaving := p.Leavers()
+	if len(leaving) == 0 {
 		return false
 	}
-	p.refuseMinority(leavers)
-	q := &planner{Evaluator: NewEvaluator(p.afterRecovery(true), p.Want), rules: p.rules}
-	q.refuseUnsafeLeavers(q.Leavers())
-	p.Refusals = append(p.Refusals, q.Refusals...)
+	p.refuseMinority(leaving)
+	recovered := &planner{Evaluator: NewEvaluator(p.afterRecovery(true), p.Want), rules: p.rules}
+	recovered.refuseUnsafeRemovals(recovered.Leavers())
+	p.Refusals = append(p.Refusals, recovered.Refusals...)
 	return len(p.Refusals) > before
 }
 
-// refuseMinority refuses to let nodes leave a cluster in which nothing can be changed. What leaves is not
-// started before the rest is there.
-func (p *planner) refuseMinority(leavers []Node) {
-	// Of two members, one may have stopped to leave. At the beginning of a deployment it has not.
-	oneOfTwo := p.Want.Scope == ScopeReconcile && slices.ContainsFunc(leavers, func(n Node) bool {
+// refuseMinority refuses to remove nodes from a cluster that has no majority, because its membership cannot
+// be changed. Leaving nodes are only started after the remaining nodes are up, so they do not count towards
+// that majority.
+func (p *planner) refuseMinority(leaving []Node) {
+	// In a cluster of two, the reconcile job may have stopped one member in order to remove it. That cannot be
+	// the case at the start of a deployment.
+	peerCanRemove := p.Want.Scope == ScopeReconcile && slices.ContainsFunc(leaving, func(n Node) bool {
 		return p.ClusterServes(n.Name)
 	})
-	if e := NewEvaluator(p.afterRecovery(false), p.Want); !oneOfTwo && !e.ClusterServes("") {
+	if e := NewEvaluator(p.afterRecovery(false), p.Want); !peerCanRemove && !e.ClusterServes("") {
 		p.refuse(Refusal{Kind: ClusterMinority, Rule: RuleMajority, Nodes: e.NotRunning()})
 	}
 }
 
-// afterRecovery is the state as it will be once nodes have come back: the stack's nodes with data, nodes that
-// may only be waiting for them, and leaving nodes on which only RabbitMQ is stopped.
-func (p *planner) afterRecovery(leavers bool) State {
+// afterRecovery returns the state expected once the recoverable nodes are back. These are the stack's nodes
+// that may have data, and booting nodes that may only be waiting for them. If includeLeaving is true,
+// leaving nodes on which only RabbitMQ is stopped count as well.
+func (p *planner) afterRecovery(includeLeaving bool) State {
 	s := p.State
-	back := map[NodeName]bool{}
+	recovered := map[NodeName]bool{}
 	s.Nodes = slices.Clone(s.Nodes)
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
-		if p.Want.Has(n.Name) && n.State != Serving && !n.Data.Is(false) ||
-			n.State == Starting && !n.Data.Is(false) || leavers && n.State == AppStopped {
+		mayHaveData := !n.Data.Is(false)
+		willBeStarted := p.Want.Has(n.Name) && n.State != Serving && mayHaveData
+		isBooting := n.State == Starting && mayHaveData
+		if willBeStarted || isBooting || includeLeaving && n.State == AppStopped {
 			n.State = Serving
-			back[n.Name] = true
+			recovered[n.Name] = true
 		}
 	}
-	s.Metadata.Group = s.Metadata.Group.withRecovered(back)
+	s.Metadata.Group = s.Metadata.Group.withRecovered(recovered)
 	s.Queues = slices.Clone(s.Queues)
 	for i := range s.Queues {
 		q := &s.Queues[i]
-		q.Group = q.withRecovered(back)
+		q.Group = q.withRecovered(recovered)
 	}
 	return s
 }
 
 // refuseRejoining refuses to restore a node that has lost its data while it is still a voter in a queue
-// without a majority. The queue's other nodes are not in the stack, so nothing would start them first.
+// without a majority. The queue's other nodes are not part of the stack, so the deployment would not start
+// them first.
 func (p *planner) refuseRejoining() {
 	e := NewEvaluator(p.afterRecovery(false), p.Want)
 	for _, want := range p.Want.Nodes {
@@ -81,8 +87,9 @@ func (p *planner) refuseRejoining() {
 	}
 }
 
-// survivors are, for each queue, a running node whose replica can go on alone; empty if there is none.
-// RabbitMQ can do that with quorum queues since 3.12 (rabbitmq-server, pull request 8322).
+// survivors returns, for each queue, a running node whose replica can continue as the only member, or an
+// empty name if there is none. RabbitMQ supports this for quorum queues since 3.12 (rabbitmq-server, pull
+// request 8322).
 func (p *planner) survivors(queues []QueueID) []NodeName {
 	nodes := make([]NodeName, len(queues))
 	for i, id := range queues {
@@ -98,31 +105,31 @@ func (p *planner) survivors(queues []QueueID) []NodeName {
 	return nodes
 }
 
-// refuseUnsafeLeavers refuses the departure of nodes that can't leave without a loss. It is asked before
-// anything is touched, and again at every look until the cluster has forgotten the nodes.
-func (p *planner) refuseUnsafeLeavers(leavers []Node) {
+// refuseUnsafeRemovals refuses to remove nodes whose removal would lose data. It is checked before anything
+// is changed, and again after every observation until the nodes have been removed from the cluster.
+func (p *planner) refuseUnsafeRemovals(leaving []Node) {
 	if p.Metadata.Store == Mnesia && len(p.Want.Nodes) == 1 {
 		p.refuse(Refusal{Kind: LastOfMnesia, Rule: RuleMajority, Nodes: []NodeName{p.Want.Nodes[0].Name}})
 	}
-	for _, leaver := range leavers {
-		var minority, half []QueueID
+	for _, node := range leaving {
+		var minority, halfDeleted []QueueID
 		for i := range p.Queues {
 			q := &p.Queues[i]
 			switch {
-			case !q.Replicated() || !q.Has(leaver.Name):
+			case !q.Replicated() || !q.Has(node.Name):
 			case p.HalfDeleted(q):
-				half = append(half, q.QueueID)
+				halfDeleted = append(halfDeleted, q.QueueID)
 			case q.Leaderless():
 				minority = append(minority, q.QueueID)
 			}
 		}
-		p.refuseQueues(HalfDeletedLeaves, RuleReplicas, leaver.Name, half)
-		p.refuseQueues(QueueMinorityLeaves, RuleMajority, leaver.Name, minority, p.Offline(minority)...)
+		p.refuseQueues(HalfDeletedLeaves, RuleReplicas, node.Name, halfDeleted)
+		p.refuseQueues(QueueMinorityLeaves, RuleMajority, node.Name, minority, p.Offline(minority)...)
 		kind := DurableQueues
-		if leaver.State == Down {
+		if node.State == Down {
 			kind = DurableQueuesDown
 		}
-		p.refuseQueues(kind, RuleDurable, leaver.Name, p.DurableOn(leaver.Name))
+		p.refuseQueues(kind, RuleDurable, node.Name, p.DurableOn(node.Name))
 	}
 }
 

@@ -6,8 +6,8 @@ import (
 	"warren/topology"
 )
 
-// deployment decides what happens to the stack's containers and volumes, and in which order. A refusal
-// refuses all of it.
+// deployment decides which of the stack's containers and volumes are changed, and in which order. A single
+// refusal cancels the whole deployment.
 func (p *planner) deployment() {
 	p.refuseForeign()
 	if p.Want.Destroy {
@@ -16,7 +16,7 @@ func (p *planner) deployment() {
 		p.refuseCookie()
 		p.refuseDistribution()
 		p.refuseUpgrade()
-		p.refuseFounding()
+		p.refuseBootstrap()
 		p.refuseTypes()
 		p.refuseDepartures()
 		p.refuseStrays()
@@ -24,34 +24,35 @@ func (p *planner) deployment() {
 		p.refuseChangesWhileUnreachable()
 		p.refuseMoves()
 		p.refuseDuplicateNodes()
-		p.roll()
+		p.orderChanges()
 	}
 	if len(p.Refusals) > 0 && p.rules.has(RuleRefusal) {
 		p.Actions = nil
 	}
 }
 
-// destroy deletes all nodes. In the model, an interrupted destroy leaves what the next deployment must cope
-// with.
+// destroy deletes all nodes. The model uses it to test that the next deployment copes with an interrupted
+// destroy.
 func (p *planner) destroy() {
 	for _, n := range p.Nodes {
-		p.do(p.deleteNode(n.Name))
+		p.add(p.deleteNode(n.Name))
 	}
 }
 
-// roll is the order of the changes:
+// orderChanges adds the actions of a deployment in this order:
 //
-//  1. what is down and has data, or is in another cluster, together, because such nodes may need one another
-//     to start;
-//  2. what is down and has lost its data, one after the other;
-//  3. what is drained, unreachable or may run, one after the other: it may still hold up a majority;
-//  4. what is up, one after the other: nothing is done to it while another member is missing;
-//  5. what is new, one after the other;
-//  6. the reconcile job, and then the nodes that have left.
+//  1. Nodes that are down and have data, or are in another cluster. They are changed together, because they
+//     may need each other to start.
+//  2. Nodes that are down and have lost their data, one at a time.
+//  3. Nodes that are drained, unreachable or possibly running. They are changed one at a time, because a
+//     majority may still depend on them.
+//  4. Nodes that are up, one at a time. None of them is changed while another member is missing.
+//  5. New nodes, one at a time.
+//  6. The reconcile job, followed by the deletion of the nodes that have left.
 //
-// A stack in which no node serves or is known to have data is changed together: its nodes found a cluster,
-// unless a new seed would do that without asking a node that may have data.
-func (p *planner) roll() {
+// If no node is serving or known to have data, all nodes are changed together and may form a new cluster.
+// They may not if a new seed could form one without querying a node that may have data.
+func (p *planner) orderChanges() {
 	var all, missing, emptied, drained, up, added []NodeName
 	for _, want := range p.Want.Nodes {
 		n := p.Node(want.Name)
@@ -69,52 +70,54 @@ func (p *planner) roll() {
 			missing = append(missing, n.Name)
 		}
 	}
-	p.do(Action{Verb: CancelReconcile})
+	p.add(Action{Verb: CancelReconcile})
 	switch {
 	case len(up)+len(drained) == 0 && !p.AnyData():
-		together := p.changeNodes(all...)
-		together.MayFound = Known(!p.mayFoundTwice())
-		p.do(together)
+		action := p.changeNodes(all...)
+		action.MayFound = Known(!p.mayBootstrapTwice())
+		p.add(action)
 	case !p.rules.has(RuleOneAtATime):
 		p.changeEach(all)
 	default:
 		if len(missing) > 0 {
-			p.do(p.changeNodes(missing...))
+			p.add(p.changeNodes(missing...))
 		}
 		p.changeEach(emptied)
 		p.changeEach(drained)
 		p.changeEach(up)
 		p.changeEach(added)
 	}
-	p.do(Action{Verb: ReconcileCluster})
+	p.add(Action{Verb: ReconcileCluster})
 	for _, n := range p.Nodes {
-		// A container that never came up would still join.
+		// A container that has never come up is deleted too, because it could still join the cluster.
 		if !p.Want.Has(n.Name) && (!n.IsNew() || n.Container.Is(true)) {
-			p.do(p.deleteNode(n.Name))
+			p.add(p.deleteNode(n.Name))
 		}
 	}
 }
 
-// mayFoundTwice reports whether a new seed could found a second cluster although there are data. A seed asks
-// only the other seeds before it founds one. But a node that is no seed now may have been one when it was
-// created, and may have founded a cluster then.
-func (p *planner) mayFoundTwice() bool {
-	newSeed, unasked := false, false
+// mayBootstrapTwice reports whether a new seed could form a second cluster even though the stack has data.
+// A seed only queries the other seeds before it forms a cluster. However, a node that is not a seed now may
+// have been a seed when it was created, and may have formed a cluster then.
+func (p *planner) mayBootstrapTwice() bool {
+	var hasNewSeed, hasUnqueriedNode bool
 	for _, want := range p.Want.Nodes {
 		n := p.Node(want.Name)
-		newSeed = newSeed || want.Seed && !n.Data.Is(true) && n.Container.Is(false)
-		unasked = unasked || !want.Seed && !n.Data.Is(false) && (n.Container.Is(true) || !n.Deployed.Is(false))
+		hasNewSeed = hasNewSeed || want.Seed && !n.Data.Is(true) && n.Container.Is(false)
+		hasUnqueriedNode = hasUnqueriedNode || !want.Seed && !n.Data.Is(false) &&
+			(n.Container.Is(true) || !n.Deployed.Is(false))
 	}
-	return newSeed && unasked
+	return hasNewSeed && hasUnqueriedNode
 }
 
 func (p *planner) changeEach(nodes []NodeName) {
 	for _, n := range nodes {
-		p.do(p.changeNodes(n))
+		p.add(p.changeNodes(n))
 	}
 }
 
-// refuseForeign refuses to touch what another state made: a second clone, a lost state, a renamed stack.
+// refuseForeign refuses to change volumes that were created from a different Pulumi state, for example by a
+// second clone, before the state was lost, or before the stack was renamed.
 func (p *planner) refuseForeign() {
 	owners := map[string][]NodeName{}
 	var order []string
@@ -133,13 +136,13 @@ func (p *planner) refuseForeign() {
 	}
 }
 
-// refuseDuplicateNodes refuses to create nodes that serve already, on hosts that the stack does not have any
-// more.
+// refuseDuplicateNodes refuses to create nodes that are already serving on hosts that are no longer part of
+// the stack.
 func (p *planner) refuseDuplicateNodes() {
 	var nodes []NodeName
 	for _, want := range p.Want.Nodes {
 		if n := p.Node(want.Name); n.State == Serving && n.Member.Is(true) && n.Container.Is(false) &&
-			!slices.Contains(p.Want.Moves, n.Name) { // one that moves leaves a host that answers
+			!slices.Contains(p.Want.Moves, n.Name) { // The old host of a moved node is still reachable.
 			nodes = append(nodes, n.Name)
 		}
 	}
@@ -148,8 +151,8 @@ func (p *planner) refuseDuplicateNodes() {
 	}
 }
 
-// refuseCookie refuses another Erlang cookie while there are containers with the old one: nodes with
-// different cookies do not talk to each other, so that it can't roll.
+// refuseCookie refuses to change the Erlang cookie while containers with the old cookie exist. Nodes with
+// different cookies cannot communicate, so a rolling restart cannot apply the change.
 func (p *planner) refuseCookie() {
 	var nodes []NodeName
 	for _, n := range p.Nodes {
@@ -163,13 +166,14 @@ func (p *planner) refuseCookie() {
 	}
 }
 
-// refuseDistribution refuses that nodes talk to each other in another way while one of several runs: a node
-// that uses TLS and one that does not can't talk, so that it can't roll.
+// refuseDistribution refuses to turn inter-node TLS on or off while any node of a multi-node stack is
+// running. A node with TLS cannot communicate with a node without it, so a rolling restart cannot apply the
+// change.
 func (p *planner) refuseDistribution() {
 	var nodes []NodeName
 	for _, n := range p.Nodes {
-		how, known := n.Distribution.Get()
-		if known && p.Want.Distribution != "" && how != p.Want.Distribution && n.Running() {
+		distribution, known := n.Distribution.Get()
+		if known && p.Want.Distribution != "" && distribution != p.Want.Distribution && n.Running() {
 			nodes = append(nodes, n.Name)
 		}
 	}
@@ -179,8 +183,8 @@ func (p *planner) refuseDistribution() {
 	}
 }
 
-// refuseUpgrade refuses a series that can't take over the data of a node, and one that wants feature flags
-// that are not enabled yet.
+// refuseUpgrade refuses a release series that cannot use a node's existing data, or that requires feature
+// flags that are not enabled yet.
 func (p *planner) refuseUpgrade() {
 	nodes := map[topology.Series][]NodeName{}
 	var order []topology.Series
@@ -215,7 +219,8 @@ func (p *planner) refuseSeries(from topology.Series, nodes []NodeName) bool {
 		To: p.Want.Series.String()})
 }
 
-// refuseUnsupportedData refuses to start a node on data that the series can't take over.
+// refuseUnsupportedData refuses to start a node on data that the desired series cannot use. It reports
+// whether it added a refusal.
 func (p *planner) refuseUnsupportedData(self Node) bool {
 	if p.SeriesFits(self) {
 		return false
@@ -224,63 +229,65 @@ func (p *planner) refuseUnsupportedData(self Node) bool {
 	return p.refuseSeries(from, []NodeName{self.Name})
 }
 
-// refuseFounding refuses to go on if most data of the last deployment are gone and the nodes that still have
-// some don't run. Nodes that lost their data would wait for the others forever, and must not found a cluster
-// without them. It also refuses to replace all nodes that have data.
-func (p *planner) refuseFounding() {
-	var data []NodeName
-	unread, emptied, kept := 0, 0, false
+// refuseBootstrap refuses the deployment if most nodes of the last deployment have lost their data and the
+// nodes that still have data are not running. The empty nodes would wait for them forever, and must not
+// form a new cluster without them. It also refuses to replace all the nodes that have data.
+func (p *planner) refuseBootstrap() {
+	var withData []NodeName
+	var unreadable, emptied int
+	keepsMember := false
 	for _, n := range p.Nodes {
-		// Where no member is known, whatever may have data counts.
+		// If the members are unknown, every node that may have data counts.
 		if p.Want.Has(n.Name) && (n.Member.Is(true) || len(p.Members) == 0 && !n.Data.Is(false)) {
-			kept = true
+			keepsMember = true
 		}
 		switch {
 		case n.Running() || n.Data.Is(true) || n.Container.Is(true) && !n.Data.Is(false):
-			// A node that has run and can't be asked may have data.
-			data = append(data, n.Name)
+			// A node that has run before and cannot be queried may have data.
+			withData = append(withData, n.Name)
 		case !n.Data.Is(false):
-			unread++ // a volume without a container
-		case n.Container.Is(true) && n.HadData.Is(false): // it has not come up yet
+			unreadable++ // A volume without a container cannot be read.
+		case n.Container.Is(true) && n.HadData.Is(false): // The node has not come up yet.
 		case n.Deployed.Is(true) || !n.Deployed.Is(false) && !n.Container.Is(true):
-			// Where nobody knows whether a node was deployed, one that has a container and no data is one that has
-			// not come up yet, and one that has neither may have been removed.
+			// If it is unknown whether an empty node was deployed, a node with a container is assumed not to have
+			// come up yet. A node without a container may have been deleted.
 			emptied++
 		}
 	}
 	switch {
-	case len(data) == 0:
-	case !kept:
-		p.refuse(Refusal{Kind: NothingKept, Rule: RuleOnlyCopy, Nodes: data})
-	case !p.ClusterServes("") && emptied >= len(data)+unread:
-		p.refuse(Refusal{Kind: FoundingOverData, Rule: RuleOnlyCopy, Nodes: data})
+	case len(withData) == 0:
+	case !keepsMember:
+		p.refuse(Refusal{Kind: NothingKept, Rule: RuleOnlyCopy, Nodes: withData})
+	case !p.ClusterServes("") && emptied >= len(withData)+unreadable:
+		p.refuse(Refusal{Kind: FoundingOverData, Rule: RuleOnlyCopy, Nodes: withData})
 	}
 }
 
-// refuseTypes refuses to change the type of a node that is a member: RabbitMQ would reset the node, which
-// deletes its queues, and its replicas although they vote. With Khepri, RAM nodes can't join.
+// refuseTypes refuses to change the type of a member. RabbitMQ would reset the node, which deletes its
+// queues and its replicas even though they are voters. It also refuses RAM nodes with Khepri, because they
+// cannot join.
 func (p *planner) refuseTypes() {
-	var differ, ram []NodeName
+	var changed, ram []NodeName
 	for _, want := range p.Want.Nodes {
 		if want.Type == topology.RAM {
 			ram = append(ram, want.Name)
 		}
 		n := p.Node(want.Name)
-		is, known := n.Type.Get()
-		if known && is != want.Type && n.Member.Is(true) && !n.Data.Is(false) {
-			differ = append(differ, n.Name)
+		current, known := n.Type.Get()
+		if known && current != want.Type && n.Member.Is(true) && !n.Data.Is(false) {
+			changed = append(changed, n.Name)
 		}
 	}
-	if p.Metadata.Store == Mnesia && len(differ) > 0 {
-		p.refuse(Refusal{Kind: TypeChange, Rule: RuleOnlyCopy, Nodes: differ})
+	if p.Metadata.Store == Mnesia && len(changed) > 0 {
+		p.refuse(Refusal{Kind: TypeChange, Rule: RuleOnlyCopy, Nodes: changed})
 	}
 	if p.Metadata.Store == Khepri && len(ram) > 0 {
 		p.refuse(Refusal{Kind: RAMWithKhepri, Rule: RuleOnlyCopy, Nodes: ram})
 	}
 }
 
-// refuseDepartures refuses a scale-in that would lose something. The stack's nodes that are down are taken
-// for running: they are started before another one leaves.
+// refuseDepartures refuses a scale-in that would lose data. Nodes of the stack that are down count as
+// running, because they are started before any node is removed.
 func (p *planner) refuseDepartures() {
 	if p.refuseUnknownMembers() || len(p.Members) == 0 {
 		return
@@ -291,7 +298,7 @@ func (p *planner) refuseDepartures() {
 	p.refuseDeparting()
 }
 
-// refuseStrays refuses to delete nodes that run in another cluster, with what they have there.
+// refuseStrays refuses to delete nodes that are running in another cluster, where they have data or peers.
 func (p *planner) refuseStrays() {
 	for _, n := range p.Nodes {
 		if p.Want.Has(n.Name) || !n.Running() || !p.InOtherCluster(n) {
@@ -303,9 +310,9 @@ func (p *planner) refuseStrays() {
 	}
 }
 
-// refuseUnknownMembers refuses to remove nodes of which no cluster reports whether they are members, because
-// nobody can say what only these nodes have. A node without data counts too if it has a container: it may
-// found a cluster at any moment. It reports whether it refused.
+// refuseUnknownMembers refuses to remove nodes whose membership is unknown, because it is then also unknown
+// which data exists only on them. This includes an empty node with a container, which could form a cluster
+// at any moment. It reports whether it added a refusal.
 func (p *planner) refuseUnknownMembers() bool {
 	var nodes []NodeName
 	for _, n := range p.Nodes {
@@ -317,18 +324,21 @@ func (p *planner) refuseUnknownMembers() bool {
 			nodes = append(nodes, n.Name)
 		}
 	}
-	return len(nodes) > 0 && p.refuse(Refusal{Kind: NobodyToAsk, Rule: RuleOnlyCopy, Nodes: nodes})
+	if len(nodes) == 0 {
+		return false
+	}
+	return p.refuse(Refusal{Kind: NobodyToAsk, Rule: RuleOnlyCopy, Nodes: nodes})
 }
 
-// refuseChangesWhileUnreachable refuses to change nodes that the cluster can't do without while hosts are
-// unreachable. First those hosts must come back, or be replaced.
+// refuseChangesWhileUnreachable refuses to change nodes that the cluster needs for its majority while some
+// hosts are unreachable. Those hosts must come back or be replaced first.
 func (p *planner) refuseChangesWhileUnreachable() {
 	if len(p.Want.Unreachable) == 0 {
 		return
 	}
 	var needed []NodeName
 	for _, name := range p.Want.Changes {
-		for _, c := range p.needs(RuleMajority.of(DownOrKeepsMajority, name)) {
+		for _, c := range p.enforced(RuleMajority.forNode(DownOrKeepsMajority, name)) {
 			if !p.Holds(c) {
 				needed = append(needed, name)
 			}
@@ -339,8 +349,8 @@ func (p *planner) refuseChangesWhileUnreachable() {
 	}
 }
 
-// refuseMoves refuses to move a node to another host if the node alone has a durable queue. Replicated queues
-// are copied again from their other replicas.
+// refuseMoves refuses to move a node to another host if it has the only copy of a durable queue. Replicated
+// queues are copied again from their other replicas.
 func (p *planner) refuseMoves() {
 	if len(p.Want.Moves) > 0 && len(p.Members) > 0 && p.waitUnlessListed() {
 		return

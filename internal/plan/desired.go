@@ -6,74 +6,80 @@ import (
 	"warren/topology"
 )
 
-// Scope is what is decided about.
+// Scope selects which kind of decision [Plan] makes.
 type Scope string
 
-// The scopes. Each has a loop that observes, plans and acts.
+// Each scope has its own loop that observes, plans and acts.
 const (
-	// ScopeStart: the node Self has a container and RabbitMQ is about to be started in it. Done with [StartNode]
-	// or [FoundCluster].
+	// ScopeStart decides how RabbitMQ starts in the container of the node Self. It ends with [StartNode] or
+	// [BootstrapCluster].
 	ScopeStart Scope = "start"
-	// ScopeStop: the node Self was told to stop. Done with [StopNode].
+	// ScopeStop decides how the node Self stops after a stop request. It ends with [StopNode].
 	ScopeStop Scope = "stop"
-	// ScopeJoin: the node Self is to be a member in good order.
+	// ScopeJoin makes the node Self a healthy member of the cluster.
 	ScopeJoin Scope = "join"
-	// ScopeReconcile: the cluster is to consist of the stack's nodes, and its queues are to have their replicas.
+	// ScopeReconcile makes the cluster's members match the stack's nodes, and gives queues their replicas.
 	ScopeReconcile Scope = "reconcile"
-	// ScopeDeployment: the stack's containers and volumes are about to be changed. Its actions are the order of
-	// a roll, in which the Pulumi program lets its containers depend on each other.
+	// ScopeDeployment decides how the stack's containers and volumes are changed. Its actions give the order
+	// of the rolling restart, which the Pulumi program turns into dependencies between the containers.
 	ScopeDeployment Scope = "deployment"
 )
 
-// Desired is what the operator wishes.
+// Desired describes the state that the operator has asked for.
 type Desired struct {
 	Scope Scope `json:"scope"`
-	// Self is the node that a start, a stop or a join job is about.
+	// Self is the node being started, stopped or joined.
 	Self NodeName `json:"self,omitempty"`
-	// Nodes are the stack's nodes, in its order.
+	// Nodes lists the stack's nodes in their configured order.
 	Nodes []DesiredNode `json:"nodes"`
-	// Destroy says that the operator destroys this stack, explicitly and with everything in it. Of a deployment,
-	// only the model says that: `pulumi destroy` does not run the program, so that no planner is asked.
+	// Destroy is true if the operator is explicitly destroying the stack and all its data. Only the test model
+	// sets it for a deployment, because `pulumi destroy` does not run the program and so never calls the
+	// planner.
 	Destroy bool `json:"destroy,omitempty"`
-	// CameUp says, of a stop, that RabbitMQ has come up in the container.
+	// HasBooted is true if RabbitMQ has finished booting in the container. It applies to [ScopeStop].
 	CameUp bool `json:"cameUp,omitempty"`
-	// DrainOnly says, of a stop, that leaders are not transferred first. RabbitMQ's drain stops them, and their
-	// followers elect others.
+	// DrainOnly skips the leadership transfers before a stop. RabbitMQ's drain then stops the leaders, and
+	// their followers elect new ones.
 	DrainOnly bool `json:"drainOnly,omitempty"`
-	// HadData says, of a start, that the stack had data when the node's container was created, so that the node
-	// never founds a cluster. See [Action.MayFound].
+	// StackHadData is true if the stack had data when the node's container was created. Such a node never
+	// forms a new cluster. It applies to [ScopeStart]. See [Action.MayBootstrap].
 	HadData bool `json:"hadData,omitempty"`
-	// Users are, for a reconcile job, the users that the stack's configuration names. Others that Warren created
-	// go. If it is empty, no user goes.
+	// Users lists the users in the stack's configuration. The reconcile job deletes any other users that
+	// Warren has created. If the list is empty, no users are deleted.
 	Users []string `json:"users,omitempty"`
-	// Balancers are, for a node's metrics, the load balancers' names and where it reaches them. There are none
-	// in a stack without TLS.
+	// LoadBalancers maps the name of each load balancer to the address at which the node reaches it. It is
+	// used for the node's metrics, and is empty in a stack without TLS.
 	Balancers map[string]string `json:"balancers,omitempty"`
-	// VirtualAddress is, for a node's metrics, where AMQP clients find the address that one of the load
-	// balancers' hosts has at any time; empty if there is none.
+	// VirtualAddress is the AMQP endpoint on the virtual IP address that moves between the load balancers'
+	// hosts. It is used for the node's metrics, and is empty if the stack has no virtual address.
 	VirtualAddress string `json:"virtualAddress,omitempty"`
-	// OutOfTime says, of a stop, that there is no time left to wait: the engine kills what has not stopped.
+	// DeadlinePassed is true if a stopping node cannot wait any longer, because the Docker engine would kill
+	// it.
 	OutOfTime bool `json:"outOfTime,omitempty"`
-	// Stack is the stack's name, which is in the names of its containers.
+	// Stack is the name of the stack. It is part of the container names.
 	Stack string `json:"stack,omitempty"`
-	// Address is, for a join job, where other hosts reach the node's host; empty if there is one host.
+	// Address is the address at which other hosts reach the node's host. The join job uses it. It is empty if
+	// there is only one host.
 	Address string `json:"address,omitempty"`
 
-	// What follows is for a deployment, and Series for a start as well.
+	// The remaining fields apply to deployments. Series also applies to [ScopeStart].
 
 	// Series is the RabbitMQ series of the stack's image.
 	Series topology.Series `json:"series"`
-	// Distribution is how the nodes are to talk to each other: a value of topology.LabelDistribution.
+	// Distribution specifies how the nodes communicate with each other, as a value of
+	// topology.LabelDistribution.
 	Distribution string `json:"distribution,omitempty"`
-	// Cookie is the fingerprint of the Erlang cookie that the nodes are to have.
+	// Cookie is the fingerprint of the desired Erlang cookie.
 	Cookie string `json:"cookie,omitempty"`
-	// Owner identifies the state that the stack is deployed from. If it is empty, nothing is refused for it.
+	// Owner identifies the Pulumi state that the stack is deployed from. If it is empty, a different owner
+	// does not cause a refusal.
 	Owner string `json:"owner,omitempty"`
-	// Unreachable are the nodes on hosts whose engines do not answer.
+	// Unreachable lists the nodes on hosts whose Docker engine does not respond.
 	Unreachable []NodeName `json:"away,omitempty"`
-	// Changes are the nodes whose containers would be replaced. It is needed while nodes are unreachable.
+	// ChangedNodes lists the nodes whose containers would be replaced. It is only needed while some nodes are
+	// unreachable.
 	Changes []NodeName `json:"changes,omitempty"`
-	// Moves are the nodes that go to another host. Their data stay behind and are deleted.
+	// MovedNodes lists the nodes that move to another host. Their data stays on the old host and is deleted.
 	Moves []NodeName `json:"moves,omitempty"`
 }
 
@@ -81,16 +87,16 @@ type Desired struct {
 type DesiredNode struct {
 	Name NodeName          `json:"name"`
 	Type topology.NodeType `json:"type"`
-	// Seed: the node may found the cluster, together with the other seeds.
+	// Seed is true if the node may form a new cluster together with the other seeds.
 	Seed bool `json:"seed"`
 }
 
-// Has reports whether a node is one of the stack's.
+// Contains reports whether a node is part of the stack.
 func (d Desired) Has(node NodeName) bool {
 	return slices.ContainsFunc(d.Nodes, func(n DesiredNode) bool { return n.Name == node })
 }
 
-// Names are the nodes' names.
+// Names returns the names of the stack's nodes.
 func (d Desired) Names() []NodeName {
 	names := make([]NodeName, len(d.Nodes))
 	for i, n := range d.Nodes {

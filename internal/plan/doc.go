@@ -1,18 +1,18 @@
-// Package plan decides what may be done to a RabbitMQ cluster, and what may not. It is pure: it compares
-// the observed [State] of the cluster with what is [Desired], and returns a [Decision]. It reads no clock, no
-// network and no disk, and it remembers nothing, so that a loop that is killed at any moment and started
-// again goes on from what is there.
+// Package plan decides which changes to a RabbitMQ cluster are safe. [Plan] is a pure function that
+// compares the observed [State] of the cluster with the [Desired] state, and returns a [Decision]. It does
+// not use the clock, the network or the disk, and it keeps no state. A control loop can therefore be killed
+// at any moment, and continues from the current state of the cluster when it restarts.
 //
-// Whoever carries a decision out takes its actions in order. Right before each, it observes the cluster again
-// and asks [Action.Unmet] whether the action is still right; if not, or if the action fails, it plans again.
-// It is finished when a decision is [Decision.Done].
+// The caller runs the actions of a decision in order. Just before each action, it observes the cluster
+// again and calls [Action.Unmet] to check the preconditions. If they no longer hold, or if the action
+// fails, the caller plans again. It is finished when [Decision.Done] returns true.
 //
-// # The rules
+// # Rules
 //
-// Every condition of an action belongs to one of eight rules, see [Rule]. They hold for all scopes: for a
-// node that starts or stops, for a node that joins, for reconciling the cluster, and for a
-// deployment as a whole.
+// Every safety precondition of an action belongs to one of eight rules; see [Rule]. The rules apply in all
+// scopes: when a node starts, stops or joins, when the cluster is reconciled, and to a deployment as a
+// whole.
 //
-// Unknown is not zero. What could not be observed is unknown, and a condition over something unknown does
-// not hold.
+// A value that could not be observed is unknown, and is never treated as zero. A condition that depends on
+// an unknown value does not hold.
 package plan

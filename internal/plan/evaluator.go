@@ -7,20 +7,20 @@ import (
 	"warren/topology"
 )
 
-// DefaultReplicas is how many replicas a queue or stream gets that asks for no number; it is RabbitMQ's own
-// default.
+// DefaultReplicas is the number of replicas of a queue or stream that does not request a specific number.
+// It matches RabbitMQ's default.
 const DefaultReplicas = 3
 
-// Evaluator evaluates predicates over an observed state and what is desired.
+// Evaluator evaluates predicates against an observed state and a desired state.
 type Evaluator struct {
 	State
 	Want Desired
-	// Members are the nodes that are members.
+	// Members lists the nodes that are known to be members of the cluster.
 	Members []*Node
 	byID    map[QueueID]int
 }
 
-// NewEvaluator returns an evaluator for a state and what is desired.
+// NewEvaluator returns an evaluator for an observed state and a desired state.
 func NewEvaluator(s State, d Desired) *Evaluator {
 	e := &Evaluator{State: s, Want: d, Members: make([]*Node, 0, len(s.Nodes))}
 	for i := range s.Nodes {
@@ -31,7 +31,8 @@ func NewEvaluator(s State, d Desired) *Evaluator {
 	return e
 }
 
-// Node is what is known of a node. One that is not in the state is no member, if the members are known.
+// Node returns the observed state of a node. If the cluster's members are known, a node that is missing
+// from the state is reported as not being a member.
 func (e *Evaluator) Node(name NodeName) Node {
 	n, found := e.State.Node(name)
 	if !found && len(e.Members) > 0 {
@@ -40,7 +41,7 @@ func (e *Evaluator) Node(name NodeName) Node {
 	return n
 }
 
-// Queue finds a queue.
+// Queue returns the queue with the given ID, and whether it exists.
 func (e *Evaluator) Queue(id QueueID) (Queue, bool) {
 	if e.byID == nil {
 		e.byID = make(map[QueueID]int, len(e.Queues))
@@ -55,8 +56,8 @@ func (e *Evaluator) Queue(id QueueID) (Queue, bool) {
 	return e.Queues[i], true
 }
 
-// Leavers are the members that are not the stack's, in the order in which they go: those first that are
-// furthest on their way.
+// LeavingNodes returns the members that are no longer part of the stack, in the order in which they are
+// removed. Nodes whose removal is furthest along come first.
 func (e *Evaluator) Leavers() []Node {
 	order := []NodeState{Down, AppStopped, Maintenance}
 	rank := func(n Node) int {
@@ -65,30 +66,31 @@ func (e *Evaluator) Leavers() []Node {
 		}
 		return len(order)
 	}
-	var leavers []Node
+	var leaving []Node
 	for _, n := range e.Members {
 		if !e.Want.Has(n.Name) {
-			leavers = append(leavers, *n)
+			leaving = append(leaving, *n)
 		}
 	}
-	slices.SortStableFunc(leavers, func(a, b Node) int { return rank(a) - rank(b) })
-	return leavers
+	slices.SortStableFunc(leaving, func(a, b Node) int { return rank(a) - rank(b) })
+	return leaving
 }
 
-// InOtherCluster reports whether a node is in another cluster than the others, or in none.
+// InOtherCluster reports whether a node is known to be outside the observed cluster, either in another
+// cluster or in none.
 func (e *Evaluator) InOtherCluster(n Node) bool {
 	id, known := n.ClusterID.Get()
 	return known && e.ClusterID != "" && id != e.ClusterID
 }
 
-// MayBeMember reports whether stopping a node may take a member away from the cluster. One that runs in
-// another cluster takes no part in this one, even if this one can't say right now who its members are.
+// MayBeMember reports whether stopping a node could take a member away from the cluster. A node that is
+// running in another cluster is not a member, even if the list of members is currently unknown.
 func (e *Evaluator) MayBeMember(n Node) bool {
 	return !n.Member.Is(false) && (!n.Running() || !e.InOtherCluster(n))
 }
 
-// metadata is the group of the metadata store. Mnesia has none; there, the members stand for one, since a
-// node pauses when it sees no majority of them.
+// metadata returns the Raft group of the metadata store. Mnesia does not use Raft, but a node pauses when
+// it cannot see a majority of the members, so the members are treated as a group.
 func (e *Evaluator) metadata() Group {
 	if e.Metadata.Store == Khepri && len(e.Metadata.Group.Replicas) > 0 {
 		return e.Metadata.Group
@@ -109,13 +111,13 @@ func (e *Evaluator) metadata() Group {
 	return g
 }
 
-// Replicated reports whether a queue is a Raft group or like one.
+// Replicated reports whether the queue is a quorum queue or a stream.
 func (q *Queue) Replicated() bool { return q.Type == Quorum || q.Type == Stream }
 
-// Down reports whether a queue is a classic one that does not run.
+// Down reports whether the queue is a classic queue that is not running.
 func (q *Queue) Down() bool { return q.Type == Classic && q.Leader == "" }
 
-// GroupSize returns how many replicas a replicated queue asks for.
+// GroupSize returns the number of replicas that a replicated queue requests.
 func (q *Queue) GroupSize() int {
 	if q.Wanted <= 0 {
 		return DefaultReplicas
@@ -123,8 +125,8 @@ func (q *Queue) GroupSize() int {
 	return q.Wanted
 }
 
-// MissingReplicas returns how many replicas a queue lacks of those that it asks for, as far as a cluster of
-// so many nodes can hold them.
+// MissingReplicas returns how many of its requested replicas the queue is missing. A queue cannot have more
+// replicas than the given number of nodes.
 func (q *Queue) MissingReplicas(nodes int) int {
 	if !q.Replicated() {
 		return 0
@@ -132,11 +134,11 @@ func (q *Queue) MissingReplicas(nodes int) int {
 	return max(0, min(q.GroupSize(), nodes)-len(q.Replicas))
 }
 
-// Wanted returns how many replicas a queue is to have among the stack's nodes.
+// DesiredReplicas returns the number of replicas that a queue should have on the stack's nodes.
 func (e *Evaluator) Wanted(q *Queue) int { return min(q.GroupSize(), len(e.Want.Nodes)) }
 
-// placed is how many replicas a queue has on the stack's nodes.
-func (e *Evaluator) placed(q *Queue) int {
+// countPlaced returns the number of a queue's replicas that are on the stack's nodes.
+func (e *Evaluator) countPlaced(q *Queue) int {
 	n := 0
 	for _, r := range q.Replicas {
 		if e.Want.Has(r.Node) {
@@ -146,8 +148,8 @@ func (e *Evaluator) placed(q *Queue) int {
 	return n
 }
 
-// ready is how many available voters a queue has on the stack's nodes, one node excepted.
-func (e *Evaluator) ready(q *Queue, except NodeName) int {
+// countAvailable returns the number of a queue's available voters on the stack's nodes, excluding one node.
+func (e *Evaluator) countAvailable(q *Queue, except NodeName) int {
 	n := 0
 	for _, r := range q.Replicas {
 		if r.Available() && r.Node != except && e.Want.Has(r.Node) {
@@ -157,8 +159,9 @@ func (e *Evaluator) ready(q *Queue, except NodeName) int {
 	return n
 }
 
-// HalfDeleted reports whether a queue is there by name only: all its nodes run, and no replica does. An
-// interrupted deletion leaves such a queue. Its replicas can't be changed, because nobody leads it.
+// HalfDeleted reports whether a queue exists only in the metadata: all of its nodes are running, but none
+// of its replicas is. An interrupted deletion leaves a queue in this state. Its replicas cannot be changed,
+// because it has no leader.
 func (s *State) HalfDeleted(q *Queue) bool {
 	if !q.Replicated() || q.Leader != "" {
 		return false
@@ -171,31 +174,33 @@ func (s *State) HalfDeleted(q *Queue) bool {
 	return true
 }
 
-// Leaderless reports whether a queue has no leader and can't elect one.
+// Leaderless reports whether the queue has no leader and cannot elect one.
 func (q *Queue) Leaderless() bool { return q.Leader == "" && !q.HasMajority() }
 
-// leaving reports whether a node is about to stop: whoever stops one puts it into maintenance first, so that
-// others see it.
-func (e *Evaluator) leaving(node NodeName) bool { return e.Node(node).State == Maintenance }
+// isAboutToStop reports whether a node is about to stop. A node is always put into maintenance mode before
+// it is stopped, so that the other nodes can see this.
+func (e *Evaluator) isAboutToStop(node NodeName) bool { return e.Node(node).State == Maintenance }
 
-// isDurable reports whether a queue outlives its node and the connection that declared it. An auto-delete
-// queue does, too: it goes with its last consumer, and may never have had one.
+// isDurable reports whether the queue outlives a restart of its node and the connection that declared it.
+// This includes auto-delete queues, which are only deleted when their last consumer leaves and may never
+// have had one.
 func (q *Queue) isDurable() bool { return q.Durable && !q.Exclusive }
 
-// livesOn reports whether nothing but the replica on a node has what is in a queue that is not replicated.
-func (q *Queue) livesOn(node NodeName, stays func(NodeName) bool) bool {
+// existsOnlyOn reports whether the queue is a classic queue whose only copy is on node. A synchronised
+// mirror counts as another copy if remains returns true for the mirror's node.
+func (q *Queue) existsOnlyOn(node NodeName, remains func(NodeName) bool) bool {
 	if q.Replicated() || !q.Has(node) {
 		return false
 	}
 	for _, r := range q.Replicas {
-		if r.Node != node && r.Available() && stays(r.Node) {
+		if r.Node != node && r.Available() && remains(r.Node) {
 			return false
 		}
 	}
 	return true
 }
 
-// Remembered are the queues of which the cluster remembers that a node has lost its replica.
+// LostReplicasOf returns the queues for which the cluster has recorded that a node has lost its replica.
 func (e *Evaluator) Remembered(node NodeName) []QueueID {
 	for _, l := range e.Lost {
 		if l.Node == node {
@@ -205,7 +210,7 @@ func (e *Evaluator) Remembered(node NodeName) []QueueID {
 	return nil
 }
 
-// ReplicasOn are the replicated queues with a replica on a node.
+// ReplicasOn returns the replicated queues that have a replica on a node.
 func (e *Evaluator) ReplicasOn(node NodeName) []QueueID {
 	var ids []QueueID
 	for i := range e.Queues {
@@ -216,27 +221,27 @@ func (e *Evaluator) ReplicasOn(node NodeName) []QueueID {
 	return ids
 }
 
-// mayFound reports whether a node may found the cluster. RAM nodes never do, because RabbitMQ makes the node
-// that founds a cluster a disc node.
-func (e *Evaluator) mayFound(node NodeName) bool {
+// mayBootstrap reports whether a node may form a new cluster. RAM nodes never do, because RabbitMQ turns
+// the first node of a cluster into a disc node.
+func (e *Evaluator) mayBootstrap(node NodeName) bool {
 	return slices.ContainsFunc(e.Want.Nodes, func(n DesiredNode) bool {
 		return n.Name == node && n.Seed && n.Type != topology.RAM
 	})
 }
 
-// union is what is in a or b, in the order of a.
+// union returns the queues in a, followed by the queues that are only in b.
 func union(a, b []QueueID) []QueueID {
-	has := setOf(a)
+	inA := setOf(a)
 	all := slices.Clone(a)
 	for _, id := range b {
-		if !has[id] {
+		if !inA[id] {
 			all = append(all, id)
 		}
 	}
 	return all
 }
 
-// Offline are the nodes on which replicas of some queues are not online.
+// OfflineNodes returns the nodes on which a replica of one of the given queues is not known to be online.
 func (e *Evaluator) Offline(queues []QueueID) []NodeName {
 	var nodes []NodeName
 	for _, id := range queues {
@@ -247,7 +252,7 @@ func (e *Evaluator) Offline(queues []QueueID) []NodeName {
 	return slices.Compact(nodes)
 }
 
-// NotRunning are the members on which RabbitMQ does not run.
+// MembersNotRunning returns the members on which RabbitMQ is not running.
 func (e *Evaluator) NotRunning() []NodeName {
 	var down []NodeName
 	for _, n := range e.Members {
@@ -258,12 +263,13 @@ func (e *Evaluator) NotRunning() []NodeName {
 	return down
 }
 
-// AnyData reports whether a node, of the stack or not, is known to have data.
+// AnyNodeHasData reports whether any node is known to have data, whether or not it is part of the stack.
 func (e *Evaluator) AnyData() bool {
 	return slices.ContainsFunc(e.Nodes, func(n Node) bool { return n.Running() || n.Data.Is(true) })
 }
 
-// Answering is a node that serves, for the commands that a refusal advises.
+// ServingMember returns a member that is serving, or an empty name if there is none. Refusals use it in the
+// commands that they suggest.
 func (e *Evaluator) Answering() NodeName {
 	for _, n := range e.Nodes {
 		if n.State == Serving && n.Member.Is(true) {
@@ -273,41 +279,43 @@ func (e *Evaluator) Answering() NodeName {
 	return ""
 }
 
-// Self is the node that the scope is about.
+// Self returns the node being started, stopped or joined.
 func (e *Evaluator) Self() Node { return e.Node(e.Want.Self) }
 
-// MainCluster is the ID of the cluster that the stack's nodes belong in, if they are in more than one: rather
-// one with other members than that of a node which is alone; then the one that most running nodes are in;
-// then one with queues; among equals, the one with the first node. It is empty if no node runs as a member of
-// a known cluster.
+// MainCluster returns the ID of the cluster that the stack's nodes should belong to. If the nodes are split
+// across several clusters, it prefers, in this order, a cluster with more than one member, the cluster with
+// the most running nodes, a cluster with queues, and the cluster of the first node. It returns an empty
+// string if no node is running as a member of a known cluster.
 func MainCluster(nodes []Node) string {
 	type clusterRank struct{ hasPeers, size, queues int }
 	clusters := map[string]clusterRank{}
-	id := func(n Node) string {
+	clusterOf := func(n Node) string {
 		if !n.Running() {
 			return ""
 		}
 		return n.ClusterID.Or("")
 	}
 	for _, n := range nodes {
-		s := clusters[id(n)]
-		s.size++
+		rank := clusters[clusterOf(n)]
+		rank.size++
 		if n.Alone.Is(false) {
-			s.hasPeers = 1
+			rank.hasPeers = 1
 		}
 		if n.OwnQueues.Or(0) > 0 {
-			s.queues = 1
+			rank.queues = 1
 		}
-		clusters[id(n)] = s
+		clusters[clusterOf(n)] = rank
 	}
-	home := ""
+
+	bestID := ""
 	for _, n := range nodes {
-		a, b := clusters[id(n)], clusters[home]
+		a := clusters[clusterOf(n)]
+		b := clusters[bestID]
 		better := cmp.Or(cmp.Compare(a.hasPeers, b.hasPeers), cmp.Compare(a.size, b.size),
 			cmp.Compare(a.queues, b.queues)) > 0
-		if id(n) != "" && (home == "" || better) {
-			home = id(n)
+		if clusterOf(n) != "" && (bestID == "" || better) {
+			bestID = clusterOf(n)
 		}
 	}
-	return home
+	return bestID
 }

@@ -1,6 +1,6 @@
 package plan
 
-// PlanWithout plans without one rule: a planner that the proof must catch.
+// PlanWithout returns a mutant planner that does not enforce the given rule. The model must catch it.
 func PlanWithout(rule Rule) func(State, Desired) Decision {
-	return func(v State, d Desired) Decision { return planWith(allRules&^(1<<rule), v, d) }
+	return func(state State, d Desired) Decision { return planWith(allRules&^(1<<rule), state, d) }
 }

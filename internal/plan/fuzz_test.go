@@ -13,11 +13,11 @@ import (
 	"warren/topology"
 )
 
-// A state may be of anything: nodes that contradict each other, replicas on nodes that nobody knows, and
-// facts of which any may be missing. The model makes only states of clusters that can be.
+// The model only produces states that a real cluster can reach. This file generates arbitrary states, with
+// contradictory nodes, replicas on unknown nodes, and any combination of unknown values.
 
-func maybe[T comparable](t *rapid.T, what string, values ...T) plan.Maybe[T] {
-	if i := rapid.IntRange(-1, len(values)-1).Draw(t, what); i >= 0 {
+func maybe[T comparable](t *rapid.T, label string, values ...T) plan.Maybe[T] {
+	if i := rapid.IntRange(-1, len(values)-1).Draw(t, label); i >= 0 {
 		return plan.Known(values[i])
 	}
 	return plan.Maybe[T]{}
@@ -42,7 +42,7 @@ func anyGroup(t *rapid.T) plan.Group {
 }
 
 func anyState(t *rapid.T) plan.State {
-	v := plan.State{
+	state := plan.State{
 		ClusterID:   rapid.SampledFrom([]string{"cluster", ""}).Draw(t, "cluster"),
 		QueuesKnown: rapid.Bool().Draw(t, "queues known"), LostKnown: rapid.Bool().Draw(t, "lost known"),
 		Metadata: plan.Metadata{
@@ -56,7 +56,7 @@ func anyState(t *rapid.T) plan.State {
 		if rapid.IntRange(0, 5).Draw(t, "unseen") == 5 {
 			continue
 		}
-		v.Nodes = append(v.Nodes, plan.Node{
+		state.Nodes = append(state.Nodes, plan.Node{
 			Name: rabbit(n), State: rapid.SampledFrom(states).Draw(t, "state"),
 			Member: maybe(t, "member", true, false), ClusterID: maybe(t, "cluster ID", "cluster", "other", ""),
 			Alone: maybe(t, "alone", true, false), OwnQueues: maybe(t, "own queues", 0, 1),
@@ -69,21 +69,21 @@ func anyState(t *rapid.T) plan.State {
 	}
 	types := []plan.QueueType{plan.Quorum, plan.Stream, plan.Classic, "x-of-a-plugin"}
 	for i := range rapid.IntRange(0, 3).Draw(t, "queues") {
-		v.Queues = append(v.Queues, plan.Queue{QueueID: id(fmt.Sprintf("q%d\x1b", i)),
+		state.Queues = append(state.Queues, plan.Queue{QueueID: queueID(fmt.Sprintf("q%d\x1b", i)),
 			Type: rapid.SampledFrom(types).Draw(t, "queue type"), Durable: rapid.Bool().Draw(t, "durable"),
 			Wanted: rapid.IntRange(-1, 5).Draw(t, "wanted"), Group: anyGroup(t)})
 	}
 	for n := 1; n <= 5; n++ {
 		if rapid.IntRange(0, 3).Draw(t, "remembered") == 3 {
-			v.Lost = append(v.Lost,
-				plan.LostReplicas{Node: rabbit(n), Queues: []plan.QueueID{id("q0\x1b"), id("gone")}})
+			state.Lost = append(state.Lost,
+				plan.LostReplicas{Node: rabbit(n), Queues: []plan.QueueID{queueID("q0\x1b"), queueID("gone")}})
 		}
 	}
-	return v
+	return state
 }
 
 func anyDesired(t *rapid.T) plan.Desired {
-	d := wanted(rapid.SampledFrom([]plan.Scope{plan.ScopeStart, plan.ScopeStop, plan.ScopeJoin,
+	d := desiredStack(rapid.SampledFrom([]plan.Scope{plan.ScopeStart, plan.ScopeStop, plan.ScopeJoin,
 		plan.ScopeReconcile, plan.ScopeDeployment}).Draw(t, "scope"),
 		[][]int{{1, 2, 3}, {1}, {1, 2}, {2, 4, 5}, {1, 2, 3, 4, 5}}[rapid.IntRange(0, 4).Draw(t, "stack")]...)
 	d.Self = d.Nodes[rapid.IntRange(0, len(d.Nodes)-1).Draw(t, "self")].Name
@@ -97,35 +97,35 @@ func anyDesired(t *rapid.T) plan.Desired {
 	return d
 }
 
-// TestAnyStateGetsASoundDecision: whatever is seen, the planner decides without a panic, decides the same
-// when it sees the same, changes nothing of what it was given, and wants only what is right in that very
-// state.
+// TestAnyStateGetsASoundDecision checks that, for any state, the planner does not panic, is deterministic,
+// does not modify its input, and only returns actions whose preconditions hold in that state.
 func TestAnyStateGetsASoundDecision(t *testing.T) {
 	setFlag(t, "rapid.seed", "1")
 	setFlag(t, "rapid.checks", "1000")
 	rapid.Check(t, func(t *rapid.T) {
-		v, d := anyState(t), anyDesired(t)
-		before, err := json.Marshal(v)
+		state, d := anyState(t), anyDesired(t)
+		before, err := json.Marshal(state)
 		require.NoError(t, err)
-		decision := plan.Plan(v, d)
-		assert.Equal(t, decision, plan.Plan(v, d), "it decides the same again")
-		after, err := json.Marshal(v)
+		decision := plan.Plan(state, d)
+		assert.Equal(t, decision, plan.Plan(state, d), "the planner must be deterministic")
+		after, err := json.Marshal(state)
 		require.NoError(t, err)
-		assert.Equal(t, string(before), string(after), "the view is as it was")
+		assert.Equal(t, string(before), string(after), "the planner must not modify the state")
 		for _, r := range append(decision.Refusals, decision.Notices...) {
 			assert.NotContains(t, r.Text(), "\x1b")
 		}
 		for _, c := range decision.Waiting {
-			assert.NotEqual(t, string(c.Predicate), c.String(), "what is waited for has words")
+			assert.NotEqual(t, string(c.Predicate), c.String(), "every condition needs a description")
 		}
 		if d.Scope == plan.ScopeDeployment {
-			assert.False(t, len(decision.Refusals) > 0 && len(decision.Actions) > 0, "refused, and done")
-			return // its actions are an order: each is right when those before it are done
+			assert.False(t, len(decision.Refusals) > 0 && len(decision.Actions) > 0,
+				"a refused deployment must have no actions")
+			return // A deployment's actions only become valid once the earlier ones have run.
 		}
 		for i, a := range decision.Actions {
-			assert.Empty(t, a.Unmet(v, d), "%s", a)
+			assert.Empty(t, a.Unmet(state, d), "%s", a)
 			for _, other := range decision.Actions[:i] {
-				assert.NotEqual(t, a, other, "the same twice")
+				assert.NotEqual(t, a, other, "duplicate action")
 			}
 		}
 	})

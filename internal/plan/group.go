@@ -2,10 +2,10 @@ package plan
 
 import "slices"
 
-// majority is the smallest number of voters that is a majority of so many.
+// majority returns the size of the smallest majority of the given number of voters.
 func majority(voters int) int { return voters/2 + 1 }
 
-// On returns the replica on a node.
+// ReplicaOn returns the group's replica on a node, and whether there is one.
 func (g Group) On(node NodeName) (Replica, bool) {
 	for _, r := range g.Replicas {
 		if r.Node == node {
@@ -15,68 +15,71 @@ func (g Group) On(node NodeName) (Replica, bool) {
 	return Replica{}, false
 }
 
-// Has reports whether the group has a replica on a node.
+// HasReplicaOn reports whether the group has a replica on a node.
 func (g Group) Has(node NodeName) bool {
 	_, found := g.On(node)
 	return found
 }
 
-// A voterCount is what is known of the voters of a group. What is unknown of a replica counts against it: it
-// may be a voter, and it is not available.
+// voterCount counts the voters of a group conservatively. A replica whose state is unknown counts as a
+// voter that is not available.
 type voterCount struct {
 	voters, available int
 }
 
-// countVoters counts a group without the replicas on some nodes, which are as good as gone but may be voters.
-func (g Group) countVoters(gone func(NodeName) bool) voterCount {
+// countVoters counts the voters of the group. Replicas on excluded nodes still count as voters, but not as
+// available.
+func (g Group) countVoters(excluded func(NodeName) bool) voterCount {
 	var c voterCount
 	for _, r := range g.Replicas {
 		if r.Voter.Is(false) {
 			continue
 		}
 		c.voters++
-		if r.Available() && !gone(r.Node) {
+		if r.Available() && !excluded(r.Node) {
 			c.available++
 		}
 	}
 	return c
 }
 
-// noNode is the argument of countVoters that leaves no replica out.
+// noNode is an argument for countVoters that excludes no nodes.
 func noNode(NodeName) bool { return false }
 
-// hasMajority reports whether what is available is a majority.
+// hasMajority reports whether a majority of the voters is available.
 func (c voterCount) hasMajority() bool { return c.available >= majority(c.voters) }
 
-// complete reports whether every voter is available, so that no better moment can be waited for.
-func (c voterCount) complete() bool { return c.available == c.voters }
+// allAvailable reports whether every voter is available, in which case waiting cannot improve the
+// situation.
+func (c voterCount) allAvailable() bool { return c.available == c.voters }
 
-// survivesPause reports whether the group may do without one of its available voters for a while.
+// survivesPause reports whether one of the available voters may be stopped temporarily.
 func (c voterCount) survivesPause() bool {
-	left := c.available - 1
+	remaining := c.available - 1
 	switch {
-	case left > majority(c.voters):
+	case remaining > majority(c.voters):
 		return true
-	case left == majority(c.voters):
-		return c.complete()
+	case remaining == majority(c.voters):
+		return c.allAvailable()
 	default:
-		return c.voters <= 2 && c.complete()
+		return c.voters <= 2 && c.allAvailable()
 	}
 }
 
-// withRecovered is the group as it is when the replicas of some nodes are back.
-func (g Group) withRecovered(back map[NodeName]bool) Group {
+// withRecovered returns the group as it will be once the replicas on the given nodes have recovered.
+func (g Group) withRecovered(recovered map[NodeName]bool) Group {
 	replicas := slices.Clone(g.Replicas)
 	for i := range replicas {
-		if r := &replicas[i]; back[r.Node] && !r.Lost {
+		if r := &replicas[i]; recovered[r.Node] && !r.Lost {
 			r.Online, r.CaughtUp = Known(true), Known(true)
 		}
 	}
 	return Group{Leader: g.Leader, Replicas: replicas}
 }
 
-// online counts a group by what is online, caught up or not.
-func (g Group) online() voterCount {
+// countOnline counts the voters of the group, and treats an online voter as available even if it has not
+// caught up.
+func (g Group) countOnline() voterCount {
 	var c voterCount
 	for _, r := range g.Replicas {
 		if r.Voter.Is(false) {
@@ -90,12 +93,12 @@ func (g Group) online() voterCount {
 	return c
 }
 
-// HasMajority reports whether most of the voters are online. A replica counts as a voter unless it is known
-// not to vote yet.
-func (g Group) HasMajority() bool { return g.online().hasMajority() }
+// HasMajority reports whether a majority of the voters is online. A replica counts as a voter unless it is
+// known to be a non-voter.
+func (g Group) HasMajority() bool { return g.countOnline().hasMajority() }
 
-// HasLeader reports whether the group has a leader with a majority. One that is left alone still calls itself
-// the leader, but can confirm nothing.
+// HasLeader reports whether the group has both a leader and a majority. A leader that has lost its
+// followers still reports itself as the leader, but cannot confirm messages.
 func (g Group) HasLeader() bool { return g.Leader != "" && g.HasMajority() }
 
 // Members returns the nodes with a replica.
@@ -109,7 +112,7 @@ func (g Group) Offline() []NodeName {
 	return g.nodes(func(r Replica) bool { return !r.Online.Is(true) })
 }
 
-// NonVoters returns the nodes whose replicas are known not to vote yet.
+// NonVoters returns the nodes whose replicas are known not to be voters yet.
 func (g Group) NonVoters() []NodeName {
 	return g.nodes(func(r Replica) bool { return r.Voter.Is(false) })
 }

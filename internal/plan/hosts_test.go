@@ -8,91 +8,102 @@ import (
 	"warren/internal/plan"
 )
 
-// A node is changed while a host is unreachable only if the rest has more than a bare majority without it.
+// While a host is unreachable, a node is only changed if the remaining nodes have more than a bare
+// majority.
 func TestChangesWhileAHostIsUnreachable(t *testing.T) {
-	away := func(nodes int, changes ...plan.NodeName) plan.Desired {
+	lastUnreachable := func(nodes int, changes ...plan.NodeName) plan.Desired {
 		numbers := make([]int, nodes)
 		for i := range numbers {
 			numbers[i] = i + 1
 		}
-		d := wanted(plan.ScopeDeployment, numbers...)
-		d.Unreachable, d.Changes = []plan.NodeName{d.Nodes[nodes-1].Name}, changes
+		d := desiredStack(plan.ScopeDeployment, numbers...)
+		d.Unreachable = []plan.NodeName{d.Nodes[nodes-1].Name}
+		d.Changes = changes
 		return d
 	}
-	first := wanted(plan.ScopeDeployment, 1).Nodes[0].Name
+	first := desiredStack(plan.ScopeDeployment, 1).Nodes[0].Name
 	refused := []plan.RefusalKind{plan.ChangeWhileUnreachable}
-	check(t, []scenario{
-		{name: "two of three are left", view: in(serving(3), plan.Down, 3), desired: away(3, first),
-			refused: refused},
-		{name: "four of five are left", view: in(serving(5), plan.Down, 5), desired: away(5, first),
-			refused: refused},
+	checkScenarios(t, []scenario{
+		{name: "two of three are left", state: withNodeState(serving(3), plan.Down, 3),
+			desired:  lastUnreachable(3, first),
+			refusals: refused},
+		{name: "four of five are left", state: withNodeState(serving(5), plan.Down, 5),
+			desired:  lastUnreachable(5, first),
+			refusals: refused},
 		{name: "six of seven are left, and a queue has two of three",
-			view: in(serving(7, quorum("orders", 1, 2, 7)), plan.Down, 7), desired: away(7, first), refused: refused},
-		{name: "nothing changes", view: in(serving(3), plan.Down, 3), desired: away(3), actions: []string{
-			"cancel-reconcile", "change 3", "change 1", "change 2", "form",
-		}},
+			state:   withNodeState(serving(7, quorum("orders", 1, 2, 7)), plan.Down, 7),
+			desired: lastUnreachable(7, first), refusals: refused},
+		{name: "nothing changes", state: withNodeState(serving(3), plan.Down, 3), desired: lastUnreachable(3),
+			actions: []string{
+				"cancel-reconcile", "change 3", "change 1", "change 2", "form",
+			}},
 	})
-	d := plan.Plan(*in(serving(7), plan.Down, 7), away(7, first))
+	d := plan.Plan(*withNodeState(serving(7), plan.Down, 7), lastUnreachable(7, first))
 	assert.Empty(t, d.Refusals, "six of seven are left")
-	text := plan.Plan(*in(serving(3), plan.Down, 3), away(3, first)).Refusals[0].Text()
+	text := plan.Plan(*withNodeState(serving(3), plan.Down, 3), lastUnreachable(3, first)).Refusals[0].Text()
 	assert.Contains(t, text, "would be restarted")
 }
 
-// A node that goes to another host leaves its data behind.
+// A node that moves to another host leaves its data behind.
 func TestANodeDoesNotMoveWithADurableClassicQueue(t *testing.T) {
-	moves := wanted(plan.ScopeDeployment, 1, 2, 3)
+	moves := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	moves.Moves = []plan.NodeName{moves.Nodes[1].Name}
 	unlisted := serving(3)
 	unlisted.QueuesKnown = false
-	check(t, []scenario{
-		{name: "it alone has a queue", view: serving(3, classic("invoices", 2)), desired: moves,
-			refused: []plan.RefusalKind{plan.DurableQueuesStay}},
-		{name: "another node has it", view: serving(3, classic("invoices", 1)), desired: moves,
+	checkScenarios(t, []scenario{
+		{name: "the node has the only copy of a queue", state: serving(3, classic("invoices", 2)), desired: moves,
+			refusals: []plan.RefusalKind{plan.DurableQueuesStay}},
+		{name: "the queue is on another node", state: serving(3, classic("invoices", 1)), desired: moves,
 			actions: []string{"cancel-reconcile", "change 1", "change 2", "change 3", "form"}},
-		{name: "its replicas are elsewhere, too", view: serving(3, quorum("orders", 1, 2, 3)), desired: moves,
+		{name: "the queue has replicas on other nodes", state: serving(3, quorum("orders", 1, 2, 3)),
+			desired: moves,
 			actions: []string{"cancel-reconcile", "change 1", "change 2", "change 3", "form"}},
 	})
 	assert.NotEmpty(t, plan.Plan(*unlisted, moves).Waiting)
 }
 
-// A host that was taken out of the stack may still be up, and only this machine can't reach it.
+// A host that was removed from the stack may still be up, and only unreachable from this machine.
 func TestANodeThatServesElsewhereIsNotCreatedAgain(t *testing.T) {
-	view := serving(3)
-	nodeOf(view, 3).Container = plan.Known(false)
-	desired := wanted(plan.ScopeDeployment, 1, 2, 3)
-	check(t, []scenario{{name: "it serves on a host that is not the stack's", view: view, desired: desired,
-		refused: []plan.RefusalKind{plan.RunsElsewhere}}})
-	assert.Contains(t, plan.Plan(*view, desired).Refusals[0].Text(), "Switch that host off")
+	state := serving(3)
+	nodeOf(state, 3).Container = plan.Known(false)
+	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+	checkScenarios(t,
+		[]scenario{{name: "the node is serving on a host outside the stack", state: state, desired: desired,
+			refusals: []plan.RefusalKind{plan.RunsElsewhere}}})
+	assert.Contains(t, plan.Plan(*state, desired).Refusals[0].Text(), "Switch that host off")
 	desired.Moves = []plan.NodeName{desired.Nodes[2].Name}
-	assert.Empty(t, plan.Plan(*view, desired).Refusals, "its old host answers")
+	assert.Empty(t, plan.Plan(*state, desired).Refusals, "a move from a reachable host is allowed")
 }
 
-// The node of a replaced host starts again with its host. Its replicas are out of date, and the new node of
-// its name votes with others.
-func TestAContainerDoesNotStartBesideANodeOfItsName(t *testing.T) {
-	// Nothing runs in its own container, and the others see it run.
-	view := in(serving(3), plan.StateUnknown, 3)
-	desired := wanted(plan.ScopeStart, 1, 2, 3)
+// When a replaced host comes back, its old node starts again. That node's replicas are out of date, and a
+// new node with the same name is already voting.
+func TestNodeDoesNotStartWhileItsNameIsInUse(t *testing.T) {
+	// RabbitMQ is not running in this container, but the other members report the node as running.
+	state := withNodeState(serving(3), plan.StateUnknown, 3)
+	desired := desiredStack(plan.ScopeStart, 1, 2, 3)
 	desired.Self = desired.Nodes[2].Name
-	decision := plan.Plan(*view, desired)
+	decision := plan.Plan(*state, desired)
 	assert.Empty(t, decision.Actions)
 	assert.NotEmpty(t, decision.Waiting)
-	assert.NotEmpty(t, plan.Plan(*in(serving(3), plan.Down, 3), desired).Actions, "the others see it down")
+	assert.NotEmpty(t, plan.Plan(*withNodeState(serving(3), plan.Down, 3), desired).Actions,
+		"the node starts once the others report it as down")
 }
 
-// A node may have joined by connections of its own, and take none. A peer that restarts could not join it.
-func TestARollStopsAtANodeThatCannotBeReached(t *testing.T) {
-	view := serving(3, quorum("orders", 1, 2, 3))
-	nodeOf(view, 2).Unreachable = true
-	deployment := wanted(plan.ScopeDeployment, 1, 2, 3)
-	check(t, []scenario{
-		{name: "it is not back", view: view, desired: of(wanted(plan.ScopeJoin, 1, 2, 3), 2),
+// A node may have joined through outgoing connections while it accepts no incoming ones. A restarting peer
+// could not connect to it.
+func TestRollingRestartStopsAtUnreachableNode(t *testing.T) {
+	state := serving(3, quorum("orders", 1, 2, 3))
+	nodeOf(state, 2).Unreachable = true
+	deployment := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+	checkScenarios(t, []scenario{
+		{name: "its join job waits", state: state, desired: withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 2),
 			waiting: []string{"other nodes can connect to the distribution port of rabbit@rabbit2"}},
-		{name: "it goes first", view: view, desired: deployment,
+		{name: "it is changed first", state: state, desired: deployment,
 			actions: []string{"cancel-reconcile", "change 2", "change 1", "change 3", "form"}},
 	})
-	actions := plan.Plan(*view, deployment).Actions
-	assert.Empty(t, actions[1].Unmet(*view, deployment), "it may be replaced")
-	assert.NotEmpty(t, actions[2].Unmet(*view, deployment), "no other node may")
-	assert.NotEmpty(t, actions[1].Unmet(*in(view, plan.Down, 3), deployment), "it still holds up a majority")
+	actions := plan.Plan(*state, deployment).Actions
+	assert.Empty(t, actions[1].Unmet(*state, deployment), "the unreachable node may be replaced")
+	assert.NotEmpty(t, actions[2].Unmet(*state, deployment), "no other node may be replaced")
+	assert.NotEmpty(t, actions[1].Unmet(*withNodeState(state, plan.Down, 3), deployment),
+		"the majority still depends on the unreachable node")
 }

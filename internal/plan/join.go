@@ -1,12 +1,12 @@
 package plan
 
-// join makes a node a member in good order: in service, in the right cluster, with its replicas back.
-// Nothing is done to a node that was told to stop.
+// join makes a node a healthy member, which means that it is serving, is in the right cluster, and has all
+// its replicas. It does nothing to a node that is being stopped.
 func (p *planner) join() {
 	self := p.Self()
 	switch {
 	case self.Stopping:
-		p.wait(about(NotStopping, self.Name))
+		p.wait(requires(NotStopping, self.Name))
 	case self.Running() && p.InOtherCluster(self):
 		p.rejoinMainCluster(self)
 	case (self.Running() || self.State == AppStopped && p.ClusterID != "") && p.wasForgotten(self):
@@ -14,73 +14,77 @@ func (p *planner) join() {
 	case self.State == Maintenance:
 		p.try(p.revive(self.Name))
 	case self.State == AppStopped:
-		// Its own agent then decides how it starts. That also ends any call that still hangs in the Erlang virtual
-		// machine, such as a reset that must not hit a member later.
+		// After the restart, the node's own agent decides how it starts. The restart also ends any call that is
+		// still hanging in the Erlang VM, such as a reset that must not take effect once the node is a member.
 		p.try(p.restartStopped(self.Name))
 	case self.State != Serving:
-		if self.Member.Is(false) && self.Data.Is(true) && !p.Holds(about(DataOfCluster, self.Name)) {
+		if self.Member.Is(false) && self.Data.Is(true) && !p.Holds(requires(DataOfCluster, self.Name)) {
 			p.notice(Refusal{Kind: ForeignData, Rule: RuleOnlyCopy, Nodes: []NodeName{self.Name}})
 		}
 		p.noticeMajorityLost()
-		p.wait(about(Serves, self.Name))
+		p.wait(requires(Serves, self.Name))
 	case self.Unreachable:
-		p.wait(about(Reachable, self.Name))
+		p.wait(requires(Reachable, self.Name))
 	case !self.Member.Is(true):
 		p.noticeMajorityLost()
-		p.wait(about(IsMember, self.Name))
+		p.wait(requires(IsMember, self.Name))
 	default:
 		p.restoreReplicas(self.Name)
 		p.removeOrphanedReplicas()
 	}
 }
 
-// noticeMajorityLost gives notice of nodes with data whose cluster does not serve while at least as many have
-// none: they may wait for members whose data are gone.
+// noticeMajorityLost adds a notice if the cluster has no majority and at least as many nodes are empty as
+// have data. The nodes with data may be waiting for members whose data is gone.
 func (p *planner) noticeMajorityLost() {
 	if p.ClusterServes("") {
 		return
 	}
-	var data []NodeName
+	var withData []NodeName
 	empty := 0
 	for _, want := range p.Want.Nodes {
 		switch n := p.Node(want.Name); {
 		case n.Data.Is(true):
-			data = append(data, n.Name)
+			withData = append(withData, n.Name)
 		case n.Data.Is(false):
 			empty++
 		}
 	}
-	if len(data) > 0 && empty >= len(data) {
-		p.notice(Refusal{Kind: FoundingOverData, Rule: RuleOnlyCopy, Nodes: data})
+	if len(withData) > 0 && empty >= len(withData) {
+		p.notice(Refusal{Kind: FoundingOverData, Rule: RuleOnlyCopy, Nodes: withData})
 	}
 }
 
-// wasForgotten reports whether the cluster has removed a node while it was cut off, or while RabbitMQ was
-// stopped on it. Its data are out of date and it can't start with them. That is settled when its container
-// starts again.
+// wasForgotten reports whether a node was removed from the cluster while it was partitioned or while
+// RabbitMQ was stopped on it. Its data is out of date, and it cannot start with that data. The agent
+// resolves this when the container restarts.
 func (p *planner) wasForgotten(self Node) bool {
-	return self.Member.Is(false) && self.Data.Is(true) && p.Holds(about(DataOfCluster, self.Name))
+	return self.Member.Is(false) && self.Data.Is(true) && p.Holds(requires(DataOfCluster, self.Name))
 }
 
-// rejoinMainCluster moves a node from a cluster of its own to that of the others. It is drained before it is
-// looked at for the last time, so that nobody gives it a queue between the look and the reset.
+// rejoinMainCluster moves a node from a cluster of its own into the main cluster. The node is drained
+// before the final check, so that no client can declare a queue on it between the check and the reset.
 func (p *planner) rejoinMainCluster(self Node) {
 	reset := p.resetNode(self.Name)
-	if kind := p.resetRefusal(self); kind != "" &&
-		p.refuse(Refusal{Kind: kind, Rule: RuleOnlyCopy, Nodes: []NodeName{self.Name}}) {
+	kind := p.resetRefusal(self)
+	refused := false
+	if kind != "" {
+		refused = p.refuse(Refusal{Kind: kind, Rule: RuleOnlyCopy, Nodes: []NodeName{self.Name}})
+	}
+	if refused {
 		if self.State == Maintenance {
 			p.try(p.revive(self.Name))
 		}
 		return
 	}
 	if self.State == Serving && p.rules.has(RuleDurable) {
-		p.try(Action{Verb: DrainNode, Node: self.Name, Needs: []Condition{about(NotStopping, self.Name)}})
+		p.try(Action{Verb: DrainNode, Node: self.Name, Needs: []Condition{requires(NotStopping, self.Name)}})
 		return
 	}
 	p.try(reset)
 }
 
-// resetRefusal says what keeps a node from being reset.
+// resetRefusal returns the reason why a node must not be reset, or an empty kind if there is none.
 func (p *planner) resetRefusal(self Node) RefusalKind {
 	if self.Alone.Is(false) {
 		return OtherCluster
@@ -91,42 +95,44 @@ func (p *planner) resetRefusal(self Node) RefusalKind {
 	return ""
 }
 
-// restoreReplicas gives a node its replicas back: those that only need time, those that the cluster remembers
-// it has lost, and those that the cluster still expects from it.
+// restoreReplicas restores a node's replicas. It waits for replicas that are catching up, adds replicas
+// that are recorded as lost, and replaces replicas that are still members of their queue but have lost
+// their data.
 func (p *planner) restoreReplicas(self NodeName) {
 	if p.waitUnlessListed() {
 		return
 	}
 	lost := setOf(p.Remembered(self))
-	there := map[QueueID]bool{}
-	var gone []*Queue
+	existing := map[QueueID]bool{}
+	var toReplace []*Queue
 	for i := range p.Queues {
 		q := &p.Queues[i]
 		if !q.Replicated() {
 			continue
 		}
-		there[q.QueueID] = true
-		r, member := q.On(self)
+		existing[q.QueueID] = true
+		r, hasReplica := q.On(self)
 		switch {
-		case !member && !lost[q.QueueID]:
-		case p.unhealthy(q):
-		case member && (r.Lost || !p.rules.has(RuleReplicas) && !r.Available()):
-			gone = append(gone, q)
-		case !member && p.postponed(q, self):
-		case !member:
+		case !hasReplica && !lost[q.QueueID]:
+		case p.skipIfUnhealthy(q):
+		case hasReplica && (r.Lost || !p.rules.has(RuleReplicas) && !r.Available()):
+			toReplace = append(toReplace, q)
+		case !hasReplica && p.postponeIfUnsafe(q, self):
+		case !hasReplica:
 			p.try(p.addReplica(q, self))
 		case !r.Available():
-			p.wait(RuleRemembered.ofQueue(ReplicaCaughtUp, self, q.QueueID))
+			p.wait(RuleRemembered.forQueue(ReplicaCaughtUp, self, q.QueueID))
 		}
 	}
-	p.replaceLost(self, gone)
-	p.clearRestored(self, there)
+	p.replaceLost(self, toReplace)
+	p.clearRestored(self, existing)
 }
 
-// postponed reports whether a replica can't be restored yet, because other nodes of its queue lack theirs. It
-// stays remembered, and the restore of the others must not wait for it.
-func (p *planner) postponed(q *Queue, self NodeName) bool {
-	if q.countVoters(noNode).complete() || len(p.Unmet(p.addReplica(q, self))) == 0 {
+// postponeIfUnsafe reports whether a replica cannot be restored yet because other replicas of its queue are
+// unavailable, and adds a notice if so. The replica stays in the record of lost replicas, and does not
+// delay the restore of the others.
+func (p *planner) postponeIfUnsafe(q *Queue, self NodeName) bool {
+	if q.countVoters(noNode).allAvailable() || len(p.Unmet(p.addReplica(q, self))) == 0 {
 		return false
 	}
 	p.notice(Refusal{Kind: ReplicaPostponed, Rule: RuleRemembered, Nodes: []NodeName{self},
@@ -134,16 +140,16 @@ func (p *planner) postponed(q *Queue, self NodeName) bool {
 	return true
 }
 
-// replaceLost removes the replicas of which a node has lost the data, once it is remembered that the node had
-// them.
-func (p *planner) replaceLost(node NodeName, gone []*Queue) {
-	remembered := p.Remembered(node)
-	if all := union(remembered, queueIDs(gone)); len(all) > len(remembered) && p.rules.has(RuleRemembered) {
+// replaceLost removes the replicas whose data a node has lost. It first records them as lost, so that they
+// are added again later.
+func (p *planner) replaceLost(node NodeName, toReplace []*Queue) {
+	recorded := p.Remembered(node)
+	if all := union(recorded, queueIDs(toReplace)); len(all) > len(recorded) && p.rules.has(RuleRemembered) {
 		p.Actions = nil
-		p.try(p.remember(node, all))
+		p.try(p.recordLost(node, all))
 		return
 	}
-	for _, q := range gone {
+	for _, q := range toReplace {
 		p.try(p.removeLost(q, node))
 	}
 }
@@ -156,28 +162,29 @@ func queueIDs(queues []*Queue) []QueueID {
 	return ids
 }
 
-// clearRestored drops from memory what the node has back, when all that can be restored is. What is in queues
-// that are not healthy stays.
-func (p *planner) clearRestored(self NodeName, there map[QueueID]bool) {
-	remembered := p.Remembered(self)
-	if len(remembered) == 0 || p.rules.has(RuleRemembered) && p.busy() {
+// clearRestored removes restored replicas from the node's record of lost replicas, once everything that can
+// be restored has been. Replicas of unhealthy queues stay in the record.
+func (p *planner) clearRestored(self NodeName, existing map[QueueID]bool) {
+	recorded := p.Remembered(self)
+	if len(recorded) == 0 || p.rules.has(RuleRemembered) && p.hasPendingWork() {
 		return
 	}
 	var remaining []QueueID
-	for _, id := range remembered {
-		back := p.Holds(Condition{Predicate: ReplicaCaughtUp, Node: self, Queue: id})
-		if there[id] && p.rules.has(RuleRemembered) && !back {
+	for _, id := range recorded {
+		restored := p.Holds(Condition{Predicate: ReplicaCaughtUp, Node: self, Queue: id})
+		if existing[id] && p.rules.has(RuleRemembered) && !restored {
 			remaining = append(remaining, id)
 		}
 	}
-	if len(remaining) < len(remembered) {
-		p.try(p.remember(self, remaining))
+	if len(remaining) < len(recorded) {
+		p.try(p.recordLost(self, remaining))
 	}
 }
 
-// unhealthy reports whether nothing can be done about a queue's replicas, and reports that. Nothing else
-// waits for such a queue. An election does not count, because it ends soon.
-func (p *planner) unhealthy(q *Queue) bool {
+// skipIfUnhealthy reports whether a queue's replicas cannot be changed at present. A queue that is electing
+// a leader is waited for, because elections end quickly. Any other unhealthy queue only causes a notice,
+// and blocks nothing else.
+func (p *planner) skipIfUnhealthy(q *Queue) bool {
 	switch {
 	case q.Electing:
 		p.wait(Condition{Predicate: QueueElected, Queue: q.QueueID})

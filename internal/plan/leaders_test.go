@@ -10,7 +10,8 @@ import (
 	"warren/internal/plan"
 )
 
-// ledBy are quorum queues on three nodes, of which each number leads one.
+// ledBy returns one quorum queue for each argument, with replicas on three nodes and the given node as its
+// leader.
 func ledBy(leaders ...int) []plan.Queue {
 	var queues []plan.Queue
 	for i, leader := range leaders {
@@ -26,25 +27,26 @@ func TestANodeThatCameBackTakesItsShareOfLeaders(t *testing.T) {
 	behind := quorum("behind", 1, 2, 3)
 	behind.Replicas[2].CaughtUp = plan.Known(false)
 	for name, test := range map[string]struct {
-		view *plan.State
-		want map[plan.NodeName]int
+		state *plan.State
+		want  map[plan.NodeName]int
 	}{
-		"the last of a roll": {serving(3, ledBy(1, 1, 1, 2, 2, 2)...),
+		"last node of a rolling restart": {serving(3, ledBy(1, 1, 1, 2, 2, 2)...),
 			map[plan.NodeName]int{rabbit(1): 1, rabbit(2): 1}},
-		"from the one with most":    {serving(3, ledBy(1, 1, 1, 1, 2)...), map[plan.NodeName]int{rabbit(1): 2}},
-		"one queue stays":           {serving(3, ledBy(1)...), nil},
-		"it leads something":        {serving(3, ledBy(1, 1, 1, 1, 3)...), nil},
-		"no replica there":          {serving(3, elsewhere, elsewhere, elsewhere), nil},
-		"its replicas lag":          {serving(3, behind, behind, behind), nil},
-		"classic queues can't move": {serving(3, classic("a", 1), classic("b", 1), classic("c", 1)), nil},
-		"no queues":                 {serving(3), nil},
+		"takes from the busiest node": {serving(3, ledBy(1, 1, 1, 1, 2)...),
+			map[plan.NodeName]int{rabbit(1): 2}},
+		"a single queue keeps its leader": {serving(3, ledBy(1)...), nil},
+		"already leads a queue":           {serving(3, ledBy(1, 1, 1, 1, 3)...), nil},
+		"has no replicas":                 {serving(3, elsewhere, elsewhere, elsewhere), nil},
+		"its replicas lag":                {serving(3, behind, behind, behind), nil},
+		"classic queues cannot move":      {serving(3, classic("a", 1), classic("b", 1), classic("c", 1)), nil},
+		"no queues":                       {serving(3), nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			taken := plan.TakeLeaders(*test.view, of(wanted(plan.ScopeJoin, 1, 2, 3), 3))
-			assert.Len(t, taken, len(test.want))
+			transfers := plan.TakeLeaders(*test.state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3))
+			assert.Len(t, transfers, len(test.want))
 			for from, count := range test.want {
-				assert.Len(t, taken[from], count, from)
-				for _, a := range taken[from] {
+				assert.Len(t, transfers[from], count, from)
+				for _, a := range transfers[from] {
 					assert.Equal(t, []plan.NodeName{from, rabbit(3)}, []plan.NodeName{a.Node, a.Target})
 				}
 			}
@@ -56,7 +58,7 @@ func TestBalancedLeadersDifferByAtMostOne(t *testing.T) {
 	for _, leaders := range [][]int{{1, 1, 1, 1, 1, 1, 1}, {1, 1, 1, 1, 2, 2, 2, 3}, {1, 2, 3, 3}} {
 		state := serving(3, ledBy(leaders...)...)
 		leads := state.Leaders()
-		for from, actions := range plan.BalanceLeaders(*state, wanted(plan.ScopeJoin, 1, 2, 3)) {
+		for from, actions := range plan.BalanceLeaders(*state, desiredStack(plan.ScopeJoin, 1, 2, 3)) {
 			for _, a := range actions {
 				leads[from]--
 				leads[a.Target]++

@@ -14,17 +14,18 @@ func TestTheImpactOfAStop(t *testing.T) {
 	state := serving(3, quorum("three", 1, 2, 3), quorum("two", 1, 2), quorum("elsewhere", 1),
 		classic("here", 2), classic("there", 1), transient)
 	assert.Equal(t, plan.Impact{
-		LoseMajority: []plan.QueueID{id("two")}, Unavailable: []plan.QueueID{id("here")},
-		Deleted: []plan.QueueID{id("transient")},
+		LoseMajority: []plan.QueueID{queueID("two")}, Unavailable: []plan.QueueID{queueID("here")},
+		Deleted: []plan.QueueID{queueID("transient")},
 	}, plan.ImpactOfStop(*state, rabbit(2)))
 
-	assert.Equal(t, []plan.NodeName{rabbit(3)}, plan.ImpactOfStop(*in(state, plan.Down, 3), rabbit(2)).Down)
+	assert.Equal(t, []plan.NodeName{rabbit(3)},
+		plan.ImpactOfStop(*withNodeState(state, plan.Down, 3), rabbit(2)).Down)
 }
 
-func TestAStartWaitsForTheReplicasOfItsNode(t *testing.T) {
+func TestStartWaitsForReplicasToCatchUp(t *testing.T) {
 	behind := quorum("behind", 1, 2, 3)
 	behind.Replicas[2].CaughtUp = plan.Known(false)
-	state, desired := *serving(3, behind), wanted(plan.ScopeJoin, 1, 2, 3)
+	state, desired := *serving(3, behind), desiredStack(plan.ScopeJoin, 1, 2, 3)
 	assert.Len(t, plan.CatchingUp(state, desired, []plan.NodeName{rabbit(3)}), 1)
 	assert.Empty(t, plan.CatchingUp(state, desired, []plan.NodeName{rabbit(2)}))
 }

@@ -2,31 +2,31 @@ package plan
 
 import "encoding/json"
 
-// Maybe is a fact that may be unknown, because nobody who knows it answered. The zero value is unknown. In
-// JSON, unknown is null.
+// Maybe is a value that may be unknown because it could not be observed. The zero value is unknown. In
+// JSON, an unknown value is null.
 type Maybe[T comparable] struct {
 	value T
 	known bool
 }
 
-// Known is a fact that is known.
+// Known returns a Maybe with a known value.
 func Known[T comparable](value T) Maybe[T] { return Maybe[T]{value: value, known: true} }
 
-// Get returns the fact, and whether it is known.
+// Get returns the value, and whether it is known.
 func (m Maybe[T]) Get() (value T, known bool) { return m.value, m.known }
 
-// Is reports whether the fact is known and has this value.
+// Is reports whether m is known and equal to value.
 func (m Maybe[T]) Is(value T) bool { return m.known && m.value == value }
 
-// Or returns the fact, or a default if it is unknown.
-func (m Maybe[T]) Or(unknown T) T {
+// Or returns the value, or fallback if the value is unknown.
+func (m Maybe[T]) Or(fallback T) T {
 	if m.known {
 		return m.value
 	}
-	return unknown
+	return fallback
 }
 
-// MarshalJSON writes null for what is unknown.
+// MarshalJSON encodes an unknown value as null.
 func (m Maybe[T]) MarshalJSON() ([]byte, error) {
 	if !m.known {
 		return []byte("null"), nil
@@ -34,7 +34,7 @@ func (m Maybe[T]) MarshalJSON() ([]byte, error) {
 	return json.Marshal(m.value)
 }
 
-// UnmarshalJSON reads null as unknown.
+// UnmarshalJSON decodes null as an unknown value.
 func (m *Maybe[T]) UnmarshalJSON(data []byte) error {
 	*m = Maybe[T]{}
 	if string(data) == "null" {

@@ -12,35 +12,38 @@ import (
 	"warren/test/model"
 )
 
-// dice make the choices of a schedule by a seed: the same ones each time.
-type dice struct{ *rand.Rand }
+// randomChooser makes the choices of a schedule from a seeded random source, so that the schedule is
+// reproducible.
+type randomChooser struct{ *rand.Rand }
 
-func (d dice) Choose(_ string, n int) int { return d.IntN(n) }
+func (d randomChooser) Choose(_ string, n int) int { return d.IntN(n) }
 
-func run(seed uint64, planner model.Planner) model.Result {
-	return model.Run(dice{rand.New(rand.NewPCG(seed, 0))}, planner)
+func runSchedule(seed uint64, planner model.Planner) model.Result {
+	return model.Run(randomChooser{rand.New(rand.NewPCG(seed, 0))}, planner)
 }
 
-// TestEveryRuleIsNeeded: a planner that lacks any one rule breaks it, within so many schedules.
+// TestEveryRuleIsNeeded checks that a planner without any one of the rules violates that rule within
+// mutantSchedules schedules.
 func TestEveryRuleIsNeeded(t *testing.T) {
 	for rule, name := range map[plan.Rule]string{
 		plan.RuleMajority: "majority", plan.RuleReplicas: "replicas", plan.RuleDurable: "durable",
-		plan.RuleOneAtATime: "one at a time", plan.RuleOnlyCopy: "only copy", plan.RuleRemembered: "remembered",
+		plan.RuleOneAtATime: "one at a time", plan.RuleOnlyCopy: "only copy", plan.RuleRemembered: "record lost",
 		plan.RuleRefusal: "refusal", plan.RuleOwner: "owner",
 	} {
 		t.Run(fmt.Sprintf("%d, %s", rule, name), func(t *testing.T) {
 			t.Parallel()
-			itself := fmt.Sprintf("rule %d: ", rule)
+			prefix := fmt.Sprintf("rule %d: ", rule)
 			for seed := range uint64(mutantSchedules) {
-				mutant := run(seed, plan.PlanWithout(rule))
-				if !strings.HasPrefix(mutant.Violation, itself) {
+				mutant := runSchedule(seed, plan.PlanWithout(rule))
+				if !strings.HasPrefix(mutant.Violation, prefix) {
 					continue
 				}
 				t.Logf("caught by schedule %d: %s", seed, mutant.Violation)
-				assert.Empty(t, run(seed, plan.Plan).Violation, "what is caught is not what the whole planner does, too")
+				assert.Empty(t, runSchedule(seed, plan.Plan).Violation,
+					"the unmodified planner must pass the same schedule")
 				return
 			}
-			assert.Failf(t, "not caught", "within %d schedules", mutantSchedules)
+			assert.Failf(t, "the mutant was not caught", "no violation in %d schedules", mutantSchedules)
 		})
 	}
 }

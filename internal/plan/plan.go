@@ -4,10 +4,10 @@ import (
 	"slices"
 )
 
-// Plan decides what to do in a state for what is desired.
+// Plan decides what to do next to bring the observed state s to the desired state d.
 func Plan(s State, d Desired) Decision { return planWith(allRules, s, d) }
 
-// planWith plans by some of the rules only.
+// planWith is like [Plan], but only enforces the given rules.
 func planWith(rules ruleSet, s State, d Desired) Decision {
 	p := &planner{Evaluator: NewEvaluator(s, d), rules: rules}
 	switch d.Scope {
@@ -25,44 +25,47 @@ func planWith(rules ruleSet, s State, d Desired) Decision {
 	return p.Decision
 }
 
-// A ruleSet is the rules that a planner keeps. All are kept, except by tests that show what each is good for.
+// ruleSet is the set of rules that a planner enforces. Only the mutation tests disable a rule, to show that
+// it is needed.
 type ruleSet uint16
 
 const allRules ruleSet = 1<<(RuleOwner+1) - 1
 
 func (s ruleSet) has(r Rule) bool { return s&(1<<r) != 0 }
 
-// planner collects a decision.
+// planner builds a Decision.
 type planner struct {
 	*Evaluator
 	rules ruleSet
 	Decision
 }
 
-// needs returns those of the conditions whose rules the planner keeps.
-func (p *planner) needs(conditions ...Condition) []Condition {
+// enforced returns the conditions that belong to an enforced rule.
+func (p *planner) enforced(conditions ...Condition) []Condition {
 	return slices.DeleteFunc(conditions, func(c Condition) bool { return !p.rules.has(c.Rule) })
 }
 
-// of is a condition about a node that serves the rule.
-func (r Rule) of(predicate Predicate, node NodeName) Condition {
+// forNode returns a condition on a node that belongs to rule r.
+func (r Rule) forNode(predicate Predicate, node NodeName) Condition {
 	return Condition{Predicate: predicate, Rule: r, Node: node}
 }
 
-// ofQueue is a condition about a queue and a node that serves the rule.
-func (r Rule) ofQueue(predicate Predicate, node NodeName, queue QueueID) Condition {
+// forQueue returns a condition on a queue and a node that belongs to rule r.
+func (r Rule) forQueue(predicate Predicate, node NodeName, queue QueueID) Condition {
 	return Condition{Predicate: predicate, Rule: r, Node: node, Queue: queue}
 }
 
-// about is a condition of the kind that makes an action possible at all, whatever the rules are.
-func about(predicate Predicate, node NodeName) Condition {
+// requires returns a condition that belongs to no rule, because the action is not possible at all without
+// it.
+func requires(predicate Predicate, node NodeName) Condition {
 	return Condition{Predicate: predicate, Node: node}
 }
 
-// do adds an action to the decision.
-func (p *planner) do(a Action) { p.Actions = append(p.Actions, a) }
+// add adds an action to the decision without checking its preconditions.
+func (p *planner) add(a Action) { p.Actions = append(p.Actions, a) }
 
-// try adds an action if its conditions hold; otherwise it waits for those that do not.
+// try adds an action if its preconditions hold, and otherwise waits for the unmet ones. It reports whether
+// it added the action.
 func (p *planner) try(a Action) bool {
 	if unmet := p.Unmet(a); len(unmet) > 0 {
 		for _, c := range unmet {
@@ -70,28 +73,28 @@ func (p *planner) try(a Action) bool {
 		}
 		return false
 	}
-	p.do(a)
+	p.add(a)
 	return true
 }
 
-// byQueue turns a condition about all queues on a node into those about the queues that do not meet it, so
-// that they are named.
+// byQueue expands a condition on all the queues of a node into one condition for each queue that does not
+// meet it, so that the operator sees the queues' names.
 func (p *planner) byQueue(c Condition) []Condition {
-	each, ok := map[Predicate]Predicate{QueuesKeepMajority: QueueKeepsMajority,
+	perQueue, ok := map[Predicate]Predicate{QueuesKeepMajority: QueueKeepsMajority,
 		QueuesKeepWanted: QueueKeepsWanted}[c.Predicate]
 	if !ok {
 		return []Condition{c}
 	}
-	var named []Condition
+	var unmet []Condition
 	for _, id := range p.ReplicasOn(c.Node) {
-		if of := c.Rule.ofQueue(each, c.Node, id); !p.Holds(of) {
-			named = append(named, of)
+		if condition := c.Rule.forQueue(perQueue, c.Node, id); !p.Holds(condition) {
+			unmet = append(unmet, condition)
 		}
 	}
-	if len(named) == 0 { // the queues are not known
+	if len(unmet) == 0 { // The queues are unknown.
 		return []Condition{c}
 	}
-	return named
+	return unmet
 }
 
 func (p *planner) wait(conditions ...Condition) {
@@ -102,9 +105,9 @@ func (p *planner) wait(conditions ...Condition) {
 	}
 }
 
-// waitUnlessListed waits until the cluster's queues are listed, and reports whether it does wait.
+// waitUnlessListed adds a wait if the cluster's queues could not be listed, and reports whether it did.
 func (p *planner) waitUnlessListed() bool {
-	c := about(Listed, "")
+	c := requires(Listed, "")
 	if p.Holds(c) {
 		return false
 	}
@@ -112,43 +115,47 @@ func (p *planner) waitUnlessListed() bool {
 	return true
 }
 
-// busy reports whether something is to be done or waited for before anything else.
-func (p *planner) busy() bool { return len(p.Actions) > 0 || len(p.Waiting) > 0 }
+// hasPendingWork reports whether the decision already contains an action or a wait.
+func (p *planner) hasPendingWork() bool { return len(p.Actions) > 0 || len(p.Waiting) > 0 }
 
-// refuse refuses, by a rule that is kept, and reports whether it did.
+// refuse adds a refusal if its rule is enforced, and reports whether it did.
 func (p *planner) refuse(r Refusal) bool {
 	if !p.rules.has(r.Rule) {
 		return false
 	}
-	r.Ask, r.Stack = p.Answering(), p.Want.Stack
+	r.Ask = p.Answering()
+	r.Stack = p.Want.Stack
 	p.Refusals = append(p.Refusals, r)
 	return true
 }
 
-// notice gives notice of something, once.
+// notice adds a notice, unless the decision already contains it.
 func (p *planner) notice(r Refusal) {
-	r.Ask, r.Stack = p.Answering(), p.Want.Stack
-	if !slices.ContainsFunc(p.Notices, func(n Refusal) bool {
+	r.Ask = p.Answering()
+	r.Stack = p.Want.Stack
+	isDuplicate := slices.ContainsFunc(p.Notices, func(n Refusal) bool {
 		return n.Kind == r.Kind && slices.Equal(n.Nodes, r.Nodes) && slices.Equal(n.Queues, r.Queues)
-	}) {
+	})
+	if !isDuplicate {
 		p.Notices = append(p.Notices, r)
 	}
 }
 
-// Decision is what to do now.
+// Decision is the result of [Plan].
 type Decision struct {
-	// Actions are to be done one after the other. They are none if something is refused in a deployment.
+	// Actions lists the actions to run, in order. It is empty if a deployment is refused.
 	Actions []Action
-	// Waiting is what is waited for. It comes by itself, or by what another loop does; when it does not, these
-	// are the reasons to show.
+	// Waiting lists the conditions that the planner is waiting for. They are expected to be met over time or
+	// by another loop. If they are not, they are shown to the operator as the reason.
 	Waiting []Condition
-	// Refusals are what is not done because it would break a rule. They need the operator.
+	// Refusals lists the changes that are not made because they would break a rule. The operator must resolve
+	// them.
 	Refusals []Refusal
-	// Notices are what is wrong and holds up nothing, such as a queue that is half deleted.
+	// Notices lists problems that do not block anything, such as a half-deleted queue.
 	Notices []Refusal
 }
 
-// Done reports whether all is as desired.
+// Done reports whether the desired state has been reached.
 func (d Decision) Done() bool {
 	return len(d.Actions) == 0 && len(d.Waiting) == 0 && len(d.Refusals) == 0
 }

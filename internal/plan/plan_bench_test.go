@@ -7,7 +7,7 @@ import (
 	"warren/internal/plan"
 )
 
-// BenchmarkPlan plans with 1,000 quorum queues and 10,000 classic ones.
+// BenchmarkPlan measures planning for a cluster with 1,000 quorum queues and 10,000 classic queues.
 func BenchmarkPlan(b *testing.B) {
 	var queues []plan.Queue
 	for i := range 1000 {
@@ -16,13 +16,13 @@ func BenchmarkPlan(b *testing.B) {
 	for i := range 10_000 {
 		queues = append(queues, classic(fmt.Sprintf("classic%d", i), 1+i%3))
 	}
-	view := *serving(3, queues...)
+	state := *serving(3, queues...)
 	for _, scope := range []plan.Scope{plan.ScopeStart, plan.ScopeStop, plan.ScopeJoin,
 		plan.ScopeReconcile, plan.ScopeDeployment} {
 		b.Run(string(scope), func(b *testing.B) {
-			d := of(wanted(scope, 1, 2, 3), 2)
+			d := withSelf(desiredStack(scope, 1, 2, 3), 2)
 			for b.Loop() {
-				plan.Plan(view, d)
+				plan.Plan(state, d)
 			}
 		})
 	}

@@ -2,121 +2,137 @@ package plan
 
 import "slices"
 
-// The predicates.
+// Each comment below states when the predicate holds. Node and Queue refer to the fields of the
+// [Condition].
 const (
-	// Serves: Node is in service, by its own word.
+	// IsServing holds if Node itself reports that it is serving clients.
 	Serves Predicate = "Serves"
-	// Reachable: other nodes can connect to Node.
+	// Reachable holds if other nodes can connect to Node.
 	Reachable Predicate = "Reachable"
-	// Runs: RabbitMQ runs on Node.
+	// IsRunning holds if RabbitMQ is running on Node.
 	Runs Predicate = "Runs"
-	// NotRunning: RabbitMQ does not run on Node yet, or any more.
+	// NotRunning holds if RabbitMQ is not yet running on Node, or is no longer running.
 	NotRunning Predicate = "NotRunning"
-	// Stopped: RabbitMQ does not run on Node, so that nothing can reach what is on it.
+	// Stopped holds if RabbitMQ is known to be stopped on Node, so that nothing can reach its queues.
 	Stopped Predicate = "Stopped"
-	// PeersSeeStopped: the other members see that RabbitMQ does not run on Node.
+	// PeersSeeStopped holds if the other members report that RabbitMQ is not running on Node.
 	PeersSeeStopped Predicate = "SeenStopped"
-	// Drained: Node is in maintenance mode, so that no client is connected to it and no queue is placed there.
+	// Drained holds if Node is in maintenance mode, so that no clients are connected and no queues are placed
+	// on it.
 	Drained Predicate = "Drained"
-	// NotStopping: nobody has told Node to stop.
+	// NotStopping holds if Node has not been asked to stop.
 	NotStopping Predicate = "NotStopping"
-	// DataKnown: it is known whether Node has data.
+	// DataKnown holds if it is known whether Node has data.
 	DataKnown Predicate = "DataSeen"
-	// HasNoData: Node has none.
+	// HasNoData holds if Node is known to have no data.
 	HasNoData Predicate = "HasNoData"
-	// Listed: the cluster's queues and what it remembers could be read in full.
+	// QueuesListed holds if all queues and the record of lost replicas could be read.
 	Listed Predicate = "Listed"
-	// IsMember: Node is a member of the cluster.
+	// IsMember holds if Node is a member of the cluster.
 	IsMember Predicate = "IsMember"
-	// IsNoMember: Node is certainly no member of the cluster.
+	// IsNotMember holds if Node is known not to be a member of the cluster.
 	IsNoMember Predicate = "IsNoMember"
-	// Leaves: Node is none of the stack's.
+	// IsLeaving holds if Node is not part of the stack.
 	Leaves Predicate = "Leaves"
 
-	// ClusterServes: a cluster runs, with a majority of its members.
+	// ClusterHasMajority holds if a cluster is running with a majority of its members.
 	ClusterServes Predicate = "ClusterServes"
-	// KeepsMajority: every group keeps a majority when Node stops; more than that where waiting gives more. A
-	// queue that has none although all its nodes serve does not count.
+	// KeepsMajority holds if every Raft group keeps a majority when Node stops. A bare majority is not enough
+	// if waiting could bring back another voter. Queues that have no majority even though all their nodes are
+	// serving are ignored.
 	KeepsMajority Predicate = "KeepsMajority"
-	// ClusterKeepsMajority: most members but Node run, and one of them leads the metadata store, or there is a
-	// majority to elect it, so that the cluster can forget Node.
+	// ClusterKeepsMajority holds if the cluster can remove Node. A majority of the other members must be
+	// running, and must include the leader of the metadata store or be able to elect one.
 	ClusterKeepsMajority Predicate = "ClusterKeepsMajority"
-	// QueueKeepsMajority: Queue has a majority now, and keeps one when its replica on Node is removed.
+	// QueueKeepsMajority holds if Queue has a majority now, and keeps it when its replica on Node is removed.
 	QueueKeepsMajority Predicate = "QueueKeepsMajority"
-	// QueuesKeepMajority: the same for every queue with a replica on Node.
+	// QueuesKeepMajority holds if QueueKeepsMajority holds for every queue with a replica on Node.
 	QueuesKeepMajority Predicate = "QueuesKeepMajority"
-	// QueueCanGrow: Queue has a majority, and keeps one when a new replica counts before it has caught up.
+	// QueueCanGrow holds if Queue has a majority, and keeps it if a new replica becomes a voter before it has
+	// caught up.
 	QueueCanGrow Predicate = "QueueCanGrow"
-	// NoVoter: no queue has a replica on Node that would count as if it had what it has lost.
+	// NoStaleVoter holds if no queue still lists a replica on Node. Such a replica would vote as if it still
+	// had the data that it has lost.
 	NoVoter Predicate = "NoVoter"
 
-	// QueueElected: Queue does not elect a leader.
+	// QueueNotElecting holds if Queue is not electing a leader.
 	QueueElected Predicate = "QueueElected"
-	// NoAlarm: a node that could take a replica of Queue has no resource alarm.
+	// NoAlarm holds if at least one node that could take a replica of Queue has no resource alarm.
 	NoAlarm Predicate = "NoAlarm"
-	// QueueSettled: no replica of Queue is still to be promoted, so that its replicas may change.
+	// NoPendingPromotion holds if no replica of Queue is waiting to be promoted to voter, so that its
+	// membership may be changed.
 	QueueSettled Predicate = "QueueSettled"
-	// ReplicaCaughtUp: the replica of Queue on Node is a voter and has caught up.
+	// ReplicaCaughtUp holds if the replica of Queue on Node is a voter and has caught up.
 	ReplicaCaughtUp Predicate = "ReplicaCaughtUp"
-	// ReplicaUnneeded: the replica of Queue on Node has to go: it is lost, or its node leaves or is no member.
+	// ReplicaUnneeded holds if the replica of Queue on Node must be removed, because it is lost, or because
+	// its node is leaving or is not a member.
 	ReplicaUnneeded Predicate = "ReplicaUnneeded"
-	// QueueKeepsWanted: Queue has as many caught-up voters as wanted without its replica on Node, or that is
-	// none.
+	// QueueKeepsReplicaCount holds if Queue has the desired number of caught-up voters without its replica on
+	// Node, or if that replica is not online.
 	QueueKeepsWanted Predicate = "QueueKeepsWanted"
-	// QueuesKeepWanted: the same for every queue with a replica on Node.
+	// QueuesKeepReplicaCount holds if QueueKeepsReplicaCount holds for every queue with a replica on Node.
 	QueuesKeepWanted Predicate = "QueuesKeepWanted"
 
-	// NothingDurable: no durable queue lives on Node alone.
+	// NoDurableQueues holds if no durable queue exists only on Node.
 	NothingDurable Predicate = "NothingDurable"
-	// NoReplicas: no queue or stream has a replica on Node.
+	// NoReplicas holds if no queue or stream has a replica on Node.
 	NoReplicas Predicate = "NoReplicas"
-	// NothingOwn: Node is in a cluster of its own, alone and without queues.
+	// AloneWithoutQueues holds if Node is the only member of its cluster and has no queues.
 	NothingOwn Predicate = "NothingOwn"
 
-	// DownOrOthersServe: Node is known not to serve as a member, or all other members do. One that its peers
-	// can't reach does not count as serving.
+	// DownOrOthersServe holds if Node is known not to be a serving member, or if all other members are
+	// serving. A node that its peers cannot reach does not count as serving.
 	DownOrOthersServe Predicate = "DownOrOthersServe"
-	// DownOrKeepsMajority: Node is known not to run as a member, or every group keeps a majority without it.
+	// DownOrKeepsMajority holds if Node is known not to be a running member, or if every Raft group keeps a
+	// majority without it.
 	DownOrKeepsMajority Predicate = "DownOrKeepsMajority"
 
-	// NoDataElsewhere: no seed but Node has data or may have some, and no other node is known to have some. The
-	// nodes that are no seeds change without the others being told; a deployment asks for the data of all.
+	// NoDataElsewhere holds if all other seeds are known to be empty, and no other node is known to have data.
+	// Agents are not informed when non-seed nodes are added or removed, so only a deployment checks the data
+	// of all nodes.
 	NoDataElsewhere Predicate = "NoDataElsewhere"
-	// NoStrayCluster: the cluster that runs has several members, or all nodes run that are known to have data
-	// of another one. Otherwise it may be a node that somebody has reset, and the other one the stack's.
+	// NoStrayCluster holds if the running cluster has several members, or if all nodes that are known to have
+	// data from another cluster are running. Otherwise the running cluster may be a node that was reset
+	// manually, and the other cluster may be the real one.
 	NoStrayCluster Predicate = "NoStrayCluster"
-	// FoundingAllowed: the stack had no data when Node's container was created.
+	// BootstrapAllowed holds if the stack had no data when Node's container was created.
 	FoundingAllowed Predicate = "FoundingAllowed"
-	// DataOfCluster: the data of Node are those of a former member of this cluster, which let it go.
+	// DataFromThisCluster holds if Node's data comes from this cluster, from the time before the node was
+	// removed from it.
 	DataOfCluster Predicate = "DataOfCluster"
 
-	// ReplicasRemembered: the cluster remembers every queue of which Node has a replica.
+	// LostReplicasRecorded holds if every replica on Node is in the cluster's record of lost replicas.
 	ReplicasRemembered Predicate = "ReplicasRemembered"
-	// ReplicaRemembered: the cluster remembers that Node has had a replica of Queue.
+	// LostReplicaRecorded holds if the replica of Queue on Node is in the cluster's record of lost replicas.
 	ReplicaRemembered Predicate = "ReplicaRemembered"
-	// NothingForgotten: Node has back what is remembered of it and is not among the action's queues, or the
-	// queue is gone, or the node is not the stack's.
+	// RecordStaysComplete holds if the action only drops entries from Node's record of lost replicas that are
+	// no longer needed. That is the case if the replica is restored, the queue is deleted, or Node is not part
+	// of the stack.
 	NothingForgotten Predicate = "NothingForgotten"
 
-	// OneVersion: all members run, and run the same version.
+	// SameVersion holds if all members are running the same version.
 	OneVersion Predicate = "OneVersion"
-	// SeriesFits: the image can take over the data of Node, if it is known what wrote them. A container's label
-	// tells; where there is none, the node's own agent looks before it starts.
+	// SeriesCompatible holds if the image can use Node's data, or if the version that wrote the data is
+	// unknown. That version comes from a label on the container. If there is no label, the node's agent checks
+	// the data before it starts RabbitMQ.
 	SeriesFits Predicate = "SeriesFits"
-	// Owned: Node's volume was created from this stack's state, or there is none.
+	// OwnedByStack holds if Node's volume was created from this stack's Pulumi state, or if there is no
+	// volume.
 	Owned Predicate = "Owned"
-	// LetGo: the operator destroys the stack, or Node is none of the stack's and the cluster has let it go.
+	// RemovedFromCluster holds if Node is neither part of the stack nor a member of the cluster, or if the
+	// stack is being destroyed.
 	LetGo Predicate = "LetGo"
 )
 
-// predicates define the predicates. What is unknown makes a predicate false.
+// predicates contains the implementation of each predicate. A predicate is false if it depends on an
+// unknown value.
 var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 	Serves:          func(e *Evaluator, c Condition) bool { return e.Node(c.Node).State == Serving },
 	Reachable:       func(e *Evaluator, c Condition) bool { return e.Node(c.Node).inService() },
 	Runs:            func(e *Evaluator, c Condition) bool { return e.Node(c.Node).Running() },
 	NotRunning:      func(e *Evaluator, c Condition) bool { return !e.Node(c.Node).Running() },
-	Stopped:         stopped,
-	PeersSeeStopped: stopped,
+	Stopped:         isStopped,
+	PeersSeeStopped: isStopped,
 	Drained:         func(e *Evaluator, c Condition) bool { return e.Node(c.Node).State == Maintenance },
 	NotStopping:     func(e *Evaluator, c Condition) bool { return !e.Node(c.Node).Stopping },
 	DataKnown: func(e *Evaluator, c Condition) bool {
@@ -132,24 +148,27 @@ var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 	ClusterServes:        func(e *Evaluator, _ Condition) bool { return e.ClusterServes("") },
 	KeepsMajority:        keepsMajority,
 	ClusterKeepsMajority: func(e *Evaluator, c Condition) bool { return e.ClusterServes(c.Node) },
-	QueueKeepsMajority:   ofQueue((*Evaluator).queueKeepsMajority),
-	QueuesKeepMajority:   ofQueuesOn((*Evaluator).queueKeepsMajority),
-	QueueCanGrow:         ofQueue(queueCanGrow),
-	NoVoter:              ofQueuesOn(func(e *Evaluator, q *Queue, _ NodeName) bool { return e.HalfDeleted(q) }),
+	QueueKeepsMajority:   queuePredicate((*Evaluator).queueKeepsMajority),
+	QueuesKeepMajority:   allQueuesPredicate((*Evaluator).queueKeepsMajority),
+	QueueCanGrow:         queuePredicate(queueCanGrow),
+	NoVoter: allQueuesPredicate(func(e *Evaluator, q *Queue,
+		_ NodeName) bool {
+		return e.HalfDeleted(q)
+	}),
 
-	QueueElected:     ofQueue(func(_ *Evaluator, q *Queue, _ NodeName) bool { return !q.Electing }),
-	NoAlarm:          ofQueue(noAlarm),
-	QueueSettled:     ofQueue(queueSettled),
-	ReplicaCaughtUp:  ofQueue(replicaCaughtUp),
-	ReplicaUnneeded:  ofQueue(replicaUnneeded),
-	QueueKeepsWanted: ofQueue((*Evaluator).queueKeepsWanted),
-	QueuesKeepWanted: ofQueuesOn((*Evaluator).queueKeepsWanted),
+	QueueElected:     queuePredicate(func(_ *Evaluator, q *Queue, _ NodeName) bool { return !q.Electing }),
+	NoAlarm:          queuePredicate(noAlarm),
+	QueueSettled:     queuePredicate(noPendingPromotion),
+	ReplicaCaughtUp:  queuePredicate(replicaCaughtUp),
+	ReplicaUnneeded:  queuePredicate(replicaUnneeded),
+	QueueKeepsWanted: queuePredicate((*Evaluator).queueKeepsReplicaCount),
+	QueuesKeepWanted: allQueuesPredicate((*Evaluator).queueKeepsReplicaCount),
 
 	NothingDurable: func(e *Evaluator, c Condition) bool {
 		return e.QueuesKnown && len(e.DurableOn(c.Node)) == 0
 	},
-	NoReplicas: ofQueuesOn(func(*Evaluator, *Queue, NodeName) bool { return false }),
-	NothingOwn: nothingOwn,
+	NoReplicas: allQueuesPredicate(func(*Evaluator, *Queue, NodeName) bool { return false }),
+	NothingOwn: aloneWithoutQueues,
 
 	DownOrOthersServe: func(e *Evaluator, c Condition) bool {
 		n := e.Node(c.Node)
@@ -163,16 +182,16 @@ var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 	NoDataElsewhere: noDataElsewhere,
 	NoStrayCluster:  noStrayCluster,
 	FoundingAllowed: func(e *Evaluator, _ Condition) bool { return !e.Want.HadData },
-	DataOfCluster:   dataOfCluster,
+	DataOfCluster:   dataFromThisCluster,
 
-	ReplicasRemembered: replicasRemembered,
+	ReplicasRemembered: lostReplicasRecorded,
 	ReplicaRemembered: func(e *Evaluator, c Condition) bool {
 		return slices.Contains(e.Remembered(c.Node), c.Queue)
 	},
 
-	OneVersion: oneVersion,
+	OneVersion: sameVersion,
 	SeriesFits: func(e *Evaluator, c Condition) bool { return e.SeriesFits(e.Node(c.Node)) },
-	Owned:      owned,
+	Owned:      ownedByStack,
 	LetGo: func(e *Evaluator, c Condition) bool {
 		return e.Want.Destroy || !e.Want.Has(c.Node) && e.Node(c.Node).Member.Is(false)
 	},
@@ -181,13 +200,13 @@ var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 // Holds reports whether a condition holds.
 func (e *Evaluator) Holds(c Condition) bool { return predicates[c.Predicate](e, c) }
 
-// Unmet returns the conditions of the action that do not hold of a state. Ask it of a fresh one right before
-// the act. A state with a fresh look at the action's own node and queue does.
+// Unmet returns the action's preconditions that do not hold in a state. Call it with a fresh state just
+// before running the action. It is enough if the action's own node and queue have been observed again.
 func (a Action) Unmet(s State, d Desired) []Condition {
 	return NewEvaluator(s, d).Unmet(a)
 }
 
-// Unmet are the conditions of an action that do not hold.
+// Unmet returns the preconditions of an action that do not hold.
 func (e *Evaluator) Unmet(a Action) []Condition {
 	var unmet []Condition
 	for _, c := range a.Needs {
@@ -198,18 +217,18 @@ func (e *Evaluator) Unmet(a Action) []Condition {
 	return unmet
 }
 
-// ofQueue makes a predicate of one that is about a queue and a node. It is false of a queue that is not
-// there.
-func ofQueue(f func(*Evaluator, *Queue, NodeName) bool) func(*Evaluator, Condition) bool {
+// queuePredicate turns a check on a queue and a node into a predicate. The predicate is false if the queue
+// does not exist.
+func queuePredicate(f func(*Evaluator, *Queue, NodeName) bool) func(*Evaluator, Condition) bool {
 	return func(e *Evaluator, c Condition) bool {
 		q, found := e.Queue(c.Queue)
 		return found && f(e, &q, c.Node)
 	}
 }
 
-// ofQueuesOn makes a predicate that is true if all replicated queues with a replica on the node are known and
-// fulfil one.
-func ofQueuesOn(f func(*Evaluator, *Queue, NodeName) bool) func(*Evaluator, Condition) bool {
+// allQueuesPredicate returns a predicate that holds if the queues are known, and f is true for every
+// replicated queue with a replica on the node.
+func allQueuesPredicate(f func(*Evaluator, *Queue, NodeName) bool) func(*Evaluator, Condition) bool {
 	return func(e *Evaluator, c Condition) bool {
 		if !e.QueuesKnown {
 			return false
@@ -223,18 +242,18 @@ func ofQueuesOn(f func(*Evaluator, *Queue, NodeName) bool) func(*Evaluator, Cond
 	}
 }
 
-func stopped(e *Evaluator, c Condition) bool {
+func isStopped(e *Evaluator, c Condition) bool {
 	state := e.Node(c.Node).State
 	return state == AppStopped || state == Down
 }
 
-// ClusterServes reports whether most members run without a node, and the metadata store can be changed
-// without it.
+// ClusterHasMajority reports whether a majority of the members is running and the metadata store accepts
+// changes. If without is not empty, that node is left out of the cluster.
 func (e *Evaluator) ClusterServes(without NodeName) bool {
 	running, members := 0, 0
 	for i := range e.Nodes {
 		n := &e.Nodes[i]
-		if n.Name == without || n.Member.Is(false) { // one that may be a member counts
+		if n.Name == without || n.Member.Is(false) { // A node whose membership is unknown counts.
 			continue
 		}
 		members++
@@ -249,8 +268,8 @@ func (e *Evaluator) ClusterServes(without NodeName) bool {
 	if store.countVoters(func(n NodeName) bool { return n == without }).hasMajority() {
 		return true
 	}
-	// A leader stays one when its last follower stops, and commits by itself that it is alone: so two become
-	// one.
+	// A leader remains the leader when its last follower stops, and can commit that follower's removal by
+	// itself. This is how a cluster of two shrinks to one.
 	return without != "" && store.Leader != "" && store.Leader != without && e.Node(store.Leader).Running()
 }
 
@@ -267,8 +286,8 @@ func keepsMajority(e *Evaluator, c Condition) bool {
 	return !slices.ContainsFunc(groups, func(g Group) bool { return !e.groupSurvives(g, c.Node) })
 }
 
-// isStuck reports whether a queue has no majority although all nodes with its replicas serve. Waiting does
-// not help it, and a restart takes nothing from it.
+// isStuck reports whether a queue has no majority even though all the nodes with its replicas are serving.
+// Waiting does not help such a queue, and a restart does not make it worse.
 func (e *Evaluator) isStuck(q *Queue) bool {
 	return q.Leaderless() && !slices.ContainsFunc(q.Replicas, func(r Replica) bool {
 		_, known := r.Online.Get()
@@ -276,16 +295,17 @@ func (e *Evaluator) isStuck(q *Queue) bool {
 	})
 }
 
-// groupSurvives reports whether a group may do without its replica on a node for a while. What other nodes
-// have that are about to stop does not count.
+// groupSurvives reports whether a group's replica on a node may be stopped temporarily. Replicas on other
+// nodes that are about to stop do not count as available.
 func (e *Evaluator) groupSurvives(g Group, node NodeName) bool {
 	r, found := g.On(node)
 	if !found || r.Online.Is(false) || r.Voter.Is(false) {
 		return true
 	}
-	c := g.countVoters(func(n NodeName) bool { return n != node && e.leaving(n) })
+	c := g.countVoters(func(n NodeName) bool { return n != node && e.isAboutToStop(n) })
 	if !r.Available() {
-		// It has not caught up yet: without it the rest is what it is. It must be enough already.
+		// The replica has not caught up, so stopping it does not change the count. The other voters must already
+		// be a majority.
 		return c.hasMajority()
 	}
 	return c.survivesPause()
@@ -296,17 +316,18 @@ func (e *Evaluator) queueKeepsMajority(q *Queue, node NodeName) bool {
 	if !found {
 		return true
 	}
-	gone := func(n NodeName) bool { return n == node }
-	now, then := q.countVoters(noNode), q.countVoters(gone)
+	isRemoved := func(n NodeName) bool { return n == node }
+	before := q.countVoters(noNode)
+	after := q.countVoters(isRemoved)
 	if !r.Voter.Is(false) {
-		then.voters--
+		after.voters--
 	}
-	return q.Leader != "" && now.hasMajority() && then.voters > 0 && then.hasMajority()
+	return q.Leader != "" && before.hasMajority() && after.voters > 0 && after.hasMajority()
 }
 
 func queueCanGrow(_ *Evaluator, q *Queue, _ NodeName) bool {
 	c := q.countVoters(noNode)
-	return q.Leader != "" && c.hasMajority() && (c.complete() || c.available >= majority(c.voters+1))
+	return q.Leader != "" && c.hasMajority() && (c.allAvailable() || c.available >= majority(c.voters+1))
 }
 
 func noAlarm(e *Evaluator, q *Queue, _ NodeName) bool {
@@ -315,7 +336,7 @@ func noAlarm(e *Evaluator, q *Queue, _ NodeName) bool {
 	})
 }
 
-func queueSettled(_ *Evaluator, q *Queue, _ NodeName) bool {
+func noPendingPromotion(_ *Evaluator, q *Queue, _ NodeName) bool {
 	return q.Leader != "" && !slices.ContainsFunc(q.Replicas, func(r Replica) bool {
 		return !r.Voter.Is(true) && !r.Lost
 	})
@@ -331,43 +352,43 @@ func replicaUnneeded(e *Evaluator, q *Queue, node NodeName) bool {
 	return found && (r.Lost || !e.Want.Has(node) || e.Node(node).Member.Is(false) || e.Node(node).Data.Is(false))
 }
 
-func (e *Evaluator) queueKeepsWanted(q *Queue, node NodeName) bool {
+func (e *Evaluator) queueKeepsReplicaCount(q *Queue, node NodeName) bool {
 	r, found := q.On(node)
-	return !found || !r.Online.Is(true) || e.ready(q, node) >= e.Wanted(q)
+	return !found || !r.Online.Is(true) || e.countAvailable(q, node) >= e.Wanted(q)
 }
 
-// DurableOn are the durable queues that live on a node alone.
+// DurableQueuesOnlyOn returns the durable queues that exist only on the given node.
 func (e *Evaluator) DurableOn(node NodeName) []QueueID {
 	var ids []QueueID
-	stays := func(n NodeName) bool { return e.Want.Has(n) }
+	remains := func(n NodeName) bool { return e.Want.Has(n) }
 	for i := range e.Queues {
-		if q := &e.Queues[i]; q.isDurable() && q.livesOn(node, stays) {
+		if q := &e.Queues[i]; q.isDurable() && q.existsOnlyOn(node, remains) {
 			ids = append(ids, q.QueueID)
 		}
 	}
 	return ids
 }
 
-func nothingOwn(e *Evaluator, c Condition) bool {
+func aloneWithoutQueues(e *Evaluator, c Condition) bool {
 	n := e.Node(c.Node)
 	return n.Alone.Is(true) && n.OwnQueues.Is(0)
 }
 
-// othersServe reports whether all members that the stack keeps serve, the node and those on hosts that are
-// unreachable excepted.
+// othersServe reports whether all the members that remain in the stack are serving. It ignores the
+// condition's own node and nodes on unreachable hosts.
 func othersServe(e *Evaluator, c Condition) bool {
 	return !slices.ContainsFunc(e.Want.Nodes, func(n DesiredNode) bool {
-		return n.Name != c.Node && !slices.Contains(e.Want.Unreachable, n.Name) && e.Node(n.Name).missing()
+		return n.Name != c.Node && !slices.Contains(e.Want.Unreachable, n.Name) && e.Node(n.Name).isMissing()
 	})
 }
 
-// missing reports whether a node that is a member, or may be one, does not serve.
-func (n Node) missing() bool { return !n.inService() && !n.Member.Is(false) && !n.IsNew() }
+// isMissing reports whether a node that is or may be a member is not serving.
+func (n Node) isMissing() bool { return !n.inService() && !n.Member.Is(false) && !n.IsNew() }
 
-// inService reports whether a node serves clients, and its peers can connect to it.
+// inService reports whether a node is serving clients and its peers can connect to it.
 func (n Node) inService() bool { return n.State == Serving && !n.Unreachable }
 
-// IsNew reports whether a node was never there: the cluster does not know it, and it has no data.
+// IsNew reports whether a node has never run, which means that it is not a known member and has no data.
 func (n Node) IsNew() bool { return !n.Member.Is(true) && n.Data.Is(false) && !n.Running() }
 
 func noDataElsewhere(e *Evaluator, c Condition) bool {
@@ -379,57 +400,59 @@ func noDataElsewhere(e *Evaluator, c Condition) bool {
 	return !slices.ContainsFunc(e.Nodes, func(n Node) bool { return n.Name != c.Node && n.Data.Is(true) })
 }
 
-// noStrayCluster does not ask for the data of nodes that do not answer: those that are yet to be created do
-// not either. Of clusters that run, [MainCluster] has chosen.
+// noStrayCluster ignores nodes that do not respond, because they cannot be distinguished from nodes that
+// have not been created yet. It also ignores running nodes, because [MainCluster] has already chosen
+// between their clusters.
 func noStrayCluster(e *Evaluator, _ Condition) bool {
 	return len(e.Members) > 1 || !slices.ContainsFunc(e.Nodes, func(n Node) bool {
 		return !n.Running() && n.Data.Is(true) && n.ClusterID.Or("") != "" && e.InOtherCluster(n)
 	})
 }
 
-func dataOfCluster(e *Evaluator, c Condition) bool {
+func dataFromThisCluster(e *Evaluator, c Condition) bool {
 	id, known := e.Node(c.Node).ClusterID.Get()
 	return known && id != "" && id == e.ClusterID
 }
 
-func replicasRemembered(e *Evaluator, c Condition) bool {
+func lostReplicasRecorded(e *Evaluator, c Condition) bool {
 	if !e.QueuesKnown || !e.LostKnown {
 		return false
 	}
-	remembered := setOf(e.Remembered(c.Node))
+	recorded := setOf(e.Remembered(c.Node))
 	for i := range e.Queues {
-		if q := &e.Queues[i]; q.Replicated() && q.Has(c.Node) && !remembered[q.QueueID] {
+		if q := &e.Queues[i]; q.Replicated() && q.Has(c.Node) && !recorded[q.QueueID] {
 			return false
 		}
 	}
 	return true
 }
 
-// holdsFor reports whether a condition of an action holds. One is about all that the action does not name, so
-// that the condition alone can't tell it.
+// holdsFor reports whether a precondition of an action holds. RecordStaysComplete depends on the action's
+// list of queues, so it cannot be evaluated from the condition alone.
 func (e *Evaluator) holdsFor(a Action, c Condition) bool {
 	if c.Predicate == NothingForgotten {
-		return e.nothingForgotten(a)
+		return e.recordStaysComplete(a)
 	}
 	return e.Holds(c)
 }
 
-// nothingForgotten reports whether a node has back what an action stops to remember of it.
-func (e *Evaluator) nothingForgotten(a Action) bool {
+// recordStaysComplete reports whether every replica that an action drops from the record of lost replicas
+// has been restored or is no longer needed.
+func (e *Evaluator) recordStaysComplete(a Action) bool {
 	if !e.QueuesKnown || !e.LostKnown {
 		return false
 	}
-	named := setOf(a.Queues)
+	kept := setOf(a.Queues)
 	for _, id := range e.Remembered(a.Node) {
 		q, found := e.Queue(id)
-		if e.Want.Has(a.Node) && !named[id] && found && !replicaCaughtUp(e, &q, a.Node) {
+		if e.Want.Has(a.Node) && !kept[id] && found && !replicaCaughtUp(e, &q, a.Node) {
 			return false
 		}
 	}
 	return true
 }
 
-func oneVersion(e *Evaluator, _ Condition) bool {
+func sameVersion(e *Evaluator, _ Condition) bool {
 	for _, n := range e.Members {
 		version, known := n.Version.Get()
 		if !known || !n.Running() || !e.Members[0].Version.Is(version) {
@@ -439,13 +462,13 @@ func oneVersion(e *Evaluator, _ Condition) bool {
 	return len(e.Members) > 0
 }
 
-func owned(e *Evaluator, c Condition) bool {
+func ownedByStack(e *Evaluator, c Condition) bool {
 	n := e.Node(c.Node)
 	owner, known := n.Owner.Get()
 	return known && (owner == e.Want.Owner || owner == "") || !known && n.Data.Is(false)
 }
 
-// setOf makes a set of a list.
+// setOf returns the elements of a list as a set.
 func setOf[T comparable](list []T) map[T]bool {
 	set := make(map[T]bool, len(list))
 	for _, x := range list {

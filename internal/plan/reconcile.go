@@ -7,43 +7,57 @@ import (
 	"warren/topology"
 )
 
-// reconcile makes the cluster consist of the stack's nodes and no others, gives queues the replicas they are
-// to have, and enables what an upgrade brought. It does one thing after the other, each when the one before
-// it is seen to be done.
+// reconcile makes the cluster's members match the stack's nodes, gives queues their desired replicas, and
+// enables the feature flags added by an upgrade. Each step is only planned once the previous steps have
+// been observed to be complete.
 func (p *planner) reconcile() {
-	gathered := p.awaitMembers()
-	leavers := p.Leavers()
-	if gathered && len(leavers) > 0 && p.awaitElections() {
-		return
-	}
-	if gathered && p.refuseDeparting() {
-		p.reviveLeavers(leavers)
-		return
-	}
-	for _, step := range []func(){
-		func() { p.waitUnlessListed() },
-		func() { p.startStoppedLeavers(leavers) },
-		func() {
-			p.leave(leavers, func(n Node) bool { return n.State == Down })
-			p.removeOrphanedReplicas()
-			p.grow()
-		},
-		func() { p.leave(leavers, func(n Node) bool { return n.State != Down }) },
-		p.settleLostReplicas,
-		p.enableStableFlags,
-		p.deleteStaleUsers,
-	} {
-		if p.busy() {
+	allServing := p.awaitMembers()
+	leaving := p.Leavers()
+	if allServing && len(leaving) > 0 {
+		electing := p.awaitElections()
+		if electing {
 			return
 		}
-		step()
+	}
+	if allServing {
+		refused := p.refuseDeparting()
+		if refused {
+			p.reviveLeavingNodes(leaving)
+			return
+		}
+	}
+
+	if !p.hasPendingWork() {
+		p.waitUnlessListed()
+	}
+	if !p.hasPendingWork() {
+		p.startLeavingNodes(leaving)
+	}
+	if !p.hasPendingWork() {
+		p.removeFirst(leaving, func(n Node) bool { return n.State == Down })
+		p.removeOrphanedReplicas()
+		p.grow()
+	}
+	if !p.hasPendingWork() {
+		p.removeFirst(leaving, func(n Node) bool { return n.State != Down })
+	}
+	if !p.hasPendingWork() {
+		p.settleLostReplicas()
+	}
+	if !p.hasPendingWork() {
+		p.enableStableFlags()
+	}
+	if !p.hasPendingWork() {
+		p.deleteStaleUsers()
 	}
 }
 
-// awaitMembers reports whether all nodes of the stack serve as members of one cluster. A node that was about
-// to leave, and that the stack wants back, is put into service again. A seed that did not reach the others in
-// time has founded a cluster of its own. Its join job may have ended before there was another one, so it is
-// moved here.
+// awaitMembers reports whether all the stack's nodes are serving as members of one cluster, and otherwise
+// adds the actions and waits that get them there.
+//
+// A node that was drained for removal and has been added back to the stack is revived. A seed that did not
+// reach the other seeds in time has formed its own cluster. Its join job may have finished before the main
+// cluster existed, so the seed is moved to the main cluster here.
 func (p *planner) awaitMembers() bool {
 	for _, n := range p.Want.Nodes {
 		node := p.Node(n.Name)
@@ -51,20 +65,20 @@ func (p *planner) awaitMembers() bool {
 		case node.Running() && p.InOtherCluster(node) && !node.Stopping:
 			p.rejoinMainCluster(node)
 		case node.State == AppStopped && node.Member.Is(false) && p.ClusterID != "" && !node.Stopping:
-			p.try(p.restartStopped(n.Name)) // its reset was cut short
+			p.try(p.restartStopped(n.Name)) // Its reset was interrupted.
 		case node.State == Maintenance && node.Member.Is(true) && !node.Stopping:
 			p.try(p.revive(n.Name))
 		case node.State != Serving:
-			p.wait(about(Serves, n.Name))
+			p.wait(requires(Serves, n.Name))
 		case !node.Member.Is(true):
-			p.wait(about(IsMember, n.Name))
+			p.wait(requires(IsMember, n.Name))
 		}
 	}
-	return !p.busy()
+	return !p.hasPendingWork()
 }
 
-// awaitElections waits for queues that elect a leader, and reports whether there are any. What is seen of
-// them is no reason to refuse anything.
+// awaitElections waits for the queues that are electing a leader, and reports whether there are any. The
+// state of their replicas is temporary, so it must not cause a refusal.
 func (p *planner) awaitElections() bool {
 	for i := range p.Queues {
 		if q := &p.Queues[i]; q.Electing {
@@ -74,9 +88,9 @@ func (p *planner) awaitElections() bool {
 	return p.Electing()
 }
 
-// reviveLeavers puts nodes back into service that were about to leave.
-func (p *planner) reviveLeavers(leavers []Node) {
-	for _, n := range leavers {
+// reviveLeavingNodes puts nodes that were about to be removed back into service.
+func (p *planner) reviveLeavingNodes(leaving []Node) {
+	for _, n := range leaving {
 		switch n.State {
 		case Maintenance:
 			p.try(p.revive(n.Name))
@@ -86,19 +100,19 @@ func (p *planner) reviveLeavers(leavers []Node) {
 	}
 }
 
-// startStoppedLeavers starts RabbitMQ on nodes that are to leave and on which somebody stopped it: their
-// replicas are needed until there are others.
-func (p *planner) startStoppedLeavers(leavers []Node) {
-	for _, n := range leavers {
+// startLeavingNodes starts RabbitMQ on leaving nodes on which it was stopped. Their replicas are needed
+// until they have been replaced.
+func (p *planner) startLeavingNodes(leaving []Node) {
+	for _, n := range leaving {
 		if n.State == AppStopped && len(p.ReplicasOn(n.Name)) > 0 {
 			p.try(p.startApp(n.Name))
 		}
 	}
 }
 
-// grow gives queues and streams the replicas they lack among the stack's nodes, one at a time, and waits
-// until each votes. New replicas go where the fewest are. What is still to be done about a queue comes
-// first, and holds up no other queue.
+// grow adds the missing replicas of queues and streams on the stack's nodes. It adds one replica per queue
+// at a time, and waits until that replica is a voter. New replicas go to the node with the fewest replicas.
+// A queue with pending work is skipped, and does not block the other queues.
 func (p *planner) grow() {
 	busy := map[QueueID]bool{}
 	for _, a := range p.Actions {
@@ -118,15 +132,15 @@ func (p *planner) grow() {
 	}
 	for i := range p.Queues {
 		q := &p.Queues[i]
-		if !q.Replicated() || busy[q.QueueID] || p.unhealthy(q) {
+		if !q.Replicated() || busy[q.QueueID] || p.skipIfUnhealthy(q) {
 			continue
 		}
 		for _, r := range q.Replicas {
 			if p.Want.Has(r.Node) && !r.Available() {
-				p.wait(p.needs(RuleReplicas.ofQueue(ReplicaCaughtUp, r.Node, q.QueueID))...)
+				p.wait(p.enforced(RuleReplicas.forQueue(ReplicaCaughtUp, r.Node, q.QueueID))...)
 			}
 		}
-		if p.placed(q) < p.Wanted(q) {
+		if p.countPlaced(q) < p.Wanted(q) {
 			p.growQueue(q, load)
 		}
 	}
@@ -143,44 +157,53 @@ func (p *planner) growQueue(q *Queue, load map[NodeName]int) {
 		p.wait(Condition{Predicate: NoAlarm, Queue: q.QueueID})
 		return
 	}
-	had := func(n NodeName) int { // first comes a node that is to get its replica back in any case
+	// A node that has lost a replica of this queue comes first, because it gets that replica back in any case.
+	priority := func(n NodeName) int {
 		if slices.Contains(p.Remembered(n), q.QueueID) {
 			return 0
 		}
 		return 1
 	}
-	to := slices.MinFunc(candidates, func(a, b NodeName) int {
-		return cmp.Or(cmp.Compare(had(a), had(b)), cmp.Compare(load[a], load[b]))
+	target := slices.MinFunc(candidates, func(a, b NodeName) int {
+		return cmp.Or(cmp.Compare(priority(a), priority(b)), cmp.Compare(load[a], load[b]))
 	})
-	if p.try(p.addReplica(q, to)) {
-		load[to]++
+	added := p.try(p.addReplica(q, target))
+	if added {
+		load[target]++
 	}
 }
 
-// leave removes the first of some nodes. It drains the node, removes its replicas, stops RabbitMQ there, and
-// looks a last time at what is left before the cluster forgets the node.
-func (p *planner) leave(leavers []Node, which func(Node) bool) {
-	i := slices.IndexFunc(leavers, which)
+// removeFirst plans the next step in removing the first leaving node that matches. The node is drained, its
+// replicas are removed, and RabbitMQ is stopped on it. After a final check of the remaining queues, the
+// node is removed from the cluster.
+func (p *planner) removeFirst(leaving []Node, matches func(Node) bool) {
+	i := slices.IndexFunc(leaving, matches)
 	if i < 0 {
 		return
 	}
-	leaver := leavers[i]
+	node := leaving[i]
 	switch {
-	case leaver.Stopping && leaver.Running():
-		p.wait(about(Stopped, leaver.Name))
-	case leaver.State == Serving:
-		p.try(p.drainLeaver(leaver.Name))
-	case leaver.State == Maintenance:
-		if !p.removeReplicas(leaver.Name) && !p.try(p.stopLeaver(leaver.Name)) &&
-			p.Metadata.Group.Leader == leaver.Name {
-			p.try(p.revive(leaver.Name)) // to drain it again, which hands the leadership over
+	case node.Stopping && node.Running():
+		p.wait(requires(Stopped, node.Name))
+	case node.State == Serving:
+		p.try(p.drainLeaving(node.Name))
+	case node.State == Maintenance:
+		hasReplicas := p.removeReplicas(node.Name)
+		if hasReplicas {
+			return
 		}
-	case leaver.State == AppStopped || leaver.State == Down:
-		if !p.removeReplicas(leaver.Name) {
-			p.try(p.forgetLeaver(leaver.Name))
+		canStop := p.try(p.stopLeaving(node.Name))
+		if !canStop && p.Metadata.Group.Leader == node.Name {
+			// Revive the node so that it is drained again, which transfers the leadership of the metadata store.
+			p.try(p.revive(node.Name))
+		}
+	case node.State == AppStopped || node.State == Down:
+		hasReplicas := p.removeReplicas(node.Name)
+		if !hasReplicas {
+			p.try(p.forgetLeaving(node.Name))
 		}
 	default:
-		p.wait(about(Serves, leaver.Name))
+		p.wait(requires(Serves, node.Name))
 	}
 }
 
@@ -195,10 +218,10 @@ func (p *planner) removeReplicas(node NodeName) (found bool) {
 	return found
 }
 
-// removeOrphanedReplicas removes replicas on nodes that are no longer members, because they only weaken their
-// queues. If the node is in the stack, it gets them back when it is a member again.
+// removeOrphanedReplicas removes replicas on nodes that are no longer members, because they only weaken
+// their queues. If the node is still part of the stack, its replicas are restored when it rejoins.
 func (p *planner) removeOrphanedReplicas() {
-	if p.busy() {
+	if p.hasPendingWork() {
 		return
 	}
 	byNode := map[NodeName][]*Queue{}
@@ -229,28 +252,29 @@ func (p *planner) removeOrphanedReplicas() {
 	}
 }
 
-// settleLostReplicas restores the replicas that join jobs had to postpone. It drops what is remembered of
-// nodes that have left: their queues have got other replicas.
+// settleLostReplicas restores the replicas that the join jobs had to postpone. It also deletes the records
+// of nodes that have left, because their queues have replicas on other nodes by now.
 func (p *planner) settleLostReplicas() {
 	for _, l := range p.Lost {
 		switch {
 		case p.Want.Has(l.Node):
 			p.restoreReplicas(l.Node)
 		case !p.Node(l.Node).Member.Is(true) && len(l.Queues) > 0:
-			p.try(p.remember(l.Node, nil))
+			p.try(p.recordLost(l.Node, nil))
 		}
 	}
 }
 
-// enableStableFlags enables the stable feature flags that a newer version brought, once all members have it.
+// enableStableFlags enables the stable feature flags added by a new version, once all members run that
+// version.
 func (p *planner) enableStableFlags() {
 	if len(p.DisabledFlags()) > 0 {
 		p.try(p.enableFlags())
 	}
 }
 
-// deleteStaleUsers deletes the users whom an earlier configuration of the stack named, such as a former
-// administrator.
+// deleteStaleUsers deletes the users from a previous configuration of the stack, such as an administrator
+// that has been renamed.
 func (p *planner) deleteStaleUsers() {
 	if len(p.Want.Users) == 0 {
 		return

@@ -8,105 +8,114 @@ import (
 	"warren/topology"
 )
 
-// Refusal says that something is not done, why, and what the operator can do about it. Text renders it.
+// Refusal explains why the planner does not make a change, and what the operator can do about it.
+// [Refusal.Text] renders it.
 type Refusal struct {
 	Kind RefusalKind `json:"kind"`
 	// Rule is the rule that would be broken.
 	Rule Rule `json:"rule"`
-	// Nodes and Queues are what it is about; of a node that can't leave, the first is that node, and others are
-	// what it would take.
+	// Nodes and Queues list the affected nodes and queues. If a node cannot be removed, it comes first,
+	// followed by the nodes that would have to be started.
 	Nodes  []NodeName `json:"nodes,omitempty"`
 	Queues []QueueID  `json:"queues,omitempty"`
-	// Survivors are, for each queue that has lost its majority, a running node whose replica can go on alone;
-	// empty if there is none.
+	// Survivors contains, for each queue that has lost its majority, a running node whose replica can continue
+	// as the only member. The name is empty if there is no such node.
 	Survivors []NodeName `json:"survivors,omitempty"`
-	// From and To are what would change into what: a series, an owner.
+	// From and To are the old and new values of the refused change, such as a series or an owner.
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
 	// Stack is the name of the stack.
 	Stack string `json:"stack,omitempty"`
-	// Ask is a node that answers, for the commands that are advised; empty if none does.
+	// CommandNode is a serving node on which the suggested commands can be run. It is empty if no node is
+	// serving.
 	Ask NodeName `json:"ask,omitempty"`
 }
 
-// RefusalKind is what is refused, or noticed.
+// RefusalKind identifies the reason for a refusal or a notice.
 type RefusalKind string
 
-// The kinds.
+// These are the kinds of refusals and notices.
 const (
-	// ClusterMinority: nodes can't leave a cluster of which most members do not run.
+	// ClusterMinority means that nodes cannot be removed, because a majority of the members is not running.
 	ClusterMinority RefusalKind = "cluster-minority"
-	// NobodyToAsk: nodes are to leave while no cluster with a majority runs.
+	// MembershipUnknown means that nodes would be removed while no cluster with a majority is running to
+	// report its members.
 	NobodyToAsk RefusalKind = "nobody-to-ask"
-	// LastOfMnesia: one node would be left of a cluster with Mnesia.
+	// LastMnesiaNode means that a cluster that uses Mnesia would shrink to a single node.
 	LastOfMnesia RefusalKind = "last-of-mnesia"
-	// QueueMinorityLeaves: a node that leaves has a replica of a queue whose other replicas are mostly offline.
+	// QueueMinorityOnRemoval means that a leaving node has a replica of a queue that has no majority.
 	QueueMinorityLeaves RefusalKind = "queue-minority-leaves"
-	// QueueMinorityRejoins: a node that has lost its data is a voter of a queue whose other replicas are mostly
-	// offline.
+	// QueueMinorityOnRejoin means that a node that has lost its data is a voter in a queue that has no
+	// majority.
 	QueueMinorityRejoins RefusalKind = "queue-minority-rejoins"
-	// HalfDeletedLeaves: a node that leaves is named by a queue that is half deleted.
+	// HalfDeletedOnRemoval means that a leaving node is a member of a half-deleted queue.
 	HalfDeletedLeaves RefusalKind = "half-deleted-leaves"
-	// DurableQueues: durable queues live on a node that leaves, and on no other.
+	// DurableQueuesOnRemoval means that a leaving node has the only copy of some durable queues.
 	DurableQueues RefusalKind = "durable-queues"
-	// DurableQueuesDown: the same of a node that does not run.
+	// DurableQueuesOnDownNode is like DurableQueuesOnRemoval, for a node that is down.
 	DurableQueuesDown RefusalKind = "durable-queues-down"
-	// OtherCluster: a node is in another cluster, with other members.
+	// OtherCluster means that a node is in another cluster that has further members.
 	OtherCluster RefusalKind = "other-cluster"
-	// OwnQueues: a node is in a cluster of its own and has queues.
+	// StandaloneWithQueues means that a node is in a cluster of its own and has queues.
 	OwnQueues RefusalKind = "own-queues"
-	// FoundingOverData: most nodes have lost their data, and those that have some do not run.
+	// BootstrapOverData means that most nodes have lost their data, and the nodes that still have data are not
+	// running.
 	FoundingOverData RefusalKind = "founding-over-data"
-	// NothingKept: no node that has the cluster's data would be kept.
+	// NoDataNodeKept means that every node with the cluster's data would be removed.
 	NothingKept RefusalKind = "nothing-kept"
-	// TypeChange: a disc node would become a RAM node, or the reverse.
+	// TypeChange means that a disc node would become a RAM node, or the reverse.
 	TypeChange RefusalKind = "type-change"
-	// RAMWithKhepri: RAM nodes are wanted in a cluster whose metadata store is Khepri.
+	// RAMWithKhepri means that RAM nodes are configured for a cluster whose metadata store is Khepri.
 	RAMWithKhepri RefusalKind = "ram-with-khepri"
-	// CookieChange: the Erlang cookie would change.
+	// CookieChange means that the Erlang cookie would change.
 	CookieChange RefusalKind = "cookie-change"
-	// DistributionChange: nodes would talk to each other over TLS that do so in plain text, or the reverse.
+	// DistributionChange means that inter-node TLS would be turned on or off.
 	DistributionChange RefusalKind = "distribution-change"
-	// ForeignStack: volumes were made from another state.
+	// ForeignStack means that the volumes were created from a different Pulumi state.
 	ForeignStack RefusalKind = "foreign-stack"
-	// Downgrade: the image is of an older series than the data.
+	// Downgrade means that the image is from an older series than the data.
 	Downgrade RefusalKind = "downgrade"
-	// UpgradeSkips: RabbitMQ supports no upgrade in one step.
+	// UpgradeSkipsSeries means that RabbitMQ does not support the upgrade in a single step.
 	UpgradeSkips RefusalKind = "upgrade-skips"
-	// FlagsDisabled: an upgrade wants feature flags that are not enabled.
+	// FlagsDisabled means that an upgrade requires feature flags that are not enabled.
 	FlagsDisabled RefusalKind = "flags-disabled"
-	// ChangeWhileUnreachable: nodes would be changed that the cluster can't do without while others are
+	// ChangeWhileUnreachable means that nodes would be restarted that the cluster needs while other nodes are
 	// unreachable.
 	ChangeWhileUnreachable RefusalKind = "change-while-away"
-	// DurableQueuesStay: durable queues live on a node that goes to another host, and on no other.
+	// DurableQueuesOnMove means that a node that is moving to another host has the only copy of some durable
+	// queues.
 	DurableQueuesStay RefusalKind = "durable-queues-stay"
-	// RunsElsewhere: a node serves, and no host of the stack has its container.
+	// RunsElsewhere means that a node is serving, but its container is not on any of the stack's hosts.
 	RunsElsewhere RefusalKind = "runs-elsewhere"
 
-	// HalfDeleted is a notice: a queue whose deletion was interrupted.
+	// HalfDeleted is a notice that the deletion of a queue was interrupted.
 	HalfDeleted RefusalKind = "half-deleted"
-	// ForeignData is a notice: a node that does not serve has data, and not those of the running cluster.
+	// ForeignData is a notice that a node is not serving and has data from another cluster.
 	ForeignData RefusalKind = "foreign-data"
-	// ReplicaPostponed is a notice: a node gets a replica back only when other replicas of the queue are well.
+	// ReplicaPostponed is a notice that a replica will only be restored once the queue's other replicas are
+	// healthy.
 	ReplicaPostponed RefusalKind = "replica-postponed"
-	// QueueMinority is a notice: most replicas of a queue are offline.
+	// QueueMinority is a notice that most replicas of a queue are offline.
 	QueueMinority RefusalKind = "queue-minority"
 )
 
-// Text says what is refused, why, and what to do. It is plain text in one paragraph; nothing in it harms a
-// terminal, and its commands can be pasted.
+// Text returns a plain-text explanation of what was refused, why, and what to do. It is safe to print to a
+// terminal, and its commands can be pasted into a shell.
 func (r Refusal) Text() string {
-	render, known := texts[r.Kind]
+	render, known := refusalTexts[r.Kind]
 	if !known {
-		return fmt.Sprintf("%s: %s %s", r.Kind, list(r.Nodes), queueList(r.Queues))
+		return fmt.Sprintf("%s: %s %s", r.Kind, joinWithAnd(r.Nodes), queueList(r.Queues))
 	}
 	return render(r)
 }
 
-// destroy is the command that destroys the stack. Without a name, it would destroy the one that is selected.
-func (r Refusal) destroy() string { return "pulumi destroy --stack " + terminal.ShellQuote(r.Stack) }
+// destroyCommand returns the command that destroys the stack. It names the stack, because Pulumi would
+// otherwise destroy the currently selected one.
+func (r Refusal) destroyCommand() string {
+	return "pulumi destroy --stack " + terminal.ShellQuote(r.Stack)
+}
 
-// containers are the names of nodes' containers.
+// containers returns the container names of the given nodes.
 func (r Refusal) containers(nodes ...NodeName) []string {
 	stack := &topology.Cluster{Stack: r.Stack}
 	containers := make([]string, len(nodes))
@@ -116,169 +125,180 @@ func (r Refusal) containers(nodes ...NodeName) []string {
 	return containers
 }
 
-// Each text says what is not done, why, and what to do.
-var texts = map[RefusalKind]func(Refusal) string{
+// refusalTexts renders each kind of refusal. Every text explains what was not done, why, and what to do.
+var refusalTexts = map[RefusalKind]func(Refusal) string{
 	ClusterMinority: func(r Refusal) string {
-		return fmt.Sprintf("No node can leave the cluster now. Removing a node needs a running majority, but "+
-			"%s %s not run. Start %s first.",
-			list(r.Nodes), plural(len(r.Nodes), "does", "do"), plural(len(r.Nodes), "it", "them"))
+		return fmt.Sprintf("No node can leave the cluster now. Removing a node requires a running majority, but "+
+			"%s %s not running. Start %s first.",
+			joinWithAnd(r.Nodes), plural(len(r.Nodes), "is", "are"), plural(len(r.Nodes), "it", "them"))
 	},
 	NobodyToAsk: func(r Refusal) string {
-		return fmt.Sprintf("%s can't leave: no majority of the cluster is running, so Warren can't check which "+
-			"data only %s. Put %s back into warren:nodes and run `pulumi up`. Remove %s again when the cluster "+
-			"runs.",
-			list(r.Nodes), plural(len(r.Nodes), "this node has", "these nodes have"),
-			plural(len(r.Nodes), "it", "them"), plural(len(r.Nodes), "it", "them"))
+		return fmt.Sprintf("%s cannot leave the cluster: no majority is running, so Warren cannot check which "+
+			"data exists only on %s. Put %[3]s back into warren:nodes and run `pulumi up`. Remove %[3]s again when "+
+			"the cluster is running.",
+			joinWithAnd(r.Nodes), plural(len(r.Nodes), "this node", "these nodes"), plural(len(r.Nodes), "it", "them"))
 	},
 	LastOfMnesia: func(r Refusal) string {
-		return fmt.Sprintf("%s can't be the last node of this cluster: with the metadata store Mnesia, a node "+
-			"pauses when its only peer stops, and then can't remove that peer from the cluster. Keep two nodes or "+
-			"more, or upgrade to a series with Khepri first.",
-			list(r.Nodes))
+		return fmt.Sprintf("%s cannot be the last node of this cluster. With the Mnesia metadata store, a node "+
+			"pauses when its only peer stops, and then cannot remove that peer from the cluster. Keep at least two "+
+			"nodes, or upgrade to a series with Khepri first.",
+			joinWithAnd(r.Nodes))
 	},
 	QueueMinorityLeaves: func(r Refusal) string {
-		return fmt.Sprintf("%s can't leave: it has a replica of %s, and most other replicas are offline, so that "+
-			"the messages can't be copied. Start the missing nodes (%s), or put this one back into warren:nodes.",
-			r.first(), queueList(r.Queues), list(r.Nodes[1:]))
+		return fmt.Sprintf("%s cannot leave the cluster: it has a replica of %s, and most of the other replicas "+
+			"are offline, so the messages cannot be copied. Start the missing nodes (%s), or put this node back "+
+			"into warren:nodes.",
+			r.first(), queueList(r.Queues), joinWithAnd(r.Nodes[1:]))
 	},
 	QueueMinorityRejoins: func(r Refusal) string {
-		way := "Only its old volume can bring a majority back. If that is"
+		advice := "Only its old volume can restore the majority. If that volume is"
 		if len(r.Nodes) > 1 {
-			way = fmt.Sprintf("Start RabbitMQ on the missing nodes (%s). If their data are", list(r.Nodes[1:]))
+			advice = fmt.Sprintf("Start RabbitMQ on the missing nodes (%s). If their data is",
+				joinWithAnd(r.Nodes[1:]))
 		}
-		return fmt.Sprintf("%s has lost its data and can't join again: it is a voter of %s, which has no majority "+
-			"now. %s lost for good, %s", r.first(), queueList(r.Queues), way, r.salvage())
+		return fmt.Sprintf("%s has lost its data and cannot rejoin the cluster: it is a voter in %s, which "+
+			"currently has no majority. %s permanently lost, %s",
+			r.first(), queueList(r.Queues), advice, r.salvageAdvice())
 	},
 	HalfDeletedLeaves: func(r Refusal) string {
-		return fmt.Sprintf("%s can't leave: %s %s half deleted and %s no leader. If you meant to delete %s, "+
-			"finish it:%s",
-			list(r.Nodes), queueList(r.Queues), plural(len(r.Queues), "is", "are"), plural(len(r.Queues), "has",
-				"have"), plural(len(r.Queues), "it", "them"), r.deletions())
+		return fmt.Sprintf("%s cannot leave the cluster: %s %s half deleted and %s no leader. If you meant to "+
+			"delete %s, finish the deletion:%s",
+			joinWithAnd(r.Nodes), queueList(r.Queues), plural(len(r.Queues), "is", "are"),
+			plural(len(r.Queues), "has", "have"), plural(len(r.Queues), "it", "them"), r.deleteCommands())
 	},
 	DurableQueues: func(r Refusal) string {
-		return fmt.Sprintf("%s can't leave: it alone has %s. Warren does not move or delete durable queues. Move "+
-			"%s, or delete what nobody needs. These commands delete a queue only if it is empty and unused:%s",
-			list(r.Nodes), queueList(r.Queues), plural(len(r.Queues), "it", "them"), r.deletions("--if-empty",
-				"--if-unused"))
+		return fmt.Sprintf("%s cannot leave the cluster: it has the only copy of %s. Warren does not move or "+
+			"delete durable queues. Move %s, or delete the queues that you do not need. These commands delete a "+
+			"queue only if it is empty and unused:%s",
+			joinWithAnd(r.Nodes), queueList(r.Queues), plural(len(r.Queues), "it", "them"),
+			r.deleteCommands("--if-empty", "--if-unused"))
 	},
 	DurableQueuesDown: func(r Refusal) string {
-		return fmt.Sprintf("%s can't leave: it alone has %s, and it is down, so that nobody can tell what is in "+
-			"%s. Start it, or put it back into warren:nodes. Only if its data are lost for good, remove it from the "+
-			"cluster together with %s: %s",
-			list(r.Nodes), queueList(r.Queues), plural(len(r.Queues), "it", "them"),
+		return fmt.Sprintf("%s cannot leave the cluster: it has the only copy of %s, and it is down, so Warren "+
+			"cannot check for messages. Start the node, or put it back into warren:nodes. Only if its data is "+
+			"permanently lost, remove it from the cluster together with %s: %s",
+			joinWithAnd(r.Nodes), queueList(r.Queues),
 			plural(len(r.Queues), "that queue", "those queues"), r.command("forget_cluster_node", string(r.first())))
 	},
 	ForeignData: func(r Refusal) string {
-		return fmt.Sprintf("%s has data of another cluster than the one that runs. Warren leaves them alone, "+
-			"because they may be the only copy. If that other cluster is complete, the node starts with it. To make "+
-			"the node a member of this cluster instead, save its volume or make sure that nobody needs it. Then "+
-			"remove its container and its volume, and run `pulumi up`.", list(r.Nodes))
+		return fmt.Sprintf("%s has data from a different cluster than the running one. Warren does not touch "+
+			"that data, because it may be the only copy. If the other cluster is complete, the node starts as part "+
+			"of it. To make the node a member of this cluster instead, back up its volume or make sure that it is "+
+			"not needed. Then remove its container and its volume, and run `pulumi up`.",
+			joinWithAnd(r.Nodes))
 	},
 	OtherCluster: func(r Refusal) string {
 		return fmt.Sprintf("%s is in another cluster, together with other nodes. Warren does not move it, "+
 			"because that would delete its data. List the members of its cluster with %s, and decide which "+
-			"cluster to keep.", list(r.Nodes), r.commandOn(r.first(), "cluster_status"))
+			"cluster to keep.", joinWithAnd(r.Nodes), r.commandOn(r.first(), "cluster_status"))
 	},
 	OwnQueues: func(r Refusal) string {
-		return fmt.Sprintf("%s is a cluster of its own and has queues. They would be lost if it joined the others "+
-			"or was removed. List them with %s, and move or delete them first.", list(r.Nodes),
+		return fmt.Sprintf("%s is in a cluster of its own and has queues. They would be lost if it joined the "+
+			"other nodes or was removed. List them with %s, and move or delete them first.",
+			joinWithAnd(r.Nodes),
 			r.commandOn(r.first(), "eval", "rabbit_amqqueue:list_names()."))
 	},
 	FoundingOverData: func(r Refusal) string {
-		return fmt.Sprintf("Only %s %s data, and %s not serve. Without %s, the other nodes would found a new, "+
-			"empty cluster. Bring the missing volumes back. If they are lost for good, run `warren recover "+
+		return fmt.Sprintf("Only %s %s data, and %s not serving. Without %s, the other nodes would form a new, "+
+			"empty cluster. Bring the missing volumes back. If they are permanently lost, run `warren recover "+
 			"--stack %s`.",
-			list(r.Nodes), plural(len(r.Nodes), "has", "have"), plural(len(r.Nodes), "does", "do"),
+			joinWithAnd(r.Nodes), plural(len(r.Nodes), "has", "have"), plural(len(r.Nodes), "it is", "they are"),
 			plural(len(r.Nodes), "it", "them"), r.Stack)
 	},
 	NothingKept: func(r Refusal) string {
 		return fmt.Sprintf("The stack would keep none of the nodes that have its data: %s. Keep at least one of "+
 			"them in warren:nodes until the new nodes are members, and remove it in a later step. To delete "+
-			"everything, run `%s`.", list(r.Nodes), r.destroy())
+			"everything, run `%s`.", joinWithAnd(r.Nodes), r.destroyCommand())
 	},
 	RAMWithKhepri: func(r Refusal) string {
-		return fmt.Sprintf("The cluster keeps its metadata in Khepri, which has no RAM nodes: remove %s from "+
-			"nodeTypes.", list(r.Nodes))
+		return fmt.Sprintf("The cluster uses Khepri, which has no RAM nodes. Remove %s from nodeTypes.",
+			joinWithAnd(r.Nodes))
 	},
 	TypeChange: func(r Refusal) string {
-		return fmt.Sprintf("The type of %s can't change: RabbitMQ would delete everything on %s. Set nodeTypes "+
-			"back. Or list the nodes by name in warren:nodes, with a new node of the other type in place of %[2]s.",
-			list(r.Nodes), plural(len(r.Nodes), "this node", "these nodes"))
+		return fmt.Sprintf("The type of %s cannot change, because RabbitMQ would delete everything on %s. Undo "+
+			"the change to nodeTypes. Alternatively, list the nodes by name in warren:nodes, with a new node of "+
+			"the other type in place of %[2]s.",
+			joinWithAnd(r.Nodes), plural(len(r.Nodes), "this node", "these nodes"))
 	},
 	DistributionChange: func(r Refusal) string {
-		how := "in plain text"
+		transport := "in plain text"
 		if r.To == topology.DistributionTLS {
-			how = "over TLS"
+			transport = "over TLS"
 		}
-		//nolint:lll // the text is shown as it is written
-		return fmt.Sprintf(`%s would talk to other nodes %s. Nodes with TLS can't talk to nodes without it, so
-the nodes can't be changed one after the other. Either
-- undo the change of warren:tls, warren:tlsInterNode or warren:hosts; or
-- stop all nodes at once, and run pulumi up again, which starts them together. Messages are kept, and clients wait:
-    docker stop %s`, list(r.Nodes), how, strings.Join(r.containers(r.Nodes...), " "))
+		//nolint:lll // The text is printed with these line breaks.
+		return fmt.Sprintf(`%s would connect to other nodes %s. Nodes with TLS cannot connect to nodes without it,
+so a rolling restart cannot apply this change. Either
+  - undo the change to warren:tls, warren:tlsInterNode or warren:hosts; or
+  - stop all nodes at once and run pulumi up again, which starts them together. Messages are kept, and clients have to wait:
+    docker stop %s`, joinWithAnd(r.Nodes), transport, strings.Join(r.containers(r.Nodes...), " "))
 	},
 	CookieChange: func(r Refusal) string {
 		containers := r.containers(r.Nodes...)
-		//nolint:lll // the text is shown as it is written
-		return fmt.Sprintf(`%s would get another Erlang cookie. Nodes with different cookies can't talk to each other, so the nodes can't
-change one after the other. Either
-- keep the nodes' cookie:
+		//nolint:lll // The text is printed with these line breaks.
+		return fmt.Sprintf(`%s would get another Erlang cookie. Nodes with different cookies cannot connect to each other,
+so a rolling restart cannot apply this change. Either
+- keep the current cookie:
     docker cp %s:%s - | tar -xO | pulumi config set --secret warren:erlangCookie --stack %s
-- or deploy from the clone or with the state that made the stack, which has the cookie; or
-- change the cookie of all nodes at once: remove their containers, and run pulumi up. Their data stay on the volumes:
+- or deploy from the clone or with the state that created the stack, which contains the cookie; or
+- change the cookie of all nodes at once: remove their containers, and run pulumi up. Their data stays on the volumes:
     docker stop %[5]s && docker rm %[5]s`,
-			list(r.Nodes), containers[0], topology.CookiePath, r.Stack, strings.Join(containers, " "))
+			joinWithAnd(r.Nodes), containers[0], topology.CookiePath, r.Stack, strings.Join(containers, " "))
 	},
 	ForeignStack: func(r Refusal) string {
-		return fmt.Sprintf("%s was made from another state of this stack (%s; this one is %s): by another clone, "+
-			"with another backend, or before the state was lost. Nothing was touched. Deploy from there, import "+
-			"that state here, or choose another name for this stack.", list(r.Nodes), printed(r.From), printed(r.To))
+		return fmt.Sprintf("%s was created from another state of this stack (%s; this one is %s): by another "+
+			"clone, with another backend, or before the state was lost. Nothing was changed. Deploy from that "+
+			"state, import it here, or choose another name for this stack.",
+			joinWithAnd(r.Nodes), quoteIfNeeded(r.From), quoteIfNeeded(r.To))
 	},
 	Downgrade: func(r Refusal) string {
-		return fmt.Sprintf("RabbitMQ can't be downgraded: the data of %s are from series %s, and the image has "+
+		return fmt.Sprintf("RabbitMQ cannot be downgraded: the data of %s is from series %s, and the image has "+
 			"%s. Set warren:image to series %s or newer. To start again without the data, run `%s` first.",
-			list(r.Nodes), r.From, r.To, r.From, r.destroy())
+			joinWithAnd(r.Nodes), r.From, r.To, r.From, r.destroyCommand())
 	},
 	UpgradeSkips: func(r Refusal) string {
-		return fmt.Sprintf("RabbitMQ can't be upgraded from %s to %s in one step. The data of %s are from %s: %s.",
-			r.From, r.To, list(r.Nodes), r.From, r.path())
+		return fmt.Sprintf("RabbitMQ cannot be upgraded from %s to %s in one step. The data of %s is from %s: %s.",
+			r.From, r.To, joinWithAnd(r.Nodes), r.From, r.upgradeSteps())
 	},
 	FlagsDisabled: func(r Refusal) string {
 		return fmt.Sprintf("RabbitMQ %s starts only if all stable feature flags are enabled, and some are not. "+
-			"Enable them first: run `pulumi up` with the image of %s, or %s.", r.To, r.From,
+			"To enable them, run `pulumi up` with the %s image, or run %s.",
+			r.To, r.From,
 			r.command("enable_feature_flag", "all"))
 	},
 	ChangeWhileUnreachable: func(r Refusal) string {
-		return fmt.Sprintf("%s would be restarted. While a host is down, the cluster can't "+
-			"do without %s: a queue or the metadata store would have no majority, or no replica to spare. Start the "+
-			"host, replace it in warren:hosts, or undo the change. Nothing was touched.",
-			list(r.Nodes), plural(len(r.Nodes), "it", "any of them"))
+		return fmt.Sprintf("%s would be restarted. While a host is down, the cluster cannot do without %s: a "+
+			"queue or the metadata store would have no majority, or no replica to spare. Start the host, replace "+
+			"it in warren:hosts, or undo the change. Nothing was changed.",
+			joinWithAnd(r.Nodes), plural(len(r.Nodes), "it", "any of them"))
 	},
 	DurableQueuesStay: func(r Refusal) string {
-		return fmt.Sprintf("%s can't move to another host: it alone has %s, whose messages would be deleted with "+
-			"the old container. Move %s, or delete what nobody needs. These commands delete a queue only if it is "+
-			"empty and unused:%s",
-			list(r.Nodes), queueList(r.Queues), plural(len(r.Queues), "it", "them"), r.deletions("--if-empty",
-				"--if-unused"))
+		return fmt.Sprintf("%s cannot move to another host: it has the only copy of %s, whose messages would be "+
+			"deleted with the old container. Move %s, or delete the queues that you do not need. These commands "+
+			"delete a queue only if it is empty and unused:%s",
+			joinWithAnd(r.Nodes), queueList(r.Queues), plural(len(r.Queues), "it", "them"),
+			r.deleteCommands("--if-empty", "--if-unused"))
 	},
 	RunsElsewhere: func(r Refusal) string {
-		return fmt.Sprintf("%s would be created, but a node with the same name still serves the cluster on a "+
-			"host that is not in warren:hosts. Two nodes with the same name would lose messages. Switch that host "+
-			"off, or put it back into warren:hosts, so that the node can leave.", list(r.Nodes))
+		return fmt.Sprintf("%s would be created, but a node with the same name is still serving on a host that "+
+			"is not in warren:hosts. Two nodes with the same name would lose messages. Switch that host off, or "+
+			"put it back into warren:hosts so that the node can leave the cluster.",
+			joinWithAnd(r.Nodes))
 	},
 	HalfDeleted: func(r Refusal) string {
-		return fmt.Sprintf("The deletion of %s was interrupted: the nodes run, but no replica does. The "+
-			"deployment continues without waiting for the queue. If you meant to delete it, finish the "+
-			"deletion:%s", queueList(r.Queues), r.deletions())
+		return fmt.Sprintf("The deletion of %s was interrupted: its nodes are running, but none of its replicas "+
+			"is. The deployment continues without waiting for the queue. If you meant to delete it, finish the "+
+			"deletion:%s",
+			queueList(r.Queues), r.deleteCommands())
 	},
 	ReplicaPostponed: func(r Refusal) string {
 		return fmt.Sprintf("%s gets its replica of %s back later, when the other replicas are healthy. The "+
-			"cluster remembers that.",
-			list(r.Nodes), queueList(r.Queues))
+			"missing replica is recorded in the cluster.",
+			joinWithAnd(r.Nodes), queueList(r.Queues))
 	},
 	QueueMinority: func(r Refusal) string {
-		return fmt.Sprintf("Most replicas of %s are offline (%s), so that it takes no messages and its replicas "+
-			"can't be changed. The deployment does not wait for that.", queueList(r.Queues), list(r.Nodes))
+		return fmt.Sprintf("Most replicas of %s are offline (%s), so it accepts no messages and its replicas "+
+			"cannot be changed. The deployment continues without waiting for the queue.",
+			queueList(r.Queues), joinWithAnd(r.Nodes))
 	},
 }
 
@@ -289,44 +309,45 @@ func (r Refusal) first() NodeName {
 	return r.Nodes[0]
 }
 
-// path says by which series an upgrade goes.
-func (r Refusal) path() string {
-	from, err := topology.ParseSeries(r.From)
-	to, err2 := topology.ParseSeries(r.To)
-	if err != nil || err2 != nil {
-		return "upgrade to each series between them, one after the other"
+// upgradeSteps describes the series that an upgrade has to go through.
+func (r Refusal) upgradeSteps() string {
+	from, fromErr := topology.ParseSeries(r.From)
+	to, toErr := topology.ParseSeries(r.To)
+	if fromErr != nil || toErr != nil {
+		return "upgrade to each series between them, one at a time"
 	}
 	path := from.UpgradePath(to)
 	if path == nil {
 		return "upgrade to each series between them, with a `pulumi up` for each"
 	}
-	var stops []string
+	var steps []string
 	for _, s := range path {
-		stops = append(stops, s.String())
+		steps = append(steps, s.String())
 	}
-	return "set warren:image to " + strings.Join(stops, ", then ") + ", with a `pulumi up` for each"
+	return "set warren:image to " + strings.Join(steps, ", then ") + ", with a `pulumi up` for each"
 }
 
-// deletions are the commands that delete the queues.
-func (r Refusal) deletions(options ...string) string {
+// deleteCommands returns the commands that delete the queues.
+func (r Refusal) deleteCommands(options ...string) string {
 	commands := make([]string, len(r.Queues))
 	for i, q := range r.Queues {
 		args := append([]string{"delete_queue", "--vhost", q.VHost}, options...)
-		commands[i] = r.command(append(args, "--", q.Name)...) // what follows "--" is no option
+		commands[i] = r.command(append(args, "--", q.Name)...) // "--" ends the options.
 	}
-	return lines(commands)
+	return commandLines(commands)
 }
 
-// lines are commands, each on a line of its own, as many as one wants to read.
-func lines(commands []string) string {
+// commandLines formats commands on separate, indented lines. It includes at most maxListed commands.
+func commandLines(commands []string) string {
 	more := ""
-	if n := len(commands) - shown; n > 0 {
-		commands, more = commands[:shown], fmt.Sprintf("\n  and %d more", n)
+	if n := len(commands) - maxListed; n > 0 {
+		commands = commands[:maxListed]
+		more = fmt.Sprintf("\n  and %d more", n)
 	}
 	return "\n  " + strings.Join(commands, "\n  ") + more
 }
 
-// command is a command of rabbitmqctl on a node that answers.
+// command returns a rabbitmqctl command line that runs on a serving node.
 func (r Refusal) command(args ...string) string { return r.commandOn(r.Ask, args...) }
 
 func (r Refusal) commandOn(node NodeName, args ...string) string {
@@ -337,30 +358,34 @@ func (r Refusal) commandOn(node NodeName, args ...string) string {
 	return terminal.ShellJoin(append(words, args...)...)
 }
 
-// salvage says what to do with queues that have lost most of their replicas for good.
-func (r Refusal) salvage() string {
-	gone, alone := Refusal{Ask: r.Ask, Stack: r.Stack}, []string(nil)
+// salvageAdvice explains how to recover queues that have permanently lost most of their replicas.
+func (r Refusal) salvageAdvice() string {
+	unsalvageable := Refusal{Ask: r.Ask, Stack: r.Stack}
+	var shrinkCommands []string
 	for i, q := range r.Queues {
 		if i >= len(r.Survivors) || r.Survivors[i] == "" {
-			gone.Queues = append(gone.Queues, q)
+			unsalvageable.Queues = append(unsalvageable.Queues, q)
 			continue
 		}
-		alone = append(alone, r.commandOn(r.Survivors[i], "eval", fmt.Sprintf(
-			"rabbit_quorum_queue:force_shrink_member_to_current_member(%s, %s).", binary(q.VHost), binary(q.Name))))
+		shrinkCommands = append(shrinkCommands, r.commandOn(r.Survivors[i], "eval", fmt.Sprintf(
+			"rabbit_quorum_queue:force_shrink_member_to_current_member(%s, %s).", erlangBinary(q.VHost),
+			erlangBinary(q.Name))))
 	}
 	var steps []string
-	if len(alone) > 0 {
-		steps = append(steps, "let the replica that is left go on alone, without the messages that it had not "+
-			"received yet, and add replicas when the node is back, as `warren doctor` says:"+lines(alone))
+	if len(shrinkCommands) > 0 {
+		steps = append(steps, "force the remaining replica to continue alone, which loses the messages that it "+
+			"had not received yet. When the node is back, add replicas as `warren doctor` "+
+			"suggests:"+commandLines(shrinkCommands))
 	}
-	if len(gone.Queues) > 0 {
-		steps = append(steps, "delete what can't be saved:"+gone.deletions())
+	if len(unsalvageable.Queues) > 0 {
+		steps = append(steps, "delete the queues that cannot be saved:"+unsalvageable.deleteCommands())
 	}
 	return strings.Join(steps, "\nand ")
 }
 
-// binary writes a name as a binary of Erlang, byte by byte if need be.
-func binary(name string) string {
+// erlangBinary formats a name as an Erlang binary. A name with special characters is written as a list of
+// bytes.
+func erlangBinary(name string) string {
 	if terminal.IsShellWord(name) {
 		return `<<"` + name + `">>`
 	}

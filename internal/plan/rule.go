@@ -1,35 +1,37 @@
 package plan
 
-// Rule is an invariant of the planner. Each condition of an action names the rule that it serves.
+// Rule is an invariant that the planner maintains. Each safety precondition of an action names the rule
+// that it protects.
 type Rule int
 
-// The rules.
+// These are the eight rules.
 const (
-	// RuleMajority: no action lowers the caught-up voters of a queue, a stream or the metadata store to the edge
-	// of a majority or below while another way exists, and none lowers them below a majority. A group of one or
-	// two voters has no majority without one of them; its node may be restarted when all of them are there,
-	// since waiting helps nobody.
+	// RuleMajority protects the majority of every queue, every stream and the metadata store. No action
+	// reduces the caught-up voters to less than a majority, or to a bare majority if that can be avoided. A
+	// group of one or two voters loses its majority whenever a voter stops. Its node may still be restarted
+	// once all voters are available, because waiting would not help.
 	RuleMajority Rule = 1 + iota
-	// RuleReplicas: a replica is taken away only from a queue for which that is needed, one queue at a time, and
-	// only when as many caught-up voters as wanted are left. A queue that is not healthy is reported by name,
-	// holds up nothing that does not concern it, and never causes a change to another queue.
+	// RuleReplicas limits the removal of replicas. A replica is only removed from a queue that requires it,
+	// one queue at a time, and only if the desired number of caught-up voters remains. An unhealthy queue is
+	// reported by name. It does not block unrelated work, and never causes a change to another queue.
 	RuleReplicas
-	// RuleDurable: a node leaves only when nothing durable lives on it alone, as seen when it can't get anything
-	// any more.
+	// RuleDurableQueues allows a node to leave only if no durable queue exists only on that node. This is
+	// checked at a point where no new queue can be placed on the node.
 	RuleDurable
-	// RuleOneAtATime: nothing is done to a node that is up while another member is missing, except bringing that
-	// one back. Up means that the node itself serves.
+	// RuleOneAtATime forbids changing a node that is up while another member is missing, except to bring that
+	// member back. A node is up if it is serving clients.
 	RuleOneAtATime
-	// RuleOnlyCopy: an empty node never founds a cluster while a volume of its stack holds data, or may hold
-	// some. It joins no node that is alone while another one, which does not run, is known to have data of
-	// another cluster. The only copy of data is never set aside.
+	// RuleOnlyCopy protects data that may be the only copy. An empty node never forms a new cluster while any
+	// volume of its stack may contain data. It does not join a single-node cluster while a stopped node is
+	// known to have data from another cluster. The only copy of any data is never set aside.
 	RuleOnlyCopy
-	// RuleRemembered: what was to be restored is compared with what is there before it is called done, and is
-	// remembered until then.
+	// RuleRecordLost requires lost replicas to stay recorded in the cluster until they have been observed to
+	// be restored.
 	RuleRemembered
-	// RuleRefusal: a deployment that is refused changes nothing.
+	// RuleRefusal requires that a refused deployment changes nothing.
 	RuleRefusal
-	// RuleOwner: a change that can't roll is refused before anything is touched. Data are deleted only by an
-	// explicit destroy of the stack that made them, or after the cluster has let their node go.
+	// RuleOwner requires that a change that a rolling restart cannot apply is refused before anything is
+	// changed. Data is only deleted by an explicit destroy of the stack that created it, or after its node has
+	// been removed from the cluster.
 	RuleOwner
 )

@@ -11,568 +11,607 @@ import (
 	"warren/topology"
 )
 
-// A scenario is an input that once broke something, and the right outcome.
+// scenario is a regression case. It contains an input that once caused a bug, and the expected decision.
 type scenario struct {
-	name    string
-	view    *plan.State
-	desired plan.Desired
-	actions []string
-	waiting []string
-	refused []plan.RefusalKind
-	noticed []plan.RefusalKind
+	name     string
+	state    *plan.State
+	desired  plan.Desired
+	actions  []string
+	waiting  []string
+	refusals []plan.RefusalKind
+	notices  []plan.RefusalKind
 }
 
-func check(t *testing.T, scenarios []scenario) {
+func checkScenarios(t *testing.T, scenarios []scenario) {
 	t.Helper()
 	for _, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
-			d := plan.Plan(*s.view, s.desired)
+			d := plan.Plan(*s.state, s.desired)
 			assert.Equal(t, s.actions, verbs(d), "actions")
 			assert.Equal(t, s.waiting, waits(d), "waiting")
-			assert.Equal(t, s.refused, refusals(d.Refusals), "refusals")
-			assert.Equal(t, s.noticed, refusals(d.Notices), "notices")
-			assert.Equal(t, len(s.actions)+len(s.waiting)+len(s.refused) == 0, d.Done(), "done")
+			assert.Equal(t, s.refusals, refusalKinds(d.Refusals), "refusals")
+			assert.Equal(t, s.notices, refusalKinds(d.Notices), "notices")
+			assert.Equal(t, len(s.actions)+len(s.waiting)+len(s.refusals) == 0, d.Done(), "done")
 		})
 	}
 }
 
-// D1: a classic queue that its consumer keeps empty was lost with its node.
+// Regression: a classic queue that its consumer kept empty was deleted together with its node.
 func TestNoNodeLeavesWithADurableClassicQueue(t *testing.T) {
-	three := wanted(plan.ScopeReconcile, 1, 2, 3)
+	desired := desiredStack(plan.ScopeReconcile, 1, 2, 3)
 	exclusive := classic("answers", 5)
 	exclusive.Exclusive = true
 	transient := classic("events", 5)
 	transient.Durable = false
 	mirrored := classic("mirrored", 5)
 	mirrored.Replicas = append(mirrored.Replicas, voter(1))
-	check(t, []scenario{
+	checkScenarios(t, []scenario{
 		{
-			name: "refused before anything is touched, empty or not", view: serving(5, classic("orders", 5)),
-			desired: wanted(plan.ScopeDeployment, 1, 2, 3), refused: []plan.RefusalKind{plan.DurableQueues},
+			name: "refused before any change, even if the queue is empty", state: serving(5, classic("orders", 5)),
+			desired: desiredStack(plan.ScopeDeployment, 1, 2, 3), refusals: []plan.RefusalKind{plan.DurableQueues},
 		},
 		{
-			name:    "declared while the node is drained: back into service",
-			view:    in(serving(5, classic("orders", 5)), plan.Maintenance, 5),
-			desired: three, actions: []string{"revive 5"}, refused: []plan.RefusalKind{plan.DurableQueues},
+			name:    "a queue declared during the drain revives the node",
+			state:   withNodeState(serving(5, classic("orders", 5)), plan.Maintenance, 5),
+			desired: desired, actions: []string{"revive 5"}, refusals: []plan.RefusalKind{plan.DurableQueues},
 		},
 		{
-			name:    "seen at the last look, when nothing can reach it",
-			view:    in(serving(5, classic("orders", 5)), plan.AppStopped, 5),
-			desired: three, actions: []string{"start-app 5"}, refused: []plan.RefusalKind{plan.DurableQueues},
+			name:    "a queue found in the final check restarts the node",
+			state:   withNodeState(serving(5, classic("orders", 5)), plan.AppStopped, 5),
+			desired: desired, actions: []string{"start-app 5"}, refusals: []plan.RefusalKind{plan.DurableQueues},
 		},
 		{
-			name:    "on a node that is down, nobody knows what is in it",
-			view:    in(serving(5, classic("orders", 5)), plan.Down, 5),
-			desired: three, refused: []plan.RefusalKind{plan.DurableQueuesDown},
+			name:    "a queue on a node that is down cannot be checked",
+			state:   withNodeState(serving(5, classic("orders", 5)), plan.Down, 5),
+			desired: desired, refusals: []plan.RefusalKind{plan.DurableQueuesDown},
 		},
 		{
-			name: "queues that go with their connections keep no node", view: serving(5, exclusive, transient),
-			desired: three, actions: []string{"drain 4"},
+			name: "exclusive and transient queues do not block the removal", state: serving(5, exclusive, transient),
+			desired: desired, actions: []string{"drain 4"},
 		},
 		{
-			name: "a synchronised mirror elsewhere is enough", view: serving(5, mirrored), desired: three,
+			name: "a synchronised mirror elsewhere is enough", state: serving(5, mirrored), desired: desired,
 			actions: []string{"drain 4"},
 		},
 	})
 }
 
-// D2: old voters left before new ones could vote.
-func TestNoVoterLeavesBeforeAnotherVotes(t *testing.T) {
+// Regression: old voters were removed before the new replicas had become voters.
+func TestVoterIsRemovedOnlyAfterItsReplacementIsPromoted(t *testing.T) {
 	growing := quorum("orders", 3, 4, 5)
 	growing.Replicas = append(growing.Replicas, promotable(1))
 	grown := quorum("orders", 3, 4, 5, 1, 2)
 	replaced := quorum("orders", 1, 3)
 	replaced.Replicas = append(replaced.Replicas, promotable(2))
-	three := wanted(plan.ScopeReconcile, 1, 2, 3)
-	check(t, []scenario{
+	desired := desiredStack(plan.ScopeReconcile, 1, 2, 3)
+	checkScenarios(t, []scenario{
 		{
-			name: "a replica is added, one at a time", view: serving(5, quorum("orders", 3, 4, 5)), desired: three,
+			name: "a replica is added, one at a time", state: serving(5, quorum("orders", 3, 4, 5)), desired: desired,
 			actions: []string{"add-replica 1 orders"},
 		},
 		{
-			name: "the next one waits until it votes", view: serving(5, growing), desired: three,
+			name: "the next replica waits until the first is a voter", state: serving(5, growing), desired: desired,
 			waiting: []string{
-				`the replica of "orders" in virtual host "/" on rabbit@rabbit1 has caught up and votes`,
-				`"orders" in virtual host "/" has a leader, and all its replicas vote`,
+				`the replica of "orders" in virtual host "/" on rabbit@rabbit1 has caught up and is a voter`,
+				`"orders" in virtual host "/" has a leader, and all its replicas are voters`,
 			},
 		},
 		{
-			name: "then the first node is drained", view: serving(5, grown), desired: three,
+			name: "then the first node is drained", state: serving(5, grown), desired: desired,
 			actions: []string{"drain 4"},
 		},
 		{
-			name: "its replicas go when it is drained", view: in(serving(5, grown), plan.Maintenance, 4),
-			desired: three,
+			name:    "replicas are removed from the drained node",
+			state:   withNodeState(serving(5, grown), plan.Maintenance, 4),
+			desired: desired,
 			actions: []string{"remove-replica 4 orders"},
 		},
 		{
-			name: "a join job is not done before its replicas vote", view: serving(3, replaced),
-			desired: of(wanted(plan.ScopeJoin, 1, 2, 3), 2),
-			waiting: []string{`the replica of "orders" in virtual host "/" on rabbit@rabbit2 has caught up and votes`},
+			name: "a join job waits until its replicas are voters", state: serving(3, replaced),
+			desired: withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 2),
+			waiting: []string{
+				`the replica of "orders" in virtual host "/" on rabbit@rabbit2 has caught up and is a voter`,
+			},
 		},
 	})
 }
 
-// D3: a roll stopped a second node while one was down.
-func TestARollBringsBackWhatIsDownFirst(t *testing.T) {
-	three := wanted(plan.ScopeDeployment, 1, 2, 3)
-	check(t, []scenario{
+// Regression: a rolling restart stopped a second node while another node was down.
+func TestRollingRestartStartsStoppedNodesFirst(t *testing.T) {
+	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+	checkScenarios(t, []scenario{
 		{
-			name: "one is down", view: in(serving(3), plan.Down, 2), desired: three,
+			name: "one node is down", state: withNodeState(serving(3), plan.Down, 2), desired: desired,
 			actions: []string{"cancel-reconcile", "change 2", "change 1", "change 3", "form"},
 		},
 		{
-			name: "one runs and does not serve", view: in(serving(3), plan.Maintenance, 3), desired: three,
+			name: "one node is drained", state: withNodeState(serving(3), plan.Maintenance, 3), desired: desired,
 			actions: []string{"cancel-reconcile", "change 3", "change 1", "change 2", "form"},
 		},
 		{
-			name: "all are down: they start together", view: stopped(serving(3)), desired: three,
+			name: "all nodes are down and start together", state: withAllStopped(serving(3)), desired: desired,
 			actions: []string{"cancel-reconcile", "change 1 2 3", "form"},
 		},
 		{
-			name: "two are down: they start together, and the third is changed last",
-			view: in(serving(3), plan.Down, 1, 2), desired: three,
+			name:  "two nodes are down and start before the third is changed",
+			state: withNodeState(serving(3), plan.Down, 1, 2), desired: desired,
 			actions: []string{"cancel-reconcile", "change 1 2", "change 3", "form"},
 		},
 	})
 
-	d := plan.Plan(*serving(3, quorum("orders", 1, 2, 3)), three)
+	d := plan.Plan(*serving(3, quorum("orders", 1, 2, 3)), desired)
 	require.Equal(t, "change 1", verbs(d)[1])
-	unmet := d.Actions[1].Unmet(*in(serving(3, quorum("orders", 1, 2, 3)), plan.Down, 2), three)
-	assert.Len(t, unmet, 2, "rabbit2 went down meanwhile: rabbit1 is not touched")
-	blind := serving(3)
-	nodeOf(blind, 2).State = plan.StateUnknown
-	assert.NotEmpty(t, d.Actions[1].Unmet(*blind, three), "unknown is not up")
+	unmet := d.Actions[1].Unmet(*withNodeState(serving(3, quorum("orders", 1, 2, 3)), plan.Down, 2), desired)
+	assert.Len(t, unmet, 2, "rabbit1 must not be changed after rabbit2 has gone down")
+	unknown := serving(3)
+	nodeOf(unknown, 2).State = plan.StateUnknown
+	assert.NotEmpty(t, d.Actions[1].Unmet(*unknown, desired), "a node in an unknown state must not count as up")
 }
 
-// stopped is a stack of which nothing runs, as a deployment sees it.
-func stopped(v *plan.State) *plan.State {
-	for i := range v.Nodes {
-		n := &v.Nodes[i]
-		n.State, n.Member, n.Alone = plan.Down, plan.Maybe[bool]{}, plan.Maybe[bool]{}
+// withAllStopped changes a state to what a deployment observes when no node is running.
+func withAllStopped(state *plan.State) *plan.State {
+	for i := range state.Nodes {
+		n := &state.Nodes[i]
+		n.State = plan.Down
+		n.Member = plan.Maybe[bool]{}
+		n.Alone = plan.Maybe[bool]{}
 	}
-	v.ClusterID, v.QueuesKnown, v.LostKnown, v.Queues, v.Metadata = "", false, false, nil, plan.Metadata{}
-	return v
+	state.ClusterID = ""
+	state.QueuesKnown, state.LostKnown = false, false
+	state.Queues = nil
+	state.Metadata = plan.Metadata{}
+	return state
 }
 
-// D5: one queue that was half deleted held everything up, and cost every other queue a replica.
-func TestAHalfDeletedQueueConcernsNobodyElse(t *testing.T) {
-	view := func() *plan.State {
+// Regression: one half-deleted queue blocked all progress, and made every other queue lose a replica.
+func TestHalfDeletedQueueDoesNotAffectOthers(t *testing.T) {
+	newState := func() *plan.State {
 		return serving(3, quorum("orders", 1, 2, 3), halfDeleted("sick", 1, 2, 3), quorum("mail", 2, 3, 1))
 	}
-	lost := view()
+	lost := newState()
 	lost.Queues[0].Replicas[1] = plan.Replica{Node: rabbit(2), Online: plan.Known(false),
 		Voter: plan.Known(true), Lost: true}
 	noticed := []plan.RefusalKind{plan.HalfDeleted}
-	join := of(wanted(plan.ScopeJoin, 1, 2, 3), 2)
-	check(t, []scenario{
-		{name: "a join job is done", view: view(), desired: join, noticed: noticed},
-		{name: "the reconcile job is done", view: view(), desired: wanted(plan.ScopeReconcile, 1, 2, 3),
-			noticed: noticed},
+	join := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 2)
+	checkScenarios(t, []scenario{
+		{name: "a join job is done", state: newState(), desired: join, notices: noticed},
+		{name: "the reconcile job is done", state: newState(), desired: desiredStack(plan.ScopeReconcile, 1, 2, 3),
+			notices: noticed},
 		{
-			name: "a node stops as usual", view: view(), desired: of(wanted(plan.ScopeStop, 1, 2, 3), 3),
+			name: "a node stops as usual", state: newState(),
+			desired: withSelf(desiredStack(plan.ScopeStop, 1, 2, 3), 3),
 			actions: []string{"drain 3", "stop 3"},
 		},
 		{
-			name: "a lost replica is remembered, and only that", view: lost, desired: join, noticed: noticed,
+			name: "a lost replica is recorded first", state: lost, desired: join, notices: noticed,
 			actions: []string{"remember-replicas 2"},
 		},
 	})
-	lost.Lost = []plan.LostReplicas{{Node: rabbit(2), Queues: []plan.QueueID{id("orders")}}}
-	check(t, []scenario{{
-		name: "then that one is removed", view: lost, desired: join, noticed: noticed,
+	lost.Lost = []plan.LostReplicas{{Node: rabbit(2), Queues: []plan.QueueID{queueID("orders")}}}
+	checkScenarios(t, []scenario{{
+		name: "then the lost replica is removed", state: lost, desired: join, notices: noticed,
 		actions: []string{"remove-replica 2 orders"},
 	}})
-	d := plan.Plan(*view(), join)
+	d := plan.Plan(*newState(), join)
 	assert.Contains(t, d.Notices[0].Text(), `docker exec warren-dev-rabbit1 rabbitmqctl delete_queue --vhost / -- sick`)
 
-	leaves := serving(4, halfDeleted("sick", 2, 3, 4))
-	check(t, []scenario{{
-		name: "it concerns a node that leaves and that it names", view: leaves,
-		desired: wanted(plan.ScopeDeployment, 1, 2, 3),
-		refused: []plan.RefusalKind{plan.HalfDeletedLeaves},
+	withLeavingNode := serving(4, halfDeleted("sick", 2, 3, 4))
+	checkScenarios(t, []scenario{{
+		name: "it blocks the removal of one of its own nodes", state: withLeavingNode,
+		desired:  desiredStack(plan.ScopeDeployment, 1, 2, 3),
+		refusals: []plan.RefusalKind{plan.HalfDeletedLeaves},
 	}})
 }
 
-// C7: an administrator whose name was changed in the configuration stayed, with its password.
-func TestUsersOfAnEarlierConfigurationGo(t *testing.T) {
-	view := func() *plan.State {
-		v := serving(3)
-		v.Users = []plan.User{
+// Regression: after the administrator was renamed in the configuration, the old user and its password
+// remained.
+func TestStaleUsersAreDeleted(t *testing.T) {
+	newState := func() *plan.State {
+		state := serving(3)
+		state.Users = []plan.User{
 			{Name: "admin", Tags: []string{"administrator", "warren"}},
 			{Name: "boss", Tags: []string{"administrator", "warren"}},
 			{Name: "orders", Tags: nil}, {Name: "kept", Tags: []string{"administrator"}},
 		}
-		return v
+		return state
 	}
-	reconcile := wanted(plan.ScopeReconcile, 1, 2, 3)
-	named := reconcile
-	named.Users = []string{"boss", "warren-agent"}
-	d := plan.Plan(*view(), named)
+	reconcile := desiredStack(plan.ScopeReconcile, 1, 2, 3)
+	withUsers := reconcile
+	withUsers.Users = []string{"boss", "warren-agent"}
+	d := plan.Plan(*newState(), withUsers)
 	require.Len(t, d.Actions, 1)
 	assert.Equal(t, plan.DeleteUser, d.Actions[0].Verb)
 	assert.Equal(t, "admin", d.Actions[0].User)
-	assert.Empty(t, d.Actions[0].Unmet(*view(), named))
-	check(t, []scenario{
-		{name: "nobody says who is named", view: view(), desired: reconcile},
+	assert.Empty(t, d.Actions[0].Unmet(*newState(), withUsers))
+	checkScenarios(t, []scenario{
+		{name: "no users are deleted if none are configured", state: newState(), desired: reconcile},
 		{
-			name: "a node that is down may yet import them", view: in(view(), plan.Down, 3), desired: named,
+			name:  "a node that is down could still import the old users",
+			state: withNodeState(newState(), plan.Down, 3), desired: withUsers,
 			waiting: []string{"rabbit@rabbit3 serves clients"},
 		},
 	})
 }
 
-// D6: with its jobs gone, a node took it that the whole stack was going, and stopped undrained.
+// Regression: when its jobs were gone, a node assumed that the whole stack was being destroyed, and stopped
+// without draining.
 func TestOnlyAnExplicitDestroyStopsANodeAtOnce(t *testing.T) {
-	stop := of(wanted(plan.ScopeStop, 1, 2, 3), 1)
+	stop := withSelf(desiredStack(plan.ScopeStop, 1, 2, 3), 1)
 	destroy := stop
 	destroy.Destroy = true
 	drainOnly := stop
 	drainOnly.DrainOnly = true
-	late := stop
-	late.OutOfTime = true
-	up, lateAndUp := stop, late
-	up.CameUp, lateAndUp.CameUp = true, true
+	pastDeadline := stop
+	pastDeadline.OutOfTime = true
+	booted, bootedPastDeadline := stop, pastDeadline
+	booted.CameUp, bootedPastDeadline.CameUp = true, true
 	queue := func() plan.Queue { return quorum("orders", 1, 2, 3) }
-	check(t, []scenario{
+	checkScenarios(t, []scenario{
 		{
-			name: "hands over, drains, stops", view: serving(3, queue()), desired: stop,
+			name: "transfers leaders, drains and stops", state: serving(3, queue()), desired: stop,
 			actions: []string{"transfer-leadership 1 orders", "drain 1", "stop 1"},
 		},
-		{name: "stock", view: serving(3, queue()), desired: drainOnly, actions: []string{"drain 1", "stop 1"}},
-		{name: "destroy", view: serving(3, queue()), desired: destroy, actions: []string{"stop 1"}},
-		{name: "it boots", view: in(serving(3, queue()), plan.Starting, 1), desired: stop,
+		{name: "drain only", state: serving(3, queue()), desired: drainOnly,
+			actions: []string{"drain 1", "stop 1"}},
+		{name: "destroy", state: serving(3, queue()), desired: destroy, actions: []string{"stop 1"}},
+		{name: "the node is booting", state: withNodeState(serving(3, queue()), plan.Starting, 1), desired: stop,
 			actions: []string{"stop 1"}},
 		{
-			name: "it has been up, and does not say what it does: it may serve",
-			view: in(serving(3, queue()), plan.StateUnknown, 1), desired: up,
-			waiting: []string{"RabbitMQ runs on rabbit@rabbit1"},
+			name:  "waits if the node has booted and its state is unknown",
+			state: withNodeState(serving(3, queue()), plan.StateUnknown, 1), desired: booted,
+			waiting: []string{"RabbitMQ is running on rabbit@rabbit1"},
 		},
-		{name: "the same, and the time is up", view: in(serving(3, queue()), plan.Starting, 1), desired: lateAndUp,
+		{name: "stops after the deadline if the state is still unclear",
+			state: withNodeState(serving(3, queue()), plan.Starting, 1), desired: bootedPastDeadline,
 			actions: []string{"drain 1", "stop 1"}},
 		{
-			name: "nobody answers: it waits", view: alone(), desired: stop,
+			name: "waits if no other node responds", state: isolatedState(), desired: stop,
 			waiting: []string{"every queue and the metadata store have a majority without rabbit@rabbit1"},
 		},
 		{
-			name: "another is down: it waits", view: in(serving(3, queue()), plan.Down, 3), desired: stop,
-			waiting: []string{"every queue and the metadata store have a majority without rabbit@rabbit1"},
-		},
-		{
-			name:    "another is drained, and before it: it goes back into service",
-			view:    in(serving(3, queue()), plan.Maintenance, 1, 2),
-			desired: of(stop, 2), actions: []string{"revive 2"},
-			waiting: []string{"every queue and the metadata store have a majority without rabbit@rabbit2"},
-		},
-		{
-			name:    "another is drained, and after it: it waits for that one to yield",
-			view:    in(serving(3, queue()), plan.Maintenance, 1, 2),
+			name: "waits if another node is down", state: withNodeState(serving(3, queue()), plan.Down, 3),
 			desired: stop,
 			waiting: []string{"every queue and the metadata store have a majority without rabbit@rabbit1"},
 		},
-		{name: "the time is up", view: in(serving(3, queue()), plan.Down, 3), desired: late,
+		{
+			name:    "yields to a drained node with priority",
+			state:   withNodeState(serving(3, queue()), plan.Maintenance, 1, 2),
+			desired: withSelf(stop, 2), actions: []string{"revive 2"},
+			waiting: []string{"every queue and the metadata store have a majority without rabbit@rabbit2"},
+		},
+		{
+			name:    "waits for a drained node without priority to yield",
+			state:   withNodeState(serving(3, queue()), plan.Maintenance, 1, 2),
+			desired: stop,
+			waiting: []string{"every queue and the metadata store have a majority without rabbit@rabbit1"},
+		},
+		{name: "stops after the deadline", state: withNodeState(serving(3, queue()), plan.Down, 3),
+			desired: pastDeadline,
 			actions: []string{"drain 1", "stop 1"}},
-		{name: "a queue with one replica: nothing is won by waiting", view: serving(3, quorum("orders", 1)),
+		{name: "does not wait for a queue with one replica", state: serving(3, quorum("orders", 1)),
 			desired: stop,
 			actions: []string{"drain 1", "stop 1"}},
 	})
 }
 
-// alone is what a node sees that reaches nobody.
-func alone() *plan.State {
+// isolatedState returns the state observed by a node that cannot reach any other node.
+func isolatedState() *plan.State {
 	return &plan.State{Nodes: []plan.Node{{Name: rabbit(1), State: plan.Serving, Data: plan.Known(true)}}}
 }
 
-// D7: a new cookie rolled, and the first node never joined again.
-func TestACookieDoesNotRoll(t *testing.T) {
-	d := wanted(plan.ScopeDeployment, 1, 2, 3)
+// Regression: a new cookie was applied with a rolling restart, and the first node could never rejoin.
+func TestCookieChangeIsRefused(t *testing.T) {
+	d := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	d.Cookie = "another"
-	without := serving(3)
-	for i := range without.Nodes {
-		n := &without.Nodes[i]
+	noContainers := serving(3)
+	for i := range noContainers.Nodes {
+		n := &noContainers.Nodes[i]
 		n.Container, n.Cookie = plan.Known(false), plan.Maybe[string]{}
 	}
-	check(t, []scenario{
-		{name: "refused", view: serving(3), desired: d, refused: []plan.RefusalKind{plan.CookieChange}},
+	checkScenarios(t, []scenario{
+		{name: "refused", state: serving(3), desired: d, refusals: []plan.RefusalKind{plan.CookieChange}},
 		{
-			name: "without containers they start together", view: stopped(without), desired: d,
+			name: "nodes without containers start together", state: withAllStopped(noContainers), desired: d,
 			actions: []string{"cancel-reconcile", "change 1 2 3", "form"},
 		},
 	})
 	text := plan.Plan(*serving(3), d).Refusals[0].Text()
-	for _, says := range []string{
+	for _, want := range []string{
 		"rabbit@rabbit1, rabbit@rabbit2 and rabbit@rabbit3 would get another Erlang cookie",
-		"deploy from the clone or with the state that made the stack",
+		"deploy from the clone or with the state that created the stack",
 		"docker cp warren-dev-rabbit1:/etc/warren/erlang.cookie - | tar -xO | " +
 			"pulumi config set --secret warren:erlangCookie --stack dev",
 		"docker stop warren-dev-rabbit1 warren-dev-rabbit2 warren-dev-rabbit3 && docker rm warren-dev-rabbit1 ",
 	} {
-		assert.Contains(t, text, says)
+		assert.Contains(t, text, want)
 	}
 
-	one := serving(3)
-	nodeOf(one, 2).Cookie = plan.Known("cookie of a node that is to leave")
-	check(t, []scenario{{
-		name: "of one node", view: one, desired: wanted(plan.ScopeDeployment, 1, 3),
-		refused: []plan.RefusalKind{plan.CookieChange},
+	oneDiffers := serving(3)
+	nodeOf(oneDiffers, 2).Cookie = plan.Known("cookie of a node that is to leave")
+	checkScenarios(t, []scenario{{
+		name: "only one node has another cookie", state: oneDiffers,
+		desired:  desiredStack(plan.ScopeDeployment, 1, 3),
+		refusals: []plan.RefusalKind{plan.CookieChange},
 	}})
 }
 
-// Nodes that talk over TLS and nodes that don't can't talk to each other.
-func TestTheDistributionDoesNotRoll(t *testing.T) {
-	d := wanted(plan.ScopeDeployment, 1, 2, 3)
+// Nodes that use inter-node TLS cannot communicate with nodes that do not.
+func TestInterNodeTLSChangeIsRefused(t *testing.T) {
+	d := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	d.Distribution = topology.DistributionTLS
-	talk := func(view *plan.State, how string, nodes ...int) *plan.State {
+	withDistribution := func(state *plan.State, distribution string, nodes ...int) *plan.State {
 		for _, n := range nodes {
-			nodeOf(view, n).Distribution = plan.Known(how)
+			nodeOf(state, n).Distribution = plan.Known(distribution)
 		}
-		return view
+		return state
 	}
-	plain := func(view *plan.State) *plan.State { return talk(view, topology.DistributionPlain, 1, 2, 3) }
-	alone := wanted(plan.ScopeDeployment, 1)
+	plain := func(state *plan.State) *plan.State {
+		return withDistribution(state, topology.DistributionPlain, 1, 2, 3)
+	}
+	alone := desiredStack(plan.ScopeDeployment, 1)
 	alone.Distribution = topology.DistributionTLS
 	refused := []plan.RefusalKind{plan.DistributionChange}
-	check(t, []scenario{
-		{name: "refused", view: plain(serving(3)), desired: d, refused: refused},
+	checkScenarios(t, []scenario{
+		{name: "refused", state: plain(serving(3)), desired: d, refusals: refused},
 		{
-			name: "nodes that are stopped start together", view: stopped(plain(serving(3))), desired: d,
+			name: "nodes that are stopped start together", state: withAllStopped(plain(serving(3))), desired: d,
 			actions: []string{"cancel-reconcile", "change 1 2 3", "form"},
 		},
 		{
-			name: "it is as it was", view: talk(serving(3), topology.DistributionTLS, 1, 2, 3), desired: d,
+			name: "unchanged", state: withDistribution(serving(3), topology.DistributionTLS, 1, 2, 3), desired: d,
 			actions: []string{"cancel-reconcile", "change 1", "change 2", "change 3", "form"},
 		},
 		{
-			name: "a node that is alone", view: talk(serving(1), topology.DistributionPlain, 1), desired: alone,
+			name: "a single node", state: withDistribution(serving(1), topology.DistributionPlain, 1), desired: alone,
 			actions: []string{"cancel-reconcile", "change 1", "form"},
 		},
 	})
 	text := plan.Plan(*plain(serving(3)), d).Refusals[0].Text()
-	assert.Contains(t, text, "rabbit@rabbit2 and rabbit@rabbit3 would talk to other nodes over TLS")
+	assert.Contains(t, text, "rabbit@rabbit2 and rabbit@rabbit3 would connect to other nodes over TLS")
 	assert.Contains(t, text, "docker stop warren-dev-rabbit1 warren-dev-rabbit2 warren-dev-rabbit3")
 }
 
-// D8: two empty nodes founded a cluster beside the only copy, which was then set aside.
-func TestEmptyNodesDoNotFoundBesideTheOnlyCopy(t *testing.T) {
-	three := wanted(plan.ScopeDeployment, 1, 2, 3)
-	only := emptied(stopped(serving(3)), 1, 2)
-	unasked := &plan.State{Nodes: []plan.Node{{Name: rabbit(1), Data: plan.Known(false)},
+// Regression: two empty nodes formed a new cluster while a third node had the only copy of the data, which
+// was then set aside.
+func TestEmptyNodesDoNotFormClusterWhileDataExists(t *testing.T) {
+	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+	onlyCopy := withoutData(withAllStopped(serving(3)), 1, 2)
+	seedSilent := &plan.State{Nodes: []plan.Node{{Name: rabbit(1), Data: plan.Known(false)},
 		{Name: rabbit(2), Data: plan.Known(false)}}}
-	fresh := &plan.State{Nodes: append(unasked.Nodes[:2:2], plan.Node{Name: rabbit(3), Data: plan.Known(false)})}
-	holds := &plan.State{Nodes: append(unasked.Nodes[:2:2], plan.Node{Name: rabbit(3), Data: plan.Known(true)})}
+	fresh := &plan.State{Nodes: append(seedSilent.Nodes[:2:2],
+		plan.Node{Name: rabbit(3), Data: plan.Known(false)})}
+	oneHasData := &plan.State{Nodes: append(seedSilent.Nodes[:2:2],
+		plan.Node{Name: rabbit(3), Data: plan.Known(true)})}
 	foreign := serving(2)
 	foreign.Nodes = append(foreign.Nodes, plan.Node{
 		Name: rabbit(3), State: plan.Down, Member: plan.Known(false), Data: plan.Known(true),
 		ClusterID: plan.Known("older"),
 	})
-	former := serving(2)
-	former.Nodes = append(former.Nodes, foreign.Nodes[2])
-	former.Nodes[2].ClusterID = plan.Known("cluster")
-	waiting := []string{"all other seeds say that they have no data, and no node has some"}
-	start := wanted(plan.ScopeStart, 1, 2, 3)
-	later := wanted(plan.ScopeStart, 1, 2, 3)
+	removed := serving(2)
+	removed.Nodes = append(removed.Nodes, foreign.Nodes[2])
+	removed.Nodes[2].ClusterID = plan.Known("cluster")
+	waiting := []string{"all other seeds report that they are empty, and no other node has data"}
+	start := desiredStack(plan.ScopeStart, 1, 2, 3)
+	later := desiredStack(plan.ScopeStart, 1, 2, 3)
 	later.HadData = true
-	check(t, []scenario{
-		{name: "refused before anything is touched", view: only, desired: three,
-			refused: []plan.RefusalKind{plan.FoundingOverData}},
-		{name: "no node founds while one has data", view: holds, desired: of(start, 1), waiting: waiting},
-		{name: "nor while one does not say", view: unasked, desired: of(start, 1), waiting: waiting},
-		{name: "a new stack is founded", view: fresh, desired: of(start, 1), actions: []string{"found 1"}},
+	checkScenarios(t, []scenario{
+		{name: "refused before any change", state: onlyCopy, desired: desired,
+			refusals: []plan.RefusalKind{plan.FoundingOverData}},
+		{name: "waits while another node has data", state: oneHasData, desired: withSelf(start, 1),
+			waiting: waiting},
+		{name: "waits while a seed does not respond", state: seedSilent, desired: withSelf(start, 1),
+			waiting: waiting},
+		{name: "a new stack forms a cluster", state: fresh, desired: withSelf(start, 1),
+			actions: []string{"found 1"}},
 		{
-			name: "but not by a container that was created when it had data", view: fresh, desired: of(later, 1),
+			name: "waits if the stack had data when the container was created", state: fresh,
+			desired: withSelf(later, 1),
 			waiting: []string{"the stack had no data when the container of rabbit@rabbit1 was created"},
 		},
-		{name: "data of another cluster are not set aside", view: foreign, desired: of(start, 3),
+		{name: "data from another cluster is not set aside", state: foreign, desired: withSelf(start, 3),
 			actions: []string{"start 3"}},
-		{name: "those of a node that was let go are", view: former, desired: of(start, 3),
+		{name: "data of a removed node is set aside", state: removed, desired: withSelf(start, 3),
 			actions: []string{"set-data-aside 3"}},
 	})
 }
 
-// A node that somebody had reset was the only one that ran. An empty node joined it, so that two clusters had
-// several members, and only an operator could bring the nodes together again.
+// Regression: a node that had been reset manually was the only one running, and an empty node joined it.
+// There were then two clusters with several members each, which only an operator could merge.
 func TestAnEmptyNodeDoesNotJoinOneThatWasReset(t *testing.T) {
-	start := of(wanted(plan.ScopeStart, 1, 2, 3), 3)
-	beside := func(seen plan.Node) *plan.State {
-		v := serving(1)
-		seen.Name, seen.Member = rabbit(2), plan.Known(false)
-		v.Nodes = append(v.Nodes, seen, plan.Node{
+	start := withSelf(desiredStack(plan.ScopeStart, 1, 2, 3), 3)
+	withSecondNode := func(second plan.Node) *plan.State {
+		state := serving(1)
+		second.Name, second.Member = rabbit(2), plan.Known(false)
+		state.Nodes = append(state.Nodes, second, plan.Node{
 			Name: rabbit(3), State: plan.Down, Member: plan.Known(false), Data: plan.Known(false),
 			ClusterID: plan.Known(""),
 		})
-		return v
+		return state
 	}
 	data := func(state plan.NodeState, cluster string) plan.Node {
 		return plan.Node{State: state, Data: plan.Known(true), ClusterID: plan.Known(cluster)}
 	}
-	several := beside(data(plan.AppStopped, "the stack's"))
+	several := withSecondNode(data(plan.AppStopped, "the stack's"))
 	several.Nodes = append(several.Nodes, serving(4).Nodes[3])
 	waiting := []string{"the running cluster has more than one member, " +
-		"or all nodes with data of another cluster run"}
+		"or all nodes with data from another cluster are running"}
 	joins := []string{"start 3"}
-	check(t, []scenario{
+	checkScenarios(t, []scenario{
 		{name: "RabbitMQ is stopped on a node of the stack's cluster",
-			view: beside(data(plan.AppStopped, "the stack's")), desired: start, waiting: waiting},
-		{name: "that node starts", view: beside(data(plan.Starting, "the stack's")), desired: start,
+			state: withSecondNode(data(plan.AppStopped, "the stack's")), desired: start, waiting: waiting},
+		{name: "that node is booting", state: withSecondNode(data(plan.Starting, "the stack's")), desired: start,
 			waiting: waiting},
-		{name: "it was let go by the cluster that runs", view: beside(data(plan.AppStopped, "cluster")),
+		{name: "that node was removed from the running cluster",
+			state:   withSecondNode(data(plan.AppStopped, "cluster")),
 			desired: start, actions: joins},
-		{name: "it runs, and moves by itself", view: beside(data(plan.Serving, "its own")), desired: start,
+		{name: "that node is running and will rejoin by itself",
+			state: withSecondNode(data(plan.Serving, "its own")), desired: start,
 			actions: joins},
-		{name: "it has no data", view: beside(plan.Node{State: plan.Down, Data: plan.Known(false)}),
+		{name: "that node has no data", state: withSecondNode(plan.Node{State: plan.Down, Data: plan.Known(false)}),
 			desired: start, actions: joins},
-		{name: "it was not created yet", view: beside(plan.Node{State: plan.Down}), desired: start,
+		{name: "that node has not been created yet", state: withSecondNode(plan.Node{State: plan.Down}),
+			desired: start,
 			actions: joins},
-		{name: "the cluster that runs has several members", view: several, desired: start, actions: joins},
+		{name: "the running cluster has several members", state: several, desired: start, actions: joins},
 	})
 }
 
-// D9: replicas that did not grow back were forgotten.
-func TestWhatWasLostIsRememberedUntilItIsBack(t *testing.T) {
-	remember := func(v *plan.State, more ...string) *plan.State {
-		v.Lost = []plan.LostReplicas{{Node: rabbit(2), Queues: []plan.QueueID{id("orders"), id("gone")}}}
+// Regression: replicas that could not be restored immediately were never restored.
+func TestLostReplicasStayRecordedUntilRestored(t *testing.T) {
+	withLostRecord := func(state *plan.State, more ...string) *plan.State {
+		state.Lost = []plan.LostReplicas{{Node: rabbit(2),
+			Queues: []plan.QueueID{queueID("orders"), queueID("gone")}}}
 		for _, name := range more {
-			v.Lost[0].Queues = append(v.Lost[0].Queues, id(name))
+			state.Lost[0].Queues = append(state.Lost[0].Queues, queueID(name))
 		}
-		return v
+		return state
 	}
-	sick := quorum("sick", 2, 4, 5)
-	sick.Replicas[1].Online, sick.Replicas[1].CaughtUp, sick.Leader = plan.Known(false), plan.Known(false), ""
-	wide := func(numbers ...int) plan.Queue {
+	unhealthy := quorum("sick", 2, 4, 5)
+	unhealthy.Replicas[1].Online, unhealthy.Replicas[1].CaughtUp = plan.Known(false), plan.Known(false)
+	unhealthy.Leader = ""
+	fiveReplicas := func(numbers ...int) plan.Queue {
 		q := quorum("orders", numbers...)
 		q.Wanted = 5
 		return q
 	}
-	five := of(wanted(plan.ScopeJoin, 1, 2, 3, 4, 5), 2)
-	catching := wide(1, 3, 4, 5)
-	catching.Replicas = append(catching.Replicas, promotable(2))
-	check(t, []scenario{
+	join := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3, 4, 5), 2)
+	catchingUp := fiveReplicas(1, 3, 4, 5)
+	catchingUp.Replicas = append(catchingUp.Replicas, promotable(2))
+	checkScenarios(t, []scenario{
 		{
-			name:    "before its node joins, everything it had is remembered",
-			view:    emptied(serving(5, wide(1, 2, 3, 4, 5)), 2),
-			desired: of(wanted(plan.ScopeStart, 1, 2, 3, 4, 5), 2), actions: []string{"remember-replicas 2"},
+			name:    "all lost replicas are recorded before the node joins",
+			state:   withoutData(serving(5, fiveReplicas(1, 2, 3, 4, 5)), 2),
+			desired: withSelf(desiredStack(plan.ScopeStart, 1, 2, 3, 4, 5), 2),
+			actions: []string{"remember-replicas 2"},
 		},
 		{
-			name:    "where the rest of a queue is no majority, the node waits for it, by name",
-			view:    remember(emptied(serving(5, wide(1, 2, 3, 4, 5), sick), 2), "sick"),
-			desired: of(wanted(plan.ScopeStart, 1, 2, 3, 4, 5), 2),
+			name:    "the node waits for a queue without a majority and names it",
+			state:   withLostRecord(withoutData(serving(5, fiveReplicas(1, 2, 3, 4, 5), unhealthy), 2), "sick"),
+			desired: withSelf(desiredStack(plan.ScopeStart, 1, 2, 3, 4, 5), 2),
 			waiting: []string{`"sick" in virtual host "/" has a majority without its replica on rabbit@rabbit2`},
 		},
 		{
-			name:    "with another node down, it is given back all the same",
-			view:    in(remember(serving(5, wide(1, 3, 4, 5))), plan.AppStopped, 5),
-			desired: five, actions: []string{"add-replica 2 orders"},
+			name:    "a replica is restored even while another node is down",
+			state:   withNodeState(withLostRecord(serving(5, fiveReplicas(1, 3, 4, 5))), plan.AppStopped, 5),
+			desired: join, actions: []string{"add-replica 2 orders"},
 		},
 		{
-			name: "where that would cost the majority it is postponed, and remembered",
-			view: in(remember(serving(5, wide(1, 3, 4))), plan.AppStopped, 4), desired: five,
-			actions: []string{"remember-replicas 2"}, noticed: []plan.RefusalKind{plan.ReplicaPostponed},
+			name:  "a replica that would endanger the majority is postponed",
+			state: withNodeState(withLostRecord(serving(5, fiveReplicas(1, 3, 4))), plan.AppStopped, 4), desired: join,
+			actions: []string{"remember-replicas 2"}, notices: []plan.RefusalKind{plan.ReplicaPostponed},
 		},
 		{
-			name: "it is remembered while it catches up", view: remember(serving(5, catching)), desired: five,
-			waiting: []string{`the replica of "orders" in virtual host "/" on rabbit@rabbit2 has caught up and votes`},
+			name: "a replica stays recorded while it catches up", state: withLostRecord(serving(5, catchingUp)),
+			desired: join,
+			waiting: []string{
+				`the replica of "orders" in virtual host "/" on rabbit@rabbit2 has caught up and is a voter`,
+			},
 		},
 		{
-			name: "and dropped when it votes; a queue that is gone is, too",
-			view: remember(serving(5, wide(1, 3, 4, 5, 2))), desired: five,
+			name:  "restored replicas and deleted queues are cleared from the record",
+			state: withLostRecord(serving(5, fiveReplicas(1, 3, 4, 5, 2))), desired: join,
 			actions: []string{"remember-replicas 2"},
 		},
 		{
 			name:    "the reconcile job restores what the join job has postponed",
-			view:    remember(serving(5, quorum("orders", 1, 3, 4), halfDeleted("half", 1, 3, 4)), "half"),
-			desired: wanted(plan.ScopeReconcile, 1, 2, 3, 4, 5), actions: []string{"add-replica 2 orders"},
-			noticed: []plan.RefusalKind{plan.HalfDeleted},
+			state:   withLostRecord(serving(5, quorum("orders", 1, 3, 4), halfDeleted("half", 1, 3, 4)), "half"),
+			desired: desiredStack(plan.ScopeReconcile, 1, 2, 3, 4, 5), actions: []string{"add-replica 2 orders"},
+			notices: []plan.RefusalKind{plan.HalfDeleted},
 		},
 	})
 }
 
-// D10: many long names did not fit an argument and a pattern.
-func TestEveryQueueIsNamedByItself(t *testing.T) {
+// Regression: a long list of long queue names did not fit into one command-line argument or pattern.
+func TestEachQueueGetsItsOwnAction(t *testing.T) {
 	var queues []plan.Queue
 	for i := range 3000 {
 		queues = append(queues, quorum(fmt.Sprintf("%040d", i), 1, 2, 3))
 	}
 	queues = append(queues, quorum("a|b.*\n", 1, 2, 3))
-	v := emptied(serving(3, queues...), 2)
-	d := plan.Plan(*v, of(wanted(plan.ScopeStart, 1, 2, 3), 2))
+	state := withoutData(serving(3, queues...), 2)
+	d := plan.Plan(*state, withSelf(desiredStack(plan.ScopeStart, 1, 2, 3), 2))
 	require.Equal(t, []string{"remember-replicas 2"}, verbs(d))
 	assert.Len(t, d.Actions[0].Queues, 3001)
 
-	for i := range v.Queues {
-		v.Queues[i].Replicas = []plan.Replica{voter(1), voter(3)}
+	for i := range state.Queues {
+		state.Queues[i].Replicas = []plan.Replica{voter(1), voter(3)}
 	}
-	in(v, plan.Serving, 2)
-	nodeOf(v, 2).Data = plan.Known(true)
-	nodeOf(v, 2).ClusterID = plan.Known("cluster")
-	v.Lost = []plan.LostReplicas{{Node: rabbit(2), Queues: d.Actions[0].Queues}}
-	d = plan.Plan(*v, of(wanted(plan.ScopeJoin, 1, 2, 3), 2))
+	withNodeState(state, plan.Serving, 2)
+	nodeOf(state, 2).Data = plan.Known(true)
+	nodeOf(state, 2).ClusterID = plan.Known("cluster")
+	state.Lost = []plan.LostReplicas{{Node: rabbit(2), Queues: d.Actions[0].Queues}}
+	d = plan.Plan(*state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 2))
 	require.Len(t, d.Actions, 3001)
 	for i, a := range d.Actions {
 		assert.Equal(t, plan.AddReplica, a.Verb)
-		assert.Equal(t, v.Queues[i].QueueID, a.Queue)
+		assert.Equal(t, state.Queues[i].QueueID, a.Queue)
 	}
 }
 
-// D11: a cure destroyed the only copy, and names went unquoted into commands.
-func TestRefusalsHarmNobody(t *testing.T) {
-	away := serving(3)
-	n := nodeOf(away, 3)
-	n.ClusterID, n.Member, n.Alone, n.OwnQueues = plan.Known("other"), plan.Known(false), plan.Known(
-		true), plan.Known(2)
-	d := plan.Plan(*away, of(wanted(plan.ScopeJoin, 1, 2, 3), 3))
-	require.Equal(t, []plan.RefusalKind{plan.OwnQueues}, refusals(d.Refusals))
+// Regression: a suggested command destroyed the only copy of the data, and names were not quoted in
+// commands.
+func TestSuggestedCommandsAreSafe(t *testing.T) {
+	state := serving(3)
+	n := nodeOf(state, 3)
+	n.ClusterID = plan.Known("other")
+	n.Member = plan.Known(false)
+	n.Alone = plan.Known(true)
+	n.OwnQueues = plan.Known(2)
+	d := plan.Plan(*state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3))
+	require.Equal(t, []plan.RefusalKind{plan.OwnQueues}, refusalKinds(d.Refusals))
 	assert.NotContains(t, d.Refusals[0].Text(), "rabbitmqctl reset")
 
 	n.OwnQueues = plan.Known(0)
-	d = plan.Plan(*away, of(wanted(plan.ScopeJoin, 1, 2, 3), 3))
+	d = plan.Plan(*state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3))
 	assert.Equal(t, []string{"drain 3"}, verbs(d),
-		"drained first, so that nobody gives it a queue between the look and the reset")
+		"the node must be drained first, so that no queue is declared between the check and the reset")
 	n.State = plan.Maintenance
-	d = plan.Plan(*away, of(wanted(plan.ScopeJoin, 1, 2, 3), 3))
+	d = plan.Plan(*state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3))
 	assert.Equal(t, []string{"reset 3"}, verbs(d))
 	n.OwnQueues = plan.Known(1)
-	assert.NotEmpty(t, d.Actions[0].Unmet(*away, of(wanted(plan.ScopeJoin, 1, 2, 3), 3)))
+	assert.NotEmpty(t, d.Actions[0].Unmet(*state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3)))
 
 	q := classic("it's; rm -rf /\x1b[2J\n", 4)
 	q.VHost = "my vhost"
-	d = plan.Plan(*serving(4, q), wanted(plan.ScopeDeployment, 1, 2, 3))
+	d = plan.Plan(*serving(4, q), desiredStack(plan.ScopeDeployment, 1, 2, 3))
 	require.Len(t, d.Refusals, 1)
 	text := d.Refusals[0].Text()
 	assert.Contains(t, text, `--vhost 'my vhost' --if-empty --if-unused -- $'it\'s; rm -rf /\x1b[2J\x0a'`)
 	assert.NotContains(t, text, "\x1b")
 }
 
-// A stream stops all its replicas when its leader's node dies, and starts them again: a node that leaves is
-// not refused for that, and one that is leaving is not taken back.
+// When its leader's node dies, a stream stops all its replicas and starts them again. This must not cause
+// the removal of a node to be refused, or a leaving node to be revived.
 func TestElectionsAreWaitedFor(t *testing.T) {
 	events := halfDeleted("events", 1, 2, 4)
 	events.Type = plan.Stream
 	electing := events
 	electing.Electing = true
-	reconcile := wanted(plan.ScopeReconcile, 1, 2, 3)
-	check(t, []scenario{
+	reconcile := desiredStack(plan.ScopeReconcile, 1, 2, 3)
+	checkScenarios(t, []scenario{
 		{
-			name: "while it elects", view: in(serving(5, electing), plan.Down, 5), desired: reconcile,
+			name: "during the election", state: withNodeState(serving(5, electing), plan.Down, 5), desired: reconcile,
 			waiting: []string{`"events" in virtual host "/" has elected a leader`},
 		},
 		{
-			name: "a node that is drained already", view: in(serving(4, electing), plan.Maintenance, 4),
+			name: "a drained node is not revived", state: withNodeState(serving(4, electing), plan.Maintenance, 4),
 			desired: reconcile, waiting: []string{`"events" in virtual host "/" has elected a leader`},
 		},
 		{
-			name: "a join job waits as well", view: serving(3, electing),
-			desired: of(wanted(plan.ScopeJoin, 1, 2, 3), 1),
+			name: "a join job waits as well", state: serving(3, electing),
+			desired: withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 1),
 			waiting: []string{`"events" in virtual host "/" has elected a leader`},
 		},
 		{
-			name: "when it has elected none for long", view: serving(4, events), desired: reconcile,
-			refused: []plan.RefusalKind{plan.HalfDeletedLeaves},
+			name: "refused if no leader is elected for a long time", state: serving(4, events), desired: reconcile,
+			refusals: []plan.RefusalKind{plan.HalfDeletedLeaves},
 		},
 	})
 }
 
-// D14, D16: an upgrade is judged by what wrote the data, and nothing of another state's is touched.
-func TestWhatADeploymentRefuses(t *testing.T) {
+// An upgrade is checked against the version that wrote the data, and volumes from another Pulumi state are
+// never changed.
+func TestDeploymentRefusals(t *testing.T) {
 	older := serving(3)
 	for i := range older.Nodes {
 		older.Nodes[i].Version = plan.Known("4.0.5")
@@ -584,44 +623,46 @@ func TestWhatADeploymentRefuses(t *testing.T) {
 		flags.Nodes[i].Version = plan.Known("4.2.1")
 	}
 	flags.Flags = []plan.FeatureFlag{{Name: "khepri_db", Stable: true}}
-	clone := wanted(plan.ScopeDeployment, 1, 2, 3)
+	clone := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	clone.Owner = "another"
 	destroy := clone
 	destroy.Destroy = true
-	own := wanted(plan.ScopeDeployment, 1, 2, 3)
-	own.Destroy = true
-	unsaid := wanted(plan.ScopeDeployment, 1, 2, 3)
-	unsaid.Owner = ""
-	three := wanted(plan.ScopeDeployment, 1, 2, 3)
-	check(t, []scenario{
-		{name: "a step too far", view: older, desired: three, refused: []plan.RefusalKind{plan.UpgradeSkips}},
-		{name: "a step back", view: newer, desired: three, refused: []plan.RefusalKind{plan.Downgrade}},
-		{name: "before its flags are enabled", view: flags, desired: three,
-			refused: []plan.RefusalKind{plan.FlagsDisabled}},
-		{name: "by a second clone", view: serving(3), desired: clone,
-			refused: []plan.RefusalKind{plan.ForeignStack}},
-		{name: "not when the owner is not known yet", view: serving(3), desired: unsaid, actions: []string{
+	ownDestroy := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+	ownDestroy.Destroy = true
+	noOwner := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+	noOwner.Owner = ""
+	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+	checkScenarios(t, []scenario{
+		{name: "an upgrade that skips a series", state: older, desired: desired,
+			refusals: []plan.RefusalKind{plan.UpgradeSkips}},
+		{name: "a downgrade", state: newer, desired: desired, refusals: []plan.RefusalKind{plan.Downgrade}},
+		{name: "an upgrade with disabled feature flags", state: flags, desired: desired,
+			refusals: []plan.RefusalKind{plan.FlagsDisabled}},
+		{name: "a deployment from a second clone", state: serving(3), desired: clone,
+			refusals: []plan.RefusalKind{plan.ForeignStack}},
+		{name: "allowed if the owner is not known yet", state: serving(3), desired: noOwner, actions: []string{
 			"cancel-reconcile", "change 1", "change 2", "change 3", "form",
 		}},
-		{name: "and its destroy", view: serving(3), desired: destroy,
-			refused: []plan.RefusalKind{plan.ForeignStack}},
-		{name: "its own destroy", view: serving(3), desired: own,
+		{name: "a destroy from a second clone", state: serving(3), desired: destroy,
+			refusals: []plan.RefusalKind{plan.ForeignStack}},
+		{name: "a destroy by the owner is allowed", state: serving(3), desired: ownDestroy,
 			actions: []string{"delete 1", "delete 2", "delete 3"}},
 		{
-			name: "keeping no node with data", view: serving(3), desired: wanted(plan.ScopeDeployment, 4, 5, 6),
-			refused: []plan.RefusalKind{plan.NothingKept},
+			name: "keeping no node with data", state: serving(3), desired: desiredStack(plan.ScopeDeployment, 4, 5, 6),
+			refusals: []plan.RefusalKind{plan.NothingKept},
 		},
 		{
-			name: "letting nodes go when nobody can be asked", view: stopped(serving(3)),
-			desired: wanted(plan.ScopeDeployment, 1, 2),
-			refused: []plan.RefusalKind{plan.NobodyToAsk},
+			name: "removing nodes while no node is running", state: withAllStopped(serving(3)),
+			desired:  desiredStack(plan.ScopeDeployment, 1, 2),
+			refusals: []plan.RefusalKind{plan.NobodyToAsk},
 		},
 		{
-			name: "letting nodes go without a majority", view: in(serving(5, quorum("orders", 4, 5)), plan.Down, 4, 5),
-			desired: wanted(plan.ScopeDeployment, 1, 2, 3),
-			refused: []plan.RefusalKind{plan.QueueMinorityLeaves, plan.QueueMinorityLeaves},
+			name:     "removing nodes without a majority",
+			state:    withNodeState(serving(5, quorum("orders", 4, 5)), plan.Down, 4, 5),
+			desired:  desiredStack(plan.ScopeDeployment, 1, 2, 3),
+			refusals: []plan.RefusalKind{plan.QueueMinorityLeaves, plan.QueueMinorityLeaves},
 		},
 	})
-	step := plan.Plan(*older, three).Refusals[0].Text()
-	assert.Contains(t, step, "set warren:image to 4.2, then 4.3, with a `pulumi up` for each")
+	text := plan.Plan(*older, desired).Refusals[0].Text()
+	assert.Contains(t, text, "set warren:image to 4.2, then 4.3, with a `pulumi up` for each")
 }

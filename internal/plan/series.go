@@ -6,7 +6,7 @@ import (
 	"warren/topology"
 )
 
-// SeriesOf is the series of a version such as "4.3.6".
+// SeriesOf returns the release series of a version such as "4.3.6", and whether the version is valid.
 func SeriesOf(version string) (topology.Series, bool) {
 	parts := strings.SplitN(version, ".", 3)
 	if len(parts) < 2 {
@@ -16,8 +16,8 @@ func SeriesOf(version string) (topology.Series, bool) {
 	return series, err == nil
 }
 
-// HasQuorumQueueAPI reports whether every running member has the management API for replicas of quorum
-// queues.
+// HasQuorumQueueAPI reports whether every running member has the management API endpoints for quorum queue
+// replicas.
 func (s State) HasQuorumQueueAPI() bool {
 	for _, n := range s.Nodes {
 		series, known := SeriesOf(n.Version.Or(""))
@@ -28,14 +28,15 @@ func (s State) HasQuorumQueueAPI() bool {
 	return true
 }
 
-// SeriesFits reports whether the image can take over a node's data, as far as it is known what wrote them.
+// SeriesCompatible reports whether the image can use a node's data. It returns true if the version that
+// wrote the data is unknown.
 func (e *Evaluator) SeriesFits(n Node) bool {
 	from, known := e.SeriesOf(n)
 	return !known || e.Want.Series == topology.Series{} || n.Data.Is(false) ||
 		from.SupportsUpgradeTo(e.Want.Series)
 }
 
-// SeriesOf is the series that a node runs, or that wrote its data last.
+// SeriesOf returns the series that a node is running or that last wrote its data, and whether it is known.
 func (e *Evaluator) SeriesOf(n Node) (topology.Series, bool) {
 	version, known := n.Version.Get()
 	if !known {
@@ -44,8 +45,8 @@ func (e *Evaluator) SeriesOf(n Node) (topology.Series, bool) {
 	return SeriesOf(version)
 }
 
-// OneSeries reports whether all nodes of which it is known run one series: an upgrade that was interrupted
-// goes on, and enables its flags at its end.
+// AllOnSameSeries reports whether all nodes with a known version are on the same series. If they are not,
+// an upgrade was interrupted. It is allowed to continue, and enables its feature flags at the end.
 func (e *Evaluator) OneSeries() bool {
 	first := topology.Series{}
 	for _, n := range e.Nodes {
@@ -61,7 +62,7 @@ func (e *Evaluator) OneSeries() bool {
 	return true
 }
 
-// DisabledFlags are the stable feature flags that are not enabled.
+// DisabledFlags returns the names of the stable feature flags that are not enabled.
 func (e *Evaluator) DisabledFlags() []string {
 	var names []string
 	for _, f := range e.Flags {

@@ -4,68 +4,69 @@ import (
 	"slices"
 )
 
-// start decides about a node whose container has started and in which RabbitMQ is about to.
+// start decides how RabbitMQ starts in a container that has just started.
 func (p *planner) start() {
 	self := p.Self()
 	if p.refuseUnsupportedData(self) {
 		return
 	}
-	data, known := self.Data.Get()
+	hasData, known := self.Data.Get()
 	switch {
 	case !known:
-		p.wait(about(DataKnown, self.Name))
-	case data:
+		p.wait(requires(DataKnown, self.Name))
+	case hasData:
 		p.startWithData(self)
 	case p.ClusterID != "":
 		p.joinEmpty(self)
-	case p.mayFound(self.Name):
+	case p.mayBootstrap(self.Name):
 		p.try(p.foundCluster(self.Name))
 	default:
-		p.wait(about(ClusterServes, ""))
+		p.wait(requires(ClusterServes, ""))
 	}
 }
 
-// startWithData starts a node with its data. The exception is data of a former member of the running cluster,
-// with which the node could not start. Data of any other cluster may be the only copy of something, so the
-// node starts with them, and its join job decides what happens next.
+// startWithData starts a node on its existing data. If the node has been removed from the running cluster,
+// it could not start on that data, so the data is set aside. Data from any other cluster may be the only
+// copy, so the node starts on it and its join job decides what happens next.
 //
-// If the other members see a node of this name run, it waits. They may not have noticed yet that this one has
-// stopped. Or this one is on a host that was replaced while it was off. Two nodes of one name would vote with
-// different data.
+// The node waits while the other members report a running node with its name. They may not have noticed yet
+// that it has stopped, or its host may have been replaced while it was off. Two nodes with the same name
+// would vote with different data.
 func (p *planner) startWithData(self Node) {
-	aside := p.setDataAside(self.Name)
-	switch unmet := p.Unmet(aside); {
+	setAside := p.setDataAside(self.Name)
+	switch unmet := p.Unmet(setAside); {
 	case self.Member.Is(true) && self.State == StateUnknown:
-		p.wait(about(PeersSeeStopped, self.Name))
+		p.wait(requires(PeersSeeStopped, self.Name))
 	case p.ClusterID == "" || !self.Member.Is(false):
-		p.do(Action{Verb: StartNode, Node: self.Name})
+		p.add(Action{Verb: StartNode, Node: self.Name})
 	case slices.ContainsFunc(unmet, func(c Condition) bool { return c.Predicate == DataOfCluster }):
-		p.do(Action{Verb: StartNode, Node: self.Name})
+		p.add(Action{Verb: StartNode, Node: self.Name})
 	default:
-		p.try(aside)
+		p.try(setAside)
 	}
 }
 
-// joinEmpty starts a node without data as a new member. A member with its name has lost its data and is
-// forgotten before: an empty replica must not vote for what it has forgotten.
+// joinEmpty starts a node without data as a new member. If the cluster still has a member with the same
+// name, that member has lost its data and is removed first. An empty replica must not vote as if it still
+// had its log.
 func (p *planner) joinEmpty(self Node) {
 	lost := p.ReplicasOn(self.Name)
-	remembered := p.Remembered(self.Name)
-	if all := union(remembered, lost); len(all) > len(remembered) && p.rules.has(RuleRemembered) {
-		p.try(p.remember(self.Name, all))
+	recorded := p.Remembered(self.Name)
+	if all := union(recorded, lost); len(all) > len(recorded) && p.rules.has(RuleRemembered) {
+		p.try(p.recordLost(self.Name, all))
 		return
 	}
 	if self.Member.Is(true) {
 		p.try(p.forgetLost(self.Name))
 		return
 	}
-	// Forgetting a node takes its replicas along, except those of queues that had no leader at that moment.
+	// Removing a node also removes its replicas, except from queues that had no leader at that moment.
 	for _, id := range lost {
 		if q, _ := p.Queue(id); !p.HalfDeleted(&q) {
 			p.try(p.removeLost(&q, self.Name))
 		}
 	}
-	if !p.busy() {
+	if !p.hasPendingWork() {
 		p.try(p.joinAsNew(self.Name))
 	}
 }

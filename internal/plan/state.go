@@ -6,35 +6,35 @@ import (
 	"warren/topology"
 )
 
-// State is a cluster as it was observed at one moment, together with the stack's nodes that are not members
-// of it.
+// State is a snapshot of a cluster. It also includes the stack's nodes that are not members of the cluster.
 //
-// If the stack's nodes are in more than one cluster, the state is of the one that [MainCluster] names.
+// If the stack's nodes are split across several clusters, the state describes the cluster chosen by
+// [MainCluster].
 type State struct {
-	// ClusterID is the permanent ID of the cluster; empty if no node runs as a member of one.
+	// ClusterID is the permanent ID of the cluster. It is empty if no node is running as a member of a
+	// cluster.
 	ClusterID string `json:"clusterId"`
-	// Nodes are the members of the cluster and all other nodes of the stack, each once, in the stack's order
-	// first.
+	// Nodes lists the stack's nodes in their configured order, followed by any other members of the cluster.
 	Nodes []Node `json:"nodes"`
-	// Metadata is the store of queues, users and policies.
+	// Metadata describes the metadata store, which contains the queue definitions, users and policies.
 	Metadata Metadata `json:"metadata"`
-	// Queues are all queues and streams of all virtual hosts; see QueuesKnown.
+	// Queues lists the queues and streams of all virtual hosts. See QueuesKnown.
 	Queues []Queue `json:"queues"`
-	// QueuesKnown is false if not all virtual hosts could be listed. Queues is then of no use to prove that
-	// nothing is lost.
+	// QueuesKnown is false if some virtual hosts could not be listed. In that case, Queues cannot be used to
+	// prove that an action loses no data.
 	QueuesKnown bool `json:"queuesKnown"`
-	// Flags are the cluster's feature flags.
+	// Flags lists the cluster's feature flags.
 	Flags []FeatureFlag `json:"flags"`
-	// Users are the cluster's users; none if they could not be listed.
+	// Users lists the cluster's users. It is empty if they could not be listed.
 	Users []User `json:"users"`
-	// Lost are the replicas that nodes have lost and must get back, as the cluster itself remembers them.
+	// LostReplicas is the cluster's record of the replicas that nodes have lost and that must be restored.
 	Lost []LostReplicas `json:"lost"`
-	// LostKnown is false if what the cluster remembers could not be read.
+	// LostReplicasKnown is false if the record of lost replicas could not be read.
 	LostKnown bool `json:"lostKnown"`
 }
 
-// Node returns what was observed of a node. If it is not in the state, it is only its name, and found is
-// false.
+// Node returns the observed state of a node. If the node is not in the state, only its name is set and
+// found is false.
 func (s *State) Node(name NodeName) (node Node, found bool) {
 	for i := range s.Nodes {
 		if s.Nodes[i].Name == name {
@@ -44,13 +44,13 @@ func (s *State) Node(name NodeName) (node Node, found bool) {
 	return Node{Name: name}, false
 }
 
-// Electing reports whether a queue elects a leader.
+// Electing reports whether any queue is electing a leader.
 func (s *State) Electing() bool {
 	return slices.ContainsFunc(s.Queues, func(q Queue) bool { return q.Electing })
 }
 
-// Copied adds up how far the replicas are that are being copied, of queues that are waited for. It changes as
-// long as there is progress.
+// CopyProgress returns the sum of the log positions of the replicas that are catching up, for the queues in
+// the given conditions. The sum keeps changing as long as the replicas make progress.
 func (s *State) Copied(waiting []Condition) int64 {
 	awaited := map[QueueID]bool{}
 	for _, c := range waiting {
@@ -73,80 +73,81 @@ func (s *State) Copied(waiting []Condition) int64 {
 // NodeName is the Erlang name of a node, such as "rabbit@rabbit1".
 type NodeName string
 
-// NodeState is what a node does.
+// NodeState is the run state of a node.
 type NodeState string
 
-// The states of a node.
+// These are the states of a node.
 const (
-	// StateUnknown is the state of a node about which nothing certain could be learned.
+	// StateUnknown means that the node's state could not be determined.
 	StateUnknown NodeState = ""
-	// Serving: RabbitMQ runs on the node, accepts clients, and the node itself says so.
+	// Serving means that the node itself reports that RabbitMQ is running and accepting clients.
 	Serving NodeState = "serving"
-	// Maintenance: RabbitMQ runs on the node, and the node is being drained or is drained, so that it accepts no
-	// clients.
+	// Maintenance means that RabbitMQ is running, but the node is draining or drained and accepts no clients.
 	Maintenance NodeState = "maintenance"
-	// Starting: the Erlang VM runs and RabbitMQ boots in it.
+	// Starting means that the Erlang VM is running and RabbitMQ is booting.
 	Starting NodeState = "starting"
-	// AppStopped: the Erlang VM runs and RabbitMQ does not, as after `rabbitmqctl stop_app`.
+	// AppStopped means that the Erlang VM is running but RabbitMQ is not, as after `rabbitmqctl stop_app`.
 	AppStopped NodeState = "app-stopped"
-	// Down: the node does not answer, and no running member counts it among the running ones.
+	// Down means that the node does not respond, and that no running member lists it as running.
 	Down NodeState = "down"
 )
 
-// Node is one node of the stack or of the cluster.
+// Node is the observed state of a node that belongs to the stack or to the cluster.
 type Node struct {
 	Name  NodeName  `json:"name"`
 	State NodeState `json:"state"`
-	// Member reports whether the cluster of the state counts the node among its members, running or not.
+	// Member reports whether the observed cluster lists the node as a member, whether or not it is running.
 	Member Maybe[bool] `json:"member"`
-	// ClusterID is the ID of the cluster that the node is in, or, of a node that does not run, was in last, as
-	// its data say. Known and empty: it is in none, as an empty node.
+	// ClusterID is the ID of the node's cluster. For a stopped node, it is the ID recorded with its data. A
+	// known but empty ID means that the node is in no cluster, for example because it has no data.
 	ClusterID Maybe[string] `json:"clusterId"`
-	// Alone reports whether the node, by its own word, is the only member of the cluster it is in.
+	// Alone is true if the node reports that it is the only member of its cluster.
 	Alone Maybe[bool] `json:"alone"`
-	// OwnQueues is how many queues the cluster has that a running node is in, by its own word. It is needed of a
-	// node that is alone.
+	// QueueCount is the number of queues that a running node reports for its own cluster. It is only needed
+	// for a node that is alone.
 	OwnQueues Maybe[int] `json:"ownQueues"`
-	// Type is the node's type as the cluster has it.
+	// Type is the node's type as recorded in the cluster.
 	Type Maybe[topology.NodeType] `json:"type"`
-	// Version is the RabbitMQ version that the node runs, or that wrote its data last, such as "4.3.6".
+	// Version is the RabbitMQ version that the node is running or that last wrote its data, such as "4.3.6".
 	Version Maybe[string] `json:"version"`
-	// Data reports whether the node's volume holds the data of a node. A volume that does not exist holds none.
+	// HasData reports whether the node's volume contains RabbitMQ data. It is false if the volume does not
+	// exist.
 	Data Maybe[bool] `json:"data"`
-	// Stopping tells that the node was told to stop: its own agent drains it. Nobody else is to revive it.
+	// Stopping is true if the node has been asked to stop. Its own agent drains it, and no other agent may
+	// revive it.
 	Stopping bool `json:"stopping"`
-	// Unreachable reports that RabbitMQ runs on the node, and that its distribution port takes no connection
-	// from where it was observed. It may be a member all the same, by connections that it has opened itself.
-	// But a peer that restarts can't join it.
+	// Unreachable is true if RabbitMQ is running on the node, but the observer cannot connect to its
+	// distribution port. The node may still be a member through connections that it opened itself, but a
+	// restarting peer cannot connect to it.
 	Unreachable bool `json:"unreachable,omitempty"`
-	// Alarms are the resource alarms that are in effect on the node: "memory", "disk".
+	// Alarms lists the resource alarms in effect on the node: "memory" or "disk".
 	Alarms []string `json:"alarms,omitempty"`
 
-	// What follows is known to a deployment only.
+	// The remaining fields are only known to a deployment.
 
-	// Container reports whether the node has a container, running or not.
+	// HasContainer reports whether the node has a container, whether or not it is running.
 	Container Maybe[bool] `json:"container"`
-	// Deployed reports whether the node was part of the stack after its last deployment that succeeded.
+	// Deployed reports whether the node was part of the stack after the last successful deployment.
 	Deployed Maybe[bool] `json:"deployed"`
-	// HadData reports whether the stack had data when the node's container was created. A node without data
-	// whose container was created when there were none has not come up yet.
+	// StackHadData reports whether the stack had data when the node's container was created. If it did not,
+	// and the node is empty, the node has not come up yet.
 	HadData Maybe[bool] `json:"hadData"`
-	// Cookie is the fingerprint of the Erlang cookie that the node's container has.
+	// Cookie is the fingerprint of the Erlang cookie in the node's container.
 	Cookie Maybe[string] `json:"cookie"`
-	// Distribution is how the node in the container talks to other nodes: a value of
+	// Distribution specifies how the node in the container communicates with other nodes, as a value of
 	// topology.LabelDistribution.
 	Distribution Maybe[string] `json:"distribution"`
-	// Owner identifies the deployment state that created the node's volume. Known and empty: created before
-	// owners were recorded.
+	// Owner identifies the Pulumi state that created the node's volume. A known but empty owner means that the
+	// volume was created before owners were recorded.
 	Owner Maybe[string] `json:"owner"`
 }
 
-// Running reports whether RabbitMQ runs on the node, in service or not.
+// Running reports whether RabbitMQ is running on the node, either serving or in maintenance mode.
 func (n Node) Running() bool { return n.State == Serving || n.State == Maintenance }
 
-// Metadata is where a cluster keeps what it knows of itself.
+// Metadata describes a cluster's metadata store.
 type Metadata struct {
-	// Store is "khepri" or "mnesia"; empty if unknown.
+	// Store is "khepri" or "mnesia", or empty if it is unknown.
 	Store Store `json:"store"`
 	// Group is Khepri's Raft group. With Mnesia it has no replicas.
 	Group Group `json:"group"`
@@ -155,15 +156,16 @@ type Metadata struct {
 // Store is a metadata store.
 type Store string
 
-// The metadata stores. Mnesia is gone since 4.3.
+// These are the metadata stores. Mnesia was removed in RabbitMQ 4.3.
 const (
 	Khepri Store = "khepri"
 	Mnesia Store = "mnesia"
 )
 
-// Group is a Raft group, or what is like one: the replicas of a quorum queue, of a stream or of Khepri.
+// Group is the set of replicas of a quorum queue, a stream or Khepri. Streams do not use Raft, but are
+// treated like Raft groups.
 type Group struct {
-	// Leader is the node with the leader; empty if there is none or nobody knows.
+	// Leader is the node of the leader. It is empty if there is no leader or the leader is unknown.
 	Leader   NodeName  `json:"leader"`
 	Replicas []Replica `json:"replicas"`
 }
@@ -171,24 +173,25 @@ type Group struct {
 // Replica is one member of a group.
 type Replica struct {
 	Node NodeName `json:"node"`
-	// Online reports whether the replica's process runs and takes part in the group.
+	// Online reports whether the replica's process is running and participating in the group.
 	Online Maybe[bool] `json:"online"`
-	// Voter is false of a replica that was added and has not been promoted yet: it does not count for any
+	// Voter is false for a new replica that has not been promoted yet, and so does not count towards a
 	// majority. All replicas of a stream are voters.
 	Voter Maybe[bool] `json:"voter"`
-	// CaughtUp reports whether the replica has everything that was committed when it was observed, but for what
-	// is on its way.
+	// CaughtUp reports whether the replica has every entry that was committed when it was observed, apart from
+	// entries still in flight.
 	CaughtUp Maybe[bool] `json:"caughtUp"`
-	// Stored is how much of the log the replica has on its disk, as an index or an offset.
+	// LogPosition is the index or offset up to which the replica has stored the log on disk.
 	Stored int64 `json:"stored,omitempty"`
-	// Lag is how many committed entries of its log an online replica of a quorum queue lacks.
+	// Lag is the number of committed log entries that an online replica of a quorum queue is missing.
 	Lag int64 `json:"lag,omitempty"`
-	// Lost tells that the replica is not there although its node serves and has finished to recover its queues:
-	// its data are gone. Slow is not lost, and neither is what could not be asked.
+	// Lost is true if the replica's data is gone: the replica is missing even though its node is serving and
+	// has finished recovering its queues. A replica that is slow or could not be queried is not lost.
 	Lost bool `json:"lost"`
 }
 
-// Available reports whether the replica certainly counts: a majority may be made with it.
+// Available reports whether the replica is known to be an online, caught-up voter, and so counts towards a
+// majority.
 func (r Replica) Available() bool {
 	return r.Online.Is(true) && r.Voter.Is(true) && r.CaughtUp.Is(true)
 }
@@ -196,14 +199,14 @@ func (r Replica) Available() bool {
 // QueueType is a type of queue.
 type QueueType string
 
-// The queue types. Of other ones nothing is known, so that they are treated as classic.
+// These are the known queue types. Any other type is treated as a classic queue.
 const (
 	Classic QueueType = topology.ClassicQueue
 	Quorum  QueueType = topology.QuorumQueue
 	Stream  QueueType = topology.StreamQueue
 )
 
-// QueueID names a queue.
+// QueueID identifies a queue.
 type QueueID struct {
 	VHost string `json:"vhost"`
 	Name  string `json:"name"`
@@ -216,24 +219,27 @@ type Queue struct {
 	Durable    bool      `json:"durable"`
 	Exclusive  bool      `json:"exclusive"`
 	AutoDelete bool      `json:"autoDelete,omitempty"`
-	// Expires reports that RabbitMQ deletes the queue when it was not used for a while.
+	// Expires is true if RabbitMQ deletes the queue after it has been unused for some time.
 	Expires bool `json:"expires,omitempty"`
-	// Delays reports that the queue has a message TTL or a dead-letter exchange, as a delay queue does.
+	// HasTTLOrDeadLetter is true if the queue has a message TTL or a dead-letter exchange, as a delay queue
+	// does.
 	Delays bool `json:"delays,omitempty"`
-	// Status is the management API's word for what the queue does, for people: "running", "minority", ...
+	// Status is the state reported by the management API, such as "running" or "minority". It is only for
+	// display.
 	Status string `json:"status,omitempty"`
-	// Messages and Consumers are counted for operators only.
+	// Messages and Consumers are only counted when the cluster is observed for an operator.
 	Messages  Maybe[int] `json:"messages,omitzero"`
 	Consumers Maybe[int] `json:"consumers,omitzero"`
-	// Wanted is the number of replicas that a policy or argument asks for; 0 if none does.
+	// RequestedReplicas is the number of replicas requested by a policy or an argument, or 0 if there is no
+	// such request.
 	Wanted int `json:"wanted"`
-	// Electing tells that the queue has no leader and is about to get one: what is seen of its replicas
-	// meanwhile says nothing of how they will be.
+	// Electing is true if the queue has no leader but is about to elect one. Until then, the state of its
+	// replicas is temporary and should not be relied on.
 	Electing bool `json:"electing,omitempty"`
-	// NewTerm reports that a quorum queue began an election while its replicas were asked.
+	// NewTerm is true if a quorum queue started an election while its replicas were being queried.
 	NewTerm bool `json:"newTerm,omitempty"`
-	// Group are the replicas. A classic queue has one, and the mirrors that 3.x may give it, of which CaughtUp
-	// reports whether they are synchronised.
+	// Group contains the replicas. A classic queue has one replica, plus any mirrors in RabbitMQ 3.x. For a
+	// mirror, CaughtUp reports whether it is synchronised.
 	Group
 }
 
@@ -241,7 +247,7 @@ type Queue struct {
 type FeatureFlag struct {
 	Name    string `json:"name"`
 	Enabled bool   `json:"enabled"`
-	// Stable is false of experimental flags, which are left alone.
+	// Stable is false for experimental flags, which Warren never enables.
 	Stable bool `json:"stable"`
 }
 
@@ -251,7 +257,7 @@ type User struct {
 	Tags []string `json:"tags"`
 }
 
-// LostReplicas are the queues of which a node had a replica before its data were lost.
+// LostReplicas lists the queues that had a replica on a node before the node lost its data.
 type LostReplicas struct {
 	Node   NodeName  `json:"node"`
 	Queues []QueueID `json:"queues"`

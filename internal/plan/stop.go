@@ -4,47 +4,48 @@ import (
 	"slices"
 )
 
-// stop decides about a node that was told to stop. It waits until the cluster can do without the node, hands
-// over its leaders, and puts it into maintenance mode, so that the others see that it goes. Then it looks
-// again: if two nodes do this at the same time, one goes back into service and lets the other go first.
+// stop decides how to stop a node. It waits until the cluster can do without the node, transfers the node's
+// leaders, and puts it into maintenance mode so that the other nodes can see that it is stopping. It then
+// checks again. If two nodes drain at the same time, one of them goes back into service and lets the other
+// stop first.
 func (p *planner) stop() {
 	self := p.Self()
-	at := Action{Verb: StopNode, Node: self.Name}
+	stopAction := Action{Verb: StopNode, Node: self.Name}
 	switch {
 	case p.Want.Destroy:
-		p.do(at)
+		p.add(stopAction)
 	case p.Want.CameUp && (self.State == StateUnknown || self.State == Starting):
-		// It may serve. Or it is drained, which it says only after a while before 3.11.
+		// The node may be serving. It may also be drained, which takes a while to detect before RabbitMQ 3.11.
 		if p.Want.OutOfTime {
-			p.stopAnyway(at)
+			p.stopAnyway(stopAction)
 		} else {
-			p.wait(about(Runs, self.Name))
+			p.wait(requires(Runs, self.Name))
 		}
 	case !self.Running():
-		at.Needs = []Condition{about(NotRunning, self.Name)}
-		p.do(at)
+		stopAction.Needs = []Condition{requires(NotRunning, self.Name)}
+		p.add(stopAction)
 	case self.State == Serving:
-		p.stopServing(self, at)
+		p.stopServing(self, stopAction)
 	case p.Want.OutOfTime || len(p.Unmet(p.stopNode(self.Name))) == 0:
-		p.do(p.unlessOutOfTime(p.stopNode(self.Name)))
-	case p.yields(self):
-		p.do(Action{Verb: ReviveNode, Node: self.Name, Needs: []Condition{about(Drained, self.Name)}})
+		p.add(p.uncheckedAfterDeadline(p.stopNode(self.Name)))
+	case p.mustYield(self):
+		p.add(Action{Verb: ReviveNode, Node: self.Name, Needs: []Condition{requires(Drained, self.Name)}})
 		p.try(p.stopNode(self.Name))
 	default:
 		p.try(p.stopNode(self.Name))
 	}
 }
 
-// stopAnyway drains a node, if that works, and stops it.
-func (p *planner) stopAnyway(at Action) {
-	p.do(Action{Verb: DrainNode, Node: at.Node, BestEffort: true})
-	p.do(at)
+// stopAnyway tries to drain a node, and stops it whether or not the drain succeeds.
+func (p *planner) stopAnyway(stopAction Action) {
+	p.add(Action{Verb: DrainNode, Node: stopAction.Node, BestEffort: true})
+	p.add(stopAction)
 }
 
-func (p *planner) stopServing(self Node, at Action) {
+func (p *planner) stopServing(self Node, stopAction Action) {
 	drain := p.drainToStop(self.Name)
 	if p.Want.OutOfTime {
-		p.stopAnyway(at)
+		p.stopAnyway(stopAction)
 		return
 	}
 	if unmet := p.Unmet(drain); len(unmet) > 0 {
@@ -54,29 +55,29 @@ func (p *planner) stopServing(self Node, at Action) {
 	for i := range p.Queues {
 		q := &p.Queues[i]
 		if to := p.leadershipTarget(q, self.Name); q.Leader == self.Name && to != "" {
-			p.do(p.transfer(q, self.Name, to))
+			p.add(p.transfer(q, self.Name, to))
 		}
 	}
-	p.do(drain)
-	p.do(p.stopNode(self.Name))
+	p.add(drain)
+	p.add(p.stopNode(self.Name))
 }
 
-// unlessOutOfTime drops the conditions of an action that can't wait.
-func (p *planner) unlessOutOfTime(a Action) Action {
+// uncheckedAfterDeadline removes the preconditions of an action if the stop deadline has passed.
+func (p *planner) uncheckedAfterDeadline(a Action) Action {
 	if p.Want.OutOfTime {
 		a.Needs = nil
 	}
 	return a
 }
 
-// yields reports whether a drained node goes back into service. It does if another drained node has priority,
-// or if the cluster needs it for another reason. The first of several drained nodes stays drained, and waits
-// until the others have yielded.
-func (p *planner) yields(self Node) bool {
-	alone := p.State
-	alone.Nodes = slices.Clone(alone.Nodes)
-	for i := range alone.Nodes {
-		n := &alone.Nodes[i]
+// mustYield reports whether a drained node has to go back into service, because another drained node has
+// priority or because the cluster needs it for another reason. If several nodes are drained, the first by
+// name stays drained and waits for the others to yield.
+func (p *planner) mustYield(self Node) bool {
+	othersRevived := p.State
+	othersRevived.Nodes = slices.Clone(othersRevived.Nodes)
+	for i := range othersRevived.Nodes {
+		n := &othersRevived.Nodes[i]
 		if n.State == Maintenance && n.Name != self.Name {
 			if n.Name < self.Name {
 				return true
@@ -84,11 +85,11 @@ func (p *planner) yields(self Node) bool {
 			n.State = Serving
 		}
 	}
-	return len(NewEvaluator(alone, p.Want).Unmet(p.stopNode(self.Name))) > 0
+	return len(NewEvaluator(othersRevived, p.Want).Unmet(p.stopNode(self.Name))) > 0
 }
 
-// leadershipTarget is the node to which a queue's leadership goes: one with a replica that could lead at
-// once.
+// leadershipTarget returns the node to transfer a queue's leadership to, or an empty name if there is none.
+// The target's replica must be able to take over immediately.
 func (p *planner) leadershipTarget(q *Queue, from NodeName) NodeName {
 	if q.Type != Quorum || p.Want.DrainOnly {
 		return ""

@@ -9,18 +9,18 @@ import (
 	"warren/topology"
 )
 
-// printed is a name in a text: as it is, or quoted if it is more than a word.
-func printed(name string) string {
+// quoteIfNeeded returns a name for use in a message. The name is quoted unless it is a single plain word.
+func quoteIfNeeded(name string) string {
 	if terminal.IsShellWord(name) {
 		return name
 	}
 	return strconv.Quote(name)
 }
 
-// String prints the name of the node.
-func (n NodeName) String() string { return printed(string(n)) }
+// String returns the name of the node, quoted if necessary.
+func (n NodeName) String() string { return quoteIfNeeded(string(n)) }
 
-// String says what the condition is, as what is waited for.
+// String describes the condition as a statement that is true once the condition holds.
 func (c Condition) String() string {
 	format, known := conditionTexts[c.Predicate]
 	if !known {
@@ -32,69 +32,71 @@ func (c Condition) String() string {
 var conditionTexts = map[Predicate]string{
 	Serves:     "{node} serves clients",
 	Reachable:  "other nodes can connect to the distribution port of {node}",
-	Runs:       "RabbitMQ runs on {node}",
-	NotRunning: "RabbitMQ does not run on {node}",
-	Stopped:    "RabbitMQ does not run on {node}",
+	Runs:       "RabbitMQ is running on {node}",
+	NotRunning: "RabbitMQ is not running on {node}",
+	Stopped:    "RabbitMQ is not running on {node}",
 	PeersSeeStopped: "the other nodes see that {node} has stopped. " +
-		"If they never do, another host runs that node",
+		"If they never do, that node is running on another host",
 	Drained:     "{node} is in maintenance mode",
 	NotStopping: "{node} is not being stopped",
 	DataKnown:   "it is known whether {node} has data",
 	HasNoData:   "{node} has no data",
 	Listed:      "all queues and the record of lost replicas can be read",
 	IsMember:    "{node} is a member of the cluster",
-	IsNoMember:  "{node} is no member of the cluster",
-	Leaves:      "{node} is none of the stack's nodes",
+	IsNoMember:  "{node} is not a member of the cluster",
+	Leaves:      "{node} is not part of the stack",
 
-	ClusterServes:        "a cluster runs, with most of its members",
+	ClusterServes:        "a cluster is running with a majority of its members",
 	KeepsMajority:        "every queue and the metadata store have a majority without {node}",
-	ClusterKeepsMajority: "most members run without {node}",
+	ClusterKeepsMajority: "a majority of the members is running without {node}",
 	QueueKeepsMajority:   "{queue} has a majority without its replica on {node}",
 	QueuesKeepMajority:   "all queues have a majority without their replicas on {node}",
 	QueueCanGrow:         "{queue} keeps its majority when a new replica is added",
-	NoVoter:              "no queue counts on a replica on {node}, which has lost its data",
+	NoVoter:              "no queue still lists a replica on {node}, which has lost its data",
 
 	QueueElected:     "{queue} has elected a leader",
 	NoAlarm:          "a node that could take a replica of {queue} has no resource alarm",
-	QueueSettled:     "{queue} has a leader, and all its replicas vote",
-	ReplicaCaughtUp:  "the replica of {queue} on {node} has caught up and votes",
-	ReplicaUnneeded:  "the replica of {queue} on {node} is lost, or its node leaves",
-	QueueKeepsWanted: "{queue} has as many caught-up replicas as wanted without the one on {node}",
-	QueuesKeepWanted: "all queues have as many caught-up replicas as wanted without those on {node}",
+	QueueSettled:     "{queue} has a leader, and all its replicas are voters",
+	ReplicaCaughtUp:  "the replica of {queue} on {node} has caught up and is a voter",
+	ReplicaUnneeded:  "the replica of {queue} on {node} is lost, or its node is leaving",
+	QueueKeepsWanted: "{queue} has enough caught-up replicas without the one on {node}",
+	QueuesKeepWanted: "all queues have enough caught-up replicas without those on {node}",
 
-	NothingDurable: "no durable queue lives on {node} alone",
+	NothingDurable: "no durable queue exists only on {node}",
 	NoReplicas:     "no queue has a replica on {node}",
 	NothingOwn:     "{node} is alone in a cluster without queues",
 
-	DownOrOthersServe:   "all other members serve, and their distribution ports can be reached",
+	DownOrOthersServe:   "all other members are serving, and their distribution ports are reachable",
 	DownOrKeepsMajority: "every queue and the metadata store have a majority without {node}",
 
-	NoDataElsewhere: "all other seeds say that they have no data, and no node has some",
+	NoDataElsewhere: "all other seeds report that they are empty, and no other node has data",
 	NoStrayCluster: "the running cluster has more than one member, " +
-		"or all nodes with data of another cluster run",
+		"or all nodes with data from another cluster are running",
 	FoundingAllowed: "the stack had no data when the container of {node} was created",
-	DataOfCluster:   "the data of {node} are those of a former member of the running cluster",
+	DataOfCluster:   "the data of {node} comes from the running cluster",
 
 	ReplicasRemembered: "the cluster has recorded which replicas {node} must get back",
 	ReplicaRemembered:  "the cluster has recorded that {node} must get its replica of {queue} back",
-	NothingForgotten:   "{node} has back every replica that is about to leave the record",
+	NothingForgotten: "{node} has restored every replica that is being cleared from the record of lost " +
+		"replicas",
 
 	OneVersion: "all members run the same version",
-	SeriesFits: "the image can take over the data of {node}",
-	Owned:      "the volume of {node} was made from this stack's state",
+	SeriesFits: "the image can use the data of {node}",
+	Owned:      "the volume of {node} was created from this stack's state",
 	LetGo:      "the cluster has removed {node}, or the stack is being destroyed",
 }
 
-// String says what the action does.
+// String describes the action.
 func (a Action) String() string {
 	node := a.Node.String()
 	switch a.Verb {
 	case StartNode:
 		return "start " + node
 	case FoundCluster:
-		return "start " + node + ", which may found the cluster"
+		return "start " + node + ", which may form a new cluster"
 	case SetDataAside:
-		return "set the data of " + node + " aside: its cluster has removed it, and it joins as a new member"
+		return "set the data of " + node +
+			" aside: the node was removed from its cluster, and joins as a new member"
 	case StopNode:
 		return "stop " + node
 	case RestartNode:
@@ -126,11 +128,11 @@ func (a Action) String() string {
 	case EnableFlags:
 		return "enable the stable feature flags"
 	case DeleteUser:
-		return "delete user " + printed(a.User) + ", whom an earlier configuration named"
+		return "delete user " + quoteIfNeeded(a.User) + ", which is no longer in the configuration"
 	case ChangeNodes:
-		return "change " + list(a.Nodes) + plural(len(a.Nodes), "", " together")
+		return "change " + joinWithAnd(a.Nodes) + plural(len(a.Nodes), "", " together")
 	case CancelReconcile:
-		return "end the reconcile job of an earlier deployment"
+		return "stop the reconcile job of a previous deployment"
 	case ReconcileCluster:
 		return "add and remove cluster members to match the stack"
 	case DeleteNode:
@@ -140,16 +142,16 @@ func (a Action) String() string {
 	}
 }
 
-// String names the queue for a person.
+// String returns the quoted names of the queue and its virtual host.
 func (id QueueID) String() string {
 	return fmt.Sprintf("%s in virtual host %s", strconv.Quote(id.Name), strconv.Quote(id.VHost))
 }
 
-// Host is the host name in a node's name, by which containers and volumes are called.
+// Host returns the host part of the node's name. Containers and volumes are named after it.
 func (n NodeName) Host() string { return topology.HostOfNode(string(n)) }
 
-// list writes names as one reads them out.
-func list[T any](items []T) string {
+// joinWithAnd formats items as an English list, such as "a, b and c".
+func joinWithAnd[T any](items []T) string {
 	words := stringsOf(items)
 	if n := len(words); n > 1 {
 		return strings.Join(words[:n-1], ", ") + " and " + words[n-1]
@@ -157,15 +159,17 @@ func list[T any](items []T) string {
 	return strings.Join(words, "")
 }
 
-// shown bounds how many queues a text names. A refusal may be about all there are.
-const shown = 10
+// maxListed is the maximum number of queues that a message names. A refusal can affect every queue in the
+// cluster.
+const maxListed = 10
 
-// queueList writes the names of queues, as many as one wants to read.
+// queueList formats the names of up to maxListed queues, followed by the number of omitted queues.
 func queueList(queues []QueueID) string {
-	if len(queues) <= shown {
-		return list(queues)
+	if len(queues) <= maxListed {
+		return joinWithAnd(queues)
 	}
-	return fmt.Sprintf("%s and %d more", strings.Join(stringsOf(queues[:shown]), ", "), len(queues)-shown)
+	return fmt.Sprintf("%s and %d more", strings.Join(stringsOf(queues[:maxListed]), ", "),
+		len(queues)-maxListed)
 }
 
 func stringsOf[T any](items []T) []string {
@@ -176,10 +180,10 @@ func stringsOf[T any](items []T) []string {
 	return words
 }
 
-// plural chooses a form by a number.
-func plural(n int, one, more string) string {
+// plural returns singular if n is 1, and pluralForm otherwise.
+func plural(n int, singular, pluralForm string) string {
 	if n == 1 {
-		return one
+		return singular
 	}
-	return more
+	return pluralForm
 }

@@ -9,18 +9,18 @@ import (
 	"warren/topology"
 )
 
-// call is what an action does to the world, at once and completely.
+// call applies the full effect of an action to the world immediately.
 func (w *world) call(a plan.Action, want stackConfig) error {
 	n := w.node(a.Node)
 	main := w.mainCluster()
-	if n != nil && n.container == nil && onContainer[a.Verb] {
+	if n != nil && n.container == nil && containerVerbs[a.Verb] {
 		return errUnavailable
 	}
 	switch a.Verb {
 	case plan.StartNode, plan.FoundCluster:
 		return w.launch(n, a.Verb == plan.FoundCluster, want)
 	case plan.SetDataAside:
-		n.volume.aside = append(n.volume.aside, n.volume.cluster)
+		n.volume.setAside = append(n.volume.setAside, n.volume.cluster)
 		n.wipe()
 	case plan.StopNode:
 		n.container.halt()
@@ -28,16 +28,16 @@ func (w *world) call(a plan.Action, want stackConfig) error {
 		n.container.halt()
 		n.container.restarts = true
 	case plan.DrainNode:
-		return n.ifApp(func() { w.drain(n) })
+		return n.ifRunning(func() { w.drain(n) })
 	case plan.ReviveNode:
-		return n.ifApp(func() { n.container.maintenance = false })
+		return n.ifRunning(func() { n.container.maintenance = false })
 	case plan.StartApp:
 		if !n.container.vm || n.container.app {
 			return errUnavailable
 		}
 		return w.launch(n, false, want)
 	case plan.StopApp:
-		return n.ifApp(func() { n.container.app, n.container.maintenance = false, false })
+		return n.ifRunning(func() { n.container.app, n.container.maintenance = false, false })
 	case plan.ResetNode:
 		return w.reset(n)
 	default:
@@ -46,16 +46,16 @@ func (w *world) call(a plan.Action, want stackConfig) error {
 	return nil
 }
 
-// onContainer are the calls that a node's own container answers.
-var onContainer = map[plan.Verb]bool{
+// containerVerbs contains the verbs that are handled by the node's own container.
+var containerVerbs = map[plan.Verb]bool{
 	plan.StartNode: true, plan.FoundCluster: true, plan.SetDataAside: true, plan.StopNode: true,
 	plan.RestartNode: true,
 	plan.DrainNode:   true, plan.ReviveNode: true, plan.StartApp: true, plan.StopApp: true, plan.ResetNode: true,
 }
 
-// callCluster does what a running cluster does.
+// callCluster applies an action that is handled by the running cluster.
 func (w *world) callCluster(a plan.Action, n *node, main *cluster) error {
-	if main == nil || !main.works() && a.Verb != plan.ForgetNode {
+	if main == nil || !main.writable() && a.Verb != plan.ForgetNode {
 		return errUnavailable
 	}
 	q := main.queue(a.Queue)
@@ -92,7 +92,7 @@ func (w *world) callCluster(a plan.Action, n *node, main *cluster) error {
 	case plan.RemoveReplica:
 		return w.remove(q, n)
 	case plan.TransferLeadership:
-		to := q.on(w.node(a.Target))
+		to := q.replicaOn(w.node(a.Target))
 		if to == nil || !q.caughtUp(to) {
 			return errUnavailable
 		}
@@ -100,10 +100,10 @@ func (w *world) callCluster(a plan.Action, n *node, main *cluster) error {
 		q.term++
 		return nil
 	}
-	return fmt.Errorf("no such call: %s", a.Verb)
+	return fmt.Errorf("the model does not implement the verb %s", a.Verb)
 }
 
-func (n *node) ifApp(do func()) error {
+func (n *node) ifRunning(do func()) error {
 	if n.container == nil || !n.container.app {
 		return errUnavailable
 	}
@@ -111,7 +111,7 @@ func (n *node) ifApp(do func()) error {
 	return nil
 }
 
-// drain closes a node's listeners and hands over what it leads.
+// drain closes a node's listeners and transfers its leaders.
 func (w *world) drain(n *node) {
 	n.container.maintenance = true
 	cl := n.volume.cluster
@@ -133,36 +133,40 @@ func (w *world) drain(n *node) {
 	}
 }
 
-// halt ends a container's processes.
+// halt stops all processes in the container.
 func (c *container) halt() {
-	c.up, c.vm, c.booting, c.app, c.maintenance, c.discovers = false, false, false, false, false, nil
-	c.lives++
+	c.up, c.vm, c.booting, c.app, c.maintenance = false, false, false, false, false
+	c.discovers = nil
+	c.generation++
 	c.agent = nil
 }
 
-// wipe takes all that is on a node's disk.
+// wipe deletes all data on the node's volume.
 func (n *node) wipe() {
-	n.volume.data, n.volume.cluster, n.volume.logs = false, nil, map[*queue][]entry{}
+	n.volume.data = false
+	n.volume.cluster = nil
+	n.volume.logs = map[*queue][]entry{}
 }
 
-// launch starts RabbitMQ; boot decides when it is up. What can't start ends, and its container with it,
-// unless the Erlang VM ran before.
-func (w *world) launch(n *node, founds bool, want stackConfig) error {
+// launch starts RabbitMQ, and boot later decides when it is up. If RabbitMQ cannot start, the container
+// exits, unless the Erlang VM was already running.
+func (w *world) launch(n *node, mayBootstrap bool, want stackConfig) error {
 	c := n.container
 	if !n.hasData() {
-		if founds && !w.faultFree {
-			c.vm, c.booting, c.discovers = true, true, &want
+		if mayBootstrap && !w.faultFree {
+			c.vm, c.booting = true, true
+			c.discovers = &want
 			return nil
 		}
-		if err := w.joinOrFound(n, founds, want); err != nil {
+		if err := w.discoverPeers(n, mayBootstrap, want); err != nil {
 			return c.fail(err)
 		}
 	}
 	if !n.volume.series.SupportsUpgradeTo(c.series) {
-		w.violatef(plan.RuleOwner, "%s starts %s on data of %s", n.name, c.series, n.volume.series)
+		w.violatef(plan.RuleOwner, "%s starts %s on data written by %s", n.name, c.series, n.volume.series)
 	}
 	if !n.volume.cluster.has(n) {
-		return c.fail(errors.New("inconsistent cluster")) // it let the node go
+		return c.fail(errors.New("inconsistent cluster")) // The node was removed from its cluster.
 	}
 	c.vm, c.booting = true, true
 	w.boot(n)
@@ -176,16 +180,17 @@ func (c *container) fail(err error) error {
 	return err
 }
 
-// joinOrFound is peer discovery. A seed that does not reach the others in time founds a cluster of its own.
-func (w *world) joinOrFound(n *node, founds bool, want stackConfig) error {
+// discoverPeers models peer discovery. A seed that does not reach the other seeds in time forms its own
+// cluster.
+func (w *world) discoverPeers(n *node, mayBootstrap bool, want stackConfig) error {
 	main := w.mainCluster()
-	if main != nil && founds && !w.faultFree && w.pick("missed", 12) == 11 {
+	if main != nil && mayBootstrap && !w.faultFree && w.pick("missed", 12) == 11 {
 		main = nil
-	} else if main == nil && founds {
+	} else if main == nil && mayBootstrap {
 		for _, peer := range want.nodes {
 			if peer != n && peer.container != nil && peer.container.booting && peer.volume.cluster != nil &&
 				len(peer.volume.cluster.members) == 1 {
-				main = peer.volume.cluster // another seed is about to found it
+				main = peer.volume.cluster // Another seed is forming this cluster.
 			}
 		}
 	}
@@ -193,31 +198,33 @@ func (w *world) joinOrFound(n *node, founds bool, want stackConfig) error {
 	case main != nil && !main.flags.SupportsUpgradeTo(n.container.series):
 		return errors.New("incompatible feature flags")
 	case main != nil && (main.majority(nil) || len(main.members) == 1):
-		if _, was := main.members[n]; was {
-			w.violatef(plan.RuleMajority, "%s starts empty as the member that the cluster takes it for", n.name)
+		if _, isMember := main.members[n]; isMember {
+			w.violatef(plan.RuleMajority, "%s starts without data while it is still a member of the cluster", n.name)
 		}
-	case founds:
+	case mayBootstrap:
 		main = &cluster{
 			id: fmt.Sprintf("cluster%d", len(w.clusters)+1), members: map[*node]topology.NodeType{},
 			lost:  map[plan.NodeName][]plan.QueueID{},
 			flags: n.container.series, mnesia: w.mnesia,
 		}
 		w.clusters = append(w.clusters, main)
-		w.logf("%s founds %s", n.name, main.id)
+		w.logf("%s forms %s", n.name, main.id)
 	default:
 		return errUnavailable
 	}
-	n.volume.data, n.volume.cluster, n.volume.series = true, main, n.container.series
+	n.volume.data = true
+	n.volume.cluster = main
+	n.volume.series = n.container.series
 	main.members[n] = n.container.want.typeOf(n)
 	for _, q := range main.queues {
-		if r := q.on(n); q.replicated() && r != nil && !q.halfDeleted {
-			w.violatef(plan.RuleMajority, "%s starts empty, and votes in %s", n.name, q.id.Name)
+		if r := q.replicaOn(n); q.replicated() && r != nil && !q.halfDeleted {
+			w.violatef(plan.RuleMajority, "%s starts without data while it is still a voter in %s", n.name, q.id.Name)
 		}
 	}
 	return nil
 }
 
-// boot completes the start of a node whose cluster has a majority with it.
+// boot completes the start of a node once its cluster has a majority, counting the node itself.
 func (w *world) boot(n *node) {
 	if c := n.container; c.discovers != nil {
 		if !w.faultFree && w.pick("discovers", 8) > 5 {
@@ -226,7 +233,7 @@ func (w *world) boot(n *node) {
 		w.changes++
 		want := *c.discovers
 		c.discovers = nil
-		if err := w.joinOrFound(n, true, want); err != nil {
+		if err := w.discoverPeers(n, true, want); err != nil {
 			c.halt()
 			return
 		}
@@ -246,7 +253,7 @@ func (w *world) boot(n *node) {
 	n.volume.series = n.container.series
 }
 
-// reset wipes a node whose RabbitMQ is stopped for it, and takes it out of its cluster.
+// reset stops RabbitMQ on a node, deletes its data and removes it from its cluster.
 func (w *world) reset(n *node) error {
 	if !n.container.vm {
 		return errUnavailable
@@ -263,14 +270,15 @@ func (w *world) reset(n *node) error {
 	return nil
 }
 
-// forget removes a node from the cluster, with its replicas, except those that can't be removed at that
-// moment, and with what lives on it alone.
+// forget removes a node from the cluster. It deletes the queues that exist only on that node, and removes
+// the node's replicas from every queue whose membership can currently be changed.
 func (w *world) forget(cl *cluster, n *node) error {
-	if n.container != nil && (n.container.app || n.container.booting) && !n.isolated && n.volume.cluster == cl ||
-		!cl.has(n) {
+	isLaunched := n.container != nil && (n.container.app || n.container.booting)
+	isConnected := isLaunched && !n.isolated && n.volume.cluster == cl
+	if isConnected || !cl.has(n) {
 		return errUnavailable
 	}
-	if !cl.majority(n) || !cl.works() && cl.leader == nil {
+	if !cl.majority(n) || !cl.writable() && cl.leader == nil {
 		return errUnavailable
 	}
 	delete(cl.members, n)
@@ -280,7 +288,8 @@ func (w *world) forget(cl *cluster, n *node) error {
 			_ = w.remove(q, n)
 		case q.replicas[0].node == n:
 			if len(q.confirmed) > 0 {
-				w.violatef(plan.RuleDurable, "%s was on %s alone, and %d messages with it", q.id.Name, n.name,
+				w.violatef(plan.RuleDurable, "%s existed only on %s, and %d messages were deleted with it", q.id.Name,
+					n.name,
 					len(q.confirmed))
 			}
 			cl.queues = slices.DeleteFunc(cl.queues, func(other *queue) bool { return other == q })

@@ -1,7 +1,9 @@
-// Package model runs a planner through schedules of configuration changes, faults and interruptions, on a
-// cluster in memory. After each step the rules are checked against what the cluster truly is, which the
-// planner observes only in parts; at the end the cluster is as configured, or the refusal is right.
+// Package model tests a planner against an in-memory cluster, using random schedules of configuration
+// changes, faults and interruptions. After each step, it checks the rules against the true state of the
+// cluster, which the planner can only partly observe. At the end, the cluster must match its configuration,
+// or the planner's refusal must be justified.
 //
-// The cluster is on purpose worse than RabbitMQ: a queue may elect any replica that Raft could elect, and
-// followers lag as long as they may. Every call may fail, hang, or be cut off after it took effect.
+// The model is deliberately less well-behaved than RabbitMQ. A queue may elect any replica that Raft
+// allows, and followers lag as much as they can. Every call may fail, hang, or be interrupted after it has
+// taken effect.
 package model

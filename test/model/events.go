@@ -9,35 +9,36 @@ import (
 	"warren/topology"
 )
 
-// scheduleSteps bounds a schedule. settlingSteps bounds what comes after it, when nothing goes wrong any
-// more, and restingSteps each wait until nothing happens.
 const (
+	// scheduleSteps is the length of a schedule.
 	scheduleSteps = 160
-	restingSteps  = 60
+	// restingSteps limits each wait for the cluster to become idle.
+	restingSteps = 60
+	// settlingSteps limits each deployment in the fault-free phase after the schedule.
 	settlingSteps = 800
 )
 
-// step does one thing, whichever is chosen. The smaller choices are the duller ones.
+// step performs one randomly chosen event. Lower choices select less disruptive events.
 func (w *run) step() {
 	w.steps++
 	switch w.pick("step", 12) {
 	case 8, 9:
-		w.clients()
+		w.stepClients()
 	case 10:
-		w.fault()
+		w.injectFault()
 	case 11:
-		w.operator()
+		w.stepOperator()
 	default:
-		w.progress()
+		w.advanceAnyLoop()
 	}
 	w.replicate()
 	w.bootAll()
 }
 
-// progress advances one of the loops.
-func (w *run) progress() {
+// advanceAnyLoop advances a randomly chosen loop.
+func (w *run) advanceAnyLoop() {
 	var moves []func()
-	if w.deploying != nil && w.deploying.state == running && w.deploying.failed == "" {
+	if w.deploying != nil && w.deploying.state == running && w.deploying.failure == "" {
 		moves = append(moves, w.stepDeployment)
 	}
 	for _, l := range w.loops {
@@ -59,8 +60,8 @@ func (w *run) progress() {
 	}
 }
 
-// replicate lets the queues do what they do by themselves: one follower catches up, one replica is promoted,
-// a leader is elected where there is none.
+// replicate performs the queues' background work. In each queue, either a leader is elected if there is
+// none, or one follower catches up and is promoted.
 func (w *run) replicate() {
 	for _, c := range w.clusters {
 		w.electMetadata(c)
@@ -71,7 +72,7 @@ func (w *run) replicate() {
 			if !q.hasLeader() {
 				if len(q.candidates()) > 0 && (w.faultFree || w.pick("elect", 4) < 3) {
 					w.elect(q)
-				} else if q.leader != nil && !q.on(q.leader).online(q) {
+				} else if q.leader != nil && !q.replicaOn(q.leader).online(q) {
 					w.changes++
 					q.leader = nil
 				}
@@ -100,8 +101,8 @@ func (w *run) bootAll() {
 	}
 }
 
-// clients publish, consume and declare, whenever they like.
-func (w *run) clients() {
+// stepClients lets a client publish, consume or declare a queue.
+func (w *run) stepClients() {
 	main := w.mainCluster()
 	if main == nil {
 		return
@@ -115,7 +116,7 @@ func (w *run) clients() {
 	switch {
 	case q.replicated():
 		if w.pick("confirmed", 4) == 3 && q.hasLeader() {
-			leader := q.on(q.leader)
+			leader := q.replicaOn(q.leader)
 			leader.node.volume.logs[q] = append(slices.Clone(leader.log(q)),
 				entry{term: q.term, message: w.messages})
 		} else if q.append(w.messages, w.pick("lagging", 3) == 0) {
@@ -130,20 +131,20 @@ func (w *run) clients() {
 	}
 }
 
-// declare declares a queue: a quorum queue, or one that lives on one node.
+// declare declares a quorum queue, a stream or a classic queue.
 func (w *run) declare(main *cluster) {
-	var places []*node
+	var candidates []*node
 	for _, n := range w.nodes {
 		if n.serving() && n.volume.cluster == main {
-			places = append(places, n)
+			candidates = append(candidates, n)
 		}
 	}
-	if len(main.queues) >= 5 || len(places) == 0 || !main.majority(nil) {
+	if len(main.queues) >= 5 || len(candidates) == 0 || !main.majority(nil) {
 		return
 	}
 	id := plan.QueueID{VHost: oddNames[w.messages%len(oddNames)], Name: fmt.Sprintf("q%d", w.messages)}
 	w.messages++
-	first := w.pick("place", len(places))
+	first := w.pick("place", len(candidates))
 	q := &queue{id: id, kind: plan.Quorum}
 	switch w.pick("type", 6) {
 	case 4:
@@ -151,27 +152,27 @@ func (w *run) declare(main *cluster) {
 	case 5:
 		q.kind = plan.Classic
 		q.exclusive = w.pick("exclusive", 3) == 1
-		q.replicas = []*replica{{node: places[first], voter: true}}
-		places[first].volume.logs[q] = nil
+		q.replicas = []*replica{{node: candidates[first], voter: true}}
+		candidates[first].volume.logs[q] = nil
 		main.queues = append(main.queues, q)
-		w.logf("clients: classic queue %s on %s, exclusive %t", id.Name, shortName(places[first].name),
+		w.logf("clients: classic queue %s on %s, exclusive %t", id.Name, shortName(candidates[first].name),
 			q.exclusive)
 		return
 	}
 	q.wanted = []int{0, 5, 1, 2}[w.pick("wanted", 4)]
-	for i := range min(q.wantedReplicas(), len(places)) {
-		n := places[(first+i)%len(places)]
+	for i := range min(q.wantedReplicas(), len(candidates)) {
+		n := candidates[(first+i)%len(candidates)]
 		q.replicas = append(q.replicas, &replica{node: n, voter: true})
 		n.volume.logs[q] = nil
 	}
 	q.leader, q.term = q.replicas[0].node, 1
 	main.queues = append(main.queues, q)
-	w.logf("clients: %s %s on %s", q.kind, id.Name, q.places())
+	w.logf("clients: %s %s on %s", q.kind, id.Name, q.nodeNames())
 }
 
-// fault breaks something, if that leaves a majority of everything: what Raft does not survive is nobody's
-// fault.
-func (w *run) fault() {
+// injectFault injects a random fault. Data is only destroyed if a majority still has it, because the
+// planner cannot be blamed for faults that Raft does not survive.
+func (w *run) injectFault() {
 	n := w.nodes[w.pick("victim", len(w.nodes))]
 	kind := w.pick("fault", 10)
 	switch {
@@ -179,7 +180,7 @@ func (w *run) fault() {
 		h := w.hanging[0]
 		w.hanging = w.hanging[1:]
 		if h.alive() {
-			w.logf("what hung takes effect: %s%s", h.what, errSuffix(h.do()))
+			w.logf("a hanging call takes effect: %s%s", h.description, errSuffix(h.do()))
 		}
 	case kind == 0 && n.container != nil && !n.container.up && !n.container.stopRequested:
 		w.logf("the engine starts %s again", shortName(n.name))
@@ -188,31 +189,32 @@ func (w *run) fault() {
 		n.isolated = false
 		w.logf("%s is reachable again", shortName(n.name))
 	case kind == 2 && w.deploying != nil:
-		w.logf("up is killed")
+		w.logf("the deployment is killed")
 		w.deploying = nil
 	case kind == 3 && len(w.loops) > 0:
 		l := w.loops[w.pick("loop", len(w.loops))]
-		l.pending, l.last = nil, plan.Decision{}
+		l.pending = nil
+		l.last = plan.Decision{}
 	case kind == 4 && n.container != nil && n.container.up:
 		w.logf("%s is killed", shortName(n.name))
 		n.container.halt()
-	case kind == 5 && n.up() && w.isolatedNodes() == 0:
+	case kind == 5 && n.up() && w.countIsolated() == 0:
 		n.isolated = true
-		w.logf("%s is cut off", shortName(n.name))
+		w.logf("%s is partitioned", shortName(n.name))
 	case kind == 6 && n.up():
 		w.logf("operator: stop_app on %s", shortName(n.name))
 		n.container.app, n.container.maintenance = false, false
 	case kind == 7:
 		w.halfDelete()
 	case kind == 8 && n.container != nil:
-		w.loseServer(n)
+		w.loseReplica(n)
 	case kind == 9 && n.container != nil && n.container.up && !n.container.stopRequested:
 		w.logf("operator: docker stop %s", shortName(n.name))
 		w.stopContainer(n, false)
 	}
 }
 
-func (w *run) isolatedNodes() (count int) {
+func (w *run) countIsolated() (count int) {
 	for _, n := range w.nodes {
 		if n.isolated {
 			count++
@@ -230,7 +232,9 @@ func (w *run) halfDelete() {
 	if !q.replicated() || q.halfDeleted {
 		return
 	}
-	q.halfDeleted, q.leader, q.confirmed = true, nil, nil
+	q.halfDeleted = true
+	q.leader = nil
+	q.confirmed = nil
 	for _, r := range q.replicas {
 		if r.node.volume != nil {
 			delete(r.node.volume.logs, q)
@@ -239,14 +243,14 @@ func (w *run) halfDelete() {
 	w.logf("the deletion of %s is interrupted", q.id.Name)
 }
 
-// loseServer takes one replica's data away while its node runs.
-func (w *run) loseServer(n *node) {
+// loseReplica deletes the data of one replica while its node keeps running.
+func (w *run) loseReplica(n *node) {
 	main := w.mainCluster()
 	if main == nil || n.volume == nil {
 		return
 	}
 	for _, q := range main.queues {
-		if r := q.on(n); q.replicated() && !q.halfDeleted && r != nil && r.stored(q) && w.dispensable(q, n) {
+		if r := q.replicaOn(n); q.replicated() && !q.halfDeleted && r != nil && r.stored(q) && w.dispensable(q, n) {
 			delete(n.volume.logs, q)
 			w.logf("%s loses its replica of %s", shortName(n.name), q.id.Name)
 			return
@@ -254,10 +258,10 @@ func (w *run) loseServer(n *node) {
 	}
 }
 
-// dispensable reports whether a queue has all that was confirmed on most of its voters without a node, on
-// others that are well.
+// dispensable reports whether a queue can lose its replica on a node, because a majority of its voters on
+// other nodes have all confirmed messages.
 func (w *run) dispensable(q *queue, n *node) bool {
-	if r := q.on(n); r == nil || q.halfDeleted || !r.stored(q) {
+	if r := q.replicaOn(n); r == nil || q.halfDeleted || !r.stored(q) {
 		return r == nil || q.halfDeleted
 	}
 	if !q.replicated() {
@@ -268,20 +272,21 @@ func (w *run) dispensable(q *queue, n *node) bool {
 		if r.node == n || !r.stored(q) {
 			continue
 		}
-		has := map[int]bool{}
+		inLog := map[int]bool{}
 		for _, e := range r.log(q) {
-			has[e.message] = true
+			inLog[e.message] = true
 		}
-		if !slices.ContainsFunc(q.confirmed, func(m int) bool { return !has[m] }) {
+		if !slices.ContainsFunc(q.confirmed, func(m int) bool { return !inLog[m] }) {
 			holders++
 		}
 	}
 	return isMajority(holders, len(q.voters()))
 }
 
-// loseData takes a node's container and volume, if everything on it is elsewhere too.
+// loseData deletes a node's container and volume if all its data also exists elsewhere. It reports whether
+// it did.
 func (w *run) loseData(n *node) bool {
-	if n.volume == nil || len(n.volume.aside) > 0 {
+	if n.volume == nil || len(n.volume.setAside) > 0 {
 		return false
 	}
 	if cl := n.volume.cluster; cl != nil && n.volume.data {
@@ -309,10 +314,11 @@ func (w *run) loseData(n *node) bool {
 	return true
 }
 
-// operator changes the configuration, deploys, and does by hand what operators do.
-func (w *run) operator() {
+// stepOperator changes the configuration and deploys it, or performs a manual operation such as resetting a
+// node.
+func (w *run) stepOperator() {
 	kind := w.pick("operator", 15)
-	if w.deploying != nil && w.deploying.state == running && w.deploying.failed == "" && kind < 11 {
+	if w.deploying != nil && w.deploying.state == running && w.deploying.failure == "" && kind < 11 {
 		w.stepDeployment()
 		return
 	}
@@ -331,11 +337,11 @@ func (w *run) operator() {
 	case 7:
 		next.revision++
 	case 8:
-		next.series = w.anotherSeries()
+		next.series = w.pickSeries()
 	case 9:
 		next.cookie = []string{"c1", "c2"}[w.pick("cookie", 2)]
 	case 10:
-		next = w.another(next)
+		next = w.changeOwnerOrType(next)
 	case 11:
 		n := w.nodes[w.pick("node", len(w.nodes))]
 		if w.loseData(n) {
@@ -343,7 +349,7 @@ func (w *run) operator() {
 		}
 		return
 	case 12:
-		w.resetByHand(w.nodes[w.pick("node", len(w.nodes))])
+		w.resetManually(w.nodes[w.pick("node", len(w.nodes))])
 		return
 	case 13:
 		if n := w.nodes[w.pick("node", len(w.nodes))]; n.container != nil {
@@ -364,7 +370,7 @@ func (w *run) operator() {
 	w.deploy()
 }
 
-func (w *run) anotherSeries() topology.Series {
+func (w *run) pickSeries() topology.Series {
 	all := []topology.Series{older, newer, {Major: 4, Minor: 5}}
 	if w.mnesia {
 		all = []topology.Series{olderMnesia, newerMnesia, {Major: 3, Minor: 13}}
@@ -372,15 +378,17 @@ func (w *run) anotherSeries() topology.Series {
 	return all[w.pick("series", len(all))]
 }
 
-// another is a configuration of another kind: another type of a node, or another clone's.
-func (w *run) another(next stackConfig) stackConfig {
+// changeOwnerOrType returns a configuration with a different owner, as used by another clone, or with a
+// different type for one node.
+func (w *run) changeOwnerOrType(next stackConfig) stackConfig {
 	if w.pick("kind", 2) == 1 || !w.mnesia {
 		next.owner = []string{"mine", "other"}[w.pick("owner", 2)]
 		next.destroy = next.owner == "other" && w.pick("destroy", 2) == 1
 		return next
 	}
 	n := w.nodes[w.pick("node", len(w.nodes))]
-	if next.types = maps.Clone(next.types); next.types == nil {
+	next.types = maps.Clone(next.types)
+	if next.types == nil {
 		next.types = map[*node]topology.NodeType{}
 	}
 	if next.types[n] == topology.RAM {
@@ -391,8 +399,8 @@ func (w *run) another(next stackConfig) stackConfig {
 	return next
 }
 
-// isScalingIn reports whether a deployment removes members of a cluster. Then Pulumi deletes nodes as they
-// were seen before, and an operator must not make clusters of them.
+// isScalingIn reports whether a running deployment is removing members of the cluster. Pulumi then deletes
+// nodes based on an earlier observation, so the operator must not reset a node in the meantime.
 func (w *run) isScalingIn(main *cluster) bool {
 	if w.deploying == nil || w.deploying.state != running {
 		return false
@@ -405,21 +413,21 @@ func (w *run) isScalingIn(main *cluster) bool {
 	return false
 }
 
-// resetByHand resets a node by hand, which then is a cluster of its own.
-func (w *run) resetByHand(n *node) {
+// resetManually resets a node as an operator would. The node then forms a cluster of its own.
+func (w *run) resetManually(n *node) {
 	main := w.mainCluster()
 	if main == nil || !n.up() || n.volume.cluster != main || len(main.members) < 3 ||
 		n.container.stopRequested ||
 		w.isScalingIn(main) {
 		return
 	}
-	kept := n.volume
+	volume := n.volume
 	for _, q := range main.queues {
 		if !w.dispensable(q, n) {
 			return
 		}
 	}
-	if !main.majorityWithout(n) || len(kept.aside) > 0 {
+	if !main.majorityWithout(n) || len(volume.setAside) > 0 {
 		return
 	}
 	for _, q := range slices.Clone(main.queues) {
@@ -440,8 +448,9 @@ func (w *run) resetByHand(n *node) {
 		lost:    map[plan.NodeName][]plan.QueueID{}, flags: n.container.series, mnesia: w.mnesia,
 	}
 	w.clusters = append(w.clusters, own)
-	n.volume.data, n.volume.cluster = true, own
-	w.logf("operator: resets %s, which is a cluster of its own now", shortName(n.name))
+	n.volume.data = true
+	n.volume.cluster = own
+	w.logf("operator: resets %s, which forms a cluster of its own", shortName(n.name))
 	if w.pick("own queue", 3) == 1 {
 		q := &queue{id: plan.QueueID{VHost: "/", Name: "own"}, kind: plan.Classic,
 			replicas: []*replica{{node: n, voter: true}}}

@@ -6,8 +6,9 @@ import (
 	"warren/internal/plan"
 )
 
-// checkAction reports whether an action is right, by the truth at the moment at which its conditions hold of
-// what was seen. It knows the rules by its own means and asks no predicate of the planner.
+// checkAction records a violation if an action is unsafe in the true state of the cluster. It is called
+// once the action's preconditions hold in the observed state. It implements the rules independently,
+// without using the planner's predicates.
 func (w *run) checkAction(a plan.Action, l *loop) {
 	n := w.node(a.Node)
 	main := w.mainCluster()
@@ -20,7 +21,7 @@ func (w *run) checkAction(a plan.Action, l *loop) {
 	case plan.FoundCluster:
 		for _, other := range w.nodes {
 			if other != n && other.hasData() {
-				w.violatef(plan.RuleOnlyCopy, "%s may found a cluster while %s has data", n.name, other.name)
+				w.violatef(plan.RuleOnlyCopy, "%s may form a new cluster while %s has data", n.name, other.name)
 			}
 		}
 	case plan.SetDataAside:
@@ -29,39 +30,39 @@ func (w *run) checkAction(a plan.Action, l *loop) {
 		}
 	case plan.ResetNode:
 		if cl := n.volume.cluster; cl != nil && (len(cl.queues) > 0 || len(cl.members) > 1) {
-			w.violatef(plan.RuleOnlyCopy, "%s is reset and has queues", n.name)
+			w.violatef(plan.RuleOnlyCopy, "%s is reset although it has queues or peers", n.name)
 		}
 	case plan.RemoveReplica:
 		w.checkRemoval(main, a, n, l)
 	case plan.ForgetNode:
 		w.checkForget(main, n, l)
 	case plan.RememberReplicas:
-		w.checkRemembered(main, a, n, l)
+		w.checkRecord(main, a, n, l)
 	case plan.DeleteNode:
 		w.checkDeletion(n, l.want)
 	}
 }
 
-// checkPause: a node stops, and comes back later.
+// checkPause checks that stopping a node temporarily does not endanger any majority.
 func (w *run) checkPause(verb plan.Verb, n *node, main *cluster) {
 	for _, q := range main.queues {
 		if !q.replicated() || q.halfDeleted {
 			continue
 		}
 		voters, available := len(q.voters()), q.available()
-		if r := q.on(n); r == nil || !r.voter || !slices.Contains(available, r) ||
+		if r := q.replicaOn(n); r == nil || !r.voter || !slices.Contains(available, r) ||
 			!isMajority(len(available), voters) {
 			continue
 		}
-		left := len(available) - 1
+		remaining := len(available) - 1
 		switch {
 		case voters <= 2 && len(available) == voters:
-		case !isMajority(left, voters):
-			w.violatef(plan.RuleMajority, "%s %s leaves %s with %d of %d voters", verb, n.name, q.id.Name, left,
+		case !isMajority(remaining, voters):
+			w.violatef(plan.RuleMajority, "%s %s leaves %s with %d of %d voters", verb, n.name, q.id.Name, remaining,
 				voters)
-		case !isMajority(left-1, voters) && len(available) < voters:
+		case !isMajority(remaining-1, voters) && len(available) < voters:
 			w.violatef(plan.RuleMajority,
-				"%s %s leaves %s with just a majority, and another voter could be waited for",
+				"%s %s leaves %s with a bare majority instead of waiting for another voter",
 				verb, n.name, q.id.Name)
 		}
 	}
@@ -70,11 +71,11 @@ func (w *run) checkPause(verb plan.Verb, n *node, main *cluster) {
 	}
 }
 
-// checkOthersServe: nothing is done to a node that serves while another member is missing.
+// checkOthersServe checks that a serving node is not changed while another member is missing.
 func (w *run) checkOthersServe(n *node, want stackConfig) {
 	main := w.mainCluster()
 	if main == nil || !n.serving() || n.volume.cluster != main || !main.has(n) {
-		return // one that the cluster has let go is no member, even while it runs
+		return // A node that was removed from the cluster is not a member, even if it is running.
 	}
 	for _, other := range want.nodes {
 		if other != n && main.has(other) && !other.serving() {
@@ -83,8 +84,8 @@ func (w *run) checkOthersServe(n *node, want stackConfig) {
 	}
 }
 
-// checkStartedTogether: members that need one another to start are started together. Otherwise a deployment
-// starts one, and waits for it in vain.
+// checkStartedTogether checks that members that need each other to start are started together. Otherwise
+// the deployment would start one of them and wait for it forever.
 func (w *run) checkStartedTogether(actions []plan.Action, want stackConfig) {
 	up := map[*node]bool{}
 	for _, n := range w.nodes {
@@ -113,8 +114,7 @@ func (w *run) checkStartedTogether(actions []plan.Action, want stackConfig) {
 			}
 			now := mayRun(n.volume.cluster, func(m *node) bool { return up[m] })
 			if !now && mayRun(n.volume.cluster, func(m *node) bool { return up[m] || want.has(m) }) {
-				w.violatef(plan.RuleOneAtATime, "%s is started without other members that are down and that it needs "+
-					"to start", n.name)
+				w.violatef(plan.RuleOneAtATime, "%s is started without the stopped members that it needs to boot", n.name)
 			}
 		}
 	}
@@ -125,29 +125,29 @@ func (w *run) checkRemoval(main *cluster, a plan.Action, n *node, l *loop) {
 		return
 	}
 	q := main.queue(a.Queue)
-	if q == nil || q.on(n) == nil || q.halfDeleted {
+	if q == nil || q.replicaOn(n) == nil || q.halfDeleted {
 		return
 	}
-	r := q.on(n)
+	r := q.replicaOn(n)
 	lost := !r.stored(q)
 	member := main.has(n)
 	if member && l.want.has(n) && !lost {
-		w.violatef(plan.RuleReplicas, "the replica of %s on %s is removed, and is needed", q.id.Name, n.name)
+		w.violatef(plan.RuleReplicas, "the replica of %s on %s is removed although it is needed", q.id.Name, n.name)
 	}
 	available := q.available()
 	voters := len(q.voters())
 	if r.voter {
 		voters--
 	}
-	left := 0
+	remaining := 0
 	for _, other := range available {
 		if other != r {
-			left++
+			remaining++
 		}
 	}
-	if isMajority(len(available), len(q.voters())) && !isMajority(left, voters) {
+	if isMajority(len(available), len(q.voters())) && !isMajority(remaining, voters) {
 		w.violatef(plan.RuleMajority, "removing the replica of %s on %s leaves %d of %d voters", q.id.Name, n.name,
-			left, voters)
+			remaining, voters)
 	}
 	kept := 0
 	for _, other := range available {
@@ -156,11 +156,12 @@ func (w *run) checkRemoval(main *cluster, a plan.Action, n *node, l *loop) {
 		}
 	}
 	if slices.Contains(available, r) && kept < min(q.wantedReplicas(), len(l.want.nodes)) {
-		w.violatef(plan.RuleReplicas, "removing the replica of %s on %s leaves %d caught up", q.id.Name, n.name,
+		w.violatef(plan.RuleReplicas, "removing the replica of %s on %s leaves only %d caught-up replicas",
+			q.id.Name, n.name,
 			kept)
 	}
 	if l.want.has(n) && lost && !slices.Contains(main.lost[n.name], q.id) {
-		w.violatef(plan.RuleRemembered, "nobody remembers that %s had a replica of %s", n.name, q.id.Name)
+		w.violatef(plan.RuleRemembered, "%s lost its replica of %s, but that is not recorded", n.name, q.id.Name)
 	}
 }
 
@@ -171,23 +172,24 @@ func (w *run) checkForget(main *cluster, n *node, l *loop) {
 	if !l.want.has(n) {
 		for _, q := range main.queues {
 			if !q.replicated() && !q.exclusive && q.replicas[0].node == n {
-				w.violatef(plan.RuleDurable, "%s is forgotten and alone has %s", n.name, q.id.Name)
+				w.violatef(plan.RuleDurable, "%s is removed with the only copy of %s", n.name, q.id.Name)
 			}
-			if q.replicated() && !q.halfDeleted && q.on(n) != nil {
-				w.violatef(plan.RuleReplicas, "%s is forgotten and has a replica of %s", n.name, q.id.Name)
+			if q.replicated() && !q.halfDeleted && q.replicaOn(n) != nil {
+				w.violatef(plan.RuleReplicas, "%s is removed while it has a replica of %s", n.name, q.id.Name)
 			}
 		}
 		return
 	}
 	for _, q := range main.queues {
-		if q.replicated() && q.on(n) != nil && !slices.Contains(main.lost[n.name], q.id) {
-			w.violatef(plan.RuleRemembered, "nobody remembers that %s had a replica of %s", n.name, q.id.Name)
+		if q.replicated() && q.replicaOn(n) != nil && !slices.Contains(main.lost[n.name], q.id) {
+			w.violatef(plan.RuleRemembered, "%s lost its replica of %s, but that is not recorded", n.name, q.id.Name)
 		}
 	}
 }
 
-// checkRemembered: what is dropped from memory must be there.
-func (w *run) checkRemembered(main *cluster, a plan.Action, n *node, l *loop) {
+// checkRecord checks that a replica is only cleared from the record of lost replicas after it has been
+// restored.
+func (w *run) checkRecord(main *cluster, a plan.Action, n *node, l *loop) {
 	if main == nil || !l.want.has(n) {
 		return
 	}
@@ -196,41 +198,44 @@ func (w *run) checkRemembered(main *cluster, a plan.Action, n *node, l *loop) {
 		if q == nil || q.halfDeleted || slices.Contains(a.Queues, id) {
 			continue
 		}
-		if r := q.on(n); r == nil || !q.caughtUp(r) || !r.voter {
-			w.violatef(plan.RuleRemembered, "it is forgotten that %s is to get a replica of %s", n.name, id.Name)
+		if r := q.replicaOn(n); r == nil || !q.caughtUp(r) || !r.voter {
+			w.violatef(plan.RuleRemembered, "the record is cleared before %s has its replica of %s back", n.name,
+				id.Name)
 		}
 	}
 }
 
-// checkDeletion: data are deleted by the owner only, by a destroy or after the cluster has let the node go.
+// checkDeletion checks that a volume is only deleted by its owner, and only by a destroy or after its node
+// has been removed from the cluster.
 func (w *run) checkDeletion(n *node, want stackConfig) {
 	if n.volume == nil {
 		return
 	}
 	if n.volume.owner != want.owner {
-		w.violatef(plan.RuleOwner, "%s deletes the volume of %s, which %s made", want.owner, n.name, n.volume.owner)
+		w.violatef(plan.RuleOwner, "%s deletes the volume of %s, which %s created", want.owner, n.name,
+			n.volume.owner)
 	}
 	if main := w.mainCluster(); !want.destroy && (main == nil || main.has(n) || want.has(n)) {
-		w.violatef(plan.RuleOwner, "the volume of %s is deleted, which is a member", n.name)
+		w.violatef(plan.RuleOwner, "the volume of %s is deleted while the node is a member", n.name)
 	}
 	if c := n.cluster(); !want.destroy && c != nil && c != w.mainCluster() && len(c.queues) > 0 {
-		w.violatef(plan.RuleOnlyCopy, "%s is deleted, with queues of its own", n.name)
+		w.violatef(plan.RuleOnlyCopy, "%s is deleted although it has its own queues", n.name)
 	}
 }
 
-// checkReplacement: a deployment replaces or stops a container.
+// checkReplacement checks that a deployment may replace or stop a node's container.
 func (w *run) checkReplacement(n *node, want stackConfig) {
 	w.checkOthersServe(n, want)
 	if n.volume != nil && n.volume.owner != want.owner {
-		w.violatef(plan.RuleOwner, "%s touches %s, which %s made", want.owner, n.name, n.volume.owner)
+		w.violatef(plan.RuleOwner, "%s changes %s, which %s created", want.owner, n.name, n.volume.owner)
 	}
 	for _, other := range w.nodes {
 		if other.container != nil && other.container.cookie != want.cookie {
-			w.violatef(plan.RuleOwner, "the cookie rolls: %s gets another one than %s", n.name, other.name)
+			w.violatef(plan.RuleOwner, "a rolling restart gives %s a different cookie than %s", n.name, other.name)
 		}
 	}
 	if n.hasData() && n.container != nil && !n.volume.series.SupportsUpgradeTo(want.series) {
-		w.violatef(plan.RuleOwner, "%s has data of %s, which %s can't take over", n.name, n.volume.series,
+		w.violatef(plan.RuleOwner, "%s has data written by %s, which %s cannot use", n.name, n.volume.series,
 			want.series)
 	}
 }

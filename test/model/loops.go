@@ -9,39 +9,40 @@ import (
 	"warren/internal/plan"
 )
 
-// loop observes, plans and acts, one thing at a step. It remembers nothing but the rest of its last decision,
-// and loses that whenever it is killed.
+// loop models a control loop that observes, plans and acts, one operation per step. It only keeps the
+// remaining actions of its last decision, and loses them when it is killed.
 type loop struct {
 	name    string
 	want    stackConfig
 	desired plan.Desired
 	pending []plan.Action
 	state   loopState
-	// last is the last decision.
+	// last is the most recent decision.
 	last plan.Decision
-	// idleAt is what world.changes was when the loop saw last that there is nothing to do.
+	// idleAt is the value of world.changes when the loop last found nothing to do.
 	idleAt int
-	// steps counts, for a loop that has only so much time.
+	// steps counts the loop's steps, to model the deadline of a stop.
 	steps int
-	// performed is called after each action.
+	// performed is called after each successful action.
 	performed func(plan.Action)
 }
 
 type loopState int
 
-// How a loop stands.
+// These are the states of a loop.
 const (
 	running loopState = iota
 	done
 	refused
 )
 
-// isRefusedDeployment reports whether a deployment was refused, which then does nothing.
+// isRefusedDeployment reports whether the loop is a deployment that was refused, and so must not run any
+// action.
 func (l *loop) isRefusedDeployment() bool {
 	return l.desired.Scope == plan.ScopeDeployment && len(l.last.Refusals) > 0
 }
 
-// agentRefusal is why a node's own agent does not start it.
+// agentRefusal returns the reasons why the container's agent refuses to start RabbitMQ, if any.
 func (c *container) agentRefusal() []plan.Refusal {
 	if c == nil || c.agent == nil || c.agent.desired.Scope != plan.ScopeStart {
 		return nil
@@ -49,10 +50,10 @@ func (c *container) agentRefusal() []plan.Refusal {
 	return c.agent.last.Refusals
 }
 
-// stopTimeoutSteps is after how many steps a node that is to stop is out of time.
+// stopTimeoutSteps is the number of steps after which a stopping node reaches its deadline.
 const stopTimeoutSteps = 25
 
-var errCutOff = errors.New("cut off")
+var errInterrupted = errors.New("interrupted")
 
 func (w *run) newLoop(scope plan.Scope, self *node, want stackConfig) *loop {
 	l := &loop{name: string(scope), want: want, desired: want.desired(scope, self)}
@@ -62,7 +63,7 @@ func (w *run) newLoop(scope plan.Scope, self *node, want stackConfig) *loop {
 	return l
 }
 
-// advance does one step of a loop.
+// advance performs one step of a loop.
 func (w *run) advance(l *loop) {
 	if l.state != running {
 		return
@@ -82,7 +83,7 @@ func (w *run) advance(l *loop) {
 		return
 	}
 	if l.isRefusedDeployment() {
-		w.violatef(plan.RuleRefusal, "%s: a deployment that is refused does something: %s", l.name, a)
+		w.violatef(plan.RuleRefusal, "%s: a refused deployment runs an action: %s", l.name, a)
 	}
 	w.checkAction(a, l)
 	if w.violation != "" {
@@ -108,7 +109,8 @@ func errSuffix(err error) string {
 	return fmt.Sprintf(" (%v)", err)
 }
 
-// decide observes and plans. In a fault-free world in which nothing has changed there is nothing new to see.
+// decide observes and plans. It skips both if there are no faults and nothing has changed since the last
+// decision.
 func (w *run) decide(l *loop) {
 	if w.faultFree && l.idleAt == w.changes && !l.desired.OutOfTime {
 		return
@@ -132,11 +134,11 @@ func (w *run) decide(l *loop) {
 		l.state = done
 	case len(l.last.Actions) == 0 && len(l.last.Refusals) > 0:
 		l.state = refused
-		w.logf("%s refuses: %s", l.name, kinds(l.last.Refusals))
+		w.logf("%s refuses: %s", l.name, joinKinds(l.last.Refusals))
 	}
 }
 
-func kinds(refusals []plan.Refusal) string {
+func joinKinds(refusals []plan.Refusal) string {
 	var words []string
 	for _, r := range refusals {
 		words = append(words, string(r.Kind))
@@ -144,7 +146,7 @@ func kinds(refusals []plan.Refusal) string {
 	return strings.Join(words, ", ")
 }
 
-// attempt makes a call, which may go wrong in every way.
+// attempt runs an action. The call may succeed, fail, be interrupted after taking effect, or hang.
 func (w *run) attempt(a plan.Action, l *loop) error {
 	n := w.node(a.Node)
 	outcome := 0
@@ -157,7 +159,7 @@ func (w *run) attempt(a plan.Action, l *loop) error {
 		return errors.New("failed")
 	case outcome == 2 && !local:
 		_ = w.call(a, l.want)
-		return errCutOff
+		return errInterrupted
 	case outcome == 3 && !local && n != nil && n.container != nil:
 		w.hang(a, l, n)
 		return errors.New("hangs")
@@ -166,32 +168,36 @@ func (w *run) attempt(a plan.Action, l *loop) error {
 	}
 }
 
-// hang lets a call take effect later. It never does when the Erlang VM that it is in has ended before, and a
-// reset, for which RabbitMQ is stopped at once, is refused when RabbitMQ runs again.
+// hang delays the effect of a call. The call is dropped if its Erlang VM exits first. A reset stops
+// RabbitMQ immediately, and is rejected if RabbitMQ is running again when the reset takes effect.
 func (w *run) hang(a plan.Action, l *loop, n *node) {
-	c, life, reset := n.container, n.container.lives, a.Verb == plan.ResetNode
+	c := n.container
+	generation := c.generation
+	reset := a.Verb == plan.ResetNode
 	if reset {
 		c.app, c.maintenance = false, false
 	}
-	w.hanging = append(w.hanging, hanging{
-		what: a.String(),
+	w.hanging = append(w.hanging, hangingCall{
+		description: a.String(),
 		alive: func() bool {
 			refused := reset && (c.app || c.booting)
-			return n.container == c && c.lives == life && !refused
+			return n.container == c && c.generation == generation && !refused
 		},
 		do: func() error { return w.call(a, l.want) },
 	})
 }
 
-// startAgent starts what a container runs first: it decides how RabbitMQ starts.
+// startAgent starts a container's agent, which decides how RabbitMQ starts.
 func (w *run) startAgent(n *node) {
-	n.container.up, n.container.stopRequested, n.container.stopping, n.container.maintenance =
-		true, false, false, false
+	n.container.up = true
+	n.container.stopRequested = false
+	n.container.stopping = false
+	n.container.maintenance = false
 	n.container.restarts = false
-	n.container.lives++
+	n.container.generation++
 	w.changes++
 	l := w.newLoop(plan.ScopeStart, n, n.container.want)
-	l.desired.HadData = !n.container.mayFound
+	l.desired.HadData = !n.container.mayBootstrap
 	l.performed = func(a plan.Action) {
 		if a.Verb == plan.StartNode || a.Verb == plan.FoundCluster {
 			l.state = done
@@ -200,7 +206,7 @@ func (w *run) startAgent(n *node) {
 	n.container.agent = l
 }
 
-// stopContainer stops a container: its agent takes the node out of service.
+// stopContainer asks a container to stop. Its agent then takes the node out of service.
 func (w *run) stopContainer(n *node, destroy bool) {
 	c := n.container
 	if c.stopRequested {
@@ -222,7 +228,7 @@ func (w *run) stopContainer(n *node, destroy bool) {
 	}
 }
 
-// stepAgent advances the agent of a node's container, if that is up.
+// stepAgent advances the agent in a node's container, if the container is up.
 func (w *run) stepAgent(n *node) {
 	c := n.container
 	if c == nil || c.agent == nil || !c.up {
@@ -231,22 +237,22 @@ func (w *run) stepAgent(n *node) {
 	l := c.agent
 	w.advance(l)
 	if l.desired.Scope == plan.ScopeStart && l.state == refused {
-		l.state = running // it tries again, forever
+		l.state = running // The agent retries forever.
 	}
 }
 
-// A deployment is a `pulumi up`.
+// deployment models a run of `pulumi up`.
 type deployment struct {
 	*loop
 	action    *plan.Action
-	touched   map[*node]bool
+	changed   map[*node]bool
 	joins     []*loop
 	reconcile *loop
-	failed    string
+	failure   string
 }
 
 func (w *run) deploy() {
-	d := &deployment{loop: w.newLoop(plan.ScopeDeployment, nil, w.config), touched: map[*node]bool{}}
+	d := &deployment{loop: w.newLoop(plan.ScopeDeployment, nil, w.config), changed: map[*node]bool{}}
 	d.name = "up"
 	if w.config.destroy {
 		d.name = "destroy"
@@ -259,17 +265,18 @@ func (w *run) deploy() {
 func (w *run) stepDeployment() {
 	d := w.deploying
 	switch {
-	case d == nil || d.failed != "" || d.state != running:
+	case d == nil || d.failure != "" || d.state != running:
 	case d.last.Actions == nil:
 		w.decide(d.loop)
 		if len(d.last.Actions) == 0 && d.state == running {
-			d.last.Actions = nil // waiting: look again
+			d.last.Actions = nil // The deployment is waiting, and observes again in the next step.
 		}
 	case d.action != nil:
 		w.stepChange(d)
 	case len(d.pending) == 0:
 		d.state = done
-		if w.deployed = d.want; d.want.destroy {
+		w.deployed = d.want
+		if d.want.destroy {
 			w.deployed = stackConfig{}
 		}
 		w.logf("%s: done", d.name)
@@ -277,10 +284,11 @@ func (w *run) stepDeployment() {
 		a := d.pending[0]
 		d.pending = d.pending[1:]
 		d.action = &a
-		d.touched = map[*node]bool{}
+		d.changed = map[*node]bool{}
 		d.joins, d.reconcile = nil, nil
 		if d.isRefusedDeployment() {
-			w.violatef(plan.RuleRefusal, "%s is refused (%s) and does something: %s", d.name, kinds(d.last.Refusals),
+			w.violatef(plan.RuleRefusal, "%s is refused (%s) but runs an action: %s", d.name,
+				joinKinds(d.last.Refusals),
 				a)
 		}
 	}
@@ -303,29 +311,31 @@ func (w *run) stepChange(d *deployment) {
 		case done:
 			d.action = nil
 		case refused:
-			d.state, d.last.Refusals = refused, d.reconcile.last.Refusals
+			d.state = refused
+			d.last.Refusals = d.reconcile.last.Refusals
 		}
 	case plan.DeleteNode:
 		w.deleteNode(d, a)
 	}
 }
 
-// changeNodes brings containers to what they are to be, and waits for their join jobs.
+// changeNodes updates the containers of an action to match the configuration, and waits for their join
+// jobs.
 func (w *run) changeNodes(d *deployment, a plan.Action) {
 	for _, name := range a.Nodes {
 		n := w.node(name)
-		if d.touched[n] {
+		if d.changed[n] {
 			continue
 		}
 		if n.container != nil && n.container.stopRequested && n.container.up {
-			return // it is about to stop
+			return // Wait for the container to stop.
 		}
-		mayFound := a.MayFound.Or(n.container != nil && n.container.mayFound && n.container.up)
-		if n.matches(d.want) && n.container.mayFound == mayFound {
-			w.touched(d, n)
+		mayBootstrap := a.MayFound.Or(n.container != nil && n.container.mayBootstrap && n.container.up)
+		if n.matches(d.want) && n.container.mayBootstrap == mayBootstrap {
+			w.startJoinJob(d, n)
 			continue
 		}
-		if w.fails(d, a.Of(name)) {
+		if w.failIfUnmet(d, a.Of(name)) {
 			return
 		}
 		if n.container != nil && n.container.up {
@@ -340,13 +350,14 @@ func (w *run) changeNodes(d *deployment, a plan.Action) {
 		}
 		w.logf("up: starts %s", shortName(n.name))
 		n.container = &container{series: d.want.series, cookie: d.want.cookie, revision: d.want.revision,
-			want: d.want, mayFound: mayFound}
+			want: d.want, mayBootstrap: mayBootstrap}
 		w.startAgent(n)
-		w.touched(d, n)
+		w.startJoinJob(d, n)
 	}
 	for _, m := range d.joins {
 		if refusals := w.node(m.desired.Self).container.agentRefusal(); refusals != nil {
-			d.state, d.last.Refusals = refused, refusals
+			d.state = refused
+			d.last.Refusals = refusals
 			return
 		}
 	}
@@ -355,27 +366,29 @@ func (w *run) changeNodes(d *deployment, a plan.Action) {
 		case running:
 			return
 		case refused:
-			d.state, d.last.Refusals = refused, m.last.Refusals
+			d.state = refused
+			d.last.Refusals = m.last.Refusals
 			return
 		}
 	}
 	d.action = nil
 }
 
-// fails ends a deployment when the precondition of its action does not hold any more.
-func (w *run) fails(d *deployment, a plan.Action) bool {
+// failIfUnmet fails the deployment if a precondition of its action no longer holds, and reports whether it
+// did.
+func (w *run) failIfUnmet(d *deployment, a plan.Action) bool {
 	unmet := a.Unmet(w.observe(d.want, d.desired), d.desired)
 	if len(unmet) == 0 {
 		return false
 	}
-	d.failed = fmt.Sprintf("%s: not unless %v", a, unmet)
-	w.logf("%s fails: %s", d.name, d.failed)
+	d.failure = fmt.Sprintf("%s: unmet preconditions %v", a, unmet)
+	w.logf("%s fails: %s", d.name, d.failure)
 	return true
 }
 
-// touched starts the join job of a node.
-func (w *run) touched(d *deployment, n *node) {
-	d.touched[n] = true
+// startJoinJob marks a node as changed and starts its join job.
+func (w *run) startJoinJob(d *deployment, n *node) {
+	d.changed[n] = true
 	w.changes++
 	l := w.newLoop(plan.ScopeJoin, n, d.want)
 	d.joins = append(d.joins, l)
@@ -386,7 +399,7 @@ func (w *run) deleteNode(d *deployment, a plan.Action) {
 	n := w.node(a.Node)
 	if n.container != nil && n.container.up {
 		if !n.container.stopRequested {
-			if w.fails(d, a) {
+			if w.failIfUnmet(d, a) {
 				return
 			}
 			w.checkDeletion(n, d.want)
@@ -394,7 +407,7 @@ func (w *run) deleteNode(d *deployment, a plan.Action) {
 		}
 		return
 	}
-	if w.fails(d, a) {
+	if w.failIfUnmet(d, a) {
 		return
 	}
 	w.checkDeletion(n, d.want)
@@ -409,12 +422,12 @@ func joinJobOf(n *node) string {
 	return string(plan.ScopeJoin) + " of " + shortName(n.name)
 }
 
-// endLoop removes a job.
+// endLoop stops the job with the given name.
 func (w *run) endLoop(name string) {
 	w.loops = slices.DeleteFunc(w.loops, func(l *loop) bool { return l.name == name })
 }
 
-// replaceLoop starts a job's loop instead of the one of the same name.
+// replaceLoop starts a job, and replaces any job with the same name.
 func (w *run) replaceLoop(l *loop) {
 	for i, old := range w.loops {
 		if old.name == l.name {

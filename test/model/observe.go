@@ -8,11 +8,12 @@ import (
 	"warren/topology"
 )
 
-// observe is what a loop sees of the world: the truth, but for what does not answer.
+// observe returns the state that a loop observes. It is the true state, except that parts that do not
+// respond are unknown.
 func (w *world) observe(want stackConfig, d plan.Desired) plan.State {
 	s := plan.State{}
 	main := w.mainCluster()
-	blind := w.blindness()
+	blind := w.pickBlindSpot()
 	if self := w.node(d.Self); self != nil && self.isolated {
 		return self.observeIsolated()
 	}
@@ -25,34 +26,39 @@ func (w *world) observe(want stackConfig, d plan.Desired) plan.State {
 	s.Nodes = make([]plan.Node, 0, len(w.nodes))
 	for _, n := range w.nodes {
 		if want.has(n) || main != nil && main.has(n) || n.volume != nil && d.Scope == plan.ScopeDeployment {
-			seen := w.observeNode(n, main, d)
+			observed := w.observeNode(n, main, d)
 			if blind == blindNode && n.name != d.Self && w.pick("unseen", 2) == 1 {
-				unseen := plan.Node{Name: n.name}
-				if d.Scope == plan.ScopeDeployment { // the engine tells this
-					unseen.Owner, unseen.Cookie, unseen.Container, unseen.Version, unseen.HadData =
-						seen.Owner, seen.Cookie, seen.Container, seen.Version, seen.HadData
+				partial := plan.Node{Name: n.name}
+				if d.Scope == plan.ScopeDeployment { // These fields come from the Docker engine.
+					partial.Owner = observed.Owner
+					partial.Cookie = observed.Cookie
+					partial.Container = observed.Container
+					partial.Version = observed.Version
+					partial.HadData = observed.HadData
 				}
-				seen = unseen
+				observed = partial
 			}
-			s.Nodes = append(s.Nodes, seen)
+			s.Nodes = append(s.Nodes, observed)
 		}
 	}
 	return s
 }
 
-// observeIsolated is what the agent of a node sees that is cut off: itself.
+// observeIsolated returns the state observed by the agent of a partitioned node, which only contains that
+// node.
 func (n *node) observeIsolated() plan.State {
-	seen := plan.Node{Name: n.name, Data: plan.Known(n.hasData())}
+	observed := plan.Node{Name: n.name, Data: plan.Known(n.hasData())}
 	if n.hasData() {
-		seen.Version, seen.ClusterID = plan.Known(n.volume.series.String()+".1"), plan.Known(n.volume.cluster.id)
+		observed.Version = plan.Known(n.volume.series.String() + ".1")
+		observed.ClusterID = plan.Known(n.volume.cluster.id)
 	}
 	if n.container != nil {
-		seen.Stopping = n.container.stopping
+		observed.Stopping = n.container.stopping
 		n.isolated = false
-		seen.State = n.state()
+		observed.State = n.state()
 		n.isolated = true
 	}
-	return plan.State{Nodes: []plan.Node{seen}}
+	return plan.State{Nodes: []plan.Node{observed}}
 }
 
 const (
@@ -60,8 +66,8 @@ const (
 	blindNode
 )
 
-// blindness is what an observation misses.
-func (w *world) blindness() int {
+// pickBlindSpot chooses which part of the cluster an observation misses. Zero means that it misses nothing.
+func (w *world) pickBlindSpot() int {
 	if w.faultFree {
 		return 0
 	}
@@ -105,7 +111,7 @@ func (w *world) observeCluster(s *plan.State, main *cluster) {
 	}
 }
 
-// oldestRunning is the oldest series that a running member has.
+// oldestRunning returns the oldest series among the running members.
 func (w *world) oldestRunning(c *cluster) topology.Series {
 	oldest := topology.Series{}
 	for n := range c.members {
@@ -117,68 +123,69 @@ func (w *world) oldestRunning(c *cluster) topology.Series {
 }
 
 func (q *queue) observe() plan.Queue {
-	seen := plan.Queue{QueueID: q.id, Type: q.kind, Durable: true, Exclusive: q.exclusive, Wanted: q.wanted}
-	seen.Replicas = make([]plan.Replica, 0, len(q.replicas))
-	works := q.hasLeader()
-	if works && q.replicated() {
-		seen.Leader = q.leader.name
+	observed := plan.Queue{QueueID: q.id, Type: q.kind, Durable: true, Exclusive: q.exclusive, Wanted: q.wanted}
+	observed.Replicas = make([]plan.Replica, 0, len(q.replicas))
+	hasLeader := q.hasLeader()
+	if hasLeader && q.replicated() {
+		observed.Leader = q.leader.name
 	}
 	for _, r := range q.replicas {
 		p := plan.Replica{Node: r.node.name, Online: plan.Known(r.online(q)), Voter: plan.Known(r.voter)}
 		switch {
 		case !q.replicated():
 			p.CaughtUp = p.Online
-		case works:
+		case hasLeader:
 			p.CaughtUp = plan.Known(q.caughtUp(r))
 			p.Lost = r.node.up() && !r.stored(q)
 		}
-		seen.Replicas = append(seen.Replicas, p)
+		observed.Replicas = append(observed.Replicas, p)
 	}
-	return seen
+	return observed
 }
 
 func (w *world) observeNode(n *node, main *cluster, d plan.Desired) plan.Node {
-	seen := plan.Node{Name: n.name, State: n.state()}
+	observed := plan.Node{Name: n.name, State: n.state()}
 	if main != nil && main.readable() {
-		seen.Member = plan.Known(main.has(n))
+		observed.Member = plan.Known(main.has(n))
 		if main.has(n) {
-			seen.Type = plan.Known(main.members[n])
+			observed.Type = plan.Known(main.members[n])
 		}
 	}
 	if n.agentUp() {
-		seen.Stopping = n.container.stopping
-		seen.Data = plan.Known(n.volume.data)
+		observed.Stopping = n.container.stopping
+		observed.Data = plan.Known(n.volume.data)
 		id := ""
 		if n.volume.cluster != nil {
 			id = n.volume.cluster.id
 		}
-		seen.ClusterID = plan.Known(id)
+		observed.ClusterID = plan.Known(id)
 		if n.volume.data {
-			seen.Version = plan.Known(n.volume.series.String() + ".1")
+			observed.Version = plan.Known(n.volume.series.String() + ".1")
 		}
 	}
 	if c := n.cluster(); c != nil && n.up() {
-		seen.Alone = plan.Known(len(c.members) == 1)
-		seen.OwnQueues = plan.Known(len(c.queues))
-		seen.Version = plan.Known(n.container.series.String() + ".1")
+		observed.Alone = plan.Known(len(c.members) == 1)
+		observed.OwnQueues = plan.Known(len(c.queues))
+		observed.Version = plan.Known(n.container.series.String() + ".1")
 	}
 	if d.Scope == plan.ScopeDeployment {
-		seen.Container = plan.Known(n.container != nil)
-		seen.Deployed = plan.Known(w.deployed.has(n))
+		observed.Container = plan.Known(n.container != nil)
+		observed.Deployed = plan.Known(w.deployed.has(n))
 		if n.container != nil {
-			seen.Cookie = plan.Known(n.container.cookie)
-			seen.HadData = plan.Known(!n.container.mayFound)
+			observed.Cookie = plan.Known(n.container.cookie)
+			observed.HadData = plan.Known(!n.container.mayBootstrap)
 			if n.hasData() {
-				seen.Version = plan.Known(n.volume.series.String() + ".1") // a label of the container tells it
+				// The version comes from a label on the container.
+				observed.Version = plan.Known(n.volume.series.String() + ".1")
 			}
 		}
 		if n.volume == nil {
-			seen.Data = plan.Known(false)
+			observed.Data = plan.Known(false)
 		} else {
-			seen.Owner = plan.Known(n.volume.owner)
+			observed.Owner = plan.Known(n.volume.owner)
 		}
 	}
-	return seen
+	return observed
 }
 
 func (n *node) state() plan.NodeState {
@@ -196,7 +203,7 @@ func (n *node) state() plan.NodeState {
 	}
 }
 
-// desired is a configuration as the planner is told it.
+// desired converts the configuration into the planner's input.
 func (x stackConfig) desired(scope plan.Scope, self *node) plan.Desired {
 	d := plan.Desired{Scope: scope, Series: x.series, Cookie: x.cookie, Owner: x.owner, Destroy: x.destroy}
 	if self != nil {
@@ -208,5 +215,5 @@ func (x stackConfig) desired(scope plan.Scope, self *node) plan.Desired {
 	return d
 }
 
-// typeOf is the type that a node is to join as.
+// typeOf returns the configured type of a node.
 func (x stackConfig) typeOf(n *node) topology.NodeType { return cmp.Or(x.types[n], topology.Disc) }

@@ -16,8 +16,8 @@ var (
 // replicated reports whether the queue is a Raft group.
 func (q *queue) replicated() bool { return q.kind != plan.Classic }
 
-// on finds the replica on a node; nil if there is none.
-func (q *queue) on(n *node) *replica {
+// replicaOn returns the queue's replica on a node, or nil if there is none.
+func (q *queue) replicaOn(n *node) *replica {
 	for _, r := range q.replicas {
 		if r.node == n {
 			return r
@@ -26,19 +26,19 @@ func (q *queue) on(n *node) *replica {
 	return nil
 }
 
-// stored reports whether the replica's data are on its node.
+// stored reports whether the replica's data exists on its node.
 func (r *replica) stored(q *queue) bool {
 	if r.node.volume == nil {
 		return false
 	}
-	_, is := r.node.volume.logs[q]
-	return is
+	_, exists := r.node.volume.logs[q]
+	return exists
 }
 
-// online reports whether the replica takes part in its group.
+// online reports whether the replica is participating in its group.
 func (r *replica) online(q *queue) bool { return r.node.up() && r.stored(q) }
 
-// log is what a replica has on its node's disk.
+// log returns the replica's Raft log.
 func (r *replica) log(q *queue) []entry {
 	if r.node.volume == nil {
 		return nil
@@ -46,7 +46,7 @@ func (r *replica) log(q *queue) []entry {
 	return r.node.volume.logs[q]
 }
 
-// voters are the replicas that count for a majority.
+// voters returns the replicas that count towards a majority.
 func (q *queue) voters() (voters []*replica) {
 	for _, r := range q.replicas {
 		if r.voter {
@@ -65,20 +65,20 @@ func (q *queue) online(replicas []*replica) (up []*replica) {
 	return up
 }
 
-// hasLeader reports whether the queue has a leader that commits.
+// hasLeader reports whether the queue has a leader that can commit entries.
 func (q *queue) hasLeader() bool {
 	if q.halfDeleted || q.leader == nil {
 		return false
 	}
-	leader := q.on(q.leader)
+	leader := q.replicaOn(q.leader)
 	return leader != nil && leader.online(q) && isMajority(len(q.online(q.voters())), len(q.voters()))
 }
 
-// isMajority reports whether n are most of so many.
-func isMajority(n, of int) bool { return 2*n > of }
+// isMajority reports whether n is a majority of total.
+func isMajority(n, total int) bool { return 2*n > total }
 
-// upToDate compares logs as an election does.
-func upToDate(a, b []entry) int {
+// compareLogs compares two logs as a Raft election does. The result is positive if a is more up to date.
+func compareLogs(a, b []entry) int {
 	last := func(log []entry) entry {
 		if len(log) == 0 {
 			return entry{}
@@ -88,15 +88,15 @@ func upToDate(a, b []entry) int {
 	return cmp.Or(cmp.Compare(last(a).term, last(b).term), cmp.Compare(len(a), len(b)))
 }
 
-// caughtUp reports whether a replica has all that was committed.
+// caughtUp reports whether a replica has all of the leader's log.
 func (q *queue) caughtUp(r *replica) bool {
 	if !q.hasLeader() || !r.online(q) {
 		return false
 	}
-	return slices.Equal(r.log(q), q.on(q.leader).log(q))
+	return slices.Equal(r.log(q), q.replicaOn(q.leader).log(q))
 }
 
-// available are the voters that make a majority.
+// available returns the voters that are online and caught up.
 func (q *queue) available() (available []*replica) {
 	for _, r := range q.voters() {
 		if q.caughtUp(r) {
@@ -106,7 +106,7 @@ func (q *queue) available() (available []*replica) {
 	return available
 }
 
-// candidates are the replicas that could win an election now.
+// candidates returns the replicas that could win an election now.
 func (q *queue) candidates() (candidates []*replica) {
 	voters := q.voters()
 	up := q.online(voters)
@@ -116,7 +116,7 @@ func (q *queue) candidates() (candidates []*replica) {
 	for _, r := range up {
 		votes := 0
 		for _, other := range up {
-			if upToDate(r.log(q), other.log(q)) >= 0 {
+			if compareLogs(r.log(q), other.log(q)) >= 0 {
 				votes++
 			}
 		}
@@ -127,7 +127,7 @@ func (q *queue) candidates() (candidates []*replica) {
 	return candidates
 }
 
-// elect makes one of those leader that could be elected.
+// elect makes a randomly chosen candidate the leader.
 func (w *world) elect(q *queue) {
 	w.changes++
 	candidates := q.candidates()
@@ -140,34 +140,34 @@ func (w *world) elect(q *queue) {
 	w.checkLog(q)
 }
 
-// checkLog finds messages that a leader does not have although they were confirmed.
+// checkLog records a violation if the leader is missing a confirmed message.
 func (w *world) checkLog(q *queue) {
 	if q.halfDeleted || q.leader == nil {
 		return
 	}
-	has := map[int]bool{}
-	for _, e := range q.on(q.leader).log(q) {
-		has[e.message] = true
+	inLog := map[int]bool{}
+	for _, e := range q.replicaOn(q.leader).log(q) {
+		inLog[e.message] = true
 	}
 	for _, m := range q.confirmed {
-		if !has[m] {
-			w.violatef(plan.RuleMajority, "%s has lost message %d, which was confirmed: its leader is %s", q.id.Name,
-				m,
-				q.leader.name)
+		if !inLog[m] {
+			w.violatef(plan.RuleMajority, "%s has lost confirmed message %d; its leader is %s",
+				q.id.Name, m, q.leader.name)
 			return
 		}
 	}
 }
 
-// sync gives a replica the leader's log.
-func (q *queue) sync(r *replica) { r.node.volume.logs[q] = slices.Clone(q.on(q.leader).log(q)) }
+// sync copies the leader's log to a replica.
+func (q *queue) sync(r *replica) { r.node.volume.logs[q] = slices.Clone(q.replicaOn(q.leader).log(q)) }
 
-// append writes a message to the leader and to as many followers as it takes, or to all.
+// append writes a message to the leader and to just enough followers for a majority, or to all followers if
+// all is true. It reports whether the message was committed.
 func (q *queue) append(message int, all bool) bool {
 	if !q.hasLeader() {
 		return false
 	}
-	leader := q.on(q.leader)
+	leader := q.replicaOn(q.leader)
 	leader.node.volume.logs[q] = append(slices.Clone(leader.log(q)), entry{q.term, message})
 	have, need := 1, len(q.voters())/2+1
 	if !leader.voter {
@@ -188,10 +188,10 @@ func (q *queue) append(message int, all bool) bool {
 	return have >= need
 }
 
-// add adds a replica.
+// add adds a replica on a node.
 func (q *queue) add(n *node, voter bool) error {
 	switch {
-	case q.on(n) != nil:
+	case q.replicaOn(n) != nil:
 		return nil
 	case !q.hasLeader() || !n.up():
 		return errUnavailable
@@ -201,23 +201,24 @@ func (q *queue) add(n *node, voter bool) error {
 	return nil
 }
 
-// remove removes a replica. The change is committed by a majority of those that are left.
+// remove removes the replica on a node. A majority of the remaining voters must commit the change.
 func (w *world) remove(q *queue, n *node) error {
-	r := q.on(n)
+	r := q.replicaOn(n)
 	switch {
 	case r == nil:
 		return nil
 	case !q.hasLeader():
 		return errUnavailable
 	}
-	rest := slices.DeleteFunc(slices.Clone(q.replicas), func(other *replica) bool { return other == r })
-	var voters, up []*replica
-	for _, other := range rest {
+	remaining := slices.DeleteFunc(slices.Clone(q.replicas), func(other *replica) bool { return other == r })
+	var voters []*replica
+	for _, other := range remaining {
 		if other.voter {
 			voters = append(voters, other)
 		}
 	}
-	if up = q.online(voters); !isMajority(len(up), len(voters)) {
+	up := q.online(voters)
+	if !isMajority(len(up), len(voters)) {
 		return errUnavailable
 	}
 	for i, other := range up {
@@ -225,7 +226,7 @@ func (w *world) remove(q *queue, n *node) error {
 			q.sync(other)
 		}
 	}
-	q.replicas = rest
+	q.replicas = remaining
 	if n.volume != nil {
 		delete(n.volume.logs, q)
 	}
@@ -235,8 +236,8 @@ func (w *world) remove(q *queue, n *node) error {
 	return nil
 }
 
-// places are the nodes with replicas, in words.
-func (q *queue) places() string {
+// nodeNames returns the names of the nodes with a replica, separated by spaces.
+func (q *queue) nodeNames() string {
 	words := ""
 	for _, r := range q.replicas {
 		words += " " + shortName(r.node.name)
@@ -244,7 +245,7 @@ func (q *queue) places() string {
 	return words[1:]
 }
 
-// wantedReplicas is how many replicas the queue is to have.
+// wantedReplicas returns the number of replicas that the queue should have.
 func (q *queue) wantedReplicas() int {
 	if q.wanted > 0 {
 		return q.wanted

@@ -10,38 +10,38 @@ import (
 	"warren/topology"
 )
 
-// Result is what a run showed.
+// Result is the outcome of one schedule.
 type Result struct {
-	// Violation says which rule was broken, or what was wrong at the end; empty if nothing was.
+	// Violation describes the broken rule or the incorrect final state. It is empty if the schedule passed.
 	Violation string
-	// Trace is what happened, a line for each event.
+	// Trace contains one line for each event.
 	Trace []string
-	// End is how it ended: "done", or the refusals.
+	// End summarizes the final deployments. It lists their refusals, followed by "done".
 	End string
-	// Actions counts what was done, by verb; nothing is proved of what is never done.
+	// Actions counts the executed actions by verb. A verb that is never executed has not been tested.
 	Actions map[plan.Verb]int
 }
 
-// String is the trace, with what was wrong last.
+// String returns the trace. A violation appears at the end.
 func (r Result) String() string { return strings.Join(r.Trace, "\n") }
 
-// Planner is what is proved.
+// Planner is the function under test.
 type Planner func(plan.State, plan.Desired) plan.Decision
 
-// run is a world in which a planner's loops go on.
+// run is a world together with the control loops that act on it.
 type run struct {
 	*world
 	plan      Planner
 	remaining Remaining
 	loops     []*loop
 	deploying *deployment
-	hanging   []hanging
+	hanging   []hangingCall
 }
 
-// hanging is a call whose effect is still to come.
-type hanging struct {
-	what string
-	// alive reports whether it may still take effect.
+// hangingCall is a call that has not taken effect yet.
+type hangingCall struct {
+	description string
+	// alive reports whether the call can still take effect.
 	alive func() bool
 	do    func() error
 }
@@ -59,13 +59,14 @@ func Run(choose Chooser, planner Planner) Result {
 	return Result{Violation: w.violation, Trace: w.trace, End: w.end, Actions: w.done}
 }
 
-// settle ends all faults, and deploys until the cluster is as configured, or a right refusal says why it is
-// not.
+// settle heals all faults, and then deploys repeatedly until the cluster matches its configuration. It
+// checks that each refusal is justified, and resolves it as an operator would.
 func (w *run) settle() {
 	w.faultFree = true
-	w.logf("from here on nothing goes wrong")
+	w.logf("no more faults from here on")
 	w.heal()
-	w.deploying, w.config.destroy = nil, false
+	w.deploying = nil
+	w.config.destroy = false
 	w.quiesce()
 	var ends []string
 	timedOut := false
@@ -77,25 +78,25 @@ func (w *run) settle() {
 		}
 		d := w.deploying
 		if d.state == done {
-			w.quiesce() // for nodes that still have to move
+			w.quiesce() // Some nodes may still have to join the main cluster.
 			if w.typesDiffer() {
-				ends = append(ends, "another type")
-				continue // which the next deployment refuses
+				ends = append(ends, "node types differ")
+				continue // The next deployment refuses the type change.
 			}
 			w.checkEnd()
 			w.end = strings.Join(append(ends, "done"), ", then ")
 			return
 		}
 		if d.state != refused {
-			d.last.Refusals = d.reasons()
+			d.last.Refusals = d.blockingNotices()
 		}
 		switch {
 		case len(d.last.Refusals) > 0:
 			timedOut = false
 		case timedOut:
-			w.stuck()
+			w.reportStuck()
 			return
-		default: // the operator deploys again, which replaces the jobs that have ended
+		default: // The operator deploys again, which replaces the jobs that have finished.
 			timedOut = true
 			w.repairQueues()
 			ends = append(ends, "timed out")
@@ -107,27 +108,28 @@ func (w *run) settle() {
 				return
 			}
 		}
-		ends = append(ends, kinds(d.last.Refusals))
+		ends = append(ends, joinKinds(d.last.Refusals))
 		w.comply(d.last.Refusals)
 	}
-	w.violatef(0, "refused again and again: %s", strings.Join(ends, "; "))
+	w.violatef(0, "refused repeatedly: %s", strings.Join(ends, "; "))
 }
 
-// heal ends what is wrong, except for what the planner is to put right: nodes that are down, lost replicas,
-// lost data.
+// heal ends all faults except those that the planner has to repair: stopped nodes, lost replicas and lost
+// data.
 func (w *run) heal() {
 	w.hanging = nil
 	for _, n := range w.nodes {
 		n.isolated = false
 	}
-	w.startLeavers()
+	w.startLeavingNodes()
 	for _, c := range w.clusters {
 		c.queues = slices.DeleteFunc(c.queues, func(q *queue) bool { return q.halfDeleted })
 	}
 }
 
-// startLeavers starts the nodes that are down and not the stack's, as an operator who reads what is missing.
-func (w *run) startLeavers() (changed bool) {
+// startLeavingNodes starts the stopped nodes that are not part of the stack, as an operator would after
+// reading the error. It reports whether it started any.
+func (w *run) startLeavingNodes() (changed bool) {
 	for _, n := range w.nodes {
 		if n.container != nil && !n.container.up && !w.config.has(n) {
 			w.startAgent(n)
@@ -137,8 +139,9 @@ func (w *run) startLeavers() (changed bool) {
 	return changed
 }
 
-// repairQueues removes the replicas that are lost, and adds those again whose nodes run, as an operator who
-// reads what is missing. A join job that is done does not do that while its node stays up.
+// repairQueues removes lost replicas and adds them again if their nodes are running, as an operator would
+// after reading the error. A finished join job does not do this while its node stays up. It reports whether
+// it changed anything.
 func (w *run) repairQueues() (changed bool) {
 	main := w.mainCluster()
 	if main == nil {
@@ -151,13 +154,14 @@ func (w *run) repairQueues() (changed bool) {
 				continue
 			}
 			remove := plan.Action{Verb: plan.RemoveReplica, Node: r.node.name, Queue: q.id}
-			if w.call(remove, w.config) != nil {
+			if err := w.call(remove, w.config); err != nil {
 				continue
 			}
 			w.logf("operator: %s", remove)
 			if member {
 				add := plan.Action{Verb: plan.AddReplica, Node: r.node.name, Queue: q.id}
-				w.logf("operator: %s%s", add, errSuffix(w.call(add, w.config)))
+				err := w.call(add, w.config)
+				w.logf("operator: %s%s", add, errSuffix(err))
 			}
 			changed = true
 		}
@@ -165,7 +169,7 @@ func (w *run) repairQueues() (changed bool) {
 	return changed
 }
 
-// keepMembers gives the stack all nodes that are members.
+// keepMembers adds all current members of the cluster to the stack's configuration.
 func (w *run) keepMembers() {
 	main := w.mainCluster()
 	w.config.nodes = slices.DeleteFunc(slices.Clone(w.nodes), func(n *node) bool {
@@ -174,25 +178,33 @@ func (w *run) keepMembers() {
 	w.config = w.config.valid()
 }
 
-// awaitDeployment lets everything run in turn until the deployment ends.
+// awaitDeployment advances all loops in turn until the deployment ends.
 func (w *run) awaitDeployment() {
 	for range settlingSteps {
 		w.stepDeployment()
 		w.stepBackground()
-		if d := w.deploying; w.violation != "" || d.state != running {
+		d := w.deploying
+		if w.violation != "" || d.state != running {
 			return
-		} else if d.failed != "" {
-			if !w.startLeavers() && !w.repairQueues() {
-				// what is missing can't be started: the stack gets it back, and lets it go by itself later
-				w.keepMembers()
-			}
-			w.deploy()
 		}
+		if d.failure == "" {
+			continue
+		}
+
+		repaired := w.startLeavingNodes()
+		if !repaired {
+			repaired = w.repairQueues()
+		}
+		if !repaired {
+			// The missing node cannot be started, so the operator adds it back to the stack for now.
+			w.keepMembers()
+		}
+		w.deploy()
 	}
 }
 
-// quiesce advances everything but the deployment until nothing happens any more: what changes nothing in a
-// fault-free world never will, except that a node that is to stop runs out of time.
+// quiesce advances everything except the deployment until the world is idle. Without faults, a step that
+// changes nothing means that no later step will, unless a stopping node reaches its deadline.
 func (w *run) quiesce() {
 	for range restingSteps {
 		before := w.changes
@@ -203,7 +215,7 @@ func (w *run) quiesce() {
 	}
 }
 
-// stepBackground advances everything but the deployment.
+// stepBackground advances everything except the deployment.
 func (w *run) stepBackground() {
 	w.steps++
 	for _, l := range w.loops {
@@ -219,9 +231,9 @@ func (w *run) stepBackground() {
 	w.bootAll()
 }
 
-// reasons are the notices that a join job gives whose node does not come up: it has the data of another
-// cluster, or the cluster that it waits for can't start.
-func (d *deployment) reasons() (notices []plan.Refusal) {
+// blockingNotices returns the notices that explain why a join job's node does not come up. Either the node
+// has data from another cluster, or the cluster that it is waiting for cannot start.
+func (d *deployment) blockingNotices() (notices []plan.Refusal) {
 	for _, m := range d.joins {
 		for _, r := range m.last.Notices {
 			if m.state == running && (r.Kind == plan.ForeignData || r.Kind == plan.FoundingOverData) {
@@ -232,7 +244,7 @@ func (d *deployment) reasons() (notices []plan.Refusal) {
 	return notices
 }
 
-func (w *run) stuck() {
+func (w *run) reportStuck() {
 	var waits []string
 	loops := slices.Clone(w.loops)
 	loops = append(loops, w.deploying.loop)
@@ -244,25 +256,25 @@ func (w *run) stuck() {
 	for _, l := range loops {
 		if l.state == running {
 			waits = append(waits, fmt.Sprintf("%s waits for %v, pending %v, refuses %s", l.name, l.last.Waiting,
-				l.pending, kinds(l.last.Refusals)))
+				l.pending, joinKinds(l.last.Refusals)))
 		}
 	}
 	w.violatef(0, "stuck: %s", strings.Join(waits, "; "))
 }
 
-// checkEnd: the cluster is as configured, and nothing is lost.
+// checkEnd checks that the cluster matches its configuration and has lost no data.
 func (w *run) checkEnd() {
 	main := w.mainCluster()
 	if main == nil {
-		w.violatef(0, "no cluster runs at the end")
+		w.violatef(0, "no cluster is running at the end")
 		return
 	}
 	for _, n := range w.config.nodes {
 		if !n.serving() || !main.has(n) || n.volume.cluster != main {
-			w.violatef(0, "%s does not serve as a member at the end", n.name)
+			w.violatef(0, "%s is not a serving member at the end", n.name)
 		}
 		if !n.matches(w.config) {
-			w.violatef(0, "%s is not as wished at the end", n.name)
+			w.violatef(0, "%s does not match the configuration at the end", n.name)
 		}
 	}
 	if len(main.members) != len(w.config.nodes) {
@@ -272,7 +284,7 @@ func (w *run) checkEnd() {
 		w.checkQueue(q)
 	}
 	if len(main.lost) > 0 {
-		w.violatef(plan.RuleRemembered, "replicas are remembered as lost at the end")
+		w.violatef(plan.RuleRemembered, "replicas are still recorded as lost at the end")
 	}
 	if main.flags != w.config.series {
 		w.violatef(0, "feature flags are not enabled at the end")
@@ -284,7 +296,7 @@ func (w *run) checkQueue(q *queue) {
 		if w.config.has(q.replicas[0].node) || q.exclusive {
 			return
 		}
-		w.violatef(plan.RuleDurable, "%s was on %s", q.id.Name, q.replicas[0].node.name)
+		w.violatef(plan.RuleDurable, "%s existed only on the removed node %s", q.id.Name, q.replicas[0].node.name)
 		return
 	}
 	if !q.hasLeader() {
@@ -305,8 +317,8 @@ func (w *run) checkQueue(q *queue) {
 	}
 }
 
-// typesDiffer reports whether nodes have other types than configured. While no cluster ran, nobody could
-// tell.
+// typesDiffer reports whether any node's type differs from the configuration. The planner cannot detect
+// this while no cluster is running.
 func (w *run) typesDiffer() bool {
 	main := w.mainCluster()
 	return w.mnesia && main != nil && slices.ContainsFunc(w.config.nodes, func(n *node) bool {
@@ -314,7 +326,7 @@ func (w *run) typesDiffer() bool {
 	})
 }
 
-// justified reports whether a refusal is right, by the truth.
+// justified reports whether a refusal is correct in the true state of the cluster.
 func (w *run) justified(r plan.Refusal, want stackConfig) bool {
 	main := w.mainCluster()
 	var n *node
@@ -346,7 +358,7 @@ func (w *run) justified(r plan.Refusal, want stackConfig) bool {
 	case plan.FlagsDisabled:
 		return main.flags != w.oldestRunning(main)
 	case plan.OtherCluster:
-		return n.cluster() != nil && len(n.cluster().members) > 1 && w.split()
+		return n.cluster() != nil && len(n.cluster().members) > 1 && w.isSplit()
 	case plan.OwnQueues:
 		return n.cluster() != nil && n.cluster() != main && len(n.cluster().queues) > 0
 	case plan.ForeignData:
@@ -356,18 +368,18 @@ func (w *run) justified(r plan.Refusal, want stackConfig) bool {
 			return n.hasData() && (main == nil || main.has(n))
 		})
 	case plan.FoundingOverData:
-		if main != nil { // it may run, but it can't serve
+		if main != nil { // The cluster may be running, but without a majority.
 			return !main.majority(nil) && n.hasData()
 		}
-		asked := n.container != nil && n.container.up
-		return !n.serving() && (n.hasData() || !asked)
+		agentIsUp := n.container != nil && n.container.up
+		return !n.serving() && (n.hasData() || !agentIsUp)
 	default:
-		return false // half-deleted queues are healed
+		return false // Half-deleted queues have been removed by heal.
 	}
 }
 
-// split reports whether nodes run in more than one cluster.
-func (w *run) split() bool {
+// isSplit reports whether nodes are running in more than one cluster.
+func (w *run) isSplit() bool {
 	running := map[*cluster]bool{}
 	for _, n := range w.nodes {
 		if c := n.cluster(); c != nil {
@@ -377,15 +389,17 @@ func (w *run) split() bool {
 	return len(running) > 1
 }
 
-// finishDestroy destroys what an interrupted destroy has left.
+// finishDestroy completes an interrupted destroy.
 func (w *run) finishDestroy() {
 	w.config.destroy = true
 	w.deploy()
 	w.awaitDeployment()
-	w.deploying, w.config.destroy, w.destroyed = nil, false, false
+	w.deploying = nil
+	w.config.destroy = false
+	w.destroyed = false
 }
 
-// comply is what the operator does about refusals.
+// comply resolves refusals as an operator would.
 func (w *run) comply(refusals []plan.Refusal) {
 	for _, r := range refusals {
 		w.complyWith(r)
@@ -397,7 +411,8 @@ func (w *run) complyWith(r plan.Refusal) {
 	case plan.CookieChange:
 		w.config.cookie = w.node(r.Nodes[0]).container.cookie
 	case plan.ForeignStack:
-		w.config.owner, w.config.destroy = r.From, false
+		w.config.owner = r.From
+		w.config.destroy = false
 	case plan.Downgrade, plan.UpgradeSkips, plan.FlagsDisabled:
 		newest := w.node(r.Nodes[0]).volume.series
 		for _, n := range w.nodes {
@@ -416,18 +431,18 @@ func (w *run) complyWith(r plan.Refusal) {
 			w.config.types[n] = w.mainCluster().members[n]
 		}
 	case plan.OtherCluster:
-		w.keepNeeded(w.node(r.Nodes[0]))
+		w.keepLargerCluster(w.node(r.Nodes[0]))
 	case plan.OwnQueues, plan.ForeignData:
 		n := w.node(r.Nodes[0])
-		n.volume, n.container = nil, nil // the operator does not need it
+		n.volume, n.container = nil, nil // The operator decides that the data is not needed.
 	case plan.FoundingOverData, plan.QueueMinorityLeaves, plan.QueueMinorityRejoins, plan.ClusterMinority:
 		if w.destroyed && (r.Kind == plan.FoundingOverData || r.Kind == plan.QueueMinorityRejoins) {
-			w.finishDestroy() // what it has deleted does not come back
+			w.finishDestroy() // The deleted volumes cannot be brought back.
 			return
 		}
 		for _, name := range r.Nodes {
 			if r.Kind == plan.QueueMinorityRejoins && name == r.Nodes[0] {
-				continue // it has lost its data
+				continue // This is the node that has lost its data.
 			}
 			switch n := w.node(name); {
 			case n.container == nil:
@@ -452,12 +467,12 @@ func (w *run) complyWith(r plan.Refusal) {
 	}
 }
 
-// keepNeeded is what the operator does about a node that is in another cluster, with others: the cluster with
-// more queues is the one whose data are needed.
-func (w *run) keepNeeded(n *node) {
+// keepLargerCluster resolves the refusal for a node that is in another cluster with further members. The
+// operator keeps the cluster with more queues.
+func (w *run) keepLargerCluster(n *node) {
 	main, other := w.mainCluster(), n.cluster()
 	switch {
-	case other == main: // it was the needed one, and the others are gone
+	case other == main: // This cluster was kept, and the other one is already gone.
 	case main == nil || other == nil || len(other.queues) <= len(main.queues):
 		n.volume, n.container = nil, nil
 	default:
@@ -469,17 +484,18 @@ func (w *run) keepNeeded(n *node) {
 	}
 }
 
-// oddNames are names that RabbitMQ accepts for queues and virtual hosts.
+// oddNames contains unusual names that RabbitMQ accepts for queues and virtual hosts.
 var oddNames = []string{"..", ".", "/", "%2F", "-q", "a\x00\nb", `"'\`}
 
-// Remaining is what a loop still does of its actions after one of them has failed.
+// Remaining returns the actions that a loop still runs after one of its actions has failed.
 type Remaining func(failed plan.Action, rest []plan.Action) []plan.Action
 
-// RunWithFailingQueue replaces the volume of a node while every call about the first queue fails. All other
-// queues must get their replicas back.
+// RunWithFailingQueue replaces a node's volume while every call for the first queue fails. The replicas of
+// all other queues must still be restored.
 func RunWithFailingQueue(choose Chooser, planner Planner, remaining Remaining) Result {
 	w := &run{world: newWorld(choose), plan: planner, remaining: remaining}
-	w.faultFree, w.config.nodes = true, slices.Clone(w.nodes[:3])
+	w.faultFree = true
+	w.config.nodes = slices.Clone(w.nodes[:3])
 	w.config = w.config.valid()
 	w.deploy()
 	w.awaitDeployment()

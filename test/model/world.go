@@ -9,18 +9,18 @@ import (
 	"warren/topology"
 )
 
-// Chooser makes the choices of a schedule. Zero is the dullest one.
+// Chooser makes the random choices of a schedule. Choice zero is always the least disruptive.
 type Chooser interface {
 	// Choose returns a number from 0 to n-1.
-	Choose(what string, n int) int
+	Choose(label string, n int) int
 }
 
-// node is a place for a RabbitMQ node: a name, and what there is of it.
+// node is a RabbitMQ node name together with its volume and container, which are nil if they do not exist.
 type node struct {
 	name      plan.NodeName
 	volume    *volume
 	container *container
-	// isolated: cut off from all others.
+	// isolated is true if the node is partitioned from all other nodes.
 	isolated bool
 }
 
@@ -29,12 +29,12 @@ type volume struct {
 	owner  string
 	data   bool
 	series topology.Series
-	// cluster is the one that the data are of.
+	// cluster is the cluster that the data belongs to.
 	cluster *cluster
-	// logs are those of the replicas of quorum queues.
+	// logs contains the Raft log of each replica on the volume.
 	logs map[*queue][]entry
-	// aside is what was set aside.
-	aside []*cluster
+	// setAside lists the clusters whose data has been set aside on this volume.
+	setAside []*cluster
 }
 
 // container is a node's container.
@@ -42,28 +42,32 @@ type container struct {
 	series   topology.Series
 	cookie   string
 	revision int
-	// up: its processes run. A container that is not up was stopped, or has died and waits for the engine.
+	// up is true if the container is running. Otherwise it was stopped, or it has exited and is waiting for
+	// the engine to restart it.
 	up bool
-	// stopRequested: it was stopped by order, so that the engine does not start it again.
+	// stopRequested is true if the container was stopped deliberately, so the engine does not restart it.
 	stopRequested bool
-	// restarts: it was ended to start again, which the engine sees to.
+	// restarts is true if the container has exited in order to be restarted by the engine.
 	restarts bool
-	// vm: the Erlang VM runs; booting, app: RabbitMQ boots in it, runs in it.
+	// vm is true if the Erlang VM is running. booting and app are true if RabbitMQ is booting or running in
+	// it.
 	vm, booting, app bool
-	// discovers: it boots without data, and has not decided yet whether it joins or founds a cluster.
+	// discovers is set while the node boots without data, until peer discovery has decided whether it joins a
+	// cluster or forms one.
 	discovers   *stackConfig
 	maintenance bool
 	stopping    bool
-	// lives counts the VMs there were, so that a call that hangs ends with its own.
-	lives int
-	agent *loop
-	// mayFound: the stack had no data when it was created.
-	mayFound bool
-	// want is what it was created for.
+	// generation changes whenever the VM starts or exits, so that a hanging call is dropped together with its
+	// VM.
+	generation int
+	agent      *loop
+	// mayBootstrap is true if the stack had no data when the container was created.
+	mayBootstrap bool
+	// want is the configuration that the container was created with.
 	want stackConfig
 }
 
-// cluster is a cluster's metadata. It can be changed while most members are up.
+// cluster is a cluster's metadata. It can be changed while a majority of the members is up.
 type cluster struct {
 	id      string
 	members map[*node]topology.NodeType
@@ -72,7 +76,7 @@ type cluster struct {
 	// flags is the series whose feature flags are enabled.
 	flags  topology.Series
 	mnesia bool
-	// leader leads the metadata store. It stays leader while it runs.
+	// leader is the leader of the metadata store. It remains the leader as long as it is running.
 	leader *node
 }
 
@@ -85,7 +89,7 @@ type replica struct {
 	voter bool
 }
 
-// queue is a queue. One that is not replicated has one replica, and its messages are in stored.
+// queue is a queue or a stream. A classic queue has a single replica, and keeps its messages in stored.
 type queue struct {
 	id        plan.QueueID
 	kind      plan.QueueType
@@ -94,13 +98,14 @@ type queue struct {
 	replicas  []*replica
 	leader    *node
 	term      int
-	// halfDeleted: its deletion was interrupted. What was in it is given up.
+	// halfDeleted is true if the queue's deletion was interrupted. Its messages no longer need to be
+	// preserved.
 	halfDeleted bool
-	// failing: every call about it fails.
+	// failing is true if every call for this queue fails.
 	failing bool
-	// confirmed are the messages whose publishers were told so and that nobody has consumed.
+	// confirmed lists the messages that were confirmed to their publishers and have not been consumed.
 	confirmed []int
-	// stored are the messages of a queue that is not replicated.
+	// stored lists the messages of a classic queue.
 	stored []int
 }
 
@@ -112,52 +117,53 @@ type stackConfig struct {
 	cookie   string
 	owner    string
 	revision int
-	// destroy: `pulumi destroy` instead of `pulumi up`.
+	// destroy is true for `pulumi destroy`, and false for `pulumi up`.
 	destroy bool
 }
 
-// world is one run of the model.
+// world is the true state of the stack during one schedule.
 type world struct {
 	choose Chooser
 	trace  []string
 
 	nodes    []*node
 	clusters []*cluster
-	// promotable: new replicas do not vote before they have caught up, as from 3.12 on.
+	// promotable is true if new replicas only become voters after they have caught up, as in RabbitMQ 3.12 and
+	// later.
 	promotable bool
 	mnesia     bool
 	config     stackConfig
-	// deployed is the last configuration that a deployment has fulfilled.
+	// deployed is the configuration of the last successful deployment.
 	deployed stackConfig
-	// destroyed: a destroy has deleted some of the stack's volumes.
+	// destroyed is true if a destroy has deleted some of the stack's volumes.
 	destroyed bool
 	messages  int
-	faultFree bool // no faults any more
-	// changes counts what has changed. While it stays the same, a fault-free world looks the same to everybody.
+	faultFree bool // No more faults are injected.
+	// changes counts the changes to the world. Without faults, observations stay the same while it does.
 	changes   int
 	steps     int
 	violation string
-	// done counts the actions that were done.
+	// done counts the executed actions by verb.
 	done map[plan.Verb]int
 	end  string
 }
 
-// The series between which a stack changes; with Mnesia, in which nodes have types and new replicas vote at
-// once, there are others.
+// These are the series that a stack moves between. A stack with Mnesia uses older series, in which nodes
+// have types and new replicas become voters immediately.
 var (
-	// older is the series that a stack begins with.
+	// older is the initial series of a stack with Khepri.
 	older = topology.Series{Major: 4, Minor: 2}
-	// newer is the one after it.
+	// newer is the series that follows older.
 	newer = topology.Series{Major: 4, Minor: 3}
-	// olderMnesia is the series that a stack with Mnesia begins with.
+	// olderMnesia is the initial series of a stack with Mnesia.
 	olderMnesia = topology.Series{Major: 3, Minor: 10}
-	// newerMnesia is the one after it.
+	// newerMnesia is the series that follows olderMnesia.
 	newerMnesia = topology.Series{Major: 3, Minor: 11}
 )
 
 const seeds = 3
 
-// newWorld is a world in which nothing is deployed yet.
+// newWorld returns a world in which nothing has been deployed yet.
 func newWorld(choose Chooser) *world {
 	w := &world{choose: choose, done: map[plan.Verb]int{}}
 	for i := range 5 {
@@ -176,8 +182,8 @@ func newWorld(choose Chooser) *world {
 	return w
 }
 
-// pick makes a choice.
-func (w *world) pick(what string, n int) int { return w.choose.Choose(what, n) }
+// pick returns the schedule's next choice, from 0 to n-1.
+func (w *world) pick(label string, n int) int { return w.choose.Choose(label, n) }
 
 // logf adds a line to the trace.
 func (w *world) logf(format string, args ...any) {
@@ -185,30 +191,31 @@ func (w *world) logf(format string, args ...any) {
 	w.trace = append(w.trace, fmt.Sprintf("%4d ", w.steps)+fmt.Sprintf(format, args...))
 }
 
-// violatef ends the run: a rule is broken.
+// violatef records the first violation, which ends the schedule. Rule 0 stands for a failure that belongs
+// to no rule.
 func (w *world) violatef(rule plan.Rule, format string, args ...any) {
 	if w.violation == "" {
 		w.violation = fmt.Sprintf("rule %d: ", rule) + fmt.Sprintf(format, args...)
-		w.logf("BROKEN %s", w.violation)
+		w.logf("VIOLATION %s", w.violation)
 	}
 }
 
-// up reports whether RabbitMQ runs on a node, as the rest of the cluster sees it.
+// up reports whether RabbitMQ is running on the node and the rest of the cluster can reach it.
 func (n *node) up() bool { return n.container != nil && n.container.app && !n.isolated }
 
-// serving reports whether it is also in service.
+// serving reports whether the node is up and not in maintenance mode.
 func (n *node) serving() bool { return n.up() && !n.container.maintenance }
 
-// agentUp reports whether the node's own agent answers.
+// agentUp reports whether the node's agent responds.
 func (n *node) agentUp() bool { return n.container != nil && n.container.up && !n.isolated }
 
-// isStopping reports whether the node's agent was told to stop it and has not done so.
+// isStopping reports whether the node has been asked to stop and has not stopped yet.
 func (n *node) isStopping() bool { return n.container != nil && n.container.up && n.container.stopping }
 
-// hasData reports whether the node's disk has data of a cluster.
+// hasData reports whether the node's volume contains a cluster's data.
 func (n *node) hasData() bool { return n.volume != nil && n.volume.data }
 
-// cluster is the one that a running node is in.
+// cluster returns the node's cluster, or nil if RabbitMQ is not running on the node.
 func (n *node) cluster() *cluster {
 	if n.container == nil || !n.container.app {
 		return nil
@@ -217,9 +224,13 @@ func (n *node) cluster() *cluster {
 }
 
 // has reports whether a node is a member.
-func (c *cluster) has(n *node) bool { _, is := c.members[n]; return is }
+func (c *cluster) has(n *node) bool {
+	_, isMember := c.members[n]
+	return isMember
+}
 
-// majority reports whether most members run.
+// majority reports whether a majority of the members is running. If without is not nil, that node is not
+// counted as a member.
 func (c *cluster) majority(without *node) bool {
 	up, members := 0, 0
 	for n := range c.members {
@@ -234,13 +245,13 @@ func (c *cluster) majority(without *node) bool {
 	return 2*up > members
 }
 
-// works reports whether the metadata can be changed.
-func (c *cluster) works() bool { return c.majority(nil) && (c.mnesia || c.leader != nil) }
+// writable reports whether the metadata can be changed.
+func (c *cluster) writable() bool { return c.majority(nil) && (c.mnesia || c.leader != nil) }
 
 // readable reports whether the metadata can be read.
 func (c *cluster) readable() bool { return c.majority(nil) || c.leader != nil }
 
-// electMetadata makes a member the leader of the metadata store.
+// electMetadata elects a leader for the metadata store if it has none.
 func (w *world) electMetadata(c *cluster) {
 	if c.leader != nil && c.leader.up() && c.leader.volume.cluster == c && c.has(c.leader) {
 		return
@@ -259,18 +270,19 @@ func (w *world) electMetadata(c *cluster) {
 	}
 }
 
-// mainCluster is the cluster that the planner takes for the stack's.
+// mainCluster returns the cluster that the planner treats as the stack's cluster, or nil if none is
+// running.
 func (w *world) mainCluster() *cluster {
-	seen := make([]plan.Node, 0, 5) // stays on the stack
+	observed := make([]plan.Node, 0, 5) // A constant capacity avoids a heap allocation.
 	for _, n := range w.nodes {
 		if c := n.cluster(); c != nil && !n.isolated {
-			seen = append(seen, plan.Node{
+			observed = append(observed, plan.Node{
 				State: n.state(), ClusterID: plan.Known(c.id), Alone: plan.Known(len(c.members) == 1),
 				OwnQueues: plan.Known(len(c.queues)),
 			})
 		}
 	}
-	id := plan.MainCluster(seen)
+	id := plan.MainCluster(observed)
 	for _, c := range w.clusters {
 		if c.id == id {
 			return c
@@ -282,7 +294,7 @@ func (w *world) mainCluster() *cluster {
 // has reports whether a node is in the configuration.
 func (x stackConfig) has(n *node) bool { return slices.Contains(x.nodes, n) }
 
-// node finds a node; nil if there is none.
+// node returns the node with the given name, or nil if there is none.
 func (w *world) node(name plan.NodeName) *node {
 	for _, n := range w.nodes {
 		if n.name == name {
@@ -292,7 +304,7 @@ func (w *world) node(name plan.NodeName) *node {
 	return nil
 }
 
-// queue finds a queue; nil if there is none.
+// queue returns the queue with the given ID, or nil if there is none.
 func (c *cluster) queue(id plan.QueueID) *queue {
 	for _, q := range c.queues {
 		if q.id == id {
@@ -302,7 +314,7 @@ func (c *cluster) queue(id plan.QueueID) *queue {
 	return nil
 }
 
-// matches reports whether a container is as configured, and runs.
+// matches reports whether the node's container is running and matches the configuration.
 func (n *node) matches(want stackConfig) bool {
 	return n.container != nil && n.container.up && !n.container.stopRequested &&
 		n.container.series == want.series &&
@@ -310,10 +322,11 @@ func (n *node) matches(want stackConfig) bool {
 		n.container.want.typeOf(n) == want.typeOf(n) && slices.Equal(n.container.want.seeds(), want.seeds())
 }
 
-// seeds are named in a node's configuration: other ones replace its container.
+// seeds returns the seed nodes. They are listed in every node's configuration, so changing them replaces
+// all containers.
 func (x stackConfig) seeds() []*node { return x.nodes[:min(seeds, len(x.nodes))] }
 
-// String writes a configuration in a line.
+// String formats the configuration as a single line.
 func (x stackConfig) String() string {
 	var names []string
 	for _, n := range x.nodes {
@@ -327,10 +340,11 @@ func (x stackConfig) String() string {
 		x.cookie, x.revision, x.owner)
 }
 
-// shortName is a node's name as traces write it.
+// shortName returns a node's name without the "rabbit@" prefix, for use in traces.
 func shortName(name plan.NodeName) string { return topology.HostOfNode(string(name)) }
 
-// valid is a configuration that the configuration's own checks let pass: one seed at least is a disc node.
+// valid returns a configuration that passes the stack's validation, which requires at least one seed to be
+// a disc node.
 func (x stackConfig) valid() stackConfig {
 	if !slices.ContainsFunc(x.seeds(), func(n *node) bool { return x.types[n] != topology.RAM }) {
 		x.types = nil
@@ -338,7 +352,7 @@ func (x stackConfig) valid() stackConfig {
 	return x
 }
 
-// majorityWithout reports whether most members run when one stops.
+// majorityWithout reports whether a majority of the members is still running after the given node stops.
 func (c *cluster) majorityWithout(stopped *node) bool {
 	up := 0
 	for n := range c.members {

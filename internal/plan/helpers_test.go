@@ -9,43 +9,44 @@ import (
 
 func rabbit(n int) plan.NodeName { return plan.NodeName(fmt.Sprintf("rabbit@rabbit%d", n)) }
 
-// serving is a cluster of so many nodes, all of which serve.
+// serving returns the state of a cluster of the given size in which all nodes are serving.
 func serving(size int, queues ...plan.Queue) *plan.State {
-	v := &plan.State{ClusterID: "cluster", Queues: queues, QueuesKnown: true, LostKnown: true}
-	v.Metadata = plan.Metadata{Store: plan.Khepri, Group: plan.Group{Leader: rabbit(1)}}
+	state := &plan.State{ClusterID: "cluster", Queues: queues, QueuesKnown: true, LostKnown: true}
+	state.Metadata = plan.Metadata{Store: plan.Khepri, Group: plan.Group{Leader: rabbit(1)}}
 	for i := range size {
-		v.Nodes = append(v.Nodes, plan.Node{
+		state.Nodes = append(state.Nodes, plan.Node{
 			Name: rabbit(i + 1), State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("cluster"),
 			Data: plan.Known(true), Version: plan.Known("4.3.6"), Alone: plan.Known(size == 1),
 			Type:      plan.Known(topology.Disc),
 			Container: plan.Known(true), Cookie: plan.Known("cookie"), Owner: plan.Known("state"),
 			Deployed: plan.Known(true),
 		})
-		v.Metadata.Group.Replicas = append(v.Metadata.Group.Replicas, voter(i+1))
+		state.Metadata.Group.Replicas = append(state.Metadata.Group.Replicas, voter(i+1))
 	}
-	return v
+	return state
 }
 
-// in puts a node into a state, and its replicas offline if it does not run.
-func in(v *plan.State, state plan.NodeState, numbers ...int) *plan.State {
+// withNodeState sets the state of the numbered nodes. If they are not running, it takes their replicas
+// offline.
+func withNodeState(state *plan.State, nodeState plan.NodeState, numbers ...int) *plan.State {
 	for _, number := range numbers {
-		n := nodeOf(v, number)
-		n.State = state
+		n := nodeOf(state, number)
+		n.State = nodeState
 		if n.Running() {
 			continue
 		}
-		offline(v.Metadata.Group.Replicas, number)
-		for i := range v.Queues {
-			offline(v.Queues[i].Replicas, number)
-			if v.Queues[i].Leader == rabbit(number) {
-				v.Queues[i].Leader = ""
+		takeOffline(state.Metadata.Group.Replicas, number)
+		for i := range state.Queues {
+			takeOffline(state.Queues[i].Replicas, number)
+			if state.Queues[i].Leader == rabbit(number) {
+				state.Queues[i].Leader = ""
 			}
 		}
 	}
-	return v
+	return state
 }
 
-func offline(replicas []plan.Replica, number int) {
+func takeOffline(replicas []plan.Replica, number int) {
 	for i := range replicas {
 		if r := &replicas[i]; r.Node == rabbit(number) {
 			r.Online, r.CaughtUp = plan.Known(false), plan.Maybe[bool]{}
@@ -53,25 +54,25 @@ func offline(replicas []plan.Replica, number int) {
 	}
 }
 
-func nodeOf(v *plan.State, number int) *plan.Node {
-	for i := range v.Nodes {
-		if v.Nodes[i].Name == rabbit(number) {
-			return &v.Nodes[i]
+func nodeOf(state *plan.State, number int) *plan.Node {
+	for i := range state.Nodes {
+		if state.Nodes[i].Name == rabbit(number) {
+			return &state.Nodes[i]
 		}
 	}
 	panic(number)
 }
 
-// emptied takes nodes' containers and volumes.
-func emptied(v *plan.State, numbers ...int) *plan.State {
-	in(v, plan.Down, numbers...)
+// withoutData deletes the containers and volumes of the numbered nodes.
+func withoutData(state *plan.State, numbers ...int) *plan.State {
+	withNodeState(state, plan.Down, numbers...)
 	for _, number := range numbers {
-		n := nodeOf(v, number)
-		n.Data, n.Container, n.ClusterID, n.Version = plan.Known(false), plan.Known(false), plan.Maybe[string]{},
-			plan.Maybe[string]{}
+		n := nodeOf(state, number)
+		n.Data, n.Container = plan.Known(false), plan.Known(false)
+		n.ClusterID, n.Version = plan.Maybe[string]{}, plan.Maybe[string]{}
 		n.Cookie, n.Owner = plan.Maybe[string]{}, plan.Maybe[string]{}
 	}
-	return v
+	return state
 }
 
 func voter(number int) plan.Replica {
@@ -85,11 +86,11 @@ func promotable(number int) plan.Replica {
 	return r
 }
 
-func id(name string) plan.QueueID { return plan.QueueID{VHost: "/", Name: name} }
+func queueID(name string) plan.QueueID { return plan.QueueID{VHost: "/", Name: name} }
 
-// quorum is a quorum queue, all of whose replicas are well.
+// quorum returns a quorum queue with healthy replicas on the numbered nodes. The first node is the leader.
 func quorum(name string, numbers ...int) plan.Queue {
-	q := plan.Queue{QueueID: id(name), Type: plan.Quorum, Durable: true}
+	q := plan.Queue{QueueID: queueID(name), Type: plan.Quorum, Durable: true}
 	q.Leader = rabbit(numbers[0])
 	for _, n := range numbers {
 		q.Replicas = append(q.Replicas, voter(n))
@@ -97,26 +98,26 @@ func quorum(name string, numbers ...int) plan.Queue {
 	return q
 }
 
-// halfDeleted is a queue whose deletion was interrupted.
+// halfDeleted returns a queue whose deletion was interrupted.
 func halfDeleted(name string, numbers ...int) plan.Queue {
 	q := quorum(name, numbers...)
 	q.Leader = ""
 	for _, n := range numbers {
-		offline(q.Replicas, n)
+		takeOffline(q.Replicas, n)
 	}
 	return q
 }
 
-// classic is a durable classic queue.
+// classic returns a durable classic queue on the numbered node.
 func classic(name string, number int) plan.Queue {
-	q := plan.Queue{QueueID: id(name), Type: plan.Classic, Durable: true}
+	q := plan.Queue{QueueID: queueID(name), Type: plan.Classic, Durable: true}
 	q.Leader = rabbit(number)
 	q.Replicas = []plan.Replica{voter(number)}
 	return q
 }
 
-// wanted is a stack of nodes.
-func wanted(scope plan.Scope, numbers ...int) plan.Desired {
+// desiredStack returns the desired state of a stack with the numbered nodes.
+func desiredStack(scope plan.Scope, numbers ...int) plan.Desired {
 	d := plan.Desired{Scope: scope, Series: topology.Series{Major: 4, Minor: 3}, Cookie: "cookie",
 		Owner: "state", Stack: "dev"}
 	for i, n := range numbers {
@@ -125,12 +126,12 @@ func wanted(scope plan.Scope, numbers ...int) plan.Desired {
 	return d
 }
 
-func of(d plan.Desired, number int) plan.Desired {
+func withSelf(d plan.Desired, number int) plan.Desired {
 	d.Self = rabbit(number)
 	return d
 }
 
-// verbs are the actions of a decision, in a word or two each.
+// verbs summarizes each action of a decision as its verb, its node numbers and its queue.
 func verbs(d plan.Decision) []string {
 	var words []string
 	for _, a := range d.Actions {
@@ -148,7 +149,7 @@ func verbs(d plan.Decision) []string {
 	return words
 }
 
-func refusals(refused []plan.Refusal) []plan.RefusalKind {
+func refusalKinds(refused []plan.Refusal) []plan.RefusalKind {
 	var kinds []plan.RefusalKind
 	for _, r := range refused {
 		kinds = append(kinds, r.Kind)

@@ -10,7 +10,7 @@ import (
 	"warren/internal/plan"
 )
 
-// unmetOf is what keeps a node from being changed.
+// unmetOf returns the unmet preconditions that prevent a node from being changed.
 func unmetOf(t *testing.T, state plan.State, desired plan.Desired, node plan.NodeName) []plan.Condition {
 	t.Helper()
 	actions := plan.Plan(state, desired).Actions
@@ -19,20 +19,23 @@ func unmetOf(t *testing.T, state plan.State, desired plan.Desired, node plan.Nod
 	return actions[i].Unmet(state, desired)
 }
 
-// What the planner allows while a host is unreachable must not wait for the node that is there.
-func TestATurnDoesNotWaitForUnreachableHosts(t *testing.T) {
-	desired := wanted(plan.ScopeDeployment, 1, 2, 3, 4, 5, 6, 7)
+// If the planner allows a change while a host is unreachable, that change must not wait for the node on
+// that host.
+func TestChangeDoesNotWaitForUnreachableHosts(t *testing.T) {
+	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3, 4, 5, 6, 7)
 	first, last := desired.Nodes[0].Name, desired.Nodes[6].Name
 	desired.Changes = []plan.NodeName{first}
-	state := *in(serving(7), plan.Down, 7)
-	assert.NotEmpty(t, unmetOf(t, state, desired, first), "it is down, and nobody knows why")
+	state := *withNodeState(serving(7), plan.Down, 7)
+	assert.NotEmpty(t, unmetOf(t, state, desired, first),
+		"a node that is down for an unknown reason blocks the change")
 	desired.Unreachable = []plan.NodeName{last}
 	assert.Empty(t, unmetOf(t, state, desired, first))
 }
 
-// A queue that has lost its majority for good holds up no roll. One whose nodes are still to come does.
-func TestATurnDoesNotWaitForAQueueThatIsBroken(t *testing.T) {
-	desired := wanted(plan.ScopeDeployment, 1, 2, 3)
+// A queue that has permanently lost its majority does not block a rolling restart. A queue whose nodes may
+// still come back does.
+func TestChangeDoesNotWaitForBrokenQueue(t *testing.T) {
+	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	state := serving(3, quorum("broken", 1, 2, 3))
 	broken := &state.Queues[0]
 	broken.Leader = ""
@@ -42,7 +45,7 @@ func TestATurnDoesNotWaitForAQueueThatIsBroken(t *testing.T) {
 	}
 	assert.Empty(t, unmetOf(t, *state, desired, desired.Nodes[0].Name))
 	broken.Replicas[2].Online = plan.Maybe[bool]{}
-	assert.NotEmpty(t, unmetOf(t, *state, desired, desired.Nodes[0].Name), "nobody knows")
+	assert.NotEmpty(t, unmetOf(t, *state, desired, desired.Nodes[0].Name), "the state of a replica is unknown")
 	broken.Replicas[2].Online = plan.Known(false)
-	assert.NotEmpty(t, unmetOf(t, *in(state, plan.Maintenance, 2), desired, desired.Nodes[0].Name))
+	assert.NotEmpty(t, unmetOf(t, *withNodeState(state, plan.Maintenance, 2), desired, desired.Nodes[0].Name))
 }

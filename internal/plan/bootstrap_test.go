@@ -1,0 +1,101 @@
+package plan_test
+
+import (
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/plan"
+	"warren/test/model"
+)
+
+// missedSeeds is a schedule with a single kind of fault: seeds that start at the same time fail to reach
+// each other. This has happened with three nodes using TLS on a busy machine.
+type missedSeeds struct{ *rand.Rand }
+
+func (m missedSeeds) Choose(label string, n int) int {
+	switch label {
+	case "missed":
+		return n - 1
+	case "loop":
+		return m.IntN(n)
+	case "discovers": // Peer discovery is slow.
+		return m.IntN(2) * (n - 1)
+	default:
+		return 0
+	}
+}
+
+func TestSeedsThatMissedEachOtherAreMerged(t *testing.T) {
+	split := 0
+	for seed := range uint64(300) {
+		r := model.Run(missedSeeds{rand.New(rand.NewPCG(seed, 0))}, plan.Plan)
+		assert.Empty(t, r.Violation, "%s", r)
+		if strings.Contains(r.String(), "forms cluster2") {
+			split++
+			first, _, _ := strings.Cut(r.String(), "no more faults from here on")
+			assert.Contains(t, first, "up: done", "the first deployment must merge the clusters: %s", r)
+		}
+	}
+	assert.Positive(t, split, "at least one schedule must form a second cluster")
+}
+
+// This is a regression test. A first deployment was interrupted after a node had formed a cluster. While
+// that node was down, another node was inserted before it in the stack, so it was no longer a seed. The new
+// seed did not query it, and could form a second cluster.
+func TestNewSeedDoesNotFormASecondCluster(t *testing.T) {
+	mayBootstrap := func(previousSeedData plan.Maybe[bool], created ...int) bool {
+		state := withoutData(&plan.State{Nodes: serving(4).Nodes}, 1, 2, 3, 4)
+		for i := range state.Nodes {
+			state.Nodes[i].Member, state.Nodes[i].Deployed = plan.Maybe[bool]{}, plan.Known(false)
+		}
+		for _, number := range created {
+			nodeOf(state, number).Container, nodeOf(state, number).HadData = plan.Known(true), plan.Known(false)
+		}
+		nodeOf(state, 4).Data = previousSeedData
+		d := plan.Plan(*state, desiredStack(plan.ScopeDeployment, 1, 2, 3, 4))
+		assert.Equal(t, []string{"cancel-reconcile", "change 1 2 3 4", "form"}, verbs(d))
+		return d.Actions[1].MayFound.Is(true)
+	}
+	silent, empty := plan.Maybe[bool]{}, plan.Known(false)
+	assert.False(t, mayBootstrap(silent, 2, 3, 4), "the previous seed does not respond")
+	assert.True(t, mayBootstrap(empty, 2, 3, 4), "the previous seed has no data")
+	assert.True(t, mayBootstrap(silent, 1, 2, 3, 4), "no seed is new")
+	assert.True(t, mayBootstrap(empty), "no container exists yet")
+}
+
+// A deployment was interrupted before one of its containers had ever run, and the node has since been
+// removed from the stack. Its container must be deleted, because it would join the cluster as soon as it
+// started.
+func TestAContainerThatNeverCameUpIsDeleted(t *testing.T) {
+	state := withoutData(serving(4), 4)
+	n := nodeOf(state, 4)
+	n.Member = plan.Known(false)
+	n.State = plan.Down
+	n.Deployed = plan.Known(false)
+	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+	n.Container = plan.Known(true)
+	assert.Contains(t, verbs(plan.Plan(*state, desired)), "delete 4")
+	n.Container = plan.Known(false)
+	assert.NotContains(t, verbs(plan.Plan(*state, desired)), "delete 4", "there is nothing to delete")
+}
+
+// A leaving node has formed a cluster of its own. Deleting the node would delete its queues.
+func TestANodeWithQueuesOfItsOwnIsNotDeleted(t *testing.T) {
+	state := serving(4)
+	n := nodeOf(state, 4)
+	n.Member = plan.Known(false)
+	n.ClusterID = plan.Known("another")
+	n.Alone = plan.Known(true)
+	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+	n.OwnQueues = plan.Known(0)
+	assert.Empty(t, plan.Plan(*state, desired).Refusals)
+	n.OwnQueues = plan.Known(1)
+	d := plan.Plan(*state, desired)
+	require.Len(t, d.Refusals, 1)
+	assert.Equal(t, plan.OwnQueues, d.Refusals[0].Kind)
+	assert.Contains(t, d.Refusals[0].Text(), "docker exec warren-dev-rabbit4 rabbitmqctl eval")
+}

@@ -1,9 +1,12 @@
-// Package observe is the one observer of a cluster. It fills a [plan.State], which the planner, the agents'
-// metrics, the doctor and `warren verify` all read.
+// Package observe reads the state of a cluster into a [plan.State]. The planner, the agents' metrics,
+// `warren doctor` and `warren verify` all use this package.
 //
-// An agent keeps an [Observer], which probes the nodes within the stack's network. The operator's command
-// probes them by the Docker engines, and calls [FromOutside]; that needs no agent. Both then ask one node's
-// management API about the cluster. An Erlang virtual machine is started only for what that does not tell:
-// whether RabbitMQ is stopped in a node whose virtual machine runs, and how far the replicas of streams are.
-// Before 4.3, also how far those of quorum queues are that lag or have a node that is down.
+// An agent keeps an [Observer], which probes the nodes from inside the stack's network. The warren command
+// probes them through the Docker engines and calls [FromOutside], so it does not depend on the agents. Both
+// then query the management API of one node for the rest of the cluster's state.
+//
+// Command-line tools are expensive, because each starts an Erlang VM. They are only used for information
+// that the management API does not provide: whether RabbitMQ is stopped inside a running VM, and how far
+// stream replicas have caught up. Before RabbitMQ 4.3, they are also needed for quorum queues that have a
+// lagging replica or a node that is down.
 package observe

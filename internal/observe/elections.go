@@ -9,70 +9,77 @@ import (
 )
 
 const (
-	// electionTimeout is for how long queues without a leader count as electing one while no election ends
-	// anywhere. Raft elects within a second; a stream stops all its replicas first, and starts them again.
+	// electionTimeout is how long a leaderless queue counts as electing. The time is extended whenever any
+	// other election completes. A Raft election takes less than a second, but a stream first stops and
+	// restarts all its replicas.
 	electionTimeout = 20 * time.Second
-	// electionPause is between two looks while queues elect.
-	electionPause = 500 * time.Millisecond
-	// electionsLimit bounds how long Settled waits for elections, because its caller waits as well.
-	electionsLimit = time.Minute
+	// electionPollInterval is the time between observations while queues are electing leaders.
+	electionPollInterval = 500 * time.Millisecond
+	// maxElectionWait limits how long ObserveAfterElections blocks its caller.
+	maxElectionWait = time.Minute
 )
 
-// ObserveAfterElections looks at the cluster for a caller that looks only once. While queues elect leaders it
-// looks again, because during an election a queue looks as if it had lost its majority.
+// ObserveAfterElections is like Observe, for callers that only observe once. It repeats the observation
+// while any queue is electing a leader, because such a queue looks as if it had lost its majority.
 func (o *Observer) ObserveAfterElections(ctx context.Context) plan.State {
-	electing, cancel := context.WithTimeout(ctx, electionsLimit)
+	waitCtx, cancel := context.WithTimeout(ctx, maxElectionWait)
 	defer cancel()
 	for {
 		state := o.Observe(ctx)
-		if !state.Electing() || wait.Sleep(electing, electionPause) != nil {
+		if !state.Electing() {
+			return state
+		}
+		if err := wait.Sleep(waitCtx, electionPollInterval); err != nil {
 			return state
 		}
 	}
 }
 
-// noteElections tells apart queues that are electing a leader, and queues that have had none for longer.
-func (o *Observer) noteElections(state *plan.State) {
-	runs := map[plan.NodeName]bool{}
+// markElections sets Electing for queues that have recently lost their leader, to distinguish them from
+// queues that have been leaderless for longer.
+func (o *Observer) markElections(state *plan.State) {
+	running := map[plan.NodeName]bool{}
 	for _, n := range state.Nodes {
-		runs[n.Name] = n.Running()
+		running[n.Name] = n.Running()
 	}
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	now := o.now()
 	leaderless := map[plan.QueueID]time.Time{}
 	for i := range state.Queues {
 		q := &state.Queues[i]
-		since, before := o.leaderless[q.QueueID]
+		since, wasLeaderless := o.leaderlessSince[q.QueueID]
 		switch {
-		case q.Leader != "" && before:
-			o.elected = now
-		case canElect(q, runs):
-			if !before {
+		case q.Leader != "" && wasLeaderless:
+			o.lastElection = now
+		case canElect(q, running):
+			if !wasLeaderless {
 				since = now
 			}
 			leaderless[q.QueueID] = since
 		}
 	}
-	o.leaderless = leaderless
+	o.leaderlessSince = leaderless
+
 	for i := range state.Queues {
 		q := &state.Queues[i]
-		since, is := leaderless[q.QueueID]
-		q.Electing = is && (now.Sub(since) < electionTimeout || now.Sub(o.elected) < electionTimeout)
+		since, isLeaderless := leaderless[q.QueueID]
+		q.Electing = isLeaderless && (now.Sub(since) < electionTimeout || now.Sub(o.lastElection) < electionTimeout)
 	}
 }
 
-// canElect reports whether a queue has no leader, and most of its replicas to elect one: those of a quorum
-// queue take part, those of a stream have a node to start on.
-func canElect(q *plan.Queue, runs map[plan.NodeName]bool) bool {
+// canElect reports whether a queue has no leader but has enough replicas to elect one. A quorum queue needs
+// a majority of its replicas to be online. A stream needs a majority of its nodes to be running.
+func canElect(q *plan.Queue, running map[plan.NodeName]bool) bool {
 	if !q.Replicated() || q.Leader != "" {
 		return false
 	}
-	able := 0
+	participants := 0
 	for _, r := range q.Replicas {
-		if q.Type == plan.Quorum && r.Online.Is(true) || q.Type == plan.Stream && runs[r.Node] {
-			able++
+		if q.Type == plan.Quorum && r.Online.Is(true) || q.Type == plan.Stream && running[r.Node] {
+			participants++
 		}
 	}
-	return 2*able > len(q.Replicas)
+	return 2*participants > len(q.Replicas)
 }

@@ -12,10 +12,10 @@ import (
 
 var streamName = rabbitmq.QueueName{VHost: "/", Name: "q"}
 
-// stopped is a cluster whose third node was just killed, which led a stream: its replicas have stopped, and
-// are about to start again.
-func stopped() *world {
-	w := three()
+// clusterWithElectingStream returns a cluster whose third node has just been killed while it led a stream.
+// The stream's other replicas have stopped and are about to restart.
+func clusterWithElectingStream() *world {
+	w := threeNodes()
 	w.stop(r3)
 	stream := quorum()
 	stream.Type = "stream"
@@ -25,36 +25,36 @@ func stopped() *world {
 	return w
 }
 
-func start(w *world) {
+func electStreamLeader(w *world) {
 	w.streams[streamName] = []rabbitmq.StreamReplica{{Node: r1, Runs: true, Leads: true}, {Node: r2, Runs: true},
 		{Node: r3}}
 }
 
-func TestAQueueElectsForAWhileOnly(t *testing.T) {
-	w := stopped()
+func TestQueueCountsAsElectingForALimitedTime(t *testing.T) {
+	w := clusterWithElectingStream()
 	o := w.observer()
 	assert.True(t, oneQueue(t, o).Electing)
 	w.now = w.now.Add(electionTimeout)
 	assert.False(t, oneQueue(t, o).Electing)
 
-	t.Log("while other elections end, it may be the next")
+	t.Log("a queue counts as electing while other elections are completing")
 	other := w.queues[0]
 	other.Name = "other"
 	w.queues = append(w.queues, other)
 	o.Observe(t.Context())
-	start(w)
-	v := o.Observe(t.Context())
-	assert.False(t, v.Queues[0].Electing, "it has a leader")
-	assert.True(t, v.Queues[1].Electing)
+	electStreamLeader(w)
+	state := o.Observe(t.Context())
+	assert.False(t, state.Queues[0].Electing, "the first stream has a leader")
+	assert.True(t, state.Queues[1].Electing)
 }
 
-func TestAQueueWithoutAMajorityElectsNobody(t *testing.T) {
-	w := stopped()
+func TestQueueWithoutMajorityIsNotElecting(t *testing.T) {
+	w := clusterWithElectingStream()
 	w.stop(r2)
 	assert.False(t, oneQueue(t, w.observer()).Electing)
 
-	t.Log("the replicas of a half-deleted queue do not run, and its nodes do")
-	w = three()
+	t.Log("the replicas of a half-deleted queue are stopped while its nodes are running")
+	w = threeNodes()
 	w.queues = []rabbitmq.Queue{quorum()}
 	gone := []rabbitmq.Replica{member(r1, "noproc", "", -1, -1), member(r2, "noproc", "", -1, -1),
 		member(r3, "noproc", "", -1, -1)}
@@ -64,19 +64,19 @@ func TestAQueueWithoutAMajorityElectsNobody(t *testing.T) {
 	assert.True(t, oneQueue(t, w.observer()).Electing)
 }
 
-func TestWhoLooksOnceWaitsForElections(t *testing.T) {
+func TestObserveAfterElections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := stopped()
+		w := clusterWithElectingStream()
 		o := w.observer()
 		o.now = time.Now
-		time.AfterFunc(3*time.Second, func() { start(w) })
+		time.AfterFunc(3*time.Second, func() { electStreamLeader(w) })
 		began := time.Now()
-		view := o.ObserveAfterElections(t.Context())
-		assert.EqualValues(t, r1, view.Queues[0].Leader)
+		state := o.ObserveAfterElections(t.Context())
+		assert.EqualValues(t, r1, state.Queues[0].Leader)
 		assert.Equal(t, 3*time.Second, time.Since(began).Truncate(time.Second))
 
-		t.Log("and not for ever")
-		w = stopped()
+		t.Log("the wait has a limit")
+		w = clusterWithElectingStream()
 		o = w.observer()
 		o.now = time.Now
 		began = time.Now()

@@ -17,45 +17,51 @@ import (
 )
 
 const (
-	// pollInterval is between two polls, if they take little.
+	// pollInterval is the shortest time between two polls.
 	pollInterval = 15 * time.Second
-	// answerTimeout bounds what nodes are asked first, and then each list of queues. A list of 10,000 takes
-	// RabbitMQ 4.3 about a second. If a node is frozen, the others answer when they count it as gone, after 6 s.
-	// Together with pollInterval it is less than the 30 s that alerts about queues wait: what a single poll has
-	// seen may be over, and must not fire one.
-	answerTimeout = 10 * time.Second
-	// maxListTimeout bounds a list where all nodes answer and none lists its queues in time.
+	// responseTimeout limits the initial probe of the nodes, and then each request for the list of queues.
+	// RabbitMQ 4.3 lists 10,000 queues in about a second. If a node is frozen, the other nodes respond once
+	// they consider it down, which takes 6 s.
+	//
+	// The sum of responseTimeout and pollInterval is less than the 30 s that the queue alerts wait before they
+	// fire. A problem seen by a single poll may already be over, and must not fire an alert.
+	responseTimeout = 10 * time.Second
+	// maxListTimeout is the upper limit for the list timeout, which grows when all nodes respond but none
+	// lists its queues in time.
 	maxListTimeout = 2 * time.Minute
-	// pauseWhenWell bounds the share of time that nodes list their queues, so that those with many are asked
-	// less often. When something is wrong, it matters more to notice how that goes on.
-	pauseWhenWell, pauseWhenWrong = 50, 5
-	// maxPause bounds the pause, however long the lists take.
+	// healthyPauseFactor and unhealthyPauseFactor give the pause after a poll as a multiple of the time spent
+	// listing queues, so that clusters with many queues are polled less often. The pause is shorter while
+	// there is a problem, because it is then more important to notice changes.
+	healthyPauseFactor, unhealthyPauseFactor = 50, 5
+	// maxPause is the longest time between two polls, however long the listing takes.
 	maxPause = 3 * time.Minute
 )
 
 var (
 	queuesWithoutLeader = newGauge("warren_queues_without_leader",
 		"Quorum queues and streams without a majority of their replicas.")
-	queuesDown            = newGauge("warren_queues_down", "Classic queues that do not run.")
-	queuesLackingReplicas = newGauge("warren_queues_lacking_replicas",
+	queuesDown            = newGauge("warren_queues_down", "Classic queues that are not running.")
+	queuesMissingReplicas = newGauge("warren_queues_lacking_replicas",
 		"Quorum queues and streams with fewer replicas than they were declared with.")
 	queuesWithOfflineReplicas = newGauge("warren_queues_with_offline_replicas",
-		"Quorum queues and streams that have a leader, and replicas that do not take part.")
-	queuesSeen      = newGauge("warren_queues_seen_seconds", "When the queues were looked at.")
-	queuesLed       = newGauge("warren_quorum_queues_led", "Quorum queues that a node leads.", "node")
-	certificateEnds = newGauge("warren_certificate_ends_seconds",
-		"When the certificate of a host ends, or one between it and the authority's.", "host")
+		"Quorum queues and streams that have a leader, but also offline replicas.")
+	queuesListedAt    = newGauge("warren_queues_seen_seconds", "Unix time at which the queues were last listed.")
+	queuesLed         = newGauge("warren_quorum_queues_led", "Quorum queues that a node leads.", "node")
+	certificateExpiry = newGauge("warren_certificate_ends_seconds",
+		"Unix time at which the certificate of a host, or an intermediate certificate in its chain, expires.",
+		"host")
 	certificateWarning = newGauge("warren_certificate_warning_seconds",
-		"When the certificate of a host is so close to its expiry that a renewal is overdue.", "host")
-	taskBegan = newGauge("warren_task_last_success_seconds",
-		"When the last successful run of a routine task began.", "task")
-	taskDue = newGauge("warren_task_due_seconds", "When the next successful run of a task is overdue.", "task")
+		"Unix time from which the renewal of a host's certificate is overdue.", "host")
+	taskStarted = newGauge("warren_task_last_success_seconds",
+		"Unix time at which the last successful run of a routine task started.", "task")
+	taskDue = newGauge("warren_task_due_seconds",
+		"Unix time from which the next successful run of a task is overdue.", "task")
 
 	virtualAddressAnswers = newGauge("warren_virtual_address_answers",
-		"Whether a load balancer takes clients at the virtual address.")
+		"Whether a load balancer accepts connections at the virtual address.")
 )
 
-// newGauge returns a function that makes the samples of a gauge.
+// newGauge returns a function that creates samples of a gauge.
 func newGauge(
 	name, help string, labels ...string,
 ) func(value int64, labelValues ...string) prometheus.Metric {
@@ -65,11 +71,11 @@ func newGauge(
 	}
 }
 
-// Exporter makes the agents' own metrics of a cluster. RabbitMQ's metrics are sums over all queues, and do
-// not say which one has a problem. It runs for as long as the cluster does, so it reads no more than the list
-// of queues.
+// Exporter produces the agents' metrics about a cluster. They complement RabbitMQ's own metrics, which are
+// sums over all queues and so hide problems of individual queues. The exporter runs for the lifetime of the
+// cluster, so it reads nothing more expensive than the list of queues.
 type Exporter struct {
-	// RabbitMQ is what is asked; [rabbitmq.Client] answers.
+	// RabbitMQ queries the nodes. [rabbitmq.Client] implements it.
 	RabbitMQ interface {
 		GrantPermissions(ctx context.Context, node string) error
 		Queues(ctx context.Context, node string) ([]rabbitmq.Queue, error)
@@ -77,16 +83,17 @@ type Exporter struct {
 		Tasks(ctx context.Context, node string) (map[topology.Task]rabbitmq.TaskRecord, error)
 	}
 	Agents Peers
-	// Nodes are the nodes' Erlang names.
+	// Nodes lists the Erlang names of the nodes.
 	Nodes []string
-	// Balancers are the addresses of the load balancers by their names; none in a stack without TLS.
+	// LoadBalancers maps the name of each load balancer to its address. It is empty in a stack without TLS.
 	Balancers map[string]string
-	// VirtualAddress is where AMQP clients find one of the load balancers; empty if there is no such address.
+	// VirtualAddress is the AMQP endpoint on the load balancers' virtual IP address, or empty if there is
+	// none.
 	VirtualAddress string
 }
 
-// Watch polls the cluster, and publishes what it sees until ctx ends. It publishes nothing about what it
-// can't see, because unknown is not zero.
+// Watch polls the cluster and publishes its metrics until ctx is done. Metrics that cannot be observed are
+// omitted rather than reported as zero.
 func (e Exporter) Watch(ctx context.Context, publish func([]prometheus.Metric)) {
 	var mu sync.Mutex
 	var cluster, address []prometheus.Metric
@@ -96,72 +103,77 @@ func (e Exporter) Watch(ctx context.Context, publish func([]prometheus.Metric)) 
 		*part = metrics
 		publish(slices.Concat(cluster, address))
 	}
-	var watching sync.WaitGroup
-	watching.Go(func() { e.watchAddress(ctx, func(m prometheus.Metric) { update(&address, m) }) })
-	defer watching.Wait()
+	var wg sync.WaitGroup
+	wg.Go(func() { e.watchAddress(ctx, func(m prometheus.Metric) { update(&address, m) }) })
+	defer wg.Wait()
 
-	var before census
-	listTimeout := answerTimeout
+	var previous queueSummary
+	listTimeout := responseTimeout
 	for ctx.Err() == nil {
 		metrics, latest := e.poll(ctx, time.Now(), listTimeout)
 		if ctx.Err() != nil {
 			return
 		}
-		if !latest.known && !latest.silent {
+		if !latest.known && !latest.nodeUnresponsive {
 			listTimeout = min(2*listTimeout, maxListTimeout)
 		}
 		update(&cluster, metrics...)
-		_ = wait.Sleep(ctx, pause(latest, before)) // the loop sees that ctx has ended
-		before = latest
+		_ = wait.Sleep(ctx, pollPause(latest, previous)) // The loop condition checks ctx.
+		previous = latest
 	}
 }
 
-// pause returns how long to wait after a poll. If something is newly wrong, the next poll comes soon, because
-// one poll alone must not fire an alert.
-func pause(latest, before census) time.Duration {
-	share := time.Duration(pauseWhenWell)
-	switch now, was := latest.wrong, before.wrong; {
-	case now.withoutLeader > 0 && was.withoutLeader == 0, now.down > 0 && was.down == 0,
-		latest.isWrong() && !before.isWrong():
+// pollPause returns how long to wait after a poll. A new problem is checked again soon, because a single
+// poll must not fire an alert.
+func pollPause(latest, previous queueSummary) time.Duration {
+	hasNewProblem := latest.problems.withoutLeader > 0 && previous.problems.withoutLeader == 0 ||
+		latest.problems.down > 0 && previous.problems.down == 0 ||
+		latest.hasProblems() && !previous.hasProblems()
+	if hasNewProblem {
 		return pollInterval
-	case latest.isWrong():
-		share = pauseWhenWrong
 	}
-	return max(pollInterval, min(share*latest.took, maxPause))
+
+	factor := time.Duration(healthyPauseFactor)
+	if latest.hasProblems() {
+		factor = unhealthyPauseFactor
+	}
+	return max(pollInterval, min(factor*latest.listDuration, maxPause))
 }
 
 // poll reads queues and certificates once.
 func (e Exporter) poll(
 	ctx context.Context, now time.Time, listTimeout time.Duration,
-) ([]prometheus.Metric, census) {
+) ([]prometheus.Metric, queueSummary) {
 	var metrics []prometheus.Metric
-	var reading sync.WaitGroup
-	reading.Go(func() { metrics = e.certificates(ctx) })
-	c := e.takeCensus(ctx, listTimeout)
-	reading.Wait()
-	if c.known {
-		metrics = append(metrics, queuesWithoutLeader(c.wrong.withoutLeader), queuesDown(c.wrong.down),
-			queuesLackingReplicas(c.wrong.lackReplicas), queuesWithOfflineReplicas(c.wrong.replicasOffline),
-			queuesSeen(now.Unix()))
+	var wg sync.WaitGroup
+	wg.Go(func() { metrics = e.certificates(ctx) })
+	summary := e.summarizeQueues(ctx, listTimeout)
+	wg.Wait()
+	if summary.known {
+		metrics = append(metrics, queuesWithoutLeader(summary.problems.withoutLeader),
+			queuesDown(summary.problems.down),
+			queuesMissingReplicas(summary.problems.missingReplicas),
+			queuesWithOfflineReplicas(summary.problems.replicasOffline),
+			queuesListedAt(now.Unix()))
 		for _, node := range e.Nodes {
-			metrics = append(metrics, queuesLed(c.led[node], topology.HostOfNode(node)))
+			metrics = append(metrics, queuesLed(summary.leaderCounts[node], topology.HostOfNode(node)))
 		}
-		metrics = append(metrics, e.tasks(ctx, c.source)...)
+		metrics = append(metrics, e.tasks(ctx, summary.source)...)
 	}
-	return metrics, c
+	return metrics, summary
 }
 
 // tasks queries a node for the records of the routine tasks.
 func (e Exporter) tasks(ctx context.Context, node string) (metrics []prometheus.Metric) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	records, err := e.RabbitMQ.Tasks(ctx, node)
 	if err != nil {
-		return nil // Unknown is not zero.
+		return nil // Omit the metrics rather than report zero.
 	}
 	for task, record := range records {
 		if !record.Began.IsZero() {
-			metrics = append(metrics, taskBegan(record.Began.Unix(), string(task)))
+			metrics = append(metrics, taskStarted(record.Began.Unix(), string(task)))
 		}
 		if !record.Due.IsZero() {
 			metrics = append(metrics, taskDue(record.Due.Unix(), string(task)))
@@ -170,36 +182,38 @@ func (e Exporter) tasks(ctx context.Context, node string) (metrics []prometheus.
 	return metrics
 }
 
-// census is what one poll has found of the queues.
-type census struct {
+// queueSummary is the result of one poll of the queues.
+type queueSummary struct {
 	known bool
-	// source is the node whose list counts.
-	source string
-	wrong  tally
-	// led counts the quorum queues by the node that leads them.
-	led map[string]int64
-	// silent reports that a node does not answer.
-	silent bool
-	// took is how long the nodes needed that have listed their queues.
-	took time.Duration
+	// source is the node whose list of queues was used.
+	source   string
+	problems problemCounts
+	// leaderCounts is the number of quorum queues that each node leads.
+	leaderCounts map[string]int64
+	// nodeUnresponsive is true if at least one node did not respond.
+	nodeUnresponsive bool
+	// listDuration is the total time taken by the successful requests for the list of queues.
+	listDuration time.Duration
 }
 
-func (c census) isWrong() bool { return c.silent || c.wrong != (tally{}) }
+func (c queueSummary) hasProblems() bool {
+	return c.nodeUnresponsive || c.problems != (problemCounts{})
+}
 
-// tally counts the queues that something is wrong with.
-type tally struct{ withoutLeader, down, lackReplicas, replicasOffline int64 }
+// problemCounts counts the queues that have each kind of problem.
+type problemCounts struct{ withoutLeader, down, missingReplicas, replicasOffline int64 }
 
-func (t tally) unavailable() int64 { return t.withoutLeader + t.down }
+func (t problemCounts) unavailable() int64 { return t.withoutLeader + t.down }
 
-// add counts a queue of a cluster with so many nodes.
-func (t *tally) add(info rabbitmq.Queue, nodes int) {
+// add counts the problems of a queue in a cluster with the given number of nodes.
+func (t *problemCounts) add(info rabbitmq.Queue, nodes int) {
 	q := listedQueue(info)
 	switch {
-	case q.Exclusive: // it goes with its client
+	case q.Exclusive: // An exclusive queue is deleted when its client disconnects.
 		return
 	case q.Down():
 		t.down++
-	case !q.Replicated(), len(q.Replicas) == 0 && info.State.Runs(): // 3.10 lists no replicas of a stream
+	case !q.Replicated(), len(q.Replicas) == 0 && info.State.Runs(): // 3.10 does not list a stream's replicas.
 		return
 	case !q.HasLeader():
 		t.withoutLeader++
@@ -207,97 +221,111 @@ func (t *tally) add(info rabbitmq.Queue, nodes int) {
 		t.replicasOffline++
 	}
 	if q.MissingReplicas(nodes) > 0 {
-		t.lackReplicas++
+		t.missingReplicas++
 	}
 }
 
-// takeCensus lists the queues, and counts what is wrong with them. If a node sees queues that are
-// unavailable, the others are asked too, and the one that sees fewest counts: a node that is cut off takes
-// the replicas on other nodes for gone.
-func (e Exporter) takeCensus(ctx context.Context, listTimeout time.Duration) census {
-	probes, answering := e.probe(ctx)
-	var best census
+// summarizeQueues lists the queues and counts their problems. If one node reports unavailable queues, the
+// other nodes are queried too, and the result with the fewest unavailable queues is used. This is because a
+// partitioned node reports the replicas on all other nodes as offline.
+func (e Exporter) summarizeQueues(ctx context.Context, listTimeout time.Duration) queueSummary {
+	probes, responsive := e.probe(ctx)
+	var best queueSummary
 	for _, node := range e.Nodes {
-		best.silent = best.silent || !slices.Contains(answering, node) && !probes[node].WithoutQueues()
+		best.nodeUnresponsive = best.nodeUnresponsive || !slices.Contains(responsive, node) &&
+			!probes[node].WithoutQueues()
 	}
-	for _, node := range answering {
+
+	for _, node := range responsive {
 		start := time.Now()
-		listing, cancel := context.WithTimeout(ctx, listTimeout)
-		listed, err := e.RabbitMQ.Queues(listing, node)
+		listCtx, cancel := context.WithTimeout(ctx, listTimeout)
+		listed, err := e.RabbitMQ.Queues(listCtx, node)
 		cancel()
 		if err != nil {
 			continue
 		}
-		best.took += time.Since(start)
-		wrong, led := tally{}, map[string]int64{}
+		best.listDuration += time.Since(start)
+		problems := problemCounts{}
+		leaderCounts := map[string]int64{}
 		for _, q := range listed {
-			if q.Type == topology.QuorumQueue { // streams need no Raft
+			if q.Type == topology.QuorumQueue { // Streams do not depend on the node's Raft system.
 				q.Online = onlineReplicas(q, probes)
-				led[q.Leader]++
+				leaderCounts[q.Leader]++
 			}
-			wrong.add(q, len(e.Nodes))
+			problems.add(q, len(e.Nodes))
 		}
-		if !best.known || wrong.unavailable() < best.wrong.unavailable() {
-			best.known, best.source, best.wrong, best.led = true, node, wrong, led
+		if !best.known || problems.unavailable() < best.problems.unavailable() {
+			best.known = true
+			best.source = node
+			best.problems = problems
+			best.leaderCounts = leaderCounts
 		}
-		if best.wrong.unavailable() == 0 {
+		if best.problems.unavailable() == 0 {
 			break
 		}
 	}
 	return best
 }
 
-// onlineReplicas corrects a list, which has a replica as online while its node is up. Those on nodes that run
-// without their queues are left out, and a leader on a node that boots is added.
+// onlineReplicas corrects the management API's list of online replicas, which only reflects whether their
+// nodes are up. It removes replicas on nodes whose queues have stopped, and adds a leader on a node that is
+// still booting.
 func onlineReplicas(q rabbitmq.Queue, probes map[string]Probe) []string {
 	q.Online = slices.DeleteFunc(slices.Clone(q.Online),
 		func(n string) bool { return probes[n].WithoutQueues() })
-	// Without a majority, it may be the leader of long ago.
-	if probes[q.Leader].booting() && listedGroup(q).HasMajority() {
+	// Without a majority, the listed leader may be out of date.
+	if probes[q.Leader].isBooting() && listedGroup(q).HasMajority() {
 		return append(q.Online, q.Leader)
 	}
 	return q.Online
 }
 
-// probe asks the nodes' agents, and finds the nodes whose management API answers. It asks all at the same
-// time, because each one that is frozen takes as long as it may.
-func (e Exporter) probe(ctx context.Context) (probes map[string]Probe, answering []string) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+// probe queries the nodes' agents, and finds the nodes whose management API responds. It queries all nodes
+// concurrently, because each frozen node uses up the whole timeout.
+func (e Exporter) probe(ctx context.Context) (probes map[string]Probe, responsive []string) {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	all, answers := make([]Probe, len(e.Nodes)), make([]bool, len(e.Nodes))
-	var probing sync.WaitGroup
+	all := make([]Probe, len(e.Nodes))
+	responded := make([]bool, len(e.Nodes))
+	var wg sync.WaitGroup
 	for i, node := range e.Nodes {
-		probing.Go(func() {
+		wg.Go(func() {
 			if status, err := e.Agents.Status(ctx, topology.HostOfNode(node)); err == nil {
 				all[i].Agent = &status
 			}
-			// A node without its queues refuses every user.
-			answers[i] = !all[i].WithoutQueues() && e.RabbitMQ.GrantPermissions(ctx, node) == nil
+			if all[i].WithoutQueues() {
+				return // A node whose queues have stopped rejects every login.
+			}
+			err := e.RabbitMQ.GrantPermissions(ctx, node)
+			responded[i] = err == nil
 		})
 	}
-	probing.Wait()
+	wg.Wait()
+
 	probes = map[string]Probe{}
 	for i, node := range e.Nodes {
-		if probes[node] = all[i]; answers[i] {
-			answering = append(answering, node)
+		probes[node] = all[i]
+		if responded[i] {
+			responsive = append(responsive, node)
 		}
 	}
-	return probes, answering
+	return probes, responsive
 }
 
-// certificates reads when the certificates of nodes and load balancers expire. Without TLS they have none.
+// certificates returns the expiry metrics for the certificates of the nodes and load balancers. It returns
+// nothing for a stack without TLS.
 func (e Exporter) certificates(ctx context.Context) (metrics []prometheus.Metric) {
 	if len(e.Balancers) == 0 {
 		return nil
 	}
 	var mu sync.Mutex
-	var reading sync.WaitGroup
+	var wg sync.WaitGroup
 	read := func(name, host string, port int) {
-		reading.Go(func() {
+		wg.Go(func() {
 			if chain, err := e.RabbitMQ.Certificates(ctx, host, port); err == nil && len(chain) > 0 {
 				mu.Lock()
 				defer mu.Unlock()
-				metrics = append(metrics, certificateEnds(rabbitmq.Expiry(chain).Unix(), name),
+				metrics = append(metrics, certificateExpiry(rabbitmq.Expiry(chain).Unix(), name),
 					certificateWarning(certificate.WarningTime(chain).Unix(), name))
 			}
 		})
@@ -306,15 +334,15 @@ func (e Exporter) certificates(ctx context.Context) (metrics []prometheus.Metric
 		read(topology.HostOfNode(node), topology.HostOfNode(node), topology.AMQPTLSPort)
 	}
 	for name, host := range e.Balancers {
-		read(name, host, topology.BalancerMetricsTLSPort) // other hosts reach this one
+		read(name, host, topology.BalancerMetricsTLSPort) // This port is reachable from other hosts.
 	}
-	reading.Wait()
+	wg.Wait()
 	return metrics
 }
 
-// watchAddress tries the virtual address repeatedly, and publishes whether a load balancer takes clients
-// there. It publishes nothing until the address has answered once: a firewall on the host may refuse this
-// container, and let clients in.
+// watchAddress connects to the virtual address periodically, and publishes whether a load balancer accepts
+// the connection. It publishes nothing until the first success, because a firewall on the host may block
+// this container while it lets clients through.
 func (e Exporter) watchAddress(ctx context.Context, publish func(prometheus.Metric)) {
 	reached := false
 	for e.VirtualAddress != "" && ctx.Err() == nil {
@@ -325,12 +353,12 @@ func (e Exporter) watchAddress(ctx context.Context, publish func(prometheus.Metr
 		case reached && ctx.Err() == nil:
 			publish(virtualAddressAnswers(0))
 		}
-		_ = wait.Sleep(ctx, pollInterval) // the loop sees that ctx has ended
+		_ = wait.Sleep(ctx, pollInterval) // The loop condition checks ctx.
 	}
 }
 
 func (e Exporter) addressAnswers(ctx context.Context) bool {
-	conn, err := (&net.Dialer{Timeout: answerTimeout}).DialContext(ctx, "tcp", e.VirtualAddress)
+	conn, err := (&net.Dialer{Timeout: responseTimeout}).DialContext(ctx, "tcp", e.VirtualAddress)
 	if err != nil {
 		return false
 	}

@@ -25,66 +25,71 @@ func listedQuorum(leader string, online ...string) rabbitmq.Queue {
 	return rabbitmq.Queue{Type: "quorum", Leader: leader, Members: allNodes, Online: online}
 }
 
-func TestWhatIsWrongWithAQueue(t *testing.T) {
-	few := listedQuorum(r1, r1)
-	few.Members = []string{r1}
-	asked := few
-	asked.Arguments = map[string]any{"x-quorum-initial-group-size": 1.0}
+func TestProblemCounts(t *testing.T) {
+	singleReplica := listedQuorum(r1, r1)
+	singleReplica.Members = []string{r1}
+	singleRequested := singleReplica
+	singleRequested.Arguments = map[string]any{"x-quorum-initial-group-size": 1.0}
 	stream := listedQuorum(r1, r1, r2)
 	stream.Type = "stream"
 	for name, tc := range map[string]struct {
 		queue rabbitmq.Queue
 		nodes int
-		want  tally
+		want  problemCounts
 	}{
-		"nothing":                      {listedQuorum(r1, r1, r2, r3), 3, tally{}},
-		"a replica is offline":         {listedQuorum(r1, r1, r2), 3, tally{replicasOffline: 1}},
-		"of a stream":                  {stream, 3, tally{replicasOffline: 1}},
-		"no majority":                  {listedQuorum(r1, r1), 3, tally{withoutLeader: 1}},
-		"the leader is gone":           {listedQuorum(r1, r2, r3), 3, tally{withoutLeader: 1}},
-		"nobody takes part":            {listedQuorum("", []string{}...), 3, tally{withoutLeader: 1}},
-		"one replica of three":         {few, 3, tally{lackReplicas: 1}},
-		"one replica, as was asked":    {asked, 3, tally{}},
-		"one replica of a single node": {few, 1, tally{}},
-		"a classic queue runs":         {rabbitmq.Queue{Type: "classic", Node: r1, State: "running"}, 3, tally{}},
-		"a classic queue is down":      {rabbitmq.Queue{Type: "classic", State: "down"}, 3, tally{down: 1}},
-		"somebody's own": {rabbitmq.Queue{Type: "classic", State: "down", Exclusive: true}, 3,
-			tally{}},
-		"a type of a plugin": {rabbitmq.Queue{Type: "rabbit_mqtt_qos0_queue"}, 3, tally{}},
+		"healthy":                      {listedQuorum(r1, r1, r2, r3), 3, problemCounts{}},
+		"a replica is offline":         {listedQuorum(r1, r1, r2), 3, problemCounts{replicasOffline: 1}},
+		"a stream replica is offline":  {stream, 3, problemCounts{replicasOffline: 1}},
+		"no majority":                  {listedQuorum(r1, r1), 3, problemCounts{withoutLeader: 1}},
+		"the leader is gone":           {listedQuorum(r1, r2, r3), 3, problemCounts{withoutLeader: 1}},
+		"no replica is online":         {listedQuorum("", []string{}...), 3, problemCounts{withoutLeader: 1}},
+		"one replica of three":         {singleReplica, 3, problemCounts{missingReplicas: 1}},
+		"one replica, as requested":    {singleRequested, 3, problemCounts{}},
+		"one replica on a single node": {singleReplica, 1, problemCounts{}},
+		"a classic queue is running": {rabbitmq.Queue{Type: "classic", Node: r1, State: "running"}, 3,
+			problemCounts{}},
+		"a classic queue is down": {rabbitmq.Queue{Type: "classic", State: "down"}, 3, problemCounts{down: 1}},
+		"an exclusive queue": {rabbitmq.Queue{Type: "classic", State: "down", Exclusive: true}, 3,
+			problemCounts{}},
+		"a queue type from a plugin": {rabbitmq.Queue{Type: "rabbit_mqtt_qos0_queue"}, 3, problemCounts{}},
 	} {
-		var got tally
+		var got problemCounts
 		got.add(tc.queue, tc.nodes)
 		assert.Equal(t, tc.want, got, name)
 	}
 }
 
-// fake is a cluster whose nodes see different things.
-type fake struct {
+// fakeCluster is a cluster whose nodes can report different lists of queues.
+type fakeCluster struct {
 	tasks        map[topology.Task]rabbitmq.TaskRecord
 	queues       map[string][]rabbitmq.Queue
 	certificates map[string][]*x509.Certificate
-	// frozen nodes take requests and do not answer. One that freezes does so when it is to list its queues.
-	// Those without queues run.
-	frozen, withoutQueues, booting []string
-	freezes                        string
-	// slow is how long a list takes.
-	slow  time.Duration
-	asked []string
+	// frozen lists the nodes that accept requests but never respond.
+	frozen []string
+	// withoutQueues lists the running nodes whose queues have stopped.
+	withoutQueues []string
+	booting       []string
+	// freezesOnList is a node that freezes when it is asked to list its queues.
+	freezesOnList string
+	// listDuration is how long listing the queues takes.
+	listDuration time.Duration
+	// queried records the nodes that were asked to list their queues.
+	queried []string
 }
 
-func (f *fake) Queues(ctx context.Context, node string) ([]rabbitmq.Queue, error) {
-	f.asked = append(f.asked, node)
-	if node == f.freezes {
+func (f *fakeCluster) Queues(ctx context.Context, node string) ([]rabbitmq.Queue, error) {
+	f.queried = append(f.queried, node)
+	if node == f.freezesOnList {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	if err := wait.Sleep(ctx, f.slow); err != nil {
+	if err := wait.Sleep(ctx, f.listDuration); err != nil {
 		return nil, err
 	}
 	return f.queues[node], nil
 }
 
-func (f *fake) Status(ctx context.Context, host string) (peer.Status, error) {
+func (f *fakeCluster) Status(ctx context.Context, host string) (peer.Status, error) {
 	node := "rabbit@" + host
 	if slices.Contains(f.frozen, node) {
 		<-ctx.Done()
@@ -96,53 +101,54 @@ func (f *fake) Status(ctx context.Context, host string) (peer.Status, error) {
 	}}, nil
 }
 
-func (f *fake) GrantPermissions(ctx context.Context, node string) error {
+func (f *fakeCluster) GrantPermissions(ctx context.Context, node string) error {
 	if slices.Contains(f.frozen, node) {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	if _, there := f.queues[node]; !there {
-		return errSilent
+	if _, exists := f.queues[node]; !exists {
+		return errRefused
 	}
 	return nil
 }
 
-func (f *fake) Tasks(context.Context, string) (map[topology.Task]rabbitmq.TaskRecord, error) {
+func (f *fakeCluster) Tasks(context.Context, string) (map[topology.Task]rabbitmq.TaskRecord, error) {
 	return f.tasks, nil
 }
 
-func (f *fake) Certificates(_ context.Context, host string, port int) ([]*x509.Certificate, error) {
+func (f *fakeCluster) Certificates(_ context.Context, host string, port int) ([]*x509.Certificate, error) {
 	if slices.Contains(f.frozen, "rabbit@"+host) {
-		time.Sleep(5 * time.Second) // as long as the client tries
+		time.Sleep(5 * time.Second) // This is the real client's timeout.
 	}
 	if presented := f.certificates[host]; presented != nil && port > 0 {
 		return presented, nil
 	}
-	return nil, errSilent
+	return nil, errRefused
 }
 
 var (
-	good = []rabbitmq.Queue{listedQuorum(r1, r1, r2, r3)}
-	bad  = []rabbitmq.Queue{listedQuorum(r1, r1)}
-	now  = time.Unix(1_700_000_000, 0)
+	healthyQueues    = []rabbitmq.Queue{listedQuorum(r1, r1, r2, r3)}
+	leaderlessQueues = []rabbitmq.Queue{listedQuorum(r1, r1)}
+	now              = time.Unix(1_700_000_000, 0)
 )
 
-// watched is the cluster with its three nodes and two load balancers, one of them on another host.
-func (f *fake) watched() Exporter {
+// exporter returns an exporter for the cluster's three nodes and two load balancers, one of which is on
+// another host.
+func (f *fakeCluster) exporter() Exporter {
 	return Exporter{RabbitMQ: f, Agents: f, Nodes: allNodes, Balancers: map[string]string{
 		"haproxy-h1": "haproxy", "haproxy-h2": "192.0.2.2",
 	}}
 }
 
-// seen are the gauges of one look, by name and label.
-func seen(t *testing.T, f *fake) map[string]float64 {
+// pollGauges polls the cluster once, and returns the result as gaugeValues does.
+func pollGauges(t *testing.T, f *fakeCluster) map[string]float64 {
 	t.Helper()
-	metrics, _ := f.watched().poll(t.Context(), now, answerTimeout)
-	return values(t, metrics)
+	metrics, _ := f.exporter().poll(t.Context(), now, responseTimeout)
+	return gaugeValues(t, metrics)
 }
 
-// values are those of gauges, by name and label.
-func values(t *testing.T, metrics []prometheus.Metric) map[string]float64 {
+// gaugeValues returns the value of each gauge, keyed by its name followed by its label values.
+func gaugeValues(t *testing.T, metrics []prometheus.Metric) map[string]float64 {
 	t.Helper()
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(prometheus.CollectorFunc(func(to chan<- prometheus.Metric) {
@@ -165,103 +171,115 @@ func values(t *testing.T, metrics []prometheus.Metric) map[string]float64 {
 	return all
 }
 
-func TestOneNodeIsAskedWhileNothingIsWrong(t *testing.T) {
-	f := &fake{queues: map[string][]rabbitmq.Queue{r1: good, r2: good, r3: good}}
-	all := seen(t, f)
-	assert.Equal(t, []string{r1}, f.asked)
+func TestHealthyClusterNeedsOnlyOneListing(t *testing.T) {
+	f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
+		r3: healthyQueues}}
+	all := pollGauges(t, f)
+	assert.Equal(t, []string{r1}, f.queried)
 	assert.Zero(t, all["warren_queues_without_leader"])
 	assert.InDelta(t, 1.7e9, all["warren_queues_seen_seconds"], 0)
 }
 
-func TestTheNodeThatSeesMostCounts(t *testing.T) {
-	f := &fake{queues: map[string][]rabbitmq.Queue{r1: bad, r2: good, r3: good}}
-	assert.Zero(t, seen(t, f)["warren_queues_without_leader"], "rabbit1 is cut off")
-	f = &fake{queues: map[string][]rabbitmq.Queue{r2: bad, r3: bad}}
-	assert.InDelta(t, 1, seen(t, f)["warren_queues_without_leader"], 0)
+func TestListingWithFewestProblemsIsUsed(t *testing.T) {
+	f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: leaderlessQueues, r2: healthyQueues,
+		r3: healthyQueues}}
+	assert.Zero(t, pollGauges(t, f)["warren_queues_without_leader"],
+		"rabbit1 is partitioned, so its result must be ignored")
+	f = &fakeCluster{queues: map[string][]rabbitmq.Queue{r2: leaderlessQueues, r3: leaderlessQueues}}
+	assert.InDelta(t, 1, pollGauges(t, f)["warren_queues_without_leader"], 0)
 }
 
-// TestAReplicaMayEndWhileItsNodeRuns because a disk fails for a while. RabbitMQ lists it as online.
-func TestAReplicaMayEndWhileItsNodeRuns(t *testing.T) {
-	f := &fake{queues: map[string][]rabbitmq.Queue{r1: good, r2: good, r3: good}}
-	assert.Zero(t, seen(t, f)["warren_queues_with_offline_replicas"])
-	f.withoutQueues, f.asked = []string{r3}, nil
-	all := seen(t, f)
+// A replica can stop while its node keeps running, for example after a temporary disk failure. RabbitMQ
+// still lists it as online.
+func TestStoppedReplicaOnRunningNodeIsOffline(t *testing.T) {
+	f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
+		r3: healthyQueues}}
+	assert.Zero(t, pollGauges(t, f)["warren_queues_with_offline_replicas"])
+	f.withoutQueues = []string{r3}
+	f.queried = nil
+	all := pollGauges(t, f)
 	assert.InDelta(t, 1, all["warren_queues_with_offline_replicas"], 0)
 	assert.Zero(t, all["warren_queues_without_leader"])
 	f.withoutQueues = []string{r1, r3}
-	assert.InDelta(t, 1, seen(t, f)["warren_queues_without_leader"], 0)
-	assert.Equal(t, []string{r1, r2}, f.asked, "a node without queues refuses every user")
-	assert.Equal(t, allNodes, good[0].Online, "what was listed stays as it is")
+	assert.InDelta(t, 1, pollGauges(t, f)["warren_queues_without_leader"], 0)
+	assert.Equal(t, []string{r1, r2}, f.queried, "a node whose queues have stopped must not be queried")
+	assert.Equal(t, allNodes, healthyQueues[0].Online, "the listed queues must not be modified")
 }
 
-// TestANodeMayLeadWhileItBoots because its replicas start before its plugins. RabbitMQ lists them as offline.
+// A booting node can already be a leader, because its replicas start before its plugins. RabbitMQ lists
+// those replicas as offline.
 func TestANodeMayLeadWhileItBoots(t *testing.T) {
-	f := &fake{queues: map[string][]rabbitmq.Queue{r1: {listedQuorum(r3, r1, r2)}}}
-	assert.InDelta(t, 1, seen(t, f)["warren_queues_without_leader"], 0, "rabbit3 is down")
+	f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: {listedQuorum(r3, r1, r2)}}}
+	assert.InDelta(t, 1, pollGauges(t, f)["warren_queues_without_leader"], 0, "rabbit3 is down")
 	f.booting = []string{r3}
-	assert.Zero(t, seen(t, f)["warren_queues_without_leader"])
+	assert.Zero(t, pollGauges(t, f)["warren_queues_without_leader"])
 	f.queues[r1] = []rabbitmq.Queue{listedQuorum(r3, r1)}
-	assert.InDelta(t, 1, seen(t, f)["warren_queues_without_leader"], 0, "nobody can have elected it")
+	assert.InDelta(t, 1, pollGauges(t, f)["warren_queues_without_leader"], 0,
+		"a leader without a majority must not count")
 }
 
-// TestAFrozenNodeHoldsUpOneLookOnly and not the next one, however many there are. An alert about queues waits
-// for 30 s, so that one look alone fires none.
-func TestAFrozenNodeHoldsUpOneLookOnly(t *testing.T) {
-	there := map[string][]rabbitmq.Queue{r1: good, r2: good, r3: good}
-	for name, f := range map[string]*fake{
-		"two are frozen": {queues: there, frozen: []string{r1, r2}},
-		"one freezes":    {queues: there, freezes: r1},
+// However many nodes are frozen, the next poll must start within the 30 s that the queue alerts wait, so
+// that a single poll cannot fire an alert.
+func TestFrozenNodesDelayOnlyOnePoll(t *testing.T) {
+	queues := map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues, r3: healthyQueues}
+	for name, f := range map[string]*fakeCluster{
+		"two nodes are frozen": {queues: queues, frozen: []string{r1, r2}},
+		"one node freezes":     {queues: queues, freezesOnList: r1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
-			gauges, seen := f.watched().poll(t.Context(), now, answerTimeout)
-			assert.NotEmpty(t, gauges, "%s: another one answers", name)
-			assert.Less(t, time.Since(start)+pause(seen, census{}), 30*time.Second, name)
+			gauges, summary := f.exporter().poll(t.Context(), now, responseTimeout)
+			assert.NotEmpty(t, gauges, "%s: another node must be queried", name)
+			assert.Less(t, time.Since(start)+pollPause(summary, queueSummary{}), 30*time.Second, name)
 		})
 	}
 }
 
-// TestASlowListDelaysTheNextLookLessWhileANodeIsSilent because the others may have waited for that node.
-func TestASlowListDelaysTheNextLookLessWhileANodeIsSilent(t *testing.T) {
+// While a node is unresponsive, a slow listing may only mean that the other nodes waited for it. It must
+// not delay the next poll as much.
+func TestPauseIsShorterWhileANodeIsUnresponsive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fake{queues: map[string][]rabbitmq.Queue{r1: good, r2: good, r3: good}, slow: 4 * time.Second}
-		_, seen := f.watched().poll(t.Context(), now, answerTimeout)
-		assert.Equal(t, maxPause, pause(seen, census{}))
+		f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
+			r3: healthyQueues}, listDuration: 4 * time.Second}
+		_, summary := f.exporter().poll(t.Context(), now, responseTimeout)
+		assert.Equal(t, maxPause, pollPause(summary, queueSummary{}))
 		f.frozen = []string{r3}
-		_, seen = f.watched().poll(t.Context(), now, answerTimeout)
-		assert.Equal(t, 20*time.Second, pause(seen, seen))
+		_, summary = f.exporter().poll(t.Context(), now, responseTimeout)
+		assert.Equal(t, 20*time.Second, pollPause(summary, summary))
 	})
 }
 
-// TestSlowListsGetMoreTime because without a list, no alert about queues can fire.
+// The list timeout must grow, because no queue alert can fire without a list of queues.
 func TestSlowListsGetMoreTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, end := context.WithTimeout(t.Context(), time.Hour)
 		defer end()
-		f := &fake{queues: map[string][]rabbitmq.Queue{r1: good, r2: good, r3: good}, slow: 30 * time.Second}
-		f.watched().Watch(ctx, func(gauges []prometheus.Metric) {
-			if _, listed := values(t, gauges)["warren_queues_down"]; listed {
+		f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
+			r3: healthyQueues}, listDuration: 30 * time.Second}
+		f.exporter().Watch(ctx, func(gauges []prometheus.Metric) {
+			if _, listed := gaugeValues(t, gauges)["warren_queues_down"]; listed {
 				end()
 			}
 		})
-		assert.ErrorIs(t, ctx.Err(), context.Canceled, "the list has arrived")
+		assert.ErrorIs(t, ctx.Err(), context.Canceled, "the listing must eventually succeed")
 	})
 }
 
-func TestOnlyQuorumQueuesHaveLeadersToSpread(t *testing.T) {
+func TestOnlyQuorumQueueLeadersAreCounted(t *testing.T) {
 	own := rabbitmq.Queue{Type: "classic", State: "running", Leader: r1, Exclusive: true}
-	all := seen(t, &fake{queues: map[string][]rabbitmq.Queue{r1: {own, own, listedQuorum(r1, allNodes...)}}})
+	all := pollGauges(t,
+		&fakeCluster{queues: map[string][]rabbitmq.Queue{r1: {own, own, listedQuorum(r1, allNodes...)}}})
 	assert.InDelta(t, 1, all["warren_quorum_queues_ledrabbit1"], 0)
-	assert.Contains(t, all, "warren_quorum_queues_ledrabbit2", "one that leads none has its share as well")
+	assert.Contains(t, all, "warren_quorum_queues_ledrabbit2", "a node without leaders must have a sample too")
 }
 
-func TestUnknownIsNotZero(t *testing.T) {
-	assert.Empty(t, seen(t, &fake{}))
+func TestUnknownMetricsAreOmitted(t *testing.T) {
+	assert.Empty(t, pollGauges(t, &fakeCluster{}))
 }
 
-func TestTheCertificateThatEndsFirstCounts(t *testing.T) {
+func TestEarliestExpiryInChainIsExported(t *testing.T) {
 	const month = 30 * 24 * 3600
-	f := &fake{certificates: map[string][]*x509.Certificate{
+	f := &fakeCluster{certificates: map[string][]*x509.Certificate{
 		"rabbit2": {{NotAfter: now.Add(time.Hour)}, {NotAfter: now}}, "haproxy": {{NotAfter: now.Add(time.Minute)}},
 		"192.0.2.2": {{NotAfter: now.Add(time.Second)}},
 	}}
@@ -271,42 +289,45 @@ func TestTheCertificateThatEndsFirstCounts(t *testing.T) {
 		"warren_certificate_warning_secondsrabbit2":    1.7e9 - month,
 		"warren_certificate_warning_secondshaproxy-h1": 1.7e9 + 60 - month,
 		"warren_certificate_warning_secondshaproxy-h2": 1.7e9 + 1 - month,
-	}, seen(t, f))
+	}, pollGauges(t, f))
 }
 
-// TestWithoutTLSNobodyIsAskedForACertificate because a firewall may let who asks wait.
-func TestWithoutTLSNobodyIsAskedForACertificate(t *testing.T) {
-	f := &fake{certificates: map[string][]*x509.Certificate{"rabbit2": {{NotAfter: now}}}}
-	c := f.watched()
+// Without TLS, no certificates are requested, because a firewall may let the connection attempt hang.
+func TestNoCertificatesAreRequestedWithoutTLS(t *testing.T) {
+	f := &fakeCluster{certificates: map[string][]*x509.Certificate{"rabbit2": {{NotAfter: now}}}}
+	c := f.exporter()
 	assert.NotEmpty(t, c.certificates(t.Context()))
 	c.Balancers = nil
 	assert.Empty(t, c.certificates(t.Context()))
 }
 
-func TestManyQueuesAreLookedAtLessOften(t *testing.T) {
-	after := func(took time.Duration) time.Duration { return pause(census{took: took}, census{}) }
+func TestSlowListingsArePolledLessOften(t *testing.T) {
+	after := func(elapsed time.Duration) time.Duration {
+		return pollPause(queueSummary{listDuration: elapsed}, queueSummary{})
+	}
 	assert.Equal(t, 15*time.Second, after(100*time.Millisecond))
 	assert.Equal(t, 100*time.Second, after(2*time.Second))
-	assert.Equal(t, 3*time.Minute, after(9*time.Second), "what goes wrong is noticed")
+	assert.Equal(t, 3*time.Minute, after(9*time.Second), "the pause must be capped")
 }
 
-// TestWhatIsNewlyWrongIsSoonLookedAtAgain because one look alone must not fire an alert, which waits for 30
-// s.
-func TestWhatIsNewlyWrongIsSoonLookedAtAgain(t *testing.T) {
-	wrong := census{took: 9 * time.Second, wrong: tally{withoutLeader: 1}}
-	assert.Equal(t, 15*time.Second, pause(wrong, census{}))
-	assert.Equal(t, 45*time.Second, pause(wrong, wrong))
-	assert.Equal(t, 15*time.Second, pause(wrong, census{wrong: tally{lackReplicas: 1}}))
+// A new problem must be checked again within the 30 s that alerts wait, so that a single poll cannot fire
+// an alert.
+func TestNewProblemIsRecheckedSoon(t *testing.T) {
+	unhealthy := queueSummary{listDuration: 9 * time.Second, problems: problemCounts{withoutLeader: 1}}
+	assert.Equal(t, 15*time.Second, pollPause(unhealthy, queueSummary{}))
+	assert.Equal(t, 45*time.Second, pollPause(unhealthy, unhealthy))
+	assert.Equal(t, 15*time.Second,
+		pollPause(unhealthy, queueSummary{problems: problemCounts{missingReplicas: 1}}))
 }
 
-func TestWatchPutsUpWhatItSees(t *testing.T) {
+func TestWatchPublishesMetrics(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	f := &fake{queues: map[string][]rabbitmq.Queue{r1: good}}
-	f.watched().Watch(ctx, func(gauges []prometheus.Metric) {
+	f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues}}
+	f.exporter().Watch(ctx, func(gauges []prometheus.Metric) {
 		assert.NotEmpty(t, gauges)
 		cancel()
 	})
-	assert.Len(t, f.asked, 1)
+	assert.Len(t, f.queried, 1)
 }
 
 func TestTheVirtualAddressIsTried(t *testing.T) {
@@ -318,9 +339,10 @@ func TestTheVirtualAddressIsTried(t *testing.T) {
 	assert.False(t, c.addressAnswers(t.Context()))
 }
 
-// TestAnAddressThatNeverAnsweredIsUnknown because a firewall may be in the way of this container only.
-func TestAnAddressThatNeverAnsweredIsUnknown(t *testing.T) {
-	for name, address := range map[string]string{"there is none": "", "it refuses": "127.0.0.1:1"} {
+// A virtual address that has never responded is not reported as down, because a firewall may block only
+// this container.
+func TestVirtualAddressIsUnknownUntilFirstSuccess(t *testing.T) {
+	for name, address := range map[string]string{"no virtual address": "", "connection refused": "127.0.0.1:1"} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
@@ -330,10 +352,11 @@ func TestAnAddressThatNeverAnsweredIsUnknown(t *testing.T) {
 }
 
 func TestTasksThatNeverRanOrAreNotExpectedHaveOneMetric(t *testing.T) {
-	f := &fake{queues: map[string][]rabbitmq.Queue{r1: good}, tasks: map[topology.Task]rabbitmq.TaskRecord{
-		topology.TaskBackup: {Began: now}, topology.TaskRenew: {Due: now},
-	}}
-	metrics := seen(t, f)
+	f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues},
+		tasks: map[topology.Task]rabbitmq.TaskRecord{
+			topology.TaskBackup: {Began: now}, topology.TaskRenew: {Due: now},
+		}}
+	metrics := pollGauges(t, f)
 	assert.Contains(t, metrics, "warren_task_last_success_secondsbackup")
 	assert.NotContains(t, metrics, "warren_task_due_secondsbackup")
 	assert.Contains(t, metrics, "warren_task_due_secondsrenew")

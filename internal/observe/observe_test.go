@@ -19,53 +19,58 @@ import (
 
 const r1, r2, r3 = "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"
 
-var errSilent = errors.New("connection refused")
+var errRefused = errors.New("connection refused")
 
-// world is a cluster, and what its nodes answer.
+// world is a fake cluster that implements [RabbitMQ] and [Peers].
 type world struct {
-	// runs has the version of each node that runs, listens those that accept clients, vms those whose
-	// Erlang VM runs.
-	runs    map[string]string
-	cluster map[string]string
-	listens map[string]bool
-	vms     map[string]bool
-	members []rabbitmq.Node
-	agents  map[string]peer.Status
-	queues  []rabbitmq.Queue
-	// statuses are answers about a quorum queue, one after the other; the last one stays.
+	// versions contains the version of each running node. listens marks the nodes that accept clients, and vms
+	// marks the nodes whose Erlang VM is running.
+	versions map[string]string
+	cluster  map[string]string
+	listens  map[string]bool
+	vms      map[string]bool
+	members  []rabbitmq.Node
+	agents   map[string]peer.Status
+	queues   []rabbitmq.Queue
+	// statuses contains successive responses to a request for a quorum queue's status. The last response is
+	// repeated.
 	statuses [][]rabbitmq.Replica
-	// fails is how the management API answers when it is asked about a quorum queue; groups is what a
-	// command-line tool says of all.
-	fails      error
-	groups     map[rabbitmq.QueueName]rabbitmq.Group
-	raft       map[string]rabbitmq.RaftGroups
-	streams    map[rabbitmq.QueueName][]rabbitmq.StreamReplica
-	app        rabbitmq.AppState
-	appTakes   time.Duration
-	selfReport rabbitmq.SelfReport
-	// asked are the requests that RabbitMQ logs, and commands those that start an Erlang VM.
-	asked, commands int
-	noVHosts        bool
-	now             time.Time
+	// statusErr is the management API's error for a quorum queue's status. groups is the result of the bulk
+	// query with a command-line tool.
+	statusErr     error
+	groups        map[rabbitmq.QueueName]rabbitmq.Group
+	raft          map[string]rabbitmq.RaftGroups
+	streams       map[rabbitmq.QueueName][]rabbitmq.StreamReplica
+	app           rabbitmq.AppState
+	appStateDelay time.Duration
+	selfReport    rabbitmq.SelfReport
+	// apiRequests counts the requests that RabbitMQ would log, and commands counts the calls that would start
+	// an Erlang VM.
+	apiRequests, commands int
+	grantFails            bool
+	now                   time.Time
 }
 
-// three is a cluster of three nodes that serve.
-func three() *world {
+// threeNodes returns a cluster of three serving nodes.
+func threeNodes() *world {
 	no := false
 	w := &world{
-		runs: map[string]string{}, cluster: map[string]string{}, listens: map[string]bool{}, vms: map[string]bool{},
+		versions: map[string]string{}, cluster: map[string]string{}, listens: map[string]bool{},
+		vms:    map[string]bool{},
 		agents: map[string]peer.Status{}, now: time.Unix(1_000_000, 0),
 	}
 	for _, n := range []string{r1, r2, r3} {
-		w.runs[n], w.cluster[n], w.listens[n], w.vms[n] = "4.3.6", "id-1", true, true
+		w.versions[n] = "4.3.6"
+		w.cluster[n] = "id-1"
+		w.listens[n], w.vms[n] = true, true
 		w.members = append(w.members, rabbitmq.Node{Name: n, Type: "disc", Running: true, BeingDrained: &no})
 	}
 	return w
 }
 
-// stop stops RabbitMQ on a node, and its VM.
+// stop stops RabbitMQ and the Erlang VM on a node.
 func (w *world) stop(node string) {
-	delete(w.runs, node)
+	delete(w.versions, node)
 	delete(w.vms, node)
 	delete(w.listens, node)
 	for i := range w.members {
@@ -84,15 +89,15 @@ func (w *world) observer() *Observer {
 func (w *world) Status(_ context.Context, host string) (peer.Status, error) {
 	status, known := w.agents["rabbit@"+host]
 	if !known {
-		return status, errSilent
+		return status, errRefused
 	}
 	return status, nil
 }
 
 func (w *world) Identity(_ context.Context, node string) (rabbitmq.Identity, error) {
-	version, runs := w.runs[node]
+	version, runs := w.versions[node]
 	if !runs {
-		return rabbitmq.Identity{}, errSilent
+		return rabbitmq.Identity{}, errRefused
 	}
 	return rabbitmq.Identity{ClusterID: w.cluster[node], Version: version}, nil
 }
@@ -105,26 +110,28 @@ func (w *world) Listens(_ context.Context, node string, port int) bool {
 }
 
 func (w *world) Nodes(_ context.Context, node string) ([]rabbitmq.Node, error) {
-	if w.asked++; w.cluster[node] != "id-1" {
+	w.apiRequests++
+	if w.cluster[node] != "id-1" {
 		return []rabbitmq.Node{{Name: node, Type: "disc", Running: true}}, nil
 	}
 	return w.members, nil
 }
 
 func (w *world) Alarms(context.Context, string) (map[string][]string, error) {
-	w.asked++
+	w.apiRequests++
 	return map[string][]string{r2: {"disk"}}, nil
 }
 
 func (w *world) GrantPermissions(context.Context, string) error {
-	if w.asked++; w.noVHosts {
-		return errSilent
+	w.apiRequests++
+	if w.grantFails {
+		return errRefused
 	}
 	return nil
 }
 
 func (w *world) Queues(context.Context, string) ([]rabbitmq.Queue, error) {
-	w.asked++
+	w.apiRequests++
 	return w.queues, nil
 }
 
@@ -148,12 +155,13 @@ func (w *world) nextStatus() []rabbitmq.Replica {
 func (w *world) QuorumStatuses(
 	_ context.Context, _ string, queues []rabbitmq.QueueName,
 ) (map[rabbitmq.QueueName]rabbitmq.Group, error) {
-	if w.fails != nil {
-		return nil, w.fails
+	if w.statusErr != nil {
+		return nil, w.statusErr
 	}
 	groups := map[rabbitmq.QueueName]rabbitmq.Group{}
 	for _, q := range queues {
-		if groups[q] = rabbitmq.GroupOf(w.nextStatus()); groups[q].Lags() {
+		groups[q] = rabbitmq.GroupOf(w.nextStatus())
+		if groups[q].Lags() {
 			groups[q] = groups[q].Again(w.nextStatus())
 		}
 	}
@@ -201,7 +209,7 @@ func (w *world) LostReplicas(context.Context, string) (map[string][]rabbitmq.Que
 
 func (w *world) AppState(context.Context, string) (rabbitmq.AppState, error) {
 	w.commands++
-	w.now = w.now.Add(w.appTakes)
+	w.now = w.now.Add(w.appStateDelay)
 	return w.app, nil
 }
 
@@ -215,224 +223,232 @@ func (w *world) SelfReport(context.Context, string) (rabbitmq.SelfReport, error)
 	return w.selfReport, nil
 }
 
-// stateOf3 is the state of the third node.
-func stateOf3(v plan.State) plan.NodeState {
-	for _, n := range v.Nodes {
+// thirdNodeState returns the state of the third node.
+func thirdNodeState(state plan.State) plan.NodeState {
+	for _, n := range state.Nodes {
 		if n.Name == r3 {
 			return n.State
 		}
 	}
-	return "not in the view"
+	return "not in the state"
 }
 
-func TestLookAtAClusterThatServes(t *testing.T) {
-	w := three()
-	v := w.observer().Observe(t.Context())
-	assert.Equal(t, "id-1", v.ClusterID)
-	require.Len(t, v.Nodes, 3)
-	for _, n := range v.Nodes {
+func TestObserveHealthyCluster(t *testing.T) {
+	w := threeNodes()
+	state := w.observer().Observe(t.Context())
+	assert.Equal(t, "id-1", state.ClusterID)
+	require.Len(t, state.Nodes, 3)
+	for _, n := range state.Nodes {
 		assert.Equal(t, plan.Serving, n.State)
 		assert.True(t, n.Member.Is(true))
 		assert.True(t, n.Alone.Is(false))
 		assert.True(t, n.Type.Is(topology.Disc))
 		assert.True(t, n.Version.Is("4.3.6"))
 	}
-	assert.Equal(t, []string{"disk"}, v.Nodes[1].Alarms)
-	assert.Equal(t, []plan.FeatureFlag{{Name: "a", Enabled: true}, {Name: "b", Stable: true}}, v.Flags)
-	assert.Equal(t, []plan.LostReplicas{{Node: r2, Queues: []plan.QueueID{{VHost: "/", Name: "q"}}}}, v.Lost)
-	assert.True(t, v.QueuesKnown)
-	assert.True(t, v.LostKnown)
-	assert.Zero(t, w.commands, "no Erlang VM is started to look")
+	assert.Equal(t, []string{"disk"}, state.Nodes[1].Alarms)
+	assert.Equal(t, []plan.FeatureFlag{{Name: "a", Enabled: true}, {Name: "b", Stable: true}}, state.Flags)
+	assert.Equal(t, []plan.LostReplicas{{Node: r2, Queues: []plan.QueueID{{VHost: "/", Name: "q"}}}}, state.Lost)
+	assert.True(t, state.QueuesKnown)
+	assert.True(t, state.LostKnown)
+	assert.Zero(t, w.commands, "observing must not start an Erlang VM")
 }
 
-func TestAGlanceAtNodesThatServeIsNotLogged(t *testing.T) {
-	w := three()
-	v := w.observer().ObserveNodes(t.Context())
-	assert.Equal(t, plan.Serving, stateOf3(v))
-	assert.Zero(t, w.asked)
+func TestObserveNodesAvoidsManagementAPIWhenHealthy(t *testing.T) {
+	w := threeNodes()
+	state := w.observer().ObserveNodes(t.Context())
+	assert.Equal(t, plan.Serving, thirdNodeState(state))
+	assert.Zero(t, w.apiRequests)
 }
 
-func TestWhatANodeDoes(t *testing.T) {
+func TestNodeStates(t *testing.T) {
 	yes := true
 	for name, test := range map[string]struct {
 		change func(*world)
 		want   plan.NodeState
 	}{
-		"it has stopped": {func(w *world) { w.stop(r3) }, plan.Down},
-		"it is cut off from here": {func(w *world) {
+		"stopped": {func(w *world) { w.stop(r3) }, plan.Down},
+		"unreachable from the observer only": {func(w *world) {
 			w.stop(r3)
 			w.members[2].Running = true
 		}, plan.StateUnknown},
-		"its VM runs, and it has just started": {func(w *world) { w.stop(r3); w.vms[r3] = true }, plan.Starting},
-		"it runs, and its metrics do not answer": {func(w *world) {
+		"VM has just started": {func(w *world) { w.stop(r3); w.vms[r3] = true }, plan.Starting},
+		"running without metrics": {func(w *world) {
 			w.stop(r3)
 			w.vms[r3], w.listens[r3], w.members[2].Running = true, true, true
 		}, plan.StateUnknown},
-		"it does not listen yet": {func(w *world) { w.listens[r3] = false }, plan.Starting},
-		"it is drained": {func(w *world) {
+		"not listening yet": {func(w *world) { w.listens[r3] = false }, plan.Starting},
+		"drained": {func(w *world) {
 			w.listens[r3] = false
 			w.members[2].BeingDrained = &yes
 		}, plan.Maintenance},
-		"it is drained, and says nothing": {func(w *world) {
+		"drained and silent": {func(w *world) {
 			w.stop(r3)
 			w.vms[r3], w.members[2].Running, w.members[2].BeingDrained = true, true, &yes
 		}, plan.Maintenance},
-		"it was drained, and has stopped": {func(w *world) {
+		"drained and then stopped": {func(w *world) {
 			w.stop(r3)
 			w.members[2].BeingDrained = &yes
 		}, plan.Down},
-		"it is about to be drained": {func(w *world) { w.members[2].BeingDrained = &yes }, plan.Maintenance},
+		"draining but still listening": {func(w *world) { w.members[2].BeingDrained = &yes }, plan.Maintenance},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := three()
+			w := threeNodes()
 			test.change(w)
-			assert.Equal(t, test.want, stateOf3(w.observer().Observe(t.Context())))
+			assert.Equal(t, test.want, thirdNodeState(w.observer().Observe(t.Context())))
 		})
 	}
 }
 
-func TestANodeThatSaysNothingForLongIsAsked(t *testing.T) {
-	w := three()
+func TestSilentNodeIsQueriedWithTool(t *testing.T) {
+	w := threeNodes()
 	w.stop(r3)
-	w.vms[r3], w.app = true, rabbitmq.AppStopped
+	w.vms[r3] = true
+	w.app = rabbitmq.AppStopped
 	o := w.observer()
-	assert.Equal(t, plan.Starting, stateOf3(o.Observe(t.Context())))
+	assert.Equal(t, plan.Starting, thirdNodeState(o.Observe(t.Context())))
 	assert.Zero(t, w.commands)
-	w.now = w.now.Add(bootAfter)
-	assert.Equal(t, plan.AppStopped, stateOf3(o.Observe(t.Context())))
-	assert.Equal(t, plan.AppStopped, stateOf3(o.Observe(t.Context())))
-	assert.Equal(t, 1, w.commands, "not asked with every look")
-	w.now = w.now.Add(askPause)
+	w.now = w.now.Add(bootGracePeriod)
+	assert.Equal(t, plan.AppStopped, thirdNodeState(o.Observe(t.Context())))
+	assert.Equal(t, plan.AppStopped, thirdNodeState(o.Observe(t.Context())))
+	assert.Equal(t, 1, w.commands, "the result must be cached")
+	w.now = w.now.Add(minToolPause)
 	o.Observe(t.Context())
 	assert.Equal(t, 2, w.commands)
 }
 
-// While a node boots, its agent says so, and no Erlang VM is started to hear it.
-func TestANodeThatBootsIsNotAsked(t *testing.T) {
-	w := three()
+// While a node is booting, its agent reports that, so no Erlang VM is started to check.
+func TestBootingNodeIsNotQueriedWithTool(t *testing.T) {
+	w := threeNodes()
 	w.stop(r3)
-	w.vms[r3], w.app = true, rabbitmq.AppStopped
+	w.vms[r3] = true
+	w.app = rabbitmq.AppStopped
 	w.agents[r3] = peer.Status{Phase: peer.Running, Node: &peer.Node{Name: r3, Data: true, Booting: true}}
 	o := w.observer()
 	o.Observe(t.Context())
 	w.now = w.now.Add(time.Minute)
-	assert.Equal(t, plan.Starting, stateOf3(o.Observe(t.Context())))
+	assert.Equal(t, plan.Starting, thirdNodeState(o.Observe(t.Context())))
 	assert.Zero(t, w.commands)
 	w.agents[r3].Node.Booting = false
-	assert.Equal(t, plan.AppStopped, stateOf3(o.Observe(t.Context())), "it was up, and somebody has stopped it")
+	assert.Equal(t, plan.AppStopped, thirdNodeState(o.Observe(t.Context())),
+		"the node has booted and was then stopped")
 }
 
-func TestANodeThatAnswersSlowlyIsAskedLessOften(t *testing.T) {
+func TestSlowNodeIsQueriedLessOften(t *testing.T) {
 	const slow = 5 * time.Second
-	w := three()
+	w := threeNodes()
 	w.stop(r3)
-	w.vms[r3], w.app, w.appTakes = true, rabbitmq.AppBooting, slow
+	w.vms[r3] = true
+	w.app = rabbitmq.AppBooting
+	w.appStateDelay = slow
 	o := w.observer()
 	o.Observe(t.Context())
-	w.now = w.now.Add(bootAfter)
+	w.now = w.now.Add(bootGracePeriod)
 	o.Observe(t.Context())
-	w.now = w.now.Add(askShare*slow - time.Second)
+	w.now = w.now.Add(toolPauseFactor*slow - time.Second)
 	o.Observe(t.Context())
-	assert.Equal(t, 1, w.commands, "the pause is as long as the answer is slow")
+	assert.Equal(t, 1, w.commands, "the pause must grow with the response time")
 	w.now = w.now.Add(time.Second)
 	o.Observe(t.Context())
 	assert.Equal(t, 2, w.commands)
 }
 
-// A drain goes on if it can't mark its node. A scale-in must not wait for that node to serve.
+// A drain continues even if it cannot mark its node as drained. A scale-in must not wait for that node to
+// serve again.
 func TestANodeThatIsDrainedAndNotMarked(t *testing.T) {
-	w := three()
-	delete(w.runs, r3)
+	w := threeNodes()
+	delete(w.versions, r3)
 	o := w.observer()
 	o.Observe(t.Context())
-	w.now = w.now.Add(bootAfter)
-	assert.Equal(t, plan.StateUnknown, stateOf3(o.Observe(t.Context())), "only its metrics do not answer")
+	w.now = w.now.Add(bootGracePeriod)
+	assert.Equal(t, plan.StateUnknown, thirdNodeState(o.Observe(t.Context())),
+		"only the metrics are unavailable")
 	assert.Zero(t, w.commands)
 	w.listens[r3] = false
-	assert.Equal(t, plan.Maintenance, stateOf3(o.Observe(t.Context())))
+	assert.Equal(t, plan.Maintenance, thirdNodeState(o.Observe(t.Context())))
 }
 
-func TestMaintenanceOfANodeThatDoesNotTell(t *testing.T) {
-	w := three()
+func TestMaintenanceModeBefore311(t *testing.T) {
+	w := threeNodes()
 	for i := range w.members {
-		w.members[i].BeingDrained = nil // as before 3.11
+		w.members[i].BeingDrained = nil // Versions before 3.11 omit this field.
 	}
 	w.listens[r3] = false
 	o := w.observer()
-	assert.Equal(t, plan.Starting, stateOf3(o.Observe(t.Context())), "its listeners may be about to come")
-	w.now = w.now.Add(bootAfter)
-	assert.Equal(t, plan.Maintenance, stateOf3(o.Observe(t.Context())))
+	assert.Equal(t, plan.Starting, thirdNodeState(o.Observe(t.Context())),
+		"the node may be about to open its listeners")
+	w.now = w.now.Add(bootGracePeriod)
+	assert.Equal(t, plan.Maintenance, thirdNodeState(o.Observe(t.Context())))
 
-	t.Log("it has closed all its listeners")
+	t.Log("the node has closed all its listeners")
 	w.stop(r3)
 	w.vms[r3], w.members[2].Running = true, true
 	o = w.observer()
-	assert.Equal(t, plan.StateUnknown, stateOf3(o.Observe(t.Context())))
-	w.now = w.now.Add(bootAfter)
-	assert.Equal(t, plan.Maintenance, stateOf3(o.Observe(t.Context())))
+	assert.Equal(t, plan.StateUnknown, thirdNodeState(o.Observe(t.Context())))
+	w.now = w.now.Add(bootGracePeriod)
+	assert.Equal(t, plan.Maintenance, thirdNodeState(o.Observe(t.Context())))
 }
 
 func TestANodeInAClusterOfItsOwn(t *testing.T) {
-	w := three()
+	w := threeNodes()
 	w.cluster[r3] = "id-2"
 	w.members = w.members[:2]
 	w.queues = []rabbitmq.Queue{{VHost: "/", Name: "mine", Type: "classic", Node: r3}}
-	v := w.observer().Observe(t.Context())
-	assert.Equal(t, "id-1", v.ClusterID)
-	away := v.Nodes[2]
-	assert.True(t, away.Member.Is(false))
-	assert.True(t, away.Alone.Is(true))
-	assert.True(t, away.OwnQueues.Is(1))
+	state := w.observer().Observe(t.Context())
+	assert.Equal(t, "id-1", state.ClusterID)
+	outsider := state.Nodes[2]
+	assert.True(t, outsider.Member.Is(false))
+	assert.True(t, outsider.Alone.Is(true))
+	assert.True(t, outsider.OwnQueues.Is(1))
 }
 
-// A node that is drained has closed its listeners: what it has is known by asking the node otherwise.
+// A drained node has closed its listeners, so its members and queues are queried with a command-line tool.
 func TestADrainedNodeInAClusterOfItsOwn(t *testing.T) {
-	w := three()
+	w := threeNodes()
 	w.members = w.members[:2]
 	w.stop(r3)
 	w.vms[r3] = true
 	w.agents[r3] = peer.Status{Node: &peer.Node{Name: r3, Data: true, ClusterID: "id-2"}}
 	w.selfReport = rabbitmq.SelfReport{Members: 1, Queues: 2, Drained: true}
 	o := w.observer()
-	assert.Equal(t, plan.Starting, stateOf3(o.Observe(t.Context())))
-	w.now = w.now.Add(bootAfter)
-	away := o.Observe(t.Context()).Nodes[2]
-	assert.Equal(t, plan.Maintenance, away.State)
-	assert.True(t, away.Alone.Is(true))
-	assert.True(t, away.OwnQueues.Is(2))
+	assert.Equal(t, plan.Starting, thirdNodeState(o.Observe(t.Context())))
+	w.now = w.now.Add(bootGracePeriod)
+	outsider := o.Observe(t.Context()).Nodes[2]
+	assert.Equal(t, plan.Maintenance, outsider.State)
+	assert.True(t, outsider.Alone.Is(true))
+	assert.True(t, outsider.OwnQueues.Is(2))
 	asked := w.commands
 	assert.Equal(t, plan.Maintenance, o.Observe(t.Context()).Nodes[2].State)
-	assert.Equal(t, asked, w.commands, "not asked with every look")
+	assert.Equal(t, asked, w.commands, "the result must be cached")
 }
 
-func TestAgentsTellWhatIsOnVolumes(t *testing.T) {
+func TestAgentsReportVolumeContents(t *testing.T) {
 	w := &world{agents: map[string]peer.Status{
 		r1: {Phase: peer.Preparing, Node: &peer.Node{Name: r1}},
 		r2: {Phase: peer.Stopping, Node: &peer.Node{Name: r2, Data: true, ClusterID: "id-1", Version: "4.3.6"}},
 	}, now: time.Unix(0, 0)}
-	v := w.observer().Observe(t.Context())
-	assert.True(t, v.Nodes[0].Data.Is(false))
-	assert.True(t, v.Nodes[0].ClusterID.Is(""), "none")
-	assert.True(t, v.Nodes[1].Data.Is(true))
-	assert.True(t, v.Nodes[1].ClusterID.Is("id-1"))
-	assert.True(t, v.Nodes[1].Stopping)
-	_, known := v.Nodes[2].Data.Get()
-	assert.False(t, known, "nobody answers there")
-	assert.False(t, v.QueuesKnown)
+	state := w.observer().Observe(t.Context())
+	assert.True(t, state.Nodes[0].Data.Is(false))
+	assert.True(t, state.Nodes[0].ClusterID.Is(""), "an empty node is in no cluster")
+	assert.True(t, state.Nodes[1].Data.Is(true))
+	assert.True(t, state.Nodes[1].ClusterID.Is("id-1"))
+	assert.True(t, state.Nodes[1].Stopping)
+	_, known := state.Nodes[2].Data.Get()
+	assert.False(t, known, "the third agent does not respond")
+	assert.False(t, state.QueuesKnown)
 }
 
-func TestMembersThatAreNotTheStacksAreSeen(t *testing.T) {
-	w := three()
+func TestMembersOutsideTheStackAreObserved(t *testing.T) {
+	w := threeNodes()
 	w.members = append(w.members, rabbitmq.Node{Name: "rabbit@rabbit4", Type: "disc"})
-	v := w.observer().Observe(t.Context())
-	require.Len(t, v.Nodes, 4)
-	assert.Equal(t, plan.Down, v.Nodes[3].State)
-	assert.True(t, v.Nodes[3].Member.Is(true))
+	state := w.observer().Observe(t.Context())
+	require.Len(t, state.Nodes, 4)
+	assert.Equal(t, plan.Down, state.Nodes[3].State)
+	assert.True(t, state.Nodes[3].Member.Is(true))
 }
 
-func TestQueuesThatCanNotAllBeListedAreNotKnown(t *testing.T) {
-	w := three()
-	w.noVHosts = true
+func TestQueuesAreUnknownWithoutPermissions(t *testing.T) {
+	w := threeNodes()
+	w.grantFails = true
 	assert.False(t, w.observer().Observe(t.Context()).QueuesKnown)
 }
 
@@ -448,16 +464,16 @@ func quorum() rabbitmq.Queue {
 	}
 }
 
-// oneQueue looks at a cluster with one quorum queue.
+// oneQueue observes a cluster that has exactly one queue, and returns that queue.
 func oneQueue(t *testing.T, o *Observer) plan.Queue {
 	t.Helper()
-	v := o.Observe(t.Context())
-	require.Len(t, v.Queues, 1)
-	return v.Queues[0]
+	state := o.Observe(t.Context())
+	require.Len(t, state.Queues, 1)
+	return state.Queues[0]
 }
 
-func TestVotersAndWhoHasCaughtUp(t *testing.T) {
-	w := three()
+func TestVoterAndCaughtUpFlags(t *testing.T) {
+	w := threeNodes()
 	w.queues = []rabbitmq.Queue{quorum()}
 	w.statuses = [][]rabbitmq.Replica{
 		{member(r1, "leader", "voter", 100, 100), member(r2, "follower", "voter", 90, 80),
@@ -468,13 +484,13 @@ func TestVotersAndWhoHasCaughtUp(t *testing.T) {
 	q := oneQueue(t, w.observer())
 	assert.EqualValues(t, r1, q.Leader)
 	assert.True(t, q.Replicas[1].CaughtUp.Is(true),
-		"it has what was committed at the first look; the rest was on its way")
+		"the replica has everything that was committed at the first query")
 	assert.True(t, q.Replicas[2].Voter.Is(false))
 	assert.True(t, q.Replicas[2].CaughtUp.Is(false))
 }
 
-func TestAReplicaIsLostWhenItsNodeHasServedLongWithoutIt(t *testing.T) {
-	w := three()
+func TestReplicaIsLostAfterBeingMissingFromServingNode(t *testing.T) {
+	w := threeNodes()
 	w.queues = []rabbitmq.Queue{quorum()}
 	w.statuses = [][]rabbitmq.Replica{
 		{member(r1, "leader", "voter", 9, 9), member(r2, "noproc", "", -1, -1),
@@ -483,48 +499,51 @@ func TestAReplicaIsLostWhenItsNodeHasServedLongWithoutIt(t *testing.T) {
 	o := w.observer()
 	q := oneQueue(t, o)
 	assert.True(t, q.Replicas[1].Online.Is(false))
-	assert.False(t, q.Replicas[1].Lost, "it may be about to start")
+	assert.False(t, q.Replicas[1].Lost, "the replica may be about to start")
 	w.now = w.now.Add(lostAfter)
 	assert.True(t, oneQueue(t, o).Replicas[1].Lost)
 
 	w.stop(r2)
 	assert.False(t, oneQueue(t, o).Replicas[1].Lost, "its node is down")
-	w.runs[r2], w.vms[r2], w.listens[r2] = "4.3.6", true, true
+	w.versions[r2] = "4.3.6"
+	w.vms[r2], w.listens[r2] = true, true
 	assert.False(t, oneQueue(t, o).Replicas[1].Lost, "its node has just started")
 
 	w.agents[r2] = peer.Status{Node: &peer.Node{Data: true, WithoutQueues: true}}
 	w.now = w.now.Add(lostAfter)
-	assert.False(t, oneQueue(t, o).Replicas[1].Lost, "its node's disk was full, and a restart brings it back")
+	assert.False(t, oneQueue(t, o).Replicas[1].Lost,
+		"its node's queues have stopped, and a restart brings them back")
 }
 
-// slowThird is a cluster whose third node takes that long to say which cluster it is in.
+// slowThird is a cluster whose third node reports its identity after a delay.
 type slowThird struct {
 	*world
-	takes time.Duration
+	delay time.Duration
 }
 
 func (s slowThird) Identity(ctx context.Context, node string) (rabbitmq.Identity, error) {
-	if node == r3 && wait.Sleep(ctx, s.takes) != nil {
+	if node == r3 && wait.Sleep(ctx, s.delay) != nil {
 		return rabbitmq.Identity{}, ctx.Err()
 	}
 	return s.world.Identity(ctx, node)
 }
 
-func TestALookWaitsForABusyNodeAndNotForAFrozenOne(t *testing.T) {
+func TestProbeWaitsForBusyNodeButNotFrozenNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := three()
+		w := threeNodes()
 		o := New(slowThird{w, 4 * frozenAfter}, w, []plan.NodeName{r1, r2, r3})
 		began := time.Now()
-		assert.Equal(t, plan.StateUnknown, stateOf3(o.ObserveNodes(t.Context())))
+		assert.Equal(t, plan.StateUnknown, thirdNodeState(o.ObserveNodes(t.Context())))
 		assert.Equal(t, frozenAfter, time.Since(began))
 
 		w.agents[r3] = peer.Status{}
-		assert.Equal(t, plan.Serving, stateOf3(o.ObserveNodes(t.Context())), "its agent answers")
+		assert.Equal(t, plan.Serving, thirdNodeState(o.ObserveNodes(t.Context())),
+			"a slow node is waited for if its agent responds")
 	})
 }
 
 func TestNoReplicaOfALeaderlessQueueIsLost(t *testing.T) {
-	w := three()
+	w := threeNodes()
 	w.queues = []rabbitmq.Queue{quorum()}
 	w.statuses = [][]rabbitmq.Replica{
 		{member(r1, "noproc", "", -1, -1), member(r2, "noproc", "", -1, -1), member(r3, "noproc", "", -1, -1)},
@@ -538,10 +557,10 @@ func TestNoReplicaOfALeaderlessQueueIsLost(t *testing.T) {
 	}
 }
 
-func TestOlderSeriesAreSeenByTheirMetrics(t *testing.T) {
-	w := three()
-	for node := range w.runs {
-		w.runs[node] = "3.10.8"
+func TestOlderSeriesUseRaftMetrics(t *testing.T) {
+	w := threeNodes()
+	for node := range w.versions {
+		w.versions[node] = "3.10.8"
 	}
 	name := rabbitmq.QueueName{VHost: "/", Name: "q"}
 	w.queues = []rabbitmq.Queue{quorum()}
@@ -557,7 +576,7 @@ func TestOlderSeriesAreSeenByTheirMetrics(t *testing.T) {
 	assert.True(t, q.Replicas[1].Voter.Is(true))
 	assert.Zero(t, w.commands)
 
-	t.Log("under traffic the metrics of one are older than those of another: the replicas themselves are asked")
+	t.Log("under load, some metrics are out of date, so the replicas are queried directly")
 	w.raft[r2].Queues[name] = rabbitmq.RaftGroup{Stored: 3, CommitIndex: 3}
 	w.groups = map[rabbitmq.QueueName]rabbitmq.Group{name: {Committed: 20, Replicas: []rabbitmq.Replica{
 		member(r1, "follower", "voter", 21, 20), member(r2, "leader", "voter", 22, 21),
@@ -570,19 +589,20 @@ func TestOlderSeriesAreSeenByTheirMetrics(t *testing.T) {
 	assert.True(t, q.Replicas[2].Online.Is(false))
 	assert.Equal(t, 1, w.commands)
 
-	t.Log("one has no metrics: it may be lost or busy, so that the replicas themselves are asked")
-	w.raft[r2].Queues[name], w.raft[r3] = rabbitmq.RaftGroup{Stored: 9, CommitIndex: 9}, rabbitmq.RaftGroups{}
+	t.Log("a replica without metrics may be lost or busy, so the replicas are queried directly")
+	w.raft[r2].Queues[name] = rabbitmq.RaftGroup{Stored: 9, CommitIndex: 9}
+	w.raft[r3] = rabbitmq.RaftGroups{}
 	assert.True(t, oneQueue(t, w.observer()).Replicas[2].Online.Is(false))
 	assert.Equal(t, 2, w.commands)
 	w.groups = nil
 	_, known := oneQueue(t, w.observer()).Replicas[2].Online.Get()
-	assert.False(t, known, "nobody could say")
+	assert.False(t, known, "without any result, the replica's state must be unknown")
 }
 
-// A replica reads its log after a start, which takes minutes if there are many messages. It is neither lost
-// nor half deleted.
-func TestAReplicaThatReadsItsLogIsThere(t *testing.T) {
-	w := three()
+// After a start, a replica reads its log, which takes minutes if there are many messages. It must not be
+// reported as lost or half deleted during that time.
+func TestRecoveringReplicaIsNotLost(t *testing.T) {
+	w := threeNodes()
 	w.queues = []rabbitmq.Queue{quorum()}
 	w.queues[0].Leader = ""
 	w.statuses = [][]rabbitmq.Replica{
@@ -592,17 +612,18 @@ func TestAReplicaThatReadsItsLogIsThere(t *testing.T) {
 			member(r3, "recover", "voter", 5, 5)},
 	}
 	o := w.observer()
-	view := o.Observe(t.Context())
-	assert.False(t, view.HalfDeleted(&view.Queues[0]))
+	state := o.Observe(t.Context())
+	assert.False(t, state.HalfDeleted(&state.Queues[0]))
 	w.now = w.now.Add(2 * lostAfter)
 	assert.False(t, oneQueue(t, o).Replicas[2].Lost)
 }
 
-// RabbitMQ 4.0 can't show a queue that has a replica on a node that is down.
-func TestQueuesThatTheManagementAPICanNotShow(t *testing.T) {
-	w := three()
+// RabbitMQ 4.0 cannot report the status of a queue that has a replica on a stopped node.
+func TestFallbackWhenQuorumStatusFails(t *testing.T) {
+	w := threeNodes()
 	w.stop(r3)
-	w.queues, w.fails = []rabbitmq.Queue{quorum()}, &rabbitmq.StatusError{Code: 500}
+	w.queues = []rabbitmq.Queue{quorum()}
+	w.statusErr = &rabbitmq.StatusError{Code: 500}
 	w.groups = map[rabbitmq.QueueName]rabbitmq.Group{{VHost: "/", Name: "q"}: {Committed: 9,
 		Replicas: []rabbitmq.Replica{member(r1, "leader", "voter", 9, 9), member(r2, "follower", "voter", 9, 9)}}}
 	q := oneQueue(t, w.observer())
@@ -611,11 +632,11 @@ func TestQueuesThatTheManagementAPICanNotShow(t *testing.T) {
 	assert.True(t, q.Replicas[2].Online.Is(false))
 }
 
-func TestStreamsAreSeenByTheirCounters(t *testing.T) {
-	w := three()
+func TestStreamReplicasUseCounters(t *testing.T) {
+	w := threeNodes()
 	info := quorum()
 	info.Type = "stream"
-	info.Leader, info.Members = "", nil // as 3.10 lists them
+	info.Leader, info.Members = "", nil // 3.10 omits these fields for streams.
 	w.queues = []rabbitmq.Queue{info}
 	w.streams = map[rabbitmq.QueueName][]rabbitmq.StreamReplica{{VHost: "/", Name: "q"}: {
 		{Node: r1, Answers: true, Runs: true, Leads: true, Offset: 50, Committed: 40},
@@ -626,7 +647,7 @@ func TestStreamsAreSeenByTheirCounters(t *testing.T) {
 	assert.True(t, q.Replicas[1].CaughtUp.Is(true))
 	assert.True(t, q.Replicas[2].CaughtUp.Is(false))
 
-	t.Log("a busy node did not answer in time, and another has no replica any more")
+	t.Log("a busy node did not respond in time, and another node no longer has a replica")
 	w.streams[rabbitmq.QueueName{VHost: "/", Name: "q"}] = []rabbitmq.StreamReplica{
 		{Node: r1, Answers: true, Runs: true, Leads: true}, {Node: r2}, {Node: r3, Answers: true},
 	}
@@ -636,8 +657,8 @@ func TestStreamsAreSeenByTheirCounters(t *testing.T) {
 	assert.True(t, q.Replicas[2].Online.Is(false))
 }
 
-func TestStreamsThatNobodyTellsOfAreNotKnown(t *testing.T) {
-	w := three()
+func TestUnreportedStreamReplicasAreUnknown(t *testing.T) {
+	w := threeNodes()
 	info := quorum()
 	info.Type = "stream"
 	w.queues = []rabbitmq.Queue{info}
@@ -649,7 +670,7 @@ func TestStreamsThatNobodyTellsOfAreNotKnown(t *testing.T) {
 	assert.True(t, q.Replicas[2].Online.Is(false), "its node is down")
 }
 
-func TestHowManyReplicasAQueueWants(t *testing.T) {
+func TestRequestedReplicas(t *testing.T) {
 	for want, info := range map[int]rabbitmq.Queue{
 		0: {},
 		5: {Policy: map[string]any{"target-group-size": 5.0},
@@ -661,26 +682,26 @@ func TestHowManyReplicasAQueueWants(t *testing.T) {
 	}
 }
 
-func TestAgainLooksAtOneQueueAndTheNodes(t *testing.T) {
-	w := three()
+func TestRefreshObservesNodesAndOneQueue(t *testing.T) {
+	w := threeNodes()
 	w.queues = []rabbitmq.Queue{quorum()}
 	w.statuses = [][]rabbitmq.Replica{{member(r1, "leader", "voter", 9, 9),
 		member(r2, "follower", "voter", 9, 9), member(r3, "follower", "voter", 9, 9)}}
 	o := w.observer()
-	v := o.Observe(t.Context())
+	state := o.Observe(t.Context())
 	w.stop(r3)
 	w.queues[0].Members = []string{r1, r2}
-	fresh := o.Refresh(t.Context(), v, v.Queues[0].QueueID)
+	fresh := o.Refresh(t.Context(), state, state.Queues[0].QueueID)
 	assert.Len(t, fresh.Queues[0].Replicas, 2)
-	assert.Equal(t, plan.Down, stateOf3(fresh))
-	assert.Len(t, v.Queues[0].Replicas, 3, "the view before is as it was")
+	assert.Equal(t, plan.Down, thirdNodeState(fresh))
+	assert.Len(t, state.Queues[0].Replicas, 3, "the previous state must not be modified")
 
 	w.queues = nil
-	assert.Empty(t, o.Refresh(t.Context(), v, v.Queues[0].QueueID).Queues, "it was deleted")
+	assert.Empty(t, o.Refresh(t.Context(), state, state.Queues[0].QueueID).Queues, "the queue was deleted")
 }
 
-func TestKhepriIsSeenByItsMetrics(t *testing.T) {
-	w := three()
+func TestKhepriUsesRaftMetrics(t *testing.T) {
+	w := threeNodes()
 	w.raft = map[string]rabbitmq.RaftGroups{
 		r1: {Khepri: &rabbitmq.RaftGroup{Stored: 9, CommitIndex: 9}},
 		r2: {Khepri: &rabbitmq.RaftGroup{Stored: 9, CommitIndex: 8}},
@@ -692,15 +713,15 @@ func TestKhepriIsSeenByItsMetrics(t *testing.T) {
 	assert.True(t, m.Group.Replicas[2].CaughtUp.Is(false))
 }
 
-func TestANodeThatServesAndTakesNoPeersIsUnreachable(t *testing.T) {
-	w := three()
+func TestNodeWithClosedDistributionPortIsUnreachable(t *testing.T) {
+	w := threeNodes()
 	w.vms[r3] = false
-	v := w.observer().Observe(t.Context())
-	assert.False(t, v.Nodes[0].Unreachable)
-	assert.True(t, v.Nodes[2].Unreachable)
+	state := w.observer().Observe(t.Context())
+	assert.False(t, state.Nodes[0].Unreachable)
+	assert.True(t, state.Nodes[2].Unreachable)
 }
 
-// probes are what an operator finds of the nodes.
+// probes returns the probes that the warren command would pass to FromOutside.
 func (w *world) probes(t *testing.T) (probes []Probe) {
 	for _, name := range []string{r1, r2, r3} {
 		p := Probe{Name: plan.NodeName(name), VM: w.vms[name], AMQP: w.listens[name]}
@@ -716,10 +737,10 @@ func (w *world) probes(t *testing.T) (probes []Probe) {
 	return probes
 }
 
-func TestAnOperatorSeesWhatAnAgentSees(t *testing.T) {
+func TestFromOutsideMatchesObserver(t *testing.T) {
 	yes := true
 	for name, change := range map[string]func(*world){
-		"all is well":        func(*world) {},
+		"healthy":            func(*world) {},
 		"a node has stopped": func(w *world) { w.stop(r3) },
 		"a node is drained": func(w *world) {
 			w.agents[r3] = peer.Status{Node: &peer.Node{Data: true, ClusterID: "id-1", Version: "4.3.6"}}
@@ -728,13 +749,13 @@ func TestAnOperatorSeesWhatAnAgentSees(t *testing.T) {
 		},
 		"a node is in a cluster of its own": func(w *world) { w.cluster[r3], w.members = "id-2", w.members[:2] },
 	} {
-		w := three()
+		w := threeNodes()
 		w.queues = []rabbitmq.Queue{quorum()}
 		w.statuses = [][]rabbitmq.Replica{{member(r1, "leader", "voter", 9, 9),
 			member(r2, "follower", "voter", 9, 9)}}
 		change(w)
 		inside := w.observer().Observe(t.Context())
-		w.noVHosts = true // an operator is given no permissions
+		w.grantFails = true // FromOutside must not try to grant permissions.
 		outside, err := FromOutside(t.Context(), w, w.probes(t), Full)
 		require.NoError(t, err, name)
 		assert.Equal(t, inside.Nodes, outside.Nodes, name)
@@ -743,17 +764,18 @@ func TestAnOperatorSeesWhatAnAgentSees(t *testing.T) {
 	}
 }
 
-func TestAQuickObservationTakesStreamsFromTheList(t *testing.T) {
-	w := three()
+func TestQuickObservationUsesListedStreams(t *testing.T) {
+	w := threeNodes()
 	stream := quorum()
-	stream.Type, stream.Online = "stream", []string{r1, r2}
+	stream.Type = "stream"
+	stream.Online = []string{r1, r2}
 	w.queues = []rabbitmq.Queue{stream}
 	queues, err := Queues(t.Context(), w, r1)
 	require.NoError(t, err)
 	assert.Equal(t, []plan.NodeName{r3}, queues[0].Offline())
 	assert.Zero(t, w.commands)
 
-	t.Log("unless that does not tell who leads them")
+	t.Log("a tool is used if the list does not include the leader")
 	w.queues[0].Leader = ""
 	_, err = Queues(t.Context(), w, r1)
 	require.NoError(t, err)

@@ -13,22 +13,22 @@ import (
 )
 
 const (
-	// lostAfter is how long a replica must have been missing, while its node served without a break, before
-	// it counts as lost. One that crashed is restarted within seconds. One that still reads its log is not
-	// missing.
+	// lostAfter is how long a replica must be missing, while its node is continuously serving, before it
+	// counts as lost. A crashed replica is restarted within seconds, and a replica that is still reading its
+	// log does not count as missing.
 	lostAfter = 30 * time.Second
-	// bootAfter is how long a node may answer at its distribution port only. Then a command-line tool asks
-	// whether it is booting.
-	bootAfter = 10 * time.Second
-	// askPause is the shortest time between two such questions. A command-line tool starts an Erlang VM, and
-	// every agent of the stack asks. So where an answer takes long, the pause is askShare times as long: the
-	// questions must not slow down the boot that they wait for.
-	askPause, askShare = 10 * time.Second, 10
-	// longestAskPause bounds it, for a question that took long only because a node froze.
-	longestAskPause = 2 * time.Minute
+	// bootGracePeriod is how long a node may respond only on its distribution port before a command-line tool
+	// is used to check whether it is booting.
+	bootGracePeriod = 10 * time.Second
+	// minToolPause is the shortest time between two such checks. Each check starts an Erlang VM, and every
+	// agent in the stack makes them. To avoid slowing down the boot, the pause after a slow check is
+	// toolPauseFactor times the duration of that check.
+	minToolPause, toolPauseFactor = 10 * time.Second, 10
+	// maxToolPause limits that pause, in case a check was only slow because a node was frozen.
+	maxToolPause = 2 * time.Minute
 )
 
-// RabbitMQ is what the observer asks of RabbitMQ; [rabbitmq.Client] answers.
+// RabbitMQ contains the queries that the observer makes. [rabbitmq.Client] implements it.
 type RabbitMQ interface {
 	Identity(ctx context.Context, node string) (rabbitmq.Identity, error)
 	Listens(ctx context.Context, node string, port int) bool
@@ -54,35 +54,39 @@ type RabbitMQ interface {
 	SelfReport(ctx context.Context, node string) (rabbitmq.SelfReport, error)
 }
 
-// Peers report the state of the nodes' agents. [peer.Client] does that.
+// Peers queries the status of the nodes' agents. [peer.Client] implements it.
 type Peers interface {
 	Status(ctx context.Context, host string) (peer.Status, error)
 }
 
-// Observer looks at one cluster repeatedly, because some things only show over time.
+// Observer observes one cluster repeatedly. It keeps state between observations, because some conditions,
+// such as a lost replica, can only be detected over time.
 type Observer struct {
 	rabbit RabbitMQ
 	peers  Peers
 	nodes  []plan.NodeName
 	now    func() time.Time
-	// outside is set if the observer acts for an operator, and not for an agent.
+	// outside is true if the observer runs in the warren command rather than in an agent.
 	outside bool
 
 	mu sync.Mutex
-	// mute is since when a node has answered nothing but its distribution port, askFrom when a tool may ask
-	// it again.
-	mute, askFrom map[plan.NodeName]time.Time
-	state         map[plan.NodeName]plan.NodeState
-	selfReport    map[plan.NodeName]selfReport
-	// closed is since when a node has run without accepting clients.
-	closed map[plan.NodeName]time.Time
-	// serving is since when a node has served, missing since when a replica has been missing on it.
-	serving map[plan.NodeName]time.Time
-	missing map[replicaID]time.Time
-	// leaderless is since when a queue has had no leader although most of its nodes run, elected when the last
-	// of such queues got one.
-	leaderless map[plan.QueueID]time.Time
-	elected    time.Time
+	// silentSince records since when each node has responded only on its distribution port.
+	silentSince map[plan.NodeName]time.Time
+	// nextToolQuery records when a command-line tool may next query each silent node.
+	nextToolQuery map[plan.NodeName]time.Time
+	// silentState caches the state of each silent node between those queries.
+	silentState map[plan.NodeName]plan.NodeState
+	selfReport  map[plan.NodeName]cachedSelfReport
+	// closedSince records since when each node has been running without accepting clients.
+	closedSince map[plan.NodeName]time.Time
+	// servingSince records since when each node has been serving.
+	servingSince map[plan.NodeName]time.Time
+	// missingSince records since when each replica has been missing from a serving node.
+	missingSince map[replicaID]time.Time
+	// leaderlessSince records since when each queue has had no leader although it could elect one.
+	leaderlessSince map[plan.QueueID]time.Time
+	// lastElection is the last time at which one of those queues elected a leader.
+	lastElection time.Time
 }
 
 type replicaID struct {
@@ -90,18 +94,25 @@ type replicaID struct {
 	node  plan.NodeName
 }
 
-// New returns an observer of the cluster of the given nodes, in the stack's order.
+// New returns an observer for the cluster of the given nodes, which must be in the stack's order.
 func New(r RabbitMQ, peers Peers, nodes []plan.NodeName) *Observer {
 	return &Observer{
-		rabbit: r, peers: peers, nodes: nodes, now: time.Now,
-		mute: map[plan.NodeName]time.Time{}, askFrom: map[plan.NodeName]time.Time{},
-		state: map[plan.NodeName]plan.NodeState{}, selfReport: map[plan.NodeName]selfReport{},
-		closed:  map[plan.NodeName]time.Time{},
-		serving: map[plan.NodeName]time.Time{}, missing: map[replicaID]time.Time{},
+		rabbit:        r,
+		peers:         peers,
+		nodes:         nodes,
+		now:           time.Now,
+		silentSince:   map[plan.NodeName]time.Time{},
+		nextToolQuery: map[plan.NodeName]time.Time{},
+		silentState:   map[plan.NodeName]plan.NodeState{},
+		selfReport:    map[plan.NodeName]cachedSelfReport{},
+		closedSince:   map[plan.NodeName]time.Time{},
+		servingSince:  map[plan.NodeName]time.Time{},
+		missingSince:  map[replicaID]time.Time{},
 	}
 }
 
-// Observe looks at the cluster. What could not be learned is unknown in the state; there is no other error.
+// Observe returns the current state of the cluster. It does not return errors: anything that could not be
+// read is marked as unknown in the state.
 func (o *Observer) Observe(ctx context.Context) plan.State {
 	state, source := o.observeNodes(ctx, o.nodes, true)
 	var probes sync.WaitGroup
@@ -117,24 +128,25 @@ func (o *Observer) Observe(ctx context.Context) plan.State {
 	return state
 }
 
-// ObserveNodes looks at the nodes only: the state has no queues, flags or remembered replicas. It uses the
-// management API only if some node does not serve, because RabbitMQ logs each request.
+// ObserveNodes observes only the nodes, so the state contains no queues, feature flags or lost replicas. It
+// only uses the management API if a node is not serving, because RabbitMQ logs every request.
 func (o *Observer) ObserveNodes(ctx context.Context) plan.State {
 	state, _ := o.observeNodes(ctx, o.nodes, false)
 	return state
 }
 
-// observeNodes looks at some nodes, and at the other members of their cluster. source is the node that was
-// asked about the cluster. Without always, it is asked only if some node does not serve.
+// observeNodes observes the given nodes and the other members of their cluster. It also returns the node
+// that it queried for the list of members. Unless alwaysListMembers is true, it only makes that query if a
+// node is not serving.
 func (o *Observer) observeNodes(
-	ctx context.Context, nodes []plan.NodeName, always bool,
+	ctx context.Context, nodes []plan.NodeName, alwaysListMembers bool,
 ) (state plan.State, source plan.NodeName) {
 	all := o.probeAll(ctx, nodes)
 	state.ClusterID = plan.MainCluster(nodesOf(all))
 	var members []rabbitmq.Node
-	serves := func(p *probed) bool { return p.listens() && p.node.ClusterID.Is(state.ClusterID) }
-	if always || slices.ContainsFunc(all, func(p *probed) bool { return !serves(p) }) {
-		source, members = o.source(ctx, state.ClusterID, all)
+	serves := func(p *probedNode) bool { return p.isListening() && p.node.ClusterID.Is(state.ClusterID) }
+	if alwaysListMembers || slices.ContainsFunc(all, func(p *probedNode) bool { return !serves(p) }) {
+		source, members = o.chooseSource(ctx, state.ClusterID, all)
 	}
 	for _, m := range members {
 		if name := plan.NodeName(m.Name); !slices.Contains(nodes, name) {
@@ -146,8 +158,8 @@ func (o *Observer) observeNodes(
 	return state, source
 }
 
-// Refresh looks once more at the nodes of a state and, if queue names one, at that queue; all else is as it
-// was in the state.
+// Refresh returns a copy of state in which the nodes and one queue have been observed again. If queue is
+// the zero value, it observes the whole cluster.
 func (o *Observer) Refresh(ctx context.Context, state plan.State, queue plan.QueueID) plan.State {
 	if queue == (plan.QueueID{}) {
 		return o.Observe(ctx)
@@ -161,6 +173,7 @@ func (o *Observer) Refresh(ctx context.Context, state plan.State, queue plan.Que
 	fresh.ClusterID, fresh.Nodes = latest.ClusterID, latest.Nodes
 	fresh.Queues = slices.Clone(state.Queues)
 	i := slices.IndexFunc(fresh.Queues, func(q plan.Queue) bool { return q.QueueID == queue })
+
 	if source == "" || i < 0 {
 		return fresh
 	}
@@ -169,19 +182,19 @@ func (o *Observer) Refresh(ctx context.Context, state plan.State, queue plan.Que
 	case rabbitmq.IsNotFound(err):
 		fresh.Queues = slices.Delete(fresh.Queues, i, i+1)
 	case err != nil:
-		fresh.Queues[i].Group = plan.Group{} // nothing is known of it
+		fresh.Queues[i].Group = plan.Group{} // The queue's replicas are unknown.
 	default:
 		s := &scan{Observer: o, source: string(source), state: &fresh}
 		if !fresh.HasQuorumQueueAPI() {
 			s.readRaft(ctx)
 		}
-		queues, _ := s.readReplicas(ctx, []rabbitmq.Queue{info}) // the state says what is not known
+		queues, _ := s.readReplicas(ctx, []rabbitmq.Queue{info}) // Failures appear as unknown values.
 		fresh.Queues[i] = queues[0]
 	}
 	return fresh
 }
 
-func nodesOf(all []*probed) []plan.Node {
+func nodesOf(all []*probedNode) []plan.Node {
 	nodes := make([]plan.Node, len(all))
 	for i, p := range all {
 		nodes[i] = p.node
@@ -189,15 +202,15 @@ func nodesOf(all []*probed) []plan.Node {
 	return nodes
 }
 
-// source chooses the node to ask about a cluster: the first that serves and sees most members running, or the
-// one that sees the most. A node that does not listen yet is not asked, because its management API would fail
-// and log an error.
-func (o *Observer) source(
-	ctx context.Context, clusterID string, all []*probed,
+// chooseSource chooses the node to query about a cluster, and returns its list of members. It picks the
+// first node that reports a majority of the members as running, or else the node that reports the most. It
+// skips nodes that are not listening yet, because their management API would fail and log an error.
+func (o *Observer) chooseSource(
+	ctx context.Context, clusterID string, all []*probedNode,
 ) (source plan.NodeName, members []rabbitmq.Node) {
-	most := 0
+	mostRunning := 0
 	for _, p := range all {
-		if !p.node.ClusterID.Is(clusterID) || !p.runs() || !p.listens() && !o.closedForLong(p.node.Name) {
+		if !p.node.ClusterID.Is(clusterID) || !p.isRunning() || !p.isListening() && !o.closedForLong(p.node.Name) {
 			continue
 		}
 		list, err := o.rabbit.Nodes(ctx, string(p.node.Name))
@@ -205,8 +218,10 @@ func (o *Observer) source(
 			continue
 		}
 		n := runningMembers(list)
-		if n > most {
-			most, source, members = n, p.node.Name, list
+		if n > mostRunning {
+			mostRunning = n
+			source = p.node.Name
+			members = list
 		}
 		if 2*n > len(list) {
 			break
@@ -215,13 +230,13 @@ func (o *Observer) source(
 	return source, members
 }
 
-// closedForLong reports whether a node has run for a while without accepting clients, longer than a node
-// needs to start.
+// closedForLong reports whether a node has been running without accepting clients for longer than a normal
+// start takes.
 func (o *Observer) closedForLong(node plan.NodeName) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	since, known := o.closed[node]
-	return known && o.now().Sub(since) >= bootAfter
+	since, known := o.closedSince[node]
+	return known && o.now().Sub(since) >= bootGracePeriod
 }
 
 func runningMembers(members []rabbitmq.Node) int {
@@ -234,9 +249,9 @@ func runningMembers(members []rabbitmq.Node) int {
 	return n
 }
 
-// classify fills in what follows from all nodes together.
+// classify completes each node's state using the cluster's list of members.
 func (o *Observer) classify(
-	ctx context.Context, clusterID string, all []*probed, members []rabbitmq.Node,
+	ctx context.Context, clusterID string, all []*probedNode, members []rabbitmq.Node,
 ) {
 	for _, p := range all {
 		var member *rabbitmq.Node
@@ -249,34 +264,35 @@ func (o *Observer) classify(
 			}
 		}
 		switch {
-		case !p.runs() && o.drainedMute(ctx, p, member), p.runs() && o.drained(ctx, p, member):
+		case !p.isRunning() && o.isSilentNodeDrained(ctx, p, member), p.isRunning() && o.isDrained(ctx, p, member):
 			p.node.State = plan.Maintenance
-		case !p.runs():
-			p.node.State = o.notRunning(ctx, p, member != nil && member.Running)
+		case !p.isRunning():
+			p.node.State = o.silentNodeState(ctx, p, member != nil && member.Running)
 		}
 		if id, known := p.node.ClusterID.Get(); known && id != "" && id != clusterID {
-			o.askOtherCluster(ctx, p)
+			o.queryOtherCluster(ctx, p)
 		} else if member != nil {
 			p.node.Alone = plan.Known(len(members) == 1)
 		}
-		o.note(p)
+		o.updateTimestamps(p)
 	}
 }
 
-// askOtherCluster asks a node that is in another cluster about its own queues. A drained node has closed its
-// listeners, so that only a command-line tool can ask it. That is not done to a node that is just starting.
-func (o *Observer) askOtherCluster(ctx context.Context, p *probed) {
+// queryOtherCluster queries a node that is in another cluster for that cluster's members and queues. A
+// drained node has closed its listeners, so it can only be queried with a command-line tool. The tool is
+// not used on a node that has only just started.
+func (o *Observer) queryOtherCluster(ctx context.Context, p *probedNode) {
 	name := string(p.node.Name)
-	if !p.listens() {
-		if p.VM && (o.closedForLong(p.node.Name) || o.muteForLong(p.node.Name)) {
-			o.askSelfReport(ctx, p)
+	if !p.isListening() {
+		if p.VM && (o.closedForLong(p.node.Name) || o.silentForLong(p.node.Name)) {
+			o.querySelfReport(ctx, p)
 		}
 		return
 	}
-	if own, err := o.rabbit.Nodes(ctx, name); err == nil {
-		p.node.Alone = plan.Known(len(own) == 1)
-		i := slices.IndexFunc(own, func(m rabbitmq.Node) bool { return m.Name == name })
-		if i >= 0 && o.drained(ctx, p, &own[i]) {
+	if members, err := o.rabbit.Nodes(ctx, name); err == nil {
+		p.node.Alone = plan.Known(len(members) == 1)
+		i := slices.IndexFunc(members, func(m rabbitmq.Node) bool { return m.Name == name })
+		if i >= 0 && o.isDrained(ctx, p, &members[i]) {
 			p.node.State = plan.Maintenance
 		}
 	}
@@ -285,16 +301,17 @@ func (o *Observer) askOtherCluster(ctx context.Context, p *probed) {
 	}
 }
 
-// askSelfReport asks a node that is in another cluster and has closed its listeners, but not at every look.
-// Its answer stays valid, because nobody can add a queue to a drained node.
-func (o *Observer) askSelfReport(ctx context.Context, p *probed) {
+// querySelfReport uses a command-line tool to query a node that is in another cluster and has closed its
+// listeners. The result is cached for a while. It stays valid, because no client can add a queue to a
+// drained node.
+func (o *Observer) querySelfReport(ctx context.Context, p *probedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	last := o.selfReport[p.node.Name]
 	if now := o.now(); !now.Before(last.until) {
-		answer, err := o.rabbit.SelfReport(ctx, string(p.node.Name))
-		answered := o.now()
-		last = selfReport{answer, err == nil, answered.Add(pauseAfter(answered.Sub(now)))}
+		report, err := o.rabbit.SelfReport(ctx, string(p.node.Name))
+		finished := o.now()
+		last = cachedSelfReport{report, err == nil, finished.Add(toolPause(finished.Sub(now)))}
 		o.selfReport[p.node.Name] = last
 	}
 	if last.known && last.Drained {
@@ -303,114 +320,120 @@ func (o *Observer) askSelfReport(ctx context.Context, p *probed) {
 	}
 }
 
-// pauseAfter is how long not to ask again, by how long the answer took.
-func pauseAfter(took time.Duration) time.Duration {
-	return max(askPause, min(askShare*took, longestAskPause))
+// toolPause returns how long to wait before the next query with a command-line tool, given how long the
+// last query took.
+func toolPause(elapsed time.Duration) time.Duration {
+	return max(minToolPause, min(toolPauseFactor*elapsed, maxToolPause))
 }
 
-// selfReport is the last answer of such a node, and when it may be asked again.
-type selfReport struct {
+// cachedSelfReport is a node's last self-report, together with the time at which the node may be queried
+// again.
+type cachedSelfReport struct {
 	rabbitmq.SelfReport
 	known bool
 	until time.Time
 }
 
-// drained reports whether a running node is in maintenance mode. When that begins, the node still listens for
-// a moment.
-func (o *Observer) drained(ctx context.Context, p *probed, member *rabbitmq.Node) bool {
+// isDrained reports whether a running node is in maintenance mode. A node keeps listening for a moment
+// after it has entered maintenance mode.
+func (o *Observer) isDrained(ctx context.Context, p *probedNode, member *rabbitmq.Node) bool {
 	switch {
 	case member != nil && member.BeingDrained != nil:
 		return *member.BeingDrained
-	case p.listens() || !o.closedForLong(p.node.Name):
+	case p.isListening() || !o.closedForLong(p.node.Name):
 		return false
-	default: // before 3.11
+	default: // Before 3.11, the management API does not report maintenance mode.
 		drained, err := o.rabbit.InMaintenance(ctx, string(p.node.Name))
 		return err == nil && drained
 	}
 }
 
-// drainedMute reports whether a node that does not answer is in maintenance mode. Such a node closes all its
-// listeners, also that of its metrics. So the other nodes are asked.
-func (o *Observer) drainedMute(ctx context.Context, p *probed, member *rabbitmq.Node) bool {
+// isSilentNodeDrained reports whether a node that does not respond is in maintenance mode. A drained node
+// closes all its listeners, including the metrics listener, so this relies on what the other nodes report.
+func (o *Observer) isSilentNodeDrained(ctx context.Context, p *probedNode, member *rabbitmq.Node) bool {
 	switch {
 	case !p.VM || member == nil || !member.Running:
 		return false
 	case member.BeingDrained != nil && *member.BeingDrained:
 		return true
-	case !o.muteForLong(p.node.Name):
+	case !o.silentForLong(p.node.Name):
 		return false
-	case member.BeingDrained != nil && (p.booting() || o.rabbit.Listens(ctx, member.Name, topology.AMQPPort)):
+	case member.BeingDrained != nil && (p.isBooting() || o.rabbit.Listens(ctx, member.Name, topology.AMQPPort)):
 		return false
-	default: // before 3.11, or the drain has failed to mark it
+	default: // This is a version before 3.11, or the drain failed to mark the node.
 		drained, err := o.rabbit.InMaintenance(ctx, string(p.node.Name))
 		return err == nil && drained
 	}
 }
 
-// muteForLong reports whether a node has answered nothing but its distribution port for some time.
-func (o *Observer) muteForLong(node plan.NodeName) bool {
+// silentForLong reports whether a node has responded only on its distribution port for at least
+// bootGracePeriod.
+func (o *Observer) silentForLong(node plan.NodeName) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	since, known := o.mute[node]
-	return known && o.now().Sub(since) >= bootAfter
+	since, known := o.silentSince[node]
+	return known && o.now().Sub(since) >= bootGracePeriod
 }
 
-// notRunning is the state of a node that does not say which cluster it is in.
-func (o *Observer) notRunning(ctx context.Context, p *probed, counted bool) plan.NodeState {
+// silentNodeState returns the state of a node that did not report which cluster it is in. listedAsRunning
+// is true if another member reports the node as running.
+func (o *Observer) silentNodeState(ctx context.Context, p *probedNode, listedAsRunning bool) plan.NodeState {
 	name := p.node.Name
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if !p.VM {
-		delete(o.mute, name)
-		if counted {
+		delete(o.silentSince, name)
+		if listedAsRunning {
 			return plan.StateUnknown
 		}
 		return plan.Down
 	}
 	now := o.now()
-	if _, known := o.mute[name]; !known {
-		o.mute[name], o.state[name] = now, plan.Starting
-		delete(o.askFrom, name)
+	if _, known := o.silentSince[name]; !known {
+		o.silentSince[name] = now
+		o.silentState[name] = plan.Starting
+		delete(o.nextToolQuery, name)
 	}
-	if counted && !p.booting() { // it may serve, and only its metrics do not answer
+	if listedAsRunning && !p.isBooting() { // The node may be serving while only its metrics are unavailable.
 		return plan.StateUnknown
 	}
-	if p.booting() {
-		o.state[name] = plan.Starting
-	} else if now.Sub(o.mute[name]) >= bootAfter && !now.Before(o.askFrom[name]) {
+	if p.isBooting() {
+		o.silentState[name] = plan.Starting
+	} else if now.Sub(o.silentSince[name]) >= bootGracePeriod && !now.Before(o.nextToolQuery[name]) {
 		app, err := o.rabbit.AppState(ctx, string(name))
-		answered := o.now()
-		o.askFrom[name] = answered.Add(pauseAfter(answered.Sub(now)))
+		finished := o.now()
+		o.nextToolQuery[name] = finished.Add(toolPause(finished.Sub(now)))
 		switch {
 		case err != nil:
-			o.state[name] = plan.StateUnknown
+			o.silentState[name] = plan.StateUnknown
 		case app == rabbitmq.AppStopped:
-			o.state[name] = plan.AppStopped
+			o.silentState[name] = plan.AppStopped
 		default:
-			o.state[name] = plan.Starting
+			o.silentState[name] = plan.Starting
 		}
 	}
-	return o.state[name]
+	return o.silentState[name]
 }
 
-// note remembers since when a node has served.
-func (o *Observer) note(p *probed) {
+// updateTimestamps records since when a node has been serving or not accepting clients, and drops cached
+// results that are out of date.
+func (o *Observer) updateTimestamps(p *probedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if p.runs() {
-		delete(o.mute, p.node.Name)
+	if p.isRunning() {
+		delete(o.silentSince, p.node.Name)
 	}
-	if p.listens() || !p.VM {
+	if p.isListening() || !p.VM {
 		delete(o.selfReport, p.node.Name)
 	}
-	if _, known := o.closed[p.node.Name]; !p.runs() || p.listens() {
-		delete(o.closed, p.node.Name)
+	if _, known := o.closedSince[p.node.Name]; !p.isRunning() || p.isListening() {
+		delete(o.closedSince, p.node.Name)
 	} else if !known {
-		o.closed[p.node.Name] = o.now()
+		o.closedSince[p.node.Name] = o.now()
 	}
 	if p.node.State != plan.Serving || p.WithoutQueues() {
-		delete(o.serving, p.node.Name)
-	} else if _, known := o.serving[p.node.Name]; !known {
-		o.serving[p.node.Name] = o.now()
+		delete(o.servingSince, p.node.Name)
+	} else if _, known := o.servingSince[p.node.Name]; !known {
+		o.servingSince[p.node.Name] = o.now()
 	}
 }

@@ -14,51 +14,54 @@ import (
 	"warren/internal/rabbitmq"
 )
 
-// Detail says how closely [FromOutside] observes.
+// Detail selects how thoroughly [FromOutside] observes a cluster.
 type Detail int
 
 const (
-	// Quick is for those who observe repeatedly. Where only a command-line tool could tell whether replicas
-	// have caught up, that stays unknown.
+	// Quick is for callers that observe repeatedly. If only a command-line tool could determine whether
+	// replicas have caught up, that is left unknown.
 	Quick Detail = iota
-	// Full has all that the planner needs to decide about members and replicas.
+	// Full includes everything that the planner needs to make decisions about members and replicas.
 	Full
 )
 
-// ErrNoNodeAnswers says that no node's management API could be used.
+// ErrNoNodeAnswers is returned if the management API could not be used on any node.
 var ErrNoNodeAnswers = errors.New("no node answers")
 
-// FromOutside observes a cluster once, for an operator who has probed the stack's nodes and asked them for
-// their members. It changes nothing in the cluster. The error says why the state has no queues.
+// FromOutside observes a cluster once, from outside the stack's network. The caller must already have
+// probed the stack's nodes and queried their members. FromOutside changes nothing in the cluster. If it
+// returns an error, the state is still valid but contains no queues.
 func FromOutside(ctx context.Context, r RabbitMQ, probes []Probe, detail Detail) (plan.State, error) {
 	o := newOutside(r)
-	all := make([]*probed, len(probes))
+	all := make([]*probedNode, len(probes))
 	for i, p := range probes {
 		all[i] = interpret(p)
 	}
 	state := plan.State{ClusterID: plan.MainCluster(nodesOf(all))}
 
-	// The answers are the same whichever node is asked, as long as the nodes see each other. Ask first one whose
-	// members most others agree with, because a node that was forgotten does not know that. Of these, ask first
-	// the one that sees most members running.
-	sources := slices.DeleteFunc(slices.Clone(all), func(p *probed) bool {
-		return !p.runs() || state.ClusterID != "" && !p.node.ClusterID.Is(state.ClusterID)
+	// All nodes give the same results as long as they are connected to each other. Prefer a node whose list of
+	// members matches that of most other nodes, because a node that was removed from the cluster is not aware
+	// of it. Among those, prefer the node that reports the most running members.
+	sources := slices.DeleteFunc(slices.Clone(all), func(p *probedNode) bool {
+		return !p.isRunning() || state.ClusterID != "" && !p.node.ClusterID.Is(state.ClusterID)
 	})
-	slices.SortStableFunc(sources, func(a, b *probed) int {
-		return cmp.Or(agreeing(probes, b.Members)-agreeing(probes, a.Members),
+	slices.SortStableFunc(sources, func(a, b *probedNode) int {
+		return cmp.Or(countAgreeing(probes, b.Members)-countAgreeing(probes, a.Members),
 			runningMembers(b.Members)-runningMembers(a.Members))
 	})
 	var members []rabbitmq.Node
 	if len(sources) > 0 {
 		members = sources[0].Members
 	}
+
 	for _, m := range members {
 		p := Probe{Name: plan.NodeName(m.Name)}
 		if slices.ContainsFunc(probes, func(known Probe) bool { return known.Name == p.Name }) {
 			continue
 		}
-		if m.Running { // a member that is not the stack's can't be probed, so its peers' word counts
-			p.VM, p.AMQP, p.Identity = true, true, &rabbitmq.Identity{ClusterID: state.ClusterID}
+		if m.Running { // A member outside the stack cannot be probed, so rely on what its peers report.
+			p.VM, p.AMQP = true, true
+			p.Identity = &rabbitmq.Identity{ClusterID: state.ClusterID}
 		}
 		all = append(all, interpret(p))
 	}
@@ -68,10 +71,12 @@ func FromOutside(ctx context.Context, r RabbitMQ, probes []Probe, detail Detail)
 	err := ErrNoNodeAnswers
 	for _, source := range sources {
 		s := &scan{Observer: o, source: string(source.Name), state: &state, quick: detail == Quick}
-		if state.Queues, err = s.countedQueues(ctx); err != nil {
+		state.Queues, err = s.queuesWithCounts(ctx)
+		if err != nil {
 			continue
 		}
-		if state.QueuesKnown = true; detail == Full {
+		state.QueuesKnown = true
+		if detail == Full {
 			s.readAlarms(ctx)
 			s.readLost(ctx)
 		}
@@ -80,8 +85,8 @@ func FromOutside(ctx context.Context, r RabbitMQ, probes []Probe, detail Detail)
 	return state, err
 }
 
-// agreeing counts the nodes that name the same members.
-func agreeing(probes []Probe, members []rabbitmq.Node) int {
+// countAgreeing returns the number of nodes that report the given set of members.
+func countAgreeing(probes []Probe, members []rabbitmq.Node) int {
 	names := func(nodes []rabbitmq.Node) map[string]bool {
 		set := map[string]bool{}
 		for _, n := range nodes {
@@ -98,12 +103,13 @@ func agreeing(probes []Probe, members []rabbitmq.Node) int {
 	return n
 }
 
-// Queues returns the queues of a cluster as [FromOutside] does when it is quick, by one node.
+// Queues returns the queues of a cluster as seen by one node, with the same detail as [FromOutside] with
+// [Quick].
 func Queues(ctx context.Context, r RabbitMQ, node string) ([]plan.Queue, error) {
-	return quickScan(r, node).countedQueues(ctx)
+	return quickScan(r, node).queuesWithCounts(ctx)
 }
 
-// Queue returns one of them, without its messages and consumers.
+// Queue is like [Queues] for a single queue, but does not count its messages and consumers.
 func Queue(ctx context.Context, r RabbitMQ, node string, id plan.QueueID) (plan.Queue, error) {
 	info, err := r.Queue(ctx, node, rabbitmq.QueueName(id))
 	if err != nil {
@@ -123,39 +129,40 @@ func quickScan(r RabbitMQ, node string) *scan {
 	return &scan{Observer: newOutside(r), source: node, state: &plan.State{}, quick: true}
 }
 
-// ManyCounted is from how many queues on their messages and replicas are asked for all at once. That takes an
-// Erlang VM for a command-line tool, which costs as much as asking for so many queues one by one. Tests
-// change it.
+// BulkQueryThreshold is the number of queues from which their messages and replicas are queried in a single
+// call. That call starts an Erlang VM for a command-line tool, which costs about as much as querying this
+// many queues individually. It is a variable so that tests can change it.
 var ManyCounted = 100
 
-// countedQueues returns all queues but exclusive ones, with their messages and consumers, sorted by virtual
-// host and name. Messages are not known of queues that do not run.
-func (s *scan) countedQueues(ctx context.Context) ([]plan.Queue, error) {
+// queuesWithCounts returns all non-exclusive queues with their message and consumer counts, sorted by
+// virtual host and name. The message count of a queue that is not running is unknown.
+func (s *scan) queuesWithCounts(ctx context.Context) ([]plan.Queue, error) {
 	var listed []rabbitmq.Queue
 	var messages, consumers map[rabbitmq.QueueName]int
-	var asking errgroup.Group
-	asking.Go(func() (err error) {
+	var requests errgroup.Group
+	requests.Go(func() (err error) {
 		listed, err = s.listQueues(ctx, s.source)
 		return err
 	})
-	asking.Go(func() error {
+	requests.Go(func() error {
 		count, err := s.rabbit.CountQueues(ctx, s.source)
 		if count < ManyCounted && !errors.Is(err, context.DeadlineExceeded) {
 			messages, err = s.rabbit.Messages(ctx, s.source)
 			return err
 		}
-		// If this fails, they are not asked one by one instead: the usual reason is a node that is too busy to
-		// answer, and thousands of requests would keep it so.
+		// If this call fails, do not fall back to individual requests. The usual cause is a node that is too busy
+		// to respond, and thousands of requests would keep it busy.
 		s.groups, messages, err = s.rabbit.QuorumGroups(ctx, s.source)
 		return err
 	})
-	asking.Go(func() error {
-		consumers, _ = s.rabbit.Consumers(ctx, s.source) // else they are not known
+	requests.Go(func() error {
+		consumers, _ = s.rabbit.Consumers(ctx, s.source) // On failure, the consumer counts are unknown.
 		return nil
 	})
-	if err := asking.Wait(); err != nil {
-		return nil, fmt.Errorf("list queues on %s: %w", plan.NodeName(s.source).Host(), err)
+	if err := requests.Wait(); err != nil {
+		return nil, fmt.Errorf("listing the queues on %s: %w", plan.NodeName(s.source).Host(), err)
 	}
+
 	listed = slices.DeleteFunc(listed, func(q rabbitmq.Queue) bool { return q.Exclusive })
 	slices.SortFunc(listed, func(a, b rabbitmq.Queue) int {
 		return cmp.Or(cmp.Compare(a.VHost, b.VHost), cmp.Compare(a.Name, b.Name))
@@ -164,9 +171,10 @@ func (s *scan) countedQueues(ctx context.Context) ([]plan.Queue, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for i, info := range listed {
 		// A new queue has not reported any messages yet.
-		if n, told := messages[info.FullName()]; told || s.groups != nil && info.State.Runs() {
+		if n, reported := messages[info.FullName()]; reported || s.groups != nil && info.State.Runs() {
 			queues[i].Messages = plan.Known(n)
 		}
 		if consumers != nil {

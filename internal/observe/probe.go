@@ -11,61 +11,66 @@ import (
 	"warren/topology"
 )
 
-// frozenAfter is how much longer a node may take to answer once its agent has not. The agent answers from
-// memory. If both are silent, their container is frozen or cut off, and every look would wait for it.
+// frozenAfter is how much longer a probe waits for a node after its agent has failed to respond. The agent
+// responds from memory, so if both are silent, the container is frozen or partitioned. Without this limit,
+// every observation would wait for the full timeout.
 const frozenAfter = 5 * time.Second
 
-// Probe is what a node shows of itself.
+// Probe is the result of probing a single node.
 type Probe struct {
 	Name plan.NodeName
-	// VM reports whether the node's Erlang virtual machine runs, and AMQP whether it listens for clients.
+	// VM is true if the node's Erlang VM is running, and AMQP is true if the node is listening for clients.
 	VM, AMQP bool
-	// Identity is nil unless RabbitMQ runs on the node and has answered.
+	// Identity is nil unless RabbitMQ is running on the node and has responded.
 	Identity *rabbitmq.Identity
-	// Members are those of the node's cluster, if it was asked for them.
+	// Members lists the members of the node's cluster, if they were queried.
 	Members []rabbitmq.Node
-	// Agent is the answer of the node's agent, if it gave one.
+	// Agent is the status of the node's agent, or nil if the agent did not respond.
 	Agent *peer.Status
 }
 
-// WithoutQueues reports whether the node's agent says that all its replicas have ended. They have their data,
-// and a restart of the node brings them back.
+// QueuesStopped reports whether, according to the node's agent, all replicas on the node have stopped. They
+// still have their data, and restarting the node brings them back.
 func (p Probe) WithoutQueues() bool {
 	return p.Agent != nil && p.Agent.Node != nil && p.Agent.Node.WithoutQueues
 }
 
-// booting reports whether the node's agent says that RabbitMQ was started and has not come up since.
-func (p Probe) booting() bool { return p.Agent != nil && p.Agent.Node != nil && p.Agent.Node.Booting }
+// isBooting reports whether, according to the node's agent, RabbitMQ has been started but has not finished
+// booting.
+func (p Probe) isBooting() bool { return p.Agent != nil && p.Agent.Node != nil && p.Agent.Node.Booting }
 
-// runs reports whether the node has told which cluster it is in.
-func (p Probe) runs() bool { return p.Identity != nil }
+// isRunning reports whether the node has reported which cluster it is in.
+func (p Probe) isRunning() bool { return p.Identity != nil }
 
-// listens reports whether it accepts AMQP clients as well.
-func (p Probe) listens() bool { return p.runs() && p.AMQP }
+// isListening reports whether the node is running and accepting AMQP clients.
+func (p Probe) isListening() bool { return p.isRunning() && p.AMQP }
 
-// probed is a node with what is known of it so far.
-type probed struct {
+// probedNode is a probe together with the node state that has been derived so far.
+type probedNode struct {
 	Probe
 	node plan.Node
 }
 
-// interpret works out what follows from a probe alone.
-func interpret(p Probe) *probed {
+// interpret derives as much of a node's state as possible from its probe alone.
+func interpret(p Probe) *probedNode {
 	n := plan.Node{Name: p.Name}
 	var id rabbitmq.Identity
 	if p.Agent != nil {
 		n.Stopping = p.Agent.Phase == peer.Stopping
 		if volume := p.Agent.Node; volume != nil {
-			n.Data, id.Version = plan.Known(volume.Data), volume.Version
+			n.Data = plan.Known(volume.Data)
+			id.Version = volume.Version
 			if !volume.Data || volume.ClusterID != "" {
 				n.ClusterID = plan.Known(volume.ClusterID)
 			}
 		}
 	}
-	if p.runs() {
+	if p.isRunning() {
 		id = *p.Identity
-		n.Data, n.ClusterID, n.State = plan.Known(true), plan.Known(id.ClusterID), plan.Starting
-		if p.AMQP { // a node's listeners come last
+		n.Data = plan.Known(true)
+		n.ClusterID = plan.Known(id.ClusterID)
+		n.State = plan.Starting
+		if p.AMQP { // A node opens its listeners at the end of its boot.
 			n.State = plan.Serving
 		}
 	}
@@ -75,57 +80,63 @@ func interpret(p Probe) *probed {
 	if p.Members != nil {
 		n.Alone = plan.Known(len(p.Members) == 1)
 	}
-	return &probed{p, n}
+	return &probedNode{p, n}
 }
 
-// probeAll probes some nodes, all at the same time.
-func (o *Observer) probeAll(ctx context.Context, nodes []plan.NodeName) []*probed {
-	all := make([]*probed, len(nodes))
-	var probing sync.WaitGroup
+// probeAll probes the given nodes concurrently.
+func (o *Observer) probeAll(ctx context.Context, nodes []plan.NodeName) []*probedNode {
+	all := make([]*probedNode, len(nodes))
+	var wg sync.WaitGroup
 	for i, name := range nodes {
-		probing.Go(func() { all[i] = interpret(o.probe(ctx, name)) })
+		wg.Go(func() { all[i] = interpret(o.probe(ctx, name)) })
 	}
-	probing.Wait()
+	wg.Wait()
 	return all
 }
 
-// probe asks a node and its agent at the same time: one on a host that is off lets everybody wait.
+// probe queries a node and its agent concurrently, because both requests have to time out if the host is
+// off.
 func (o *Observer) probe(ctx context.Context, name plan.NodeName) Probe {
 	p := Probe{Name: name}
 	var agent sync.WaitGroup
-	asking, giveUp := context.WithCancel(ctx)
-	defer giveUp()
+	identifyCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	agent.Go(func() {
-		if status, err := o.peers.Status(ctx, name.Host()); err == nil {
-			p.Agent = &status
-		} else {
-			time.AfterFunc(frozenAfter, giveUp)
+		status, err := o.peers.Status(ctx, name.Host())
+		if err != nil {
+			time.AfterFunc(frozenAfter, cancel)
+			return
 		}
+		p.Agent = &status
 	})
-	id, vm, err := o.identify(asking, string(name))
+	id, vm, err := o.identify(identifyCtx, string(name))
 	agent.Wait()
-	if p.VM = vm; err == nil {
-		p.Identity, p.AMQP = &id, o.rabbit.Listens(ctx, string(name), topology.AMQPPort)
+
+	p.VM = vm
+	if err == nil {
+		p.Identity = &id
+		p.AMQP = o.rabbit.Listens(ctx, string(name), topology.AMQPPort)
 	}
 	return p
 }
 
-// identify asks a node which cluster it is in. vm reports whether its Erlang virtual machine runs. Where a
-// node answers late or never, that is found out meanwhile.
+// identify queries which cluster a node is in. The result vm reports whether the node's Erlang VM is
+// running. If the node is slow to respond, the VM is checked in parallel.
 func (o *Observer) identify(ctx context.Context, name string) (id rabbitmq.Identity, vm bool, err error) {
-	const late = time.Second
-	// The probe has a limit of its own. If it were cut short, a node that runs would count as down.
+	const slowAfter = time.Second
+	// The port check has its own timeout. If ctx cancelled it, a running node would be reported as down.
 	listens := func() bool {
 		return o.rabbit.Listens(context.WithoutCancel(ctx), name, topology.DistributionPort)
 	}
-	answer := make(chan bool, 1)
-	probe := time.AfterFunc(late, func() { answer <- listens() })
+	vmRunning := make(chan bool, 1)
+	timer := time.AfterFunc(slowAfter, func() { vmRunning <- listens() })
 	id, err = o.rabbit.Identity(ctx, name)
-	switch begun := !probe.Stop(); {
+	checkStarted := !timer.Stop()
+	switch {
 	case err == nil:
 		return id, true, nil
-	case begun:
-		return id, <-answer, err
+	case checkStarted:
+		return id, <-vmRunning, err
 	default:
 		return id, listens(), err
 	}

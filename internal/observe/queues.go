@@ -12,7 +12,7 @@ import (
 	"warren/internal/rabbitmq"
 )
 
-// readCluster fills in what a running member says of its cluster.
+// readCluster fills in the cluster-wide parts of the state by querying a running member.
 func (o *Observer) readCluster(ctx context.Context, source plan.NodeName, state *plan.State) {
 	s := &scan{Observer: o, source: string(source), state: state}
 	s.readAlarms(ctx)
@@ -33,24 +33,24 @@ func (o *Observer) readCluster(ctx context.Context, source plan.NodeName, state 
 	s.readRaft(ctx)
 	s.readMetadata(ctx)
 	if listed, err := o.listQueues(ctx, s.source); err == nil {
-		state.Queues, _ = s.readReplicas(ctx, listed) // the state says what is not known
+		state.Queues, _ = s.readReplicas(ctx, listed) // Failures appear as unknown values.
 		state.QueuesKnown = true
 	}
-	o.noteElections(state)
-	o.forgetMissing(state)
+	o.markElections(state)
+	o.pruneMissing(state)
 }
 
-// scan is one reading of a cluster, by one of its nodes.
+// scan is a single pass over a cluster's state, made through the node source.
 type scan struct {
 	*Observer
 	source string
 	state  *plan.State
-	// quick is set if no command-line tool is to be started for what a list of queues tells well enough.
+	// quick avoids command-line tools wherever the list of queues gives an adequate result.
 	quick bool
-	// raft are the Raft members that run, by node; a node that did not answer is not in it. It is nil if the
-	// nodes' metrics were not read.
+	// raft contains the running Raft members of each node that responded. It is nil if the nodes' metrics were
+	// not read.
 	raft map[plan.NodeName]rabbitmq.RaftGroups
-	// groups are the members of all quorum queues, if they were asked for beforehand.
+	// groups contains the members of all quorum queues, if they have already been queried in bulk.
 	groups map[rabbitmq.QueueName]rabbitmq.Group
 }
 
@@ -74,7 +74,7 @@ func (s *scan) readLost(ctx context.Context) {
 	}
 }
 
-// readRaft asks every running member which Raft members run on it.
+// readRaft queries each running node for the Raft members that are running on it.
 func (s *scan) readRaft(ctx context.Context) {
 	s.raft = map[plan.NodeName]rabbitmq.RaftGroups{}
 	for _, n := range s.state.Nodes {
@@ -87,8 +87,9 @@ func (s *scan) readRaft(ctx context.Context) {
 	}
 }
 
-// readMetadata fills in the metadata store. Khepri's members are all members of the cluster, and voters: a
-// node that joins has the store before it boots. Which of them leads it is not told.
+// readMetadata fills in the state of the metadata store. Every member of the cluster is a voter in Khepri,
+// because a joining node copies the store before it boots. The metrics do not show which member is the
+// leader.
 func (s *scan) readMetadata(ctx context.Context) {
 	committed := rabbitmq.Index(-1)
 	for _, groups := range s.raft {
@@ -106,25 +107,26 @@ func (s *scan) readMetadata(ctx context.Context) {
 			continue
 		}
 		r := plan.Replica{Node: n.Name, Voter: plan.Known(true)}
-		groups, asked := s.raft[n.Name]
+		groups, responded := s.raft[n.Name]
 		switch {
-		case asked && groups.Khepri != nil:
+		case responded && groups.Khepri != nil:
 			r.Online = plan.Known(true)
 			r.CaughtUp = plan.Known(groups.Khepri.Stored >= committed || s.khepriCaughtUp(ctx, n.Name, committed))
-		case asked, n.State == plan.Down, n.State == plan.AppStopped:
+		case responded, n.State == plan.Down, n.State == plan.AppStopped:
 			r.Online, r.CaughtUp = plan.Known(false), plan.Known(false)
 		}
 		s.state.Metadata.Group.Replicas = append(s.state.Metadata.Group.Replicas, r)
 	}
 }
 
-// khepriCaughtUp looks once more at a node that lagged: it was asked earlier than the one that was ahead.
+// khepriCaughtUp queries a node again that appeared to lag. It may only have been queried earlier than the
+// node that was ahead.
 func (s *scan) khepriCaughtUp(ctx context.Context, node plan.NodeName, committed rabbitmq.Index) bool {
 	groups, err := s.rabbit.Raft(ctx, string(node))
 	return err == nil && groups.Khepri != nil && groups.Khepri.Stored >= committed
 }
 
-// listQueues lists the queues of all virtual hosts, or fails.
+// listQueues lists the queues of all virtual hosts. It returns an error rather than an incomplete list.
 func (o *Observer) listQueues(ctx context.Context, node string) ([]rabbitmq.Queue, error) {
 	if !o.outside {
 		if err := o.rabbit.GrantPermissions(ctx, node); err != nil {
@@ -134,43 +136,50 @@ func (o *Observer) listQueues(ctx context.Context, node string) ([]rabbitmq.Queu
 	return o.rabbit.Queues(ctx, node)
 }
 
-// readReplicas finds out about the replicas of listed queues. The queues are returned with an error, too,
-// which says why some replicas are not known.
+// readReplicas returns the listed queues with the state of their replicas. It returns the queues even if
+// there is an error, in which case some replicas are unknown.
 func (s *scan) readReplicas(ctx context.Context, listed []rabbitmq.Queue) ([]plan.Queue, error) {
 	var quorum []rabbitmq.Queue
-	anyStream, unlistedStream := false, false
+	var anyStream, anyLeaderUnlisted bool
 	for _, q := range listed {
 		switch plan.QueueType(q.Type) {
 		case plan.Quorum:
 			quorum = append(quorum, q)
-		case plan.Stream: // older series do not list who leads one
-			anyStream, unlistedStream = true, unlistedStream || q.Leader == ""
+		case plan.Stream:
+			anyStream = true
+			if q.Leader == "" { // Older series do not list a stream's leader.
+				anyLeaderUnlisted = true
+			}
 		}
 	}
+
 	var groups map[rabbitmq.QueueName]rabbitmq.Group
 	var streams map[rabbitmq.QueueName][]rabbitmq.StreamReplica
-	var asking errgroup.Group
-	asking.Go(func() (err error) {
+	var requests errgroup.Group
+	requests.Go(func() (err error) {
 		groups, err = s.quorumGroups(ctx, quorum)
 		return err
 	})
-	if unlistedStream || anyStream && !s.quick {
-		asking.Go(func() (err error) {
-			if streams, err = s.rabbit.Streams(ctx, s.source); !unlistedStream {
-				return nil // the list will do
+	if anyLeaderUnlisted || anyStream && !s.quick {
+		requests.Go(func() (err error) {
+			streams, err = s.rabbit.Streams(ctx, s.source)
+			if !anyLeaderUnlisted {
+				return nil // The list of queues is an adequate fallback.
 			}
 			return err
 		})
 	}
-	err := asking.Wait()
+	err := requests.Wait()
+
 	var queues []plan.Queue
 	for _, info := range listed {
 		q := listedQueue(info)
 		switch q.Type {
 		case plan.Quorum:
-			// For an agent, which acts on it, a list is not good enough.
-			if group, asked := groups[info.FullName()]; asked || !s.outside {
-				q.Group, q.NewTerm = s.quorumGroup(info, group), group.Elects()
+			// An agent acts on the result, so it must not fall back to the less precise list of queues.
+			if group, responded := groups[info.FullName()]; responded || !s.outside {
+				q.Group = s.quorumGroup(info, group)
+				q.NewTerm = group.Elects()
 			}
 		case plan.Stream:
 			q.Group = s.streamGroup(info, streams[info.FullName()])
@@ -180,7 +189,7 @@ func (s *scan) readReplicas(ctx context.Context, listed []rabbitmq.Queue) ([]pla
 	return queues, err
 }
 
-// listedQueue returns a queue as far as the management API's list tells.
+// listedQueue converts an entry of the management API's list of queues.
 func listedQueue(info rabbitmq.Queue) plan.Queue {
 	has := func(key string) bool { return info.Arguments["x-"+key] != nil || info.Policy[key] != nil }
 	q := plan.Queue{
@@ -196,8 +205,9 @@ func listedQueue(info rabbitmq.Queue) plan.Queue {
 	return q
 }
 
-// listedGroup returns the group of a quorum queue or stream as far as the list tells. That counts a replica
-// as online while its node runs, and does not say which ones vote or have caught up.
+// listedGroup returns the replicas of a quorum queue or stream according to the list of queues. The list
+// shows a replica as online whenever its node is running, and does not show which replicas are voters or
+// have caught up.
 func listedGroup(info rabbitmq.Queue) plan.Group {
 	var g plan.Group
 	for _, node := range info.Members {
@@ -210,7 +220,7 @@ func listedGroup(info rabbitmq.Queue) plan.Group {
 	return g
 }
 
-// classicGroup has the process of a classic queue, and its mirrors.
+// classicGroup returns a classic queue's process and its mirrors as a group.
 func classicGroup(info rabbitmq.Queue) plan.Group {
 	up := info.State.Runs()
 	main := plan.NodeName(info.Node)
@@ -231,8 +241,8 @@ func classicGroup(info rabbitmq.Queue) plan.Group {
 	return g
 }
 
-// streamGroup is the group of a stream. All its replicas count for a majority. If they are not known, the
-// list may tell who has one.
+// streamGroup returns the replicas of a stream, all of which are voters. If the replicas could not be
+// queried, it uses the members from the list of queues.
 func (s *scan) streamGroup(info rabbitmq.Queue, replicas []rabbitmq.StreamReplica) plan.Group {
 	if len(replicas) == 0 && s.outside {
 		return listedGroup(info)
@@ -252,29 +262,29 @@ func (s *scan) streamGroup(info rabbitmq.Queue, replicas []rabbitmq.StreamReplic
 		switch {
 		case replica.Runs:
 			r.Online, r.CaughtUp = plan.Known(true), plan.Known(replica.Offset >= committed)
-		case replica.Answers || s.isOff(r.Node):
+		case replica.Answers || s.isStopped(r.Node):
 			r.Online, r.CaughtUp = plan.Known(false), plan.Known(false)
 		}
-		r.Lost = s.isLost(info.FullName(), r.Node, r.Online.Is(false))
+		r.Lost = s.trackMissing(info.FullName(), r.Node, r.Online.Is(false))
 		if replica.Runs && replica.Leads {
 			g.Leader = r.Node
 		}
 		g.Replicas = append(g.Replicas, r)
 	}
-	return withoutLeader(g)
+	return clearLostIfLeaderless(g)
 }
 
-// withoutLeader returns the group of a queue. If it has no leader, none of its replicas counts as lost:
-// nobody can say what is committed, and a replica that does not run may be the only copy.
-func withoutLeader(g plan.Group) plan.Group {
+// clearLostIfLeaderless clears the Lost flag of all replicas if the group has no leader. Without a leader,
+// it is unknown which entries are committed, and a stopped replica may be the only copy.
+func clearLostIfLeaderless(g plan.Group) plan.Group {
 	for i := range g.Replicas {
 		g.Replicas[i].Lost = g.Replicas[i].Lost && g.Leader != ""
 	}
 	return g
 }
 
-// isOff reports whether RabbitMQ certainly does not run on a node.
-func (s *scan) isOff(node plan.NodeName) bool {
+// isStopped reports whether RabbitMQ is known not to be running on a node.
+func (s *scan) isStopped(node plan.NodeName) bool {
 	for _, n := range s.state.Nodes {
 		if n.Name == node {
 			return n.State == plan.Down || n.State == plan.AppStopped
@@ -283,40 +293,40 @@ func (s *scan) isOff(node plan.NodeName) bool {
 	return false
 }
 
-// isLost notes that a replica is missing or not, and reports whether it has been for so long that its data
-// are gone.
-func (s *scan) isLost(queue rabbitmq.QueueName, node plan.NodeName, missing bool) bool {
+// trackMissing records whether a replica is missing. It reports whether the replica has been missing long
+// enough to count as lost.
+func (s *scan) trackMissing(queue rabbitmq.QueueName, node plan.NodeName, missing bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	id := replicaID{queue, node}
-	since, serves := s.serving[node]
+	since, serves := s.servingSince[node]
 	if !missing || !serves {
-		delete(s.missing, id)
+		delete(s.missingSince, id)
 		return false
 	}
-	if _, known := s.missing[id]; !known {
-		s.missing[id] = s.now()
+	if _, known := s.missingSince[id]; !known {
+		s.missingSince[id] = s.now()
 	}
-	if s.missing[id].After(since) {
-		since = s.missing[id]
+	if s.missingSince[id].After(since) {
+		since = s.missingSince[id]
 	}
 	return s.now().Sub(since) >= lostAfter
 }
 
-// forgetMissing drops what is remembered of replicas that are no more.
-func (o *Observer) forgetMissing(state *plan.State) {
+// pruneMissing drops the records of missing replicas whose queues no longer exist.
+func (o *Observer) pruneMissing(state *plan.State) {
 	if !state.QueuesKnown {
 		return
 	}
-	there := map[rabbitmq.QueueName]bool{}
+	existing := map[rabbitmq.QueueName]bool{}
 	for _, q := range state.Queues {
-		there[rabbitmq.QueueName(q.QueueID)] = true
+		existing[rabbitmq.QueueName(q.QueueID)] = true
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for id := range o.missing {
-		if !there[id.queue] {
-			delete(o.missing, id)
+	for id := range o.missingSince {
+		if !existing[id.queue] {
+			delete(o.missingSince, id)
 		}
 	}
 }

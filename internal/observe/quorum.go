@@ -8,31 +8,33 @@ import (
 	"warren/internal/rabbitmq"
 )
 
-// manyQueues is from how many quorum queues on all are asked about at once. That takes an Erlang VM for a
-// command-line tool, which costs as much as 500 to 1,000 requests about one queue each.
-const manyQueues = 1000
+// bulkStatusThreshold is the number of quorum queues from which they are all queried in a single call. That
+// call starts an Erlang VM for a command-line tool, which costs as much as 500 to 1,000 requests for
+// individual queues.
+const bulkStatusThreshold = 1000
 
-// quorumGroups asks the members of quorum queues how far they are.
+// quorumGroups queries the state of the replicas of the given quorum queues.
 //
-// Where the cheap way to ask does not help, a command-line tool is used. RabbitMQ 4.0 shows no queue that has
-// a member on a node that is down. Before 3.13, the metrics of members are some seconds old.
+// It falls back to a command-line tool if the cheaper methods are not sufficient. RabbitMQ 4.0 cannot
+// report the status of a queue that has a member on a stopped node. Before 3.13, the members' metrics are
+// several seconds old.
 func (s *scan) quorumGroups(
 	ctx context.Context, queues []rabbitmq.Queue,
 ) (map[rabbitmq.QueueName]rabbitmq.Group, error) {
 	if s.groups != nil || len(queues) == 0 {
 		return s.groups, nil
 	}
-	if len(queues) >= manyQueues {
+	if len(queues) >= bulkStatusThreshold {
 		if all, _, err := s.rabbit.QuorumGroups(ctx, s.source); err == nil {
 			return all, nil
 		}
 	}
-	ask := s.groupsByStatus
+	query := s.groupsByStatus
 	if s.raft != nil && !s.state.HasQuorumQueueAPI() {
-		ask = s.groupsByMetrics
+		query = s.groupsByMetrics
 	}
-	groups, enough := ask(ctx, queues)
-	if enough {
+	groups, sufficient := query(ctx, queues)
+	if sufficient {
 		return groups, nil
 	}
 	all, _, err := s.rabbit.QuorumGroups(ctx, s.source)
@@ -42,11 +44,11 @@ func (s *scan) quorumGroups(
 	return all, nil
 }
 
-// groupsByStatus asks the management API about one queue after the other. It is not enough if the node fails
-// to answer, or if a queue can't be asked about.
+// groupsByStatus queries the management API for each queue. The result is not sufficient if the node fails
+// to respond, or if a queue's name cannot be used in a URL.
 func (s *scan) groupsByStatus(
 	ctx context.Context, queues []rabbitmq.Queue,
-) (groups map[rabbitmq.QueueName]rabbitmq.Group, enough bool) {
+) (groups map[rabbitmq.QueueName]rabbitmq.Group, sufficient bool) {
 	names := make([]rabbitmq.QueueName, len(queues))
 	for i, q := range queues {
 		names[i] = q.FullName()
@@ -56,46 +58,53 @@ func (s *scan) groupsByStatus(
 	return groups, err == nil && (complete || s.quick)
 }
 
-// groupsByMetrics puts together from the nodes' metrics, and from who leads by the list, what older series do
-// not tell otherwise. All their members are voters from the start. It is not enough if a member seems to lag:
-// members write their metrics every five seconds, each at another time. Nor is it if a member has no metrics:
-// it may be lost, or still read its log.
+// groupsByMetrics derives the replicas' state from the nodes' metrics and the leaders in the list of
+// queues. It is used for older series without a status endpoint, in which all members are voters from the
+// start.
+//
+// The result is not sufficient if a member appears to lag, because members update their metrics every five
+// seconds at different times. It is also not sufficient if a member has no metrics, because that member may
+// either be lost or still be reading its log.
 func (s *scan) groupsByMetrics(
 	_ context.Context, queues []rabbitmq.Queue,
-) (groups map[rabbitmq.QueueName]rabbitmq.Group, enough bool) {
-	groups, enough = make(map[rabbitmq.QueueName]rabbitmq.Group, len(queues)), true
+) (groups map[rabbitmq.QueueName]rabbitmq.Group, sufficient bool) {
+	groups = make(map[rabbitmq.QueueName]rabbitmq.Group, len(queues))
+	sufficient = true
 	for _, q := range queues {
 		name := q.FullName()
 		var members []rabbitmq.Replica
 		for _, node := range q.Members {
-			raft, asked := s.raft[plan.NodeName(node)]
-			if !asked {
+			raft, responded := s.raft[plan.NodeName(node)]
+			if !responded {
 				continue
 			}
 			m := rabbitmq.Replica{Node: node, State: "unknown", CommitIndex: -1}
 			g, measured := raft.Queues[name]
 			if measured {
-				m.State, m.Membership, m.LastWritten, m.CommitIndex = "follower", "voter", g.Stored, g.CommitIndex
+				m.State = "follower"
+				m.Membership = "voter"
+				m.LastWritten = g.Stored
+				m.CommitIndex = g.CommitIndex
 				if m.Node == q.Leader && q.State.Runs() {
 					m.State = "leader"
 				}
 			}
-			enough = enough && measured
+			sufficient = sufficient && measured
 			members = append(members, m)
 		}
 		groups[name] = rabbitmq.GroupOf(members)
-		enough = enough && !groups[name].Lags()
+		sufficient = sufficient && !groups[name].Lags()
 	}
-	return groups, enough
+	return groups, sufficient
 }
 
-// quorumGroup is the Raft group of a quorum queue.
+// quorumGroup converts the Raft group of a quorum queue into the planner's form.
 func (s *scan) quorumGroup(info rabbitmq.Queue, group rabbitmq.Group) plan.Group {
 	g := plan.Group{}
 	name := info.FullName()
 	for _, node := range info.Members {
 		r := plan.Replica{Node: plan.NodeName(node)}
-		online, known := false, false
+		var online, known bool
 		i := slices.IndexFunc(group.Replicas, func(m rabbitmq.Replica) bool { return m.Node == node })
 		if i >= 0 {
 			online, known = group.Replicas[i].Online()
@@ -103,19 +112,21 @@ func (s *scan) quorumGroup(info rabbitmq.Queue, group rabbitmq.Group) plan.Group
 		switch {
 		case known:
 			m := group.Replicas[i]
-			r.Online, r.CaughtUp = plan.Known(online), plan.Known(online && m.Lacks(group.Committed) == 0)
+			r.Online = plan.Known(online)
+			r.CaughtUp = plan.Known(online && m.Lacks(group.Committed) == 0)
 			r.Stored = int64(m.Stored())
 			if online {
-				r.Voter, r.Lag = plan.Known(m.Votes()), m.Lacks(group.Committed)
+				r.Voter = plan.Known(m.Votes())
+				r.Lag = m.Lacks(group.Committed)
 			}
 			if m.Leads() {
 				g.Leader = r.Node
 			}
-		case s.isOff(r.Node):
+		case s.isStopped(r.Node):
 			r.Online, r.CaughtUp = plan.Known(false), plan.Known(false)
 		}
-		r.Lost = s.isLost(name, r.Node, known && !online)
+		r.Lost = s.trackMissing(name, r.Node, known && !online)
 		g.Replicas = append(g.Replicas, r)
 	}
-	return withoutLeader(g)
+	return clearLostIfLeaderless(g)
 }

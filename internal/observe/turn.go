@@ -9,21 +9,23 @@ import (
 	"warren/internal/wait"
 )
 
-// turnStall is how long nothing may change while the cluster cannot do without a node.
-const turnStall = 2 * time.Minute
+// turnStallTimeout is how long [Turn.Await] waits while the unmet conditions do not change.
+const turnStallTimeout = 2 * time.Minute
 
-// Turn is the moment at which a node may be stopped. Rolling restarts, backups and maintenance wait for it.
+// Turn waits until it is safe to stop a node. Rolling restarts, backups and maintenance all use it.
 type Turn struct {
-	// Action is the planner's action that stops the node, and Desired what it was planned for.
+	// Action is the planner's action that stops the node, and Desired is the desired state that it was planned
+	// for.
 	Action  plan.Action
 	Desired plan.Desired
-	// Look observes the cluster. An error of [wait.Abort] ends the wait.
+	// Observe returns the current state of the cluster. It can end the wait by returning an error wrapped with
+	// [wait.Abort].
 	Look func(context.Context) (plan.State, error)
-	// Ready checks further conditions once those of the action hold. It may be nil.
+	// Ready checks additional conditions once the action's preconditions hold. It may be nil.
 	Ready func(context.Context, plan.State) error
 }
 
-// NotSafeError lists the conditions that do not hold, and keep a node from being stopped.
+// NotSafeError lists the unmet conditions that prevent a node from being stopped.
 type NotSafeError []plan.Condition
 
 func (e NotSafeError) Error() string {
@@ -34,10 +36,10 @@ func (e NotSafeError) Error() string {
 	return "that is not safe until " + strings.Join(texts, " and ")
 }
 
-// Await waits for the turn, as long as the cluster makes progress. If the conditions of the action still do
-// not hold then, the error wraps a [NotSafeError].
+// Await waits until the node can be stopped, for as long as the cluster is making progress. If it gives up
+// while the action's preconditions are unmet, the error wraps a [NotSafeError].
 func (t Turn) Await(ctx context.Context) error {
-	return wait.Progress(ctx, turnStall, time.Second, "its turn", func(ctx context.Context) error {
+	return wait.Progress(ctx, turnStallTimeout, time.Second, "its turn", func(ctx context.Context) error {
 		state, err := t.Look(ctx)
 		if err != nil {
 			return err

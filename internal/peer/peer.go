@@ -1,5 +1,6 @@
-// Package peer lets the agents of a stack's nodes report their state, to each other and to jobs. Each answers
-// on topology.AgentPort. An answer takes the same short time whatever the node holds, and has no secret.
+// Package peer defines the status that each node's agent serves on topology.AgentPort, and a client that
+// other agents and jobs use to query it. The response time does not depend on how much data the node has,
+// and the response contains no secrets.
 package peer
 
 import (
@@ -14,62 +15,62 @@ import (
 	"warren/topology"
 )
 
-// StatusPath is where an agent has its [Status], as JSON.
+// StatusPath is the URL path at which an agent serves its [Status] as JSON.
 const StatusPath = "/status"
 
-// StoppingParameter is the query parameter with which an agent that asks for a status names its own node,
-// if it was told to stop.
+// StoppingParameter is a query parameter of a status request. An agent that is stopping sets it to the name
+// of its own node.
 const StoppingParameter = "stopping"
 
-// Phase is how far an agent is with its task.
+// Phase is a stage in the life cycle of a node's agent.
 type Phase string
 
-// The phases.
+// These are the phases of an agent.
 const (
-	// Preparing: the agent settles what has to be settled before RabbitMQ starts.
+	// Preparing means that the agent has not started RabbitMQ yet.
 	Preparing Phase = "preparing"
-	// Running: the agent has started RabbitMQ.
+	// Running means that the agent has started RabbitMQ.
 	Running Phase = "running"
-	// Stopping: the node was told to stop.
+	// Stopping means that the node has been asked to stop.
 	Stopping Phase = "stopping"
 )
 
-// Status is what an agent says.
+// Status is the state that an agent reports.
 type Status struct {
 	Phase Phase `json:"phase"`
-	// Since is when the phase began.
+	// Since is the time at which the phase began.
 	Since time.Time `json:"since"`
-	// Reason says what is waited for.
+	// Reason describes what the agent is waiting for, if anything.
 	Reason string `json:"reason,omitempty"`
-	// Node is what the agent knows of its node.
+	// Node describes the agent's node.
 	Node *Node `json:"node,omitempty"`
 }
 
-// Node is what the agent of a node knows of it.
+// Node describes a node as seen by its own agent.
 type Node struct {
 	Name string `json:"name"`
-	// Data reports whether the node's volume holds the data of a node.
+	// HasData is true if the node's volume contains RabbitMQ data.
 	Data bool `json:"data"`
-	// ClusterID and Version are the cluster that the data are of, and the RabbitMQ version that wrote them
-	// last; empty if there are none.
+	// ClusterID is the cluster that the data belongs to, and Version is the RabbitMQ version that last wrote
+	// it. Both are empty if there is no data.
 	ClusterID string `json:"clusterId,omitempty"`
 	Version   string `json:"version,omitempty"`
-	// Booting reports that RabbitMQ was started and has not come up since.
+	// Booting is true if RabbitMQ has been started but has not finished booting.
 	Booting bool `json:"booting,omitempty"`
-	// WithoutQueues reports that RabbitMQ runs, and that its replicas of queues have ended. Only a restart of
+	// QueuesStopped is true if RabbitMQ is running but the node's queue replicas have stopped. Only restarting
 	// the node brings them back.
 	WithoutQueues bool `json:"withoutQueues,omitempty"`
 }
 
-// timeout bounds a question to a peer. It answers from memory.
+// timeout limits a status request. It is short, because agents respond from memory.
 const timeout = 3 * time.Second
 
-// Client asks other agents.
+// Client queries the status of agents.
 type Client struct {
 	http *http.Client
 }
 
-// NewClient returns a client for the agents of a cluster. A nil dial connects to them by their host names.
+// NewClient returns a client for the agents of a cluster. If dial is nil, it connects to them by host name.
 func NewClient(dial func(ctx context.Context, network, address string) (net.Conn, error)) *Client {
 	if dial == nil {
 		dial = (&net.Dialer{Timeout: timeout}).DialContext
@@ -85,8 +86,8 @@ func (c *Client) Status(ctx context.Context, host string) (Status, error) {
 	return c.status(ctx, host, "")
 }
 
-// AnnounceStop is [Client.Status] for the agent of a node that was told to stop. If the other agent answers
-// that it is stopping too, it has taken note of this node.
+// AnnounceStop is like [Client.Status], but also informs the other agent that node is stopping. If the
+// returned phase is [Stopping], the other agent has recorded the announcement.
 func (c *Client) AnnounceStop(ctx context.Context, host, node string) (Status, error) {
 	return c.status(ctx, host, "?"+StoppingParameter+"="+node)
 }
@@ -103,7 +104,7 @@ func (c *Client) status(ctx context.Context, host, query string) (status Status,
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return status, fmt.Errorf("the agent on %s answers %s", host, response.Status)
+		return status, fmt.Errorf("the agent on %s responded with %s", host, response.Status)
 	}
 	err = json.NewDecoder(response.Body).Decode(&status)
 	return status, err

@@ -21,21 +21,22 @@ import (
 )
 
 const (
-	// agentTimeout bounds an agent's request.
+	// agentTimeout limits an agent's requests.
 	agentTimeout = 30 * time.Second
-	// agentListTimeout bounds its list of all queues. 10,000 take RabbitMQ 4.3 about a second; the bound is for
-	// many more, and for a machine that is many times slower.
+	// agentListTimeout limits an agent's request for the list of all queues. RabbitMQ 4.3 lists 10,000 queues
+	// in about a second. The limit allows for many more queues and a much slower machine.
 	agentListTimeout = 2 * time.Minute
-	// dialTimeout bounds the attempt to connect. Within a stack's network an answer, or a refusal, takes
-	// milliseconds.
+	// dialTimeout limits a connection attempt. Inside a stack's network, a connection is accepted or refused
+	// within milliseconds.
 	dialTimeout = 5 * time.Second
 )
 
 // Dialer connects to an address.
 type Dialer func(ctx context.Context, network, address string) (net.Conn, error)
 
-// ForAgent returns the client of an agent in the cluster whose Erlang cookie is given. A nil dialer connects
-// to the nodes by their host names. The tools restore the agent's user when a node does not know it.
+// ForAgent returns a client that logs in as the agent's user, whose password is derived from the Erlang
+// cookie. If dial is nil, it connects to the nodes by host name. The client uses tools to restore the
+// agent's user if a node rejects it.
 func ForAgent(cookie string, tools Tools, dial Dialer) *Client {
 	if dial == nil {
 		dial = (&net.Dialer{Timeout: dialTimeout}).DialContext
@@ -43,11 +44,12 @@ func ForAgent(cookie string, tools Tools, dial Dialer) *Client {
 	return network{dial, topology.ReachPath, topology.AuthorityPath}.client(cookie, tools)
 }
 
-// network is how an agent reaches the nodes. Its files say where those on other hosts are, and how to
-// recognise them. They may change while the agent runs.
+// network connects an agent to the nodes. The file at reachPath describes how to reach nodes on other
+// hosts, and the file at caPath contains the CA that verifies them. Both can change while the agent is
+// running.
 type network struct {
-	dial                     Dialer
-	reachPath, authorityPath string
+	dial              Dialer
+	reachPath, caPath string
 }
 
 func (n network) client(cookie string, tools Tools) *Client {
@@ -61,25 +63,25 @@ func (n network) client(cookie string, tools Tools) *Client {
 	})
 }
 
-// reach reads how nodes are reached.
-func (n network) reach() (topology.Reach, error) {
+// readReach reads the file that describes how to reach the nodes.
+func (n network) readReach() (topology.Reach, error) {
 	var r topology.Reach
 	text, err := os.ReadFile(n.reachPath)
 	if errors.Is(err, fs.ErrNotExist) {
-		return r, nil // there are no other hosts, or no TLS
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &r)
+		return r, nil // The stack has a single host, or does not use TLS.
 	}
 	if err != nil {
-		return r, fmt.Errorf("how to reach nodes on other hosts: %w", err)
+		return r, fmt.Errorf("reading how to reach nodes on other hosts: %w", err)
+	}
+	if err := json.Unmarshal(text, &r); err != nil {
+		return r, fmt.Errorf("parsing how to reach nodes on other hosts: %w", err)
 	}
 	return r, nil
 }
 
-// locate returns where a port in the container with a host name is reached, and whether over TLS.
+// locate returns the address at which a container's port can be reached, and whether it requires TLS.
 func (n network) locate(host string, port int) (address string, overTLS bool, err error) {
-	r, err := n.reach()
+	r, err := n.readReach()
 	if err != nil {
 		return "", false, err
 	}
@@ -87,56 +89,59 @@ func (n network) locate(host string, port int) (address string, overTLS bool, er
 	return net.JoinHostPort(host, strconv.Itoa(port)), overTLS, nil
 }
 
-// dialTLS connects to a node on another host. Nothing is said to one that has no certificate of the authority
-// for its name.
+// dialTLS connects to a node on another host. It fails before sending any data unless the node presents a
+// certificate for its name from the stack's CA.
 func (n network) dialTLS(ctx context.Context, network, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, agentTimeout)
 	defer cancel()
-	r, err := n.reach()
+	r, err := n.readReach()
 	if err != nil {
 		return nil, err
 	}
-	authority, err := os.ReadFile(n.authorityPath)
+	caPEM, err := os.ReadFile(n.caPath)
 	if err != nil {
 		return nil, err
 	}
 	config := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: r.ServerName, MinVersion: tls.VersionTLS12}
-	if !config.RootCAs.AppendCertsFromPEM(authority) {
-		return nil, fmt.Errorf("%s has no certificate", n.authorityPath)
+	if !config.RootCAs.AppendCertsFromPEM(caPEM) {
+		return nil, fmt.Errorf("%s contains no certificate", n.caPath)
 	}
+
 	conn, err := n.dial(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
 	if config.ServerName == "" {
 		config.ServerName, _, err = net.SplitHostPort(conn.RemoteAddr().String())
+		if err != nil {
+			_ = conn.Close()
+			return nil, fmt.Errorf("determining the TLS server name of %s: %w", address, err)
+		}
 	}
 	session := tls.Client(conn, config)
-	if err == nil {
-		err = session.HandshakeContext(ctx)
-	}
-	if err != nil {
+	if err := session.HandshakeContext(ctx); err != nil {
 		_ = conn.Close()
-		return nil, fmt.Errorf("a TLS handshake with %s: %w", address, err)
+		return nil, fmt.Errorf("TLS handshake with %s: %w", address, err)
 	}
 	return session, nil
 }
 
-// authorized calls request. If the node refuses the agent's user, it restores the user and calls it again.
-func (c *Client) authorized(ctx context.Context, node string, request func() error) error {
+// withUserRestore calls request. If the node rejects the agent's user, it restores the user and retries
+// once.
+func (c *Client) withUserRestore(ctx context.Context, node string, request func() error) error {
 	err := request()
 	if !IsUnauthorized(err) || c.config.Username != topology.AgentUsername {
 		return err
 	}
-	if failure := c.restoreUser(ctx, node); failure != nil {
-		return errors.Join(err, failure)
+	if restoreErr := c.restoreUser(ctx, node); restoreErr != nil {
+		return errors.Join(err, restoreErr)
 	}
 	return request()
 }
 
-// restoreUser creates the agent's user again, with its password and permissions. The command-line tools need
-// only the Erlang cookie for that. It is called when a node refuses the user, because somebody has deleted or
-// changed it. If ctx ends first, the user is still restored, and the next caller finds it.
+// restoreUser recreates the agent's user after it has been deleted or changed. It uses the command-line
+// tools, which only need the Erlang cookie. If ctx is done first, the restore continues in the background
+// for the benefit of the next caller.
 func (c *Client) restoreUser(ctx context.Context, node string) error {
 	restored := c.restoring.DoChan(node, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), toolTimeout)
@@ -152,10 +157,10 @@ func (c *Client) restoreUser(ctx context.Context, node string) error {
 }
 
 func (c *Client) createUser(ctx context.Context, node string) error {
-	if c.accepted(ctx, node) {
-		return nil // another request was refused at the same time, and has restored it
+	if c.canLogIn(ctx, node) {
+		return nil // A concurrent request has already restored the user.
 	}
-	// The password goes to the tool's standard input: an argument would show in the list of processes.
+	// Pass the password on standard input, because an argument would be visible in the process list.
 	_, err := c.config.Tools.Run(ctx,
 		Command{Tool: CTL, Node: node, Args: []string{"add_user", topology.AgentUsername},
 			Input: c.config.Password})
@@ -177,8 +182,8 @@ func (c *Client) createUser(ctx context.Context, node string) error {
 	return nil
 }
 
-// accepted reports whether a node accepts the client's user.
-func (c *Client) accepted(ctx context.Context, node string) bool {
+// canLogIn reports whether a node accepts the client's credentials.
+func (c *Client) canLogIn(ctx context.Context, node string) bool {
 	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
 	defer cancel()
 	response, err := c.roundTrip(ctx, node, http.MethodGet, "whoami", nil)
@@ -189,11 +194,11 @@ func (c *Client) accepted(ctx context.Context, node string) bool {
 	return response.StatusCode == http.StatusOK
 }
 
-// everything is the permission for all names.
-const everything = ".*"
+// matchAll is the permission pattern that matches every name.
+const matchAll = ".*"
 
-// GrantPermissions gives the agent all permissions in every virtual host. Without permissions in a virtual
-// host, RabbitMQ lists none of its queues, not even to an administrator.
+// GrantPermissions gives the agent's user full permissions in every virtual host. RabbitMQ does not list
+// the queues of a virtual host to a user without permissions in it, even if the user is an administrator.
 func (c *Client) GrantPermissions(ctx context.Context, node string) error {
 	var vhosts []struct{ Name string }
 	if err := c.Get(ctx, node, "vhosts?disable_stats=true&columns=name", &vhosts); err != nil {
@@ -205,17 +210,19 @@ func (c *Client) GrantPermissions(ctx context.Context, node string) error {
 		return err
 	}
 	for _, vhost := range vhosts {
+		isGranted := slices.ContainsFunc(granted, func(p rabbithole.PermissionInfo) bool {
+			return p.Vhost == vhost.Name && p.Configure == matchAll && p.Write == matchAll && p.Read == matchAll
+		})
 		switch {
-		case slices.ContainsFunc(granted, func(p rabbithole.PermissionInfo) bool {
-			return p.Vhost == vhost.Name && p.Configure == everything && p.Write == everything && p.Read == everything
-		}):
+		case isGranted:
+			continue
 		case HasNoPath(vhost.Name):
 			_, err = c.config.Tools.Run(ctx, Command{Tool: CTL, Node: node, Args: []string{
-				"set_permissions", "--vhost", vhost.Name, topology.AgentUsername, everything, everything, everything,
+				"set_permissions", "--vhost", vhost.Name, topology.AgentUsername, matchAll, matchAll, matchAll,
 			}})
 		default:
 			_, err = api.UpdatePermissionsIn(vhost.Name, topology.AgentUsername,
-				rabbithole.Permissions{Configure: everything, Write: everything, Read: everything})
+				rabbithole.Permissions{Configure: matchAll, Write: matchAll, Read: matchAll})
 		}
 		if err != nil {
 			return err

@@ -22,22 +22,22 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// far is a node on another host than the client, which is on that of rabbit1.
-const far = "rabbit@rabbit2"
+// remoteNode is on a different host than the client, which is on the host of rabbit1.
+const remoteNode = "rabbit@rabbit2"
 
-// abroad is a client on the first of three hosts. All addresses lead to one management API, which has TLS at
-// the ports that a node publishes with TLS, and none elsewhere.
-type abroad struct {
+// multiHostClient is a client on the first of three hosts. Every address leads to the same fake management
+// API. It uses TLS on the ports that a node publishes with TLS, and plain HTTP on all other ports.
+type multiHostClient struct {
 	*rabbitmq.Client
-	server *server
-	// asked are the addresses to which the client has connected.
-	asked  []string
-	folder string
+	server *fakeAPI
+	// dialed lists the addresses that the client has connected to.
+	dialed    []string
+	directory string
 }
 
-func newAbroad(
+func newMultiHostClient(
 	t *testing.T, config topology.Config, authority *certificate.Authority, names ...string,
-) *abroad {
+) *multiHostClient {
 	t.Helper()
 	config.TLS = topology.TLSOptional
 	for _, n := range []string{"1", "2", "3"} {
@@ -51,19 +51,20 @@ func newAbroad(
 	pair, err := tls.X509KeyPair([]byte(own.Chain), []byte(own.Key))
 	require.NoError(t, err)
 
-	a := &abroad{
-		server: &server{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword(), users: "[]"},
-		folder: t.TempDir(),
+	a := &multiHostClient{
+		server:    &fakeAPI{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword(), users: "[]"},
+		directory: t.TempDir(),
 	}
-	plain, secure := httptest.NewServer(a.server), httptest.NewUnstartedServer(a.server)
+	plain := httptest.NewServer(a.server)
+	secure := httptest.NewUnstartedServer(a.server)
 	secure.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
 	secure.Config.ErrorLog = log.New(io.Discard, "", 0)
 	secure.StartTLS()
 	t.Cleanup(plain.Close)
 	t.Cleanup(secure.Close)
-	a.Client = rabbitmq.ForAgentWithFiles(cookie, &tools{server: a.server},
+	a.Client = rabbitmq.ForAgentWithFiles(cookie, &fakeTools{server: a.server},
 		func(ctx context.Context, network, address string) (net.Conn, error) {
-			a.asked = append(a.asked, address)
+			a.dialed = append(a.dialed, address)
 			_, port, _ := net.SplitHostPort(address)
 			to := plain
 			switch port {
@@ -71,87 +72,89 @@ func newAbroad(
 				to = secure
 			}
 			return new(net.Dialer).DialContext(ctx, network, to.Listener.Addr().String())
-		}, filepath.Join(a.folder, "reach.json"), filepath.Join(a.folder, "ca.pem"))
+		}, filepath.Join(a.directory, "reach.json"), filepath.Join(a.directory, "ca.pem"))
 	a.write(t, "reach.json", render.Reach(cluster, cluster.Nodes[0].Host))
 	a.write(t, "ca.pem", authority.Certificate)
 	return a
 }
 
-func (a *abroad) write(t *testing.T, name, text string) {
+func (a *multiHostClient) write(t *testing.T, name, text string) {
 	t.Helper()
-	require.NoError(t, os.WriteFile(filepath.Join(a.folder, name), []byte(text), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(a.directory, name), []byte(text), 0o600))
 }
 
-func authority(t *testing.T) *certificate.Authority {
+func newTestCA(t *testing.T) *certificate.Authority {
 	t.Helper()
-	a, err := certificate.ReadAuthority(drawn(t))
+	a, err := certificate.ReadAuthority(newCAPair(t))
 	require.NoError(t, err)
 	return a
 }
 
-func TestNodesOnOtherHostsAreAskedOverTLS(t *testing.T) {
-	a := newAbroad(t, topology.Config{}, authority(t), "127.0.0.1")
-	_, err := a.Users(t.Context(), far)
+func TestNodesOnOtherHostsAreQueriedOverTLS(t *testing.T) {
+	a := newMultiHostClient(t, topology.Config{}, newTestCA(t), "127.0.0.1")
+	_, err := a.Users(t.Context(), remoteNode)
 	require.NoError(t, err)
 	assert.Equal(t, []string{"GET /api/users"}, a.server.requests)
-	assert.True(t, a.Listens(t.Context(), far, topology.AMQPPort))
+	assert.True(t, a.Listens(t.Context(), remoteNode, topology.AMQPPort))
 	_, err = a.Certificates(t.Context(), "rabbit2", topology.AMQPTLSPort)
 	require.NoError(t, err)
-	_, err = a.Raft(t.Context(), far)
+	_, err = a.Raft(t.Context(), remoteNode)
 	require.NoError(t, err)
-	assert.Equal(t, []string{"rabbit2:15772", "rabbit2:5772", "rabbit2:5772", "rabbit2:15691"}, a.asked)
+	assert.Equal(t, []string{"rabbit2:15772", "rabbit2:5772", "rabbit2:5772", "rabbit2:15691"}, a.dialed)
 
-	a.asked = nil
+	a.dialed = nil
 	_, err = a.Users(t.Context(), node)
 	require.NoError(t, err)
 	assert.True(t, a.Listens(t.Context(), node, topology.AMQPPort))
-	assert.True(t, a.Listens(t.Context(), far, topology.DistributionPort))
+	assert.True(t, a.Listens(t.Context(), remoteNode, topology.DistributionPort))
 	_, err = a.Raft(t.Context(), node)
 	require.NoError(t, err)
-	assert.Equal(t, []string{"rabbit1:15672", "rabbit1:5672", "rabbit2:25672", "rabbit1:15692"}, a.asked,
-		"those of the own host")
+	assert.Equal(t, []string{"rabbit1:15672", "rabbit1:5672", "rabbit2:25672", "rabbit1:15692"}, a.dialed,
+		"the local node and the distribution port use their ordinary ports")
 }
 
-// Nothing is said to who may be somebody else, in TLS or in plain text.
+// No request may be sent to a node that cannot be verified, either over TLS or in plain text.
 func TestNodesOnOtherHostsMustProveWhoTheyAre(t *testing.T) {
 	for name, test := range map[string]struct {
-		config topology.Config
-		names  []string
-		change func(*abroad)
-		says   string
+		config    topology.Config
+		names     []string
+		change    func(*multiHostClient)
+		wantError string
 	}{
-		"another address": {names: []string{"192.0.2.77"}, says: "not 127.0.0.1"},
+		"another address": {names: []string{"192.0.2.77"}, wantError: "not 127.0.0.1"},
 		"another name": {config: topology.Config{TLSNames: []string{"mq.example.com"}},
-			names: []string{"127.0.0.1", "other.example.com"}, says: "not mq.example.com"},
-		"another authority": {names: []string{"127.0.0.1"},
-			change: func(a *abroad) { a.write(t, "ca.pem", authority(t).Certificate) }, says: "unknown authority"},
-		"no authority": {names: []string{"127.0.0.1"},
-			change: func(a *abroad) { a.write(t, "ca.pem", "") }, says: "ca.pem has no certificate"},
-		"no way": {names: []string{"127.0.0.1"},
-			change: func(a *abroad) { a.write(t, "reach.json", "{") }, says: "how to reach nodes"},
+			names: []string{"127.0.0.1", "other.example.com"}, wantError: "not mq.example.com"},
+		"another CA": {names: []string{"127.0.0.1"},
+			change:    func(a *multiHostClient) { a.write(t, "ca.pem", newTestCA(t).Certificate) },
+			wantError: "unknown authority"},
+		"no CA": {names: []string{"127.0.0.1"},
+			change:    func(a *multiHostClient) { a.write(t, "ca.pem", "") },
+			wantError: "ca.pem contains no certificate"},
+		"invalid reach file": {names: []string{"127.0.0.1"},
+			change: func(a *multiHostClient) { a.write(t, "reach.json", "{") }, wantError: "how to reach nodes"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			a := newAbroad(t, test.config, authority(t), test.names...)
+			a := newMultiHostClient(t, test.config, newTestCA(t), test.names...)
 			if test.change != nil {
 				test.change(a)
 			}
-			_, err := a.Users(t.Context(), far)
-			require.ErrorContains(t, err, test.says)
+			_, err := a.Users(t.Context(), remoteNode)
+			require.ErrorContains(t, err, test.wantError)
 			assert.Empty(t, a.server.requests)
-			assert.NotContains(t, a.asked, "rabbit2:15672")
+			assert.NotContains(t, a.dialed, "rabbit2:15672")
 		})
 	}
 }
 
-// An agent outlives the authority that it knew first.
-func TestAnotherAuthorityCountsAtOnce(t *testing.T) {
-	own := authority(t)
-	a := newAbroad(t, topology.Config{TLSNames: []string{"mq.example.com"}}, own, "mq.example.com")
-	a.write(t, "ca.pem", authority(t).Certificate)
-	_, err := a.Users(t.Context(), far)
+// The CA can be replaced while an agent is running.
+func TestNewCATakesEffectImmediately(t *testing.T) {
+	own := newTestCA(t)
+	a := newMultiHostClient(t, topology.Config{TLSNames: []string{"mq.example.com"}}, own, "mq.example.com")
+	a.write(t, "ca.pem", newTestCA(t).Certificate)
+	_, err := a.Users(t.Context(), remoteNode)
 	require.ErrorContains(t, err, "unknown authority")
 	a.write(t, "ca.pem", own.Certificate)
-	_, err = a.Users(t.Context(), far)
+	_, err = a.Users(t.Context(), remoteNode)
 	require.NoError(t, err)
 	assert.Len(t, a.server.requests, 1)
 }

@@ -6,7 +6,8 @@ import (
 	"warren/internal/rabbitmq/erlang"
 )
 
-// call calls a function of warren_node.erl on a node, and decodes its result into a value unless that is nil.
+// call calls a function of warren_node.erl on a node, and decodes the return value into result unless
+// result is nil.
 func (c *Client) call(ctx context.Context, node, function string, argument, result any) error {
 	evaluate := func(ctx context.Context, script string) (string, error) {
 		return c.config.Tools.Run(ctx, Command{Tool: CTL, Node: node, Args: []string{"eval"}, Input: script})
@@ -14,11 +15,12 @@ func (c *Client) call(ctx context.Context, node, function string, argument, resu
 	return erlang.Node(function, argument).Run(ctx, evaluate, result)
 }
 
-// QuorumGroups returns the members of all quorum queues, and the messages of queues of all types, in any
-// series. Nodes without a replica of a queue are among its members, as ones on which it does not run.
+// QuorumGroups returns the replicas of all quorum queues, and the message counts of queues of all types. It
+// works in every series. A node without a replica of a queue appears in that queue's group as a replica
+// that is not running.
 //
-// It takes a command-line tool, which calls each node three times. A list with totals by the management API
-// calls the nodes several times for each quorum queue.
+// It uses a command-line tool, which calls each node three times in total. In contrast, listing the totals
+// through the management API calls the nodes several times for each quorum queue.
 func (c *Client) QuorumGroups(
 	ctx context.Context, node string,
 ) (groups map[QueueName]Group, messages map[QueueName]int, err error) {
@@ -40,7 +42,9 @@ func (c *Client) QuorumGroups(
 	if err := c.call(ctx, node, "quorum_groups", nil, &all); err != nil {
 		return nil, nil, err
 	}
-	groups, messages = map[QueueName]Group{}, map[QueueName]int{}
+
+	groups = map[QueueName]Group{}
+	messages = map[QueueName]int{}
 	for i, queue := range all.Queues {
 		var first, second []Replica
 		for _, a := range all.First {
@@ -52,7 +56,7 @@ func (c *Client) QuorumGroups(
 		}
 		groups[queue] = GroupOf(first).Again(second)
 	}
-	for _, count := range all.Counts { // a former leader may still have an entry
+	for _, count := range all.Counts { // A previous leader may still report a count.
 		messages[count.QueueName] = max(messages[count.QueueName], count.Messages)
 	}
 	return groups, messages, nil
@@ -61,19 +65,20 @@ func (c *Client) QuorumGroups(
 // StreamReplica is a replica of a stream.
 type StreamReplica struct {
 	Node string `json:"node"`
-	// Leads reports whether the replica leads the stream, or led it last.
+	// IsLeader is true if the replica is the stream's current or most recent leader.
 	Leads bool `json:"leads"`
-	// Answers reports whether the node said which replicas run on it, and Runs whether this one does.
+	// NodeResponded is true if the node reported which replicas are running on it. Running is true if this
+	// replica is one of them.
 	Answers bool `json:"answers"`
 	Runs    bool `json:"runs"`
-	// Offset is that of the last message the replica has, Committed that of the last one it knows to be
-	// committed; -1 if there is none.
+	// Offset is the offset of the replica's last message. Committed is the last offset that the replica knows
+	// to be committed. Each is -1 if there is no such message.
 	Offset    int64 `json:"offset"`
 	Committed int64 `json:"committed"`
 }
 
-// Streams returns the replicas of all streams. It takes a command-line tool: neither the management API nor
-// the metrics say how far a replica is, and 3.10 does not even say which nodes have one.
+// Streams returns the replicas of all streams. It uses a command-line tool, because neither the management
+// API nor the metrics report a replica's offset, and RabbitMQ 3.10 does not even list a stream's nodes.
 func (c *Client) Streams(ctx context.Context, node string) (map[QueueName][]StreamReplica, error) {
 	var entries []struct {
 		QueueName

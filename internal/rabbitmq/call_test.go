@@ -20,7 +20,7 @@ func TestQuorumGroups(t *testing.T) {
 			"membership":["promotable",""],"last_written_index":[6,""],"snapshot_index":[4,""]}],
 		"counts":[{"vhost":"/","name":"a","messages":7},{"vhost":"/","name":"a","messages":0},
 			{"vhost":"/","name":"classic","messages":0}]}`
-	groups, messages, err := returning(result).QuorumGroups(t.Context(), node)
+	groups, messages, err := clientReturning(result).QuorumGroups(t.Context(), node)
 	require.NoError(t, err)
 	a, b := rabbitmq.QueueName{VHost: "/", Name: "a"}, rabbitmq.QueueName{VHost: "/", Name: "b"}
 	assert.Equal(t, map[rabbitmq.QueueName]int{a: 7, {VHost: "/", Name: "classic"}: 0}, messages)
@@ -33,12 +33,12 @@ func TestQuorumGroups(t *testing.T) {
 	assert.True(t, groups[b].Elects())
 	assert.EqualValues(t, -1, groups[b].Replicas[1].Stored())
 
-	_, _, err = returning("[]").QuorumGroups(t.Context(), node)
+	_, _, err = clientReturning("[]").QuorumGroups(t.Context(), node)
 	assert.Error(t, err)
 }
 
 func TestStreams(t *testing.T) {
-	streams, err := returning(`[
+	streams, err := clientReturning(`[
 		{"name":"s3","node":"rabbit@r3","offset":-1,"vhost":"/","leads":false,"answers":true,"runs":false,"committed":-1},
 		{"name":"s3","node":"rabbit@r2","offset":7,"vhost":"/","leads":true,"answers":true,"runs":true,"committed":5}]`,
 	).Streams(t.Context(), node)
@@ -47,27 +47,28 @@ func TestStreams(t *testing.T) {
 		{Node: "rabbit@r3", Answers: true, Offset: -1, Committed: -1},
 		{Node: "rabbit@r2", Leads: true, Answers: true, Runs: true, Offset: 7, Committed: 5},
 	}}, streams)
-	_, err = returning("no JSON").Streams(t.Context(), node)
+	_, err = clientReturning("no JSON").Streams(t.Context(), node)
 	assert.Error(t, err)
 }
 
 func TestTransfersThatFailAreReported(t *testing.T) {
 	transfers := []rabbitmq.Transfer{{Queue: rabbitmq.QueueName{VHost: "/", Name: "q"}, To: "rabbit@rabbit2"}}
-	require.NoError(t, returning("[]").TransferLeadership(t.Context(), node, transfers))
-	failing := returning(`["{error,not_up_to_date}", "late"]`)
+	require.NoError(t, clientReturning("[]").TransferLeadership(t.Context(), node, transfers))
+	failing := clientReturning(`["{error,not_up_to_date}", "late"]`)
 	assert.EqualError(t, failing.TransferLeadership(t.Context(), node, transfers),
-		"not every queue has another leader: {error,not_up_to_date}, late")
+		"some leadership transfers failed: {error,not_up_to_date}, late")
 }
 
-// RabbitMQ 4.3 does not let a tool read its input if it has options, so restoring the agent's user failed.
+// Regression: restoring the agent's user failed, because RabbitMQ 4.3 does not let a tool read its input if
+// it has options.
 func TestACommandWithInputHasNoOptions(t *testing.T) {
 	args, env := rabbitmq.Command{Node: node, Args: []string{"add_user", "a"}, Input: "password"}.CommandLine()
 	assert.Equal(t, []string{"add_user", "a"}, args)
 	assert.Equal(t, []string{"RABBITMQ_NODENAME=" + node}, env)
 }
 
-// returning returns a client on whose nodes every Erlang function has a result, which is given as JSON.
-func returning(result string) *rabbitmq.Client {
+// clientReturning returns a client for which every Erlang function returns the given JSON.
+func clientReturning(result string) *rabbitmq.Client {
 	answer := base64.StdEncoding.EncodeToString([]byte(`{"result":` + result + "}"))
-	return rabbitmq.New(rabbitmq.Config{Tools: &tools{output: "warren-answer:" + answer + "\nok\n"}})
+	return rabbitmq.New(rabbitmq.Config{Tools: &fakeTools{output: "warren-answer:" + answer + "\nok\n"}})
 }

@@ -13,10 +13,10 @@ import (
 	"warren/topology/certificate"
 )
 
-// Presents reports whether a node uses the certificate in a file for connections to a port. The error is
-// fs.ErrNotExist if there is no such file.
+// PresentsCertificate reports whether a node presents the certificate in file on the given port. The error
+// wraps fs.ErrNotExist if the file does not exist.
 //
-// If the port is for other nodes, which must show a certificate too, it shows the same one.
+// The inter-node port requires a client certificate, so the same certificate is offered as the client's.
 func (c *Client) Presents(ctx context.Context, node string, port int, file string) (bool, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -24,21 +24,22 @@ func (c *Client) Presents(ctx context.Context, node string, port int, file strin
 	}
 	wanted, err := certificate.Parse(string(text))
 	if err != nil || len(wanted) == 0 {
-		return false, fmt.Errorf("%s has no certificate that can be read", file)
+		return false, fmt.Errorf("%s contains no readable certificate", file)
 	}
-	presented, err := c.present(ctx, topology.HostOfNode(node), port, text)
+	presented, err := c.fetchCertificates(ctx, topology.HostOfNode(node), port, text)
 	return len(presented) > 0 && bytes.Equal(presented[0].Raw, wanted[0].Raw), err
 }
 
-// Certificates are those that a host of the stack presents to those who connect to a port, its own first,
-// whatever names they have and whoever signed them.
+// Certificates returns the certificate chain that a host presents on a port, starting with the leaf. It
+// does not verify the chain or its names.
 func (c *Client) Certificates(ctx context.Context, host string, port int) ([]*x509.Certificate, error) {
-	return c.present(ctx, host, port, nil)
+	return c.fetchCertificates(ctx, host, port, nil)
 }
 
-// present is Certificates to somebody who shows a certificate, with its key, if its authority is asked for.
-func (c *Client) present(
-	ctx context.Context, host string, port int, shown []byte,
+// fetchCertificates is like Certificates, but offers a client certificate if the server accepts its CA.
+// clientPEM contains that certificate and its key.
+func (c *Client) fetchCertificates(
+	ctx context.Context, host string, port int, clientPEM []byte,
 ) ([]*x509.Certificate, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -48,27 +49,28 @@ func (c *Client) present(
 	}
 	defer conn.Close()
 	session := tls.Client(conn, &tls.Config{
-		InsecureSkipVerify: true, // they are looked at, and not trusted
-		GetClientCertificate: func(asked *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			if pair, err := tls.X509KeyPair(shown, shown); err == nil && asked.SupportsCertificate(&pair) == nil {
+		InsecureSkipVerify: true, // The certificates are only inspected, not trusted.
+		GetClientCertificate: func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			if pair, err := tls.X509KeyPair(clientPEM, clientPEM); err == nil &&
+				request.SupportsCertificate(&pair) == nil {
 				return &pair, nil
 			}
-			return &tls.Certificate{}, nil // none: a node that asks clients for one goes on without
+			return &tls.Certificate{}, nil // Continue without a certificate, which works if it is optional.
 		},
 	})
 	if err := session.HandshakeContext(ctx); err != nil {
-		return nil, fmt.Errorf("a TLS handshake with %s: %w", host, err)
+		return nil, fmt.Errorf("TLS handshake with %s: %w", host, err)
 	}
 	return session.ConnectionState().PeerCertificates, nil
 }
 
-// ForgetCertificates makes a node read its certificates again for the next connection. Without that, it does
-// so within minutes. Open connections stay.
+// ReloadCertificates makes a node read its certificate files again for the next connection. Otherwise the
+// node only notices new files after some minutes. Open connections are not affected.
 func (c *Client) ForgetCertificates(ctx context.Context, node string) error {
 	return c.call(ctx, node, "forget_certificates", nil, nil)
 }
 
-// Expiry returns when the first certificate of a chain expires; zero if there is none.
+// Expiry returns the earliest expiry time in a certificate chain, or the zero time if the chain is empty.
 func Expiry(chain []*x509.Certificate) (expiry time.Time) {
 	for _, c := range chain {
 		if expiry.IsZero() || c.NotAfter.Before(expiry) {

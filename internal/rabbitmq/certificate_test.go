@@ -20,7 +20,7 @@ import (
 )
 
 func TestTheCertificateThatANodePresents(t *testing.T) {
-	own, other := drawn(t), drawn(t)
+	own, other := newCAPair(t), newCAPair(t)
 	pair, err := tls.X509KeyPair([]byte(own.Chain), []byte(own.Key))
 	require.NoError(t, err)
 	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{pair}})
@@ -50,16 +50,16 @@ func TestTheCertificateThatANodePresents(t *testing.T) {
 	assert.True(t, shown)
 	shown, err = presents(other.PEM())
 	require.NoError(t, err)
-	assert.False(t, shown, "it still presents another one")
+	assert.False(t, shown, "the node presents a different certificate")
 	_, err = presents("none")
 	require.Error(t, err)
 	_, err = c.Presents(t.Context(), node, topology.AMQPTLSPort, filepath.Join(t.TempDir(), "none"))
 	assert.ErrorIs(t, err, fs.ErrNotExist, "the stack has no TLS")
 }
 
-// A node that talks to others over TLS takes nobody who does not show a certificate of the same authority.
-func TestTheCertificateForOtherNodes(t *testing.T) {
-	pair := drawn(t)
+// A node with inter-node TLS only accepts peers that present a certificate from the same CA.
+func TestInterNodeCertificate(t *testing.T) {
+	pair := newCAPair(t)
 	authority, err := certificate.ReadAuthority(pair)
 	require.NoError(t, err)
 	own, err := authority.Issue(certificate.Subject{Name: "rabbit1", Peer: true}, "", time.Now())
@@ -74,14 +74,14 @@ func TestTheCertificateForOtherNodes(t *testing.T) {
 	})
 	require.NoError(t, err)
 	defer l.Close()
-	refused := make(chan error, 2)
+	handshakes := make(chan error, 2)
 	go func() {
 		for range 2 {
 			conn, err := l.Accept()
 			if err != nil {
 				return
 			}
-			refused <- conn.(*tls.Conn).HandshakeContext(t.Context())
+			handshakes <- conn.(*tls.Conn).HandshakeContext(t.Context())
 			_ = conn.Close()
 		}
 	}()
@@ -96,22 +96,23 @@ func TestTheCertificateForOtherNodes(t *testing.T) {
 	presented, err := presents(own.PEM())
 	require.NoError(t, err)
 	assert.True(t, presented)
-	require.NoError(t, <-refused)
-	_, err = presents(drawn(t).PEM())
+	require.NoError(t, <-handshakes)
+	_, err = presents(newCAPair(t).PEM())
 	require.Error(t, err)
-	assert.Error(t, <-refused, "of another authority")
+	assert.Error(t, <-handshakes, "a certificate from another CA must be rejected")
 }
 
-func drawn(t *testing.T) certificate.Pair {
+func newCAPair(t *testing.T) certificate.Pair {
 	t.Helper()
 	pair, err := certificate.NewAuthority("test", time.Now())
 	require.NoError(t, err)
 	return pair
 }
 
-// A node that asks clients for a certificate is not shown its own, which is of another authority.
-func TestNoCertificateOfAnotherAuthorityIsShown(t *testing.T) {
-	own := drawn(t)
+// If a node requests client certificates from a different CA, its own certificate must not be offered to
+// it.
+func TestCertificateFromAnotherCAIsNotOffered(t *testing.T) {
+	own := newCAPair(t)
 	clients, err := certificate.NewAuthority("clients", time.Now())
 	require.NoError(t, err)
 	pair, err := tls.X509KeyPair([]byte(own.Chain), []byte(own.Key))
@@ -123,14 +124,14 @@ func TestNoCertificateOfAnotherAuthorityIsShown(t *testing.T) {
 	})
 	require.NoError(t, err)
 	defer l.Close()
-	shaken := make(chan error, 1)
+	handshakes := make(chan error, 1)
 	go func() {
 		conn, err := l.Accept()
 		if err == nil {
 			err = conn.(*tls.Conn).HandshakeContext(t.Context())
 			_ = conn.Close()
 		}
-		shaken <- err
+		handshakes <- err
 	}()
 	c := rabbitmq.ForAgent(cookie, nil, func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, l.Addr().String())
@@ -140,5 +141,5 @@ func TestNoCertificateOfAnotherAuthorityIsShown(t *testing.T) {
 	presented, err := c.Presents(t.Context(), node, topology.AMQPTLSPort, file)
 	require.NoError(t, err)
 	assert.True(t, presented)
-	assert.NoError(t, <-shaken)
+	assert.NoError(t, <-handshakes)
 }

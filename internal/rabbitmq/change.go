@@ -7,26 +7,26 @@ import (
 	"strings"
 )
 
-// AddReplica adds a member to a quorum queue, from 3.13 on. It begins as one that may not vote until it has
-// caught up.
+// AddReplica adds a member to a quorum queue. The new member is not a voter until it has caught up. It
+// requires RabbitMQ 3.13 or later.
 func (c *Client) AddReplica(ctx context.Context, node string, queue QueueName, member string) error {
 	return c.Do(ctx, node, c.config.Timeout, http.MethodPost, quorumPath(queue)+"/replicas/add",
 		map[string]string{"node": member}, nil)
 }
 
-// RemoveReplica removes a member of a quorum queue, from 3.13 on.
+// RemoveReplica removes a member from a quorum queue. It requires RabbitMQ 3.13 or later.
 func (c *Client) RemoveReplica(ctx context.Context, node string, queue QueueName, member string) error {
 	return c.Do(ctx, node, c.config.Timeout, http.MethodDelete, quorumPath(queue)+"/replicas/delete",
 		map[string]string{"node": member}, nil)
 }
 
-// replicaArgument names a replica for warren_node.erl.
+// replicaArgument returns the argument that identifies a replica to the functions in warren_node.erl.
 func replicaArgument(queue QueueName, node string) map[string]string {
 	return map[string]string{"vhost": queue.VHost, "name": queue.Name, "node": node}
 }
 
-// ChangeReplica adds or removes a replica of a quorum queue or stream of any name, in any series. It takes a
-// command-line tool, and so much longer than AddReplica and RemoveReplica.
+// ChangeReplica adds or removes a replica of a quorum queue or stream. It works for any name and in every
+// series, but it uses a command-line tool, so it is much slower than AddReplica and RemoveReplica.
 func (c *Client) ChangeReplica(
 	ctx context.Context, node string, queue QueueName, member string, add bool,
 ) error {
@@ -37,16 +37,16 @@ func (c *Client) ChangeReplica(
 	return c.call(ctx, node, function, replicaArgument(queue, member), nil)
 }
 
-// Transfer makes another member of a quorum queue its leader.
+// Transfer describes a leadership transfer for a quorum queue.
 type Transfer struct {
 	Queue QueueName
 	// To is the node of the new leader.
 	To string
 }
 
-// TransferLeadership asks the leaders of quorum queues on a node to hand over, and waits until each has done
-// so or failed. No endpoint and no command does that. A queue that keeps its leader does not hold up the
-// others. The error says why some leaders stayed.
+// TransferLeadership transfers the leadership of quorum queues away from a node, and waits until each
+// transfer has succeeded or failed. RabbitMQ has no endpoint or command for this. A failed transfer does
+// not block the others, and the error lists the reasons for all failures.
 func (c *Client) TransferLeadership(ctx context.Context, node string, transfers []Transfer) error {
 	if len(transfers) == 0 {
 		return nil
@@ -60,7 +60,7 @@ func (c *Client) TransferLeadership(ctx context.Context, node string, transfers 
 		return err
 	}
 	if len(failures) > 0 {
-		return fmt.Errorf("not every queue has another leader: %s", strings.Join(failures, ", "))
+		return fmt.Errorf("some leadership transfers failed: %s", strings.Join(failures, ", "))
 	}
 	return nil
 }

@@ -17,33 +17,35 @@ import (
 	"warren/topology"
 )
 
-// Config says how a client reaches the nodes of a cluster.
+// Config specifies how a client connects to the nodes of a cluster.
 type Config struct {
 	Username, Password string
-	// Locate returns where a port of the container with a host name is reached, and whether over TLS.
+	// Locate returns the address at which a container's port can be reached, and whether it requires TLS. The
+	// container is identified by its host name.
 	Locate    func(host string, port int) (address string, overTLS bool, err error)
 	Transport *http.Transport
 	Tools     Tools
-	// Timeout bounds a request to a node that may be frozen, and ListTimeout a list of all queues.
+	// Timeout limits an ordinary request, in case the node is frozen. ListTimeout limits a request for the
+	// list of all queues.
 	Timeout, ListTimeout time.Duration
 }
 
-// Client talks to the nodes of a cluster, which its methods take by their Erlang names. It is safe for
-// concurrent use.
+// Client queries and changes the nodes of a cluster. Its methods identify a node by its Erlang name. It is
+// safe for concurrent use.
 type Client struct {
 	config Config
-	// restoring has the nodes on which the agent's user is being restored.
+	// restoring ensures that the agent's user is only restored once at a time on each node.
 	restoring singleflight.Group
 }
 
-// New returns a client.
+// New returns a client with the given configuration.
 func New(config Config) *Client { return &Client{config: config} }
 
-// StatusError is an answer of the management API other than success. It has no secret.
+// StatusError is an unsuccessful response from the management API. It contains no secrets.
 type StatusError struct {
-	// Method and Path are what was asked for, below /api/.
+	// Method and Path identify the request. Path is relative to /api/.
 	Method, Path string
-	// Code is the HTTP status code, Reason what the node says about it.
+	// Code is the HTTP status code, and Reason is the node's explanation.
 	Code   int
 	Reason string
 }
@@ -61,27 +63,28 @@ func StatusCode(err error) int {
 	return 0
 }
 
-// IsNotFound reports whether something does not exist on the node that was asked.
+// IsNotFound reports whether err means that the requested object does not exist.
 func IsNotFound(err error) bool { return StatusCode(err) == http.StatusNotFound }
 
-// IsUnauthorized reports whether a node has refused the client's user.
+// IsUnauthorized reports whether err means that the node rejected the client's credentials.
 func IsUnauthorized(err error) bool { return StatusCode(err) == http.StatusUnauthorized }
 
-// Request is a call of the management API that is made elsewhere, with a path below /api/.
+// Request is a serializable management API request, to be sent by another process. Path is relative to
+// /api/.
 type Request struct {
 	Method, Path string
 	Body         json.RawMessage
 }
 
-// Get decodes what a node answers to GET /api/{path}.
-func (c *Client) Get(ctx context.Context, node, path string, answer any) error {
-	return c.Do(ctx, node, c.config.Timeout, http.MethodGet, path, nil, answer)
+// Get sends GET /api/{path} to a node, and decodes the JSON response into result.
+func (c *Client) Get(ctx context.Context, node, path string, result any) error {
+	return c.Do(ctx, node, c.config.Timeout, http.MethodGet, path, nil, result)
 }
 
-// Do makes a request for /api/{path}. A body that is not nil is sent as JSON, and an answer that is not nil
-// is decoded. Another answer than success is a [StatusError].
+// Do sends a request for /api/{path} to a node. It encodes body as JSON and decodes the response into
+// result; either may be nil. An unsuccessful response is returned as a [StatusError].
 func (c *Client) Do(
-	ctx context.Context, node string, timeout time.Duration, method, path string, body, answer any,
+	ctx context.Context, node string, timeout time.Duration, method, path string, body, result any,
 ) (err error) {
 	var content []byte
 	if body != nil {
@@ -89,7 +92,7 @@ func (c *Client) Do(
 			return requestError(method, path, err)
 		}
 	}
-	return c.authorized(ctx, node, func() error {
+	return c.withUserRestore(ctx, node, func() error {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		response, err := c.roundTrip(ctx, node, method, path, content)
@@ -100,18 +103,19 @@ func (c *Client) Do(
 		if response.StatusCode/100 != 2 {
 			return statusError(method, path, response)
 		}
-		if answer != nil {
-			if err := json.NewDecoder(response.Body).Decode(answer); err != nil {
+		if result != nil {
+			if err := json.NewDecoder(response.Body).Decode(result); err != nil {
 				return requestError(method, path, err)
 			}
 		}
-		// What is left of the answer would keep the connection from being used again.
+		// Read the rest of the response so that the connection can be reused.
 		_, _ = io.Copy(io.Discard, response.Body)
 		return nil
 	})
 }
 
-// API returns rabbit-hole's client for a node. It knows no contexts; its requests end with ctx all the same.
+// API returns a rabbit-hole client for a node. Its requests are cancelled when ctx is done, even though
+// rabbit-hole itself does not support contexts.
 func (c *Client) API(ctx context.Context, node string) *rabbithole.Client {
 	api := &rabbithole.Client{Endpoint: "http://" + topology.HostOfNode(node)}
 	api.SetTimeout(c.config.Timeout)
@@ -119,8 +123,8 @@ func (c *Client) API(ctx context.Context, node string) *rabbithole.Client {
 	return api
 }
 
-// apiTransport makes rabbit-hole's requests as the client makes its own. It reads each answer in full, so
-// that nobody has to close the responses which rabbit-hole returns.
+// apiTransport sends rabbit-hole's requests through a [Client]. It buffers each response, so callers do not
+// have to close the responses that rabbit-hole returns.
 type apiTransport struct {
 	ctx    context.Context
 	client *Client
@@ -128,10 +132,13 @@ type apiTransport struct {
 }
 
 func (t apiTransport) RoundTrip(request *http.Request) (response *http.Response, err error) {
-	// http.Client has put its own deadline into the request's context; keep the earlier end of the two.
+	// The request's context contains the deadline of http.Client. Cancel the request when either that context
+	// or t.ctx is done.
 	ctx, cancel := context.WithCancelCause(request.Context())
 	defer cancel(nil)
-	defer context.AfterFunc(t.ctx, func() { cancel(context.Cause(t.ctx)) })()
+	stop := context.AfterFunc(t.ctx, func() { cancel(context.Cause(t.ctx)) })
+	defer stop()
+
 	var content []byte
 	if request.Body != nil {
 		defer request.Body.Close()
@@ -140,17 +147,17 @@ func (t apiTransport) RoundTrip(request *http.Request) (response *http.Response,
 		}
 	}
 	path := strings.TrimPrefix(request.URL.RequestURI(), "/api/")
-	err = t.client.authorized(ctx, t.node, func() error {
+	err = t.client.withUserRestore(ctx, t.node, func() error {
 		response, err = t.client.roundTrip(ctx, t.node, request.Method, path, content)
 		if err != nil {
 			return err
 		}
 		defer response.Body.Close()
-		if response.StatusCode == http.StatusUnauthorized { // of which rabbit-hole makes a mere text
+		if response.StatusCode == http.StatusUnauthorized { // rabbit-hole would turn this into an untyped error.
 			return statusError(request.Method, path, response)
 		}
-		answer, err := io.ReadAll(response.Body)
-		response.Body = io.NopCloser(bytes.NewReader(answer))
+		body, err := io.ReadAll(response.Body)
+		response.Body = io.NopCloser(bytes.NewReader(body))
 		return err
 	})
 	if err != nil {
@@ -159,7 +166,7 @@ func (t apiTransport) RoundTrip(request *http.Request) (response *http.Response,
 	return response, nil
 }
 
-// roundTrip makes one request of a node's management API. The caller closes the response.
+// roundTrip sends one request to a node's management API. The caller must close the response body.
 func (c *Client) roundTrip(
 	ctx context.Context, node, method, path string, body []byte,
 ) (*http.Response, error) {
@@ -176,7 +183,7 @@ func (c *Client) roundTrip(
 	return response, nil
 }
 
-// newRequest returns a request for a port of a node.
+// newRequest returns an HTTP request for a port of a node.
 func (c *Client) newRequest(
 	ctx context.Context, node string, port int, method, path string, body []byte,
 ) (*http.Request, error) {
@@ -198,8 +205,8 @@ func requestError(method, path string, err error) error {
 
 func statusError(method, path string, response *http.Response) error {
 	const limit = 64 << 10
-	answer := struct{ Reason any }{http.StatusText(response.StatusCode)}
-	_ = json.NewDecoder(io.LimitReader(response.Body, limit)).Decode(&answer) // not every answer is JSON
+	body := struct{ Reason any }{http.StatusText(response.StatusCode)}
+	_ = json.NewDecoder(io.LimitReader(response.Body, limit)).Decode(&body) // Not every response is JSON.
 	path, _, _ = strings.Cut(path, "?")
-	return &StatusError{method, path, response.StatusCode, fmt.Sprint(answer.Reason)}
+	return &StatusError{method, path, response.StatusCode, fmt.Sprint(body.Reason)}
 }

@@ -25,8 +25,8 @@ const (
 	cookie = "COOKIE"
 )
 
-// server is a management API, of one user and with global parameters.
-type server struct {
+// fakeAPI is a fake management API that accepts a single user and stores global parameters.
+type fakeAPI struct {
 	mu         sync.Mutex
 	password   string
 	parameters map[string]json.RawMessage
@@ -38,7 +38,7 @@ type server struct {
 	imported   []string
 }
 
-func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	metrics := map[string]string{"/metrics": s.aggregated, "/metrics/detailed": s.metrics}
@@ -83,15 +83,15 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// tools take notes of commands, and let the server know the user's new password.
-type tools struct {
-	server   *server
+// fakeTools records commands, and passes a new password on to the fake management API.
+type fakeTools struct {
+	server   *fakeAPI
 	commands []rabbitmq.Command
 	fail     string
 	output   string
 }
 
-func (t *tools) Run(_ context.Context, command rabbitmq.Command) (string, error) {
+func (t *fakeTools) Run(_ context.Context, command rabbitmq.Command) (string, error) {
 	t.commands = append(t.commands, command)
 	if command.Args[0] == t.fail {
 		return "", &rabbitmq.ToolError{Command: command, Err: errors.New("exit status 70")}
@@ -104,25 +104,25 @@ func (t *tools) Run(_ context.Context, command rabbitmq.Command) (string, error)
 	return t.output, nil
 }
 
-// start returns a client of a server.
-func start(t *testing.T, s *server) (*rabbitmq.Client, *tools) {
+// newTestClient starts the fake management API and returns a client for it.
+func newTestClient(t *testing.T, s *fakeAPI) (*rabbitmq.Client, *fakeTools) {
 	t.Helper()
 	if s.parameters == nil {
 		s.parameters = map[string]json.RawMessage{}
 	}
-	listening := httptest.NewServer(s)
-	t.Cleanup(listening.Close)
+	httpServer := httptest.NewServer(s)
+	t.Cleanup(httpServer.Close)
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, network, listening.Listener.Addr().String())
+		return new(net.Dialer).DialContext(ctx, network, httpServer.Listener.Addr().String())
 	}
-	tools := &tools{server: s}
+	tools := &fakeTools{server: s}
 	return rabbitmq.ForAgent(cookie, tools, dial), tools
 }
 
-func TestARefusedUserIsRestoredByTheToolsAndTheRequestRepeated(t *testing.T) {
-	for name, exists := range map[string]bool{"it is gone": false, "its password is another": true} {
+func TestRejectedUserIsRestoredAndRequestRetried(t *testing.T) {
+	for name, exists := range map[string]bool{"the user was deleted": false, "the password was changed": true} {
 		t.Run(name, func(t *testing.T) {
-			client, tools := start(t, &server{password: "another"})
+			client, tools := newTestClient(t, &fakeAPI{password: "another"})
 			if exists {
 				tools.fail = "add_user"
 			}
@@ -130,7 +130,8 @@ func TestARefusedUserIsRestoredByTheToolsAndTheRequestRepeated(t *testing.T) {
 			require.NoError(t, err)
 			password := topology.Secrets{ErlangCookie: cookie}.AgentPassword()
 			for _, command := range tools.commands {
-				assert.NotContains(t, strings.Join(command.Args, " "), password, "it would show in the list of processes")
+				assert.NotContains(t, strings.Join(command.Args, " "), password,
+					"the password would be visible in the process list")
 			}
 			last := tools.commands[len(tools.commands)-1]
 			assert.Equal(t, []string{"set_user_tags", "warren-agent", "administrator", "warren"}, last.Args)
@@ -138,9 +139,9 @@ func TestARefusedUserIsRestoredByTheToolsAndTheRequestRepeated(t *testing.T) {
 	}
 }
 
-func TestAUserThatCanNotBeRestoredIsAnError(t *testing.T) {
-	s := &server{password: "another"}
-	client, tools := start(t, s)
+func TestFailedUserRestoreIsAnError(t *testing.T) {
+	s := &fakeAPI{password: "another"}
+	client, tools := newTestClient(t, s)
 	tools.fail = "set_user_tags"
 	_, err := client.LostReplicas(t.Context(), node)
 	require.True(t, rabbitmq.IsUnauthorized(err), err)
@@ -149,15 +150,15 @@ func TestAUserThatCanNotBeRestoredIsAnError(t *testing.T) {
 }
 
 func TestTheAgentGetsPermissionsInEveryVirtualHost(t *testing.T) {
-	s := &server{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword()}
-	client, _ := start(t, s)
+	s := &fakeAPI{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword()}
+	client, _ := newTestClient(t, s)
 	require.NoError(t, client.GrantPermissions(t.Context(), node))
 	assert.Equal(t, []string{"/api/permissions/a b/c/warren-agent"}, s.permitted)
 }
 
 func TestLostReplicasOfAnyNumberAreKept(t *testing.T) {
-	s := &server{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword()}
-	client, _ := start(t, s)
+	s := &fakeAPI{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword()}
+	client, _ := newTestClient(t, s)
 	var queues []rabbitmq.QueueName
 	for i := range 3000 {
 		queues = append(queues, rabbitmq.QueueName{VHost: "/", Name: fmt.Sprintf("%036d\t\"\n", i)})
@@ -172,7 +173,7 @@ func TestLostReplicasOfAnyNumberAreKept(t *testing.T) {
 	lost, err = client.LostReplicas(t.Context(), node)
 	require.NoError(t, err)
 	assert.Equal(t, queues[:2], lost["rabbit@rabbit2"])
-	assert.Equal(t, queues[:1], lost["rabbit@rabbit3"], "what another node has lost stays")
+	assert.Equal(t, queues[:1], lost["rabbit@rabbit3"], "the record of another node must not change")
 
 	require.NoError(t, client.SetLostReplicas(t.Context(), node, "rabbit@rabbit2", nil))
 	lost, err = client.LostReplicas(t.Context(), node)
@@ -181,39 +182,39 @@ func TestLostReplicasOfAnyNumberAreKept(t *testing.T) {
 }
 
 func TestUnreadableLostReplicasAreAnError(t *testing.T) {
-	s := &server{
+	s := &fakeAPI{
 		password:   topology.Secrets{ErlangCookie: cookie}.AgentPassword(),
 		parameters: map[string]json.RawMessage{"warren_lost_replicas.0.rabbit@rabbit2": json.RawMessage(`"?"`)},
 	}
-	client, _ := start(t, s)
+	client, _ := newTestClient(t, s)
 	_, err := client.LostReplicas(t.Context(), node)
 	assert.ErrorContains(t, err, "warren_lost_replicas.0.rabbit@rabbit2")
 }
 
 func TestIdentity(t *testing.T) {
-	s := &server{metrics: `# TYPE rabbitmq_build_info untyped
+	s := &fakeAPI{metrics: `# TYPE rabbitmq_build_info untyped
 rabbitmq_build_info{rabbitmq_version="4.3.6",erlang_version="29.1.1"} 1
 rabbitmq_identity_info{rabbitmq_node="rabbit@rabbit1",rabbitmq_cluster_permanent_id="id-1"} 1
 `}
-	client, _ := start(t, s)
+	client, _ := newTestClient(t, s)
 	id, err := client.Identity(t.Context(), node)
 	require.NoError(t, err)
 	assert.Equal(t, rabbitmq.Identity{ClusterID: "id-1", Version: "4.3.6"}, id)
 
 	s.metrics = `rabbitmq_build_info{rabbitmq_version="4.3.6"} 1` + "\n"
 	_, err = client.Identity(t.Context(), node)
-	assert.ErrorContains(t, err, "does not tell yet which cluster it is in")
+	assert.ErrorContains(t, err, "has not reported its cluster yet")
 }
 
-func TestRaftOfBothWaysToNameTheMetrics(t *testing.T) {
+func TestRaftSupportsBothMetricNames(t *testing.T) {
 	const name = `queue \"q\\1\"\n, x=}{`
 	for _, prefix := range []string{"rabbitmq_detailed_raft_", "rabbitmq_detailed_raft_log_"} {
-		s := &server{metrics: "broken_index{queue=\"\n" +
+		s := &fakeAPI{metrics: "broken_index{queue=\"\n" +
 			prefix + `commit_index{vhost="/",queue="` + name + `"} 12.0` + "\n" +
 			prefix + `snapshot_index{queue="` + name + `",vhost="/"} 13.0` + "\n" +
 			prefix + `last_written_index{queue="` + name + `",vhost="/"} 11.0` + "\n" +
 			prefix + `commit_index{module="rabbit_khepri",ra_system="coordination"} 7.0` + "\n"}
-		client, _ := start(t, s)
+		client, _ := newTestClient(t, s)
 		groups, err := client.Raft(t.Context(), node)
 		require.NoError(t, err)
 		queue := rabbitmq.QueueName{VHost: "/", Name: "queue \"q\\1\"\n, x=}{"}
@@ -225,29 +226,29 @@ func TestRaftOfBothWaysToNameTheMetrics(t *testing.T) {
 }
 
 func TestKhepriIsReadWithoutAllQueues(t *testing.T) {
-	client, _ := start(t, &server{metrics: "not_to_be_read_index{\n",
+	client, _ := newTestClient(t, &fakeAPI{metrics: "not_to_be_read_index{\n",
 		aggregated: `rabbitmq_raft_commit_index{module="rabbit_khepri",ra_system="coordination"} 54.0` + "\n"})
 	groups, err := client.Raft(t.Context(), node)
 	require.NoError(t, err)
 	assert.Equal(t, &rabbitmq.RaftGroup{CommitIndex: 54}, groups.Khepri)
 }
 
-func TestWhatIsNoMetricIsAnError(t *testing.T) {
+func TestInvalidMetricsAreAnError(t *testing.T) {
 	for _, line := range []string{`m_index{a="b`, `m_index{a} 1`, `m_index{a="b"} x`} {
-		client, _ := start(t, &server{metrics: line + "\n"})
+		client, _ := newTestClient(t, &fakeAPI{metrics: line + "\n"})
 		_, err := client.Raft(t.Context(), node)
 		assert.Errorf(t, err, "%s", line)
 	}
 }
 
-func TestGreetsTellsABrokerFromWhatRefuses(t *testing.T) {
+func TestSpeaksAMQP(t *testing.T) {
 	for name, test := range map[string]struct {
 		answer string
-		greets bool
+		want   bool
 	}{
-		"a broker's method frame": {"\x01\x00\x00", true},
-		"refused":                 {"AMQP\x00\x00\x09\x01", false},
-		"broken off":              {"", false},
+		"a broker's method frame":   {"\x01\x00\x00", true},
+		"protocol version rejected": {"AMQP\x00\x00\x09\x01", false},
+		"connection closed":         {"", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dial := func(context.Context, string, string) (net.Conn, error) {
@@ -259,8 +260,8 @@ func TestGreetsTellsABrokerFromWhatRefuses(t *testing.T) {
 				}()
 				return ours, nil
 			}
-			client := rabbitmq.ForAgent(cookie, &tools{}, dial)
-			assert.Equal(t, test.greets, client.Greets(t.Context(), node, topology.AMQPPort))
+			client := rabbitmq.ForAgent(cookie, &fakeTools{}, dial)
+			assert.Equal(t, test.want, client.Greets(t.Context(), node, topology.AMQPPort))
 		})
 	}
 }

@@ -10,15 +10,15 @@ import (
 	"warren/topology"
 )
 
-// Node is a member of a cluster as a node sees it.
+// Node is a cluster member as listed by the management API.
 type Node struct {
 	Name    string            `json:"name"`
 	Type    topology.NodeType `json:"type"`
 	Running bool              `json:"running"`
-	// BeingDrained is nil before 3.11, which does not tell.
+	// BeingDrained is nil before RabbitMQ 3.11, which does not report it.
 	BeingDrained *bool `json:"being_drained"`
 
-	// What follows are statistics, which only [Client.Overview] asks for. Sizes are in bytes.
+	// The remaining fields are statistics, which only [Client.Overview] requests. Sizes are in bytes.
 
 	Partitions     []string `json:"partitions"`
 	MemoryAlarm    bool     `json:"mem_alarm"`
@@ -34,7 +34,8 @@ type Node struct {
 	MaxProcesses   Reading  `json:"proc_total"`
 }
 
-// Reading is a measurement; 0 until the first one, for which the API gives a string such as "NaN".
+// Reading is a measured value. Before the first measurement, the API returns a string such as "NaN", which
+// is read as 0.
 type Reading int64
 
 // UnmarshalJSON reads a number, and ignores anything else.
@@ -50,7 +51,7 @@ func (c *Client) Nodes(ctx context.Context, node string) ([]Node, error) {
 	return nodes, err
 }
 
-// Overview is how a node sees itself and its cluster.
+// Overview describes a node and its view of the cluster.
 type Overview struct {
 	Identity
 	ErlangVersion string
@@ -58,9 +59,9 @@ type Overview struct {
 	Flags         []FeatureFlag
 }
 
-// Overview asks a node's management API about the node and its cluster. It is for those who can't reach the
-// node's metrics, or want the statistics of the members. For these a node asks its peers, which takes long
-// while one is frozen.
+// Overview queries a node's management API about the node and its cluster. Use it if the node's metrics are
+// not reachable, or to get the members' statistics. The node collects those from its peers, which is slow
+// while a peer is frozen.
 func (c *Client) Overview(ctx context.Context, node string) (Overview, error) {
 	var o Overview
 	var group errgroup.Group
@@ -81,7 +82,7 @@ func (c *Client) Overview(ctx context.Context, node string) (Overview, error) {
 	group.Go(func() error { return c.Get(ctx, node, "feature-flags", &o.Flags) })
 	group.Go(func() error {
 		parameters, err := c.globalParameters(ctx, node)
-		_ = json.Unmarshal(parameters["internal_cluster_id"], &o.ClusterID) // else it is not known
+		_ = json.Unmarshal(parameters["internal_cluster_id"], &o.ClusterID) // On failure, the ID stays empty.
 		return err
 	})
 	if err := group.Wait(); err != nil {
@@ -90,7 +91,7 @@ func (c *Client) Overview(ctx context.Context, node string) (Overview, error) {
 	return o, nil
 }
 
-// Alarms returns the resource alarms in effect, by node: "memory", "disk".
+// Alarms returns the resource alarms in effect on each node: "memory" or "disk".
 func (c *Client) Alarms(ctx context.Context, node string) (map[string][]string, error) {
 	check, err := c.API(ctx, node).HealthCheckAlarms()
 	alarms := map[string][]string{}
@@ -114,7 +115,7 @@ func (c *Client) EnableFeatureFlag(ctx context.Context, node, name string) error
 	return err
 }
 
-// globalParameters returns all global parameters, for the caller to decode.
+// globalParameters returns the undecoded values of all global parameters by name.
 func (c *Client) globalParameters(ctx context.Context, node string) (map[string]json.RawMessage, error) {
 	var parameters []struct {
 		Name  string
@@ -128,7 +129,8 @@ func (c *Client) globalParameters(ctx context.Context, node string) (map[string]
 	return values, err
 }
 
-// SetBackupKey stores the key that the cluster's backups are encrypted to. It is read from the definitions.
+// SetBackupKey stores the key that the cluster's backups are encrypted to, in the tags of a user without a
+// password. Backups read the key from the exported definitions.
 func (c *Client) SetBackupKey(ctx context.Context, node string, tags []string) error {
 	_, err := c.API(ctx, node).PutUserWithoutPassword(topology.BackupKeyUsername,
 		rabbithole.UserSettings{Tags: tags})

@@ -1,11 +1,13 @@
-// Package rabbitmq is Warren's one client of RabbitMQ: the management API and the metrics of a node, and
-// RabbitMQ's command-line tools for what these can't do. The agents use it within a stack's network, the
-// operator's command by the published ports. It knows calls, fields and permissions, and decides nothing.
+// Package rabbitmq is Warren's client for RabbitMQ. It uses a node's management API and metrics, and falls
+// back to RabbitMQ's command-line tools where those are not enough. The agents use it inside a stack's
+// network, and the warren command uses it through the published ports. The package only makes calls, and
+// leaves all decisions to its callers.
 //
-// Calls go through rabbit-hole where it has them. It has no lists without statistics or of chosen columns,
-// which are all that thousands of queues allow, and nothing for the replicas of a quorum queue.
+// It uses the rabbit-hole library where possible. That library cannot manage the replicas of a quorum
+// queue. It also cannot list queues without statistics or with selected columns, which is essential with
+// thousands of queues.
 //
-// Endpoints are those of RabbitMQ 3.10 to 4.3; a comment says which series lacks one. Their fields are
-// documented at https://www.rabbitmq.com/docs/http-api-reference and
+// The package supports RabbitMQ 3.10 to 4.3. If an endpoint is missing from some series, the method's
+// comment says so. The fields are documented at https://www.rabbitmq.com/docs/http-api-reference and
 // https://www.rabbitmq.com/docs/prometheus.
 package rabbitmq

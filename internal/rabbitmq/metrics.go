@@ -15,16 +15,16 @@ import (
 	"warren/topology"
 )
 
-// Identity is what a running node says of itself, without credentials.
+// Identity identifies a running node's cluster and version. It can be read without credentials.
 type Identity struct {
-	// ClusterID is the permanent ID of the node's cluster, which it takes over as it joins and loses as it
-	// is reset.
+	// ClusterID is the permanent ID of the node's cluster. A node adopts it when it joins, and loses it when
+	// it is reset.
 	ClusterID string
-	// Version is such as "4.3.6".
+	// Version is the RabbitMQ version, such as "4.3.6".
 	Version string
 }
 
-// Identity returns a node's identity. It fails unless RabbitMQ runs on the node.
+// Identity returns a node's identity. It fails unless RabbitMQ is running on the node.
 func (c *Client) Identity(ctx context.Context, node string) (Identity, error) {
 	var id Identity
 	err := c.scrape(ctx, node, "/metrics/detailed", "_info", func(s sample) {
@@ -35,25 +35,31 @@ func (c *Client) Identity(ctx context.Context, node string) (Identity, error) {
 			id.Version = s.labels["rabbitmq_version"]
 		}
 	})
-	if err == nil && (id.ClusterID == "" || id.Version == "") {
-		err = fmt.Errorf("%s does not tell yet which cluster it is in", node)
+	if err != nil {
+		return id, err
 	}
-	return id, err
+	if id.ClusterID == "" || id.Version == "" {
+		return id, fmt.Errorf("%s has not reported its cluster yet", node)
+	}
+	return id, nil
 }
 
-// RaftGroup is one Raft member on one node. Stored is how much of the log the node has on disk, as entries or
-// in a snapshot. After a snapshot, the last entry written stays behind that until the next one arrives.
+// RaftGroup is the state of one Raft member on one node. Stored is the index up to which the node has the
+// log on disk, either as entries or in a snapshot. The snapshot has to be included because, after a
+// snapshot is installed, the last written index lags behind it until the next entry arrives.
 type RaftGroup struct{ Stored, CommitIndex Index }
 
-// RaftGroups are the Raft members that run on one node: of quorum queues, and of the metadata store.
+// RaftGroups contains the Raft members of quorum queues and of the metadata store that are running on one
+// node.
 type RaftGroups struct {
 	Queues map[QueueName]RaftGroup
-	// Khepri is nil if the node's metadata store is another.
+	// Khepri is nil if the node does not use Khepri.
 	Khepri *RaftGroup
 }
 
-// Raft returns the Raft members that run on a node. Those of quorum queues are left out if the node has
-// Khepri's among its ordinary metrics. Only series before 3.13 need them, and 4.3 has 50 lines for each.
+// Raft returns the Raft members that are running on a node. If the node's ordinary metrics include Khepri,
+// the quorum queues are omitted. They are only needed before RabbitMQ 3.13, and in 4.3 the detailed metrics
+// have 50 lines for each queue.
 func (c *Client) Raft(ctx context.Context, node string) (RaftGroups, error) {
 	if groups, err := c.raftAt(ctx, node, "/metrics"); err != nil || groups.Khepri != nil {
 		return groups, err
@@ -89,15 +95,16 @@ func (c *Client) raftAt(ctx context.Context, node, path string) (RaftGroups, err
 	return groups, err
 }
 
-// sample is one line of metrics.
+// sample is a single line of Prometheus metrics.
 type sample struct {
 	name   string
 	labels map[string]string
 	value  float64
 }
 
-// scrape reads those metrics of a node whose names end with a suffix. They need no password.
-func (c *Client) scrape(ctx context.Context, node, path, suffix string, each func(sample)) error {
+// scrape calls visit for each of a node's metrics whose name ends with suffix. The metrics require no
+// credentials.
+func (c *Client) scrape(ctx context.Context, node, path, suffix string, visit func(sample)) error {
 	ctx, cancel := context.WithTimeout(ctx, c.config.Timeout)
 	defer cancel()
 	request, err := c.newRequest(ctx, node, topology.PrometheusPort, http.MethodGet, path, nil)
@@ -106,24 +113,25 @@ func (c *Client) scrape(ctx context.Context, node, path, suffix string, each fun
 	}
 	response, err := c.config.Transport.RoundTrip(request)
 	if err != nil {
-		return fmt.Errorf("GET %s of %s: %w", path, node, err)
+		return fmt.Errorf("GET %s on %s: %w", path, node, err)
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("GET %s of %s: %s", path, node, response.Status)
+		return fmt.Errorf("GET %s on %s: %s", path, node, response.Status)
 	}
-	return parseMetrics(response.Body, suffix, each)
+	return parseMetrics(response.Body, suffix, visit)
 }
 
-// parseMetrics reads Prometheus' text format line by line, because the parser keeps all that it has read, and
-// gives up at the first line that it can't read. Such lines are skipped, unless all are such: the name of one
-// queue must not hide the others.
-func parseMetrics(text io.Reader, suffix string, each func(sample)) error {
+// parseMetrics parses the Prometheus text format. It parses each line separately, because the parser keeps
+// all its input in memory and gives up at the first invalid line. Invalid lines are skipped, so that one
+// unusual queue name cannot hide the other queues. It only returns a parse error if no line could be
+// parsed.
+func parseMetrics(text io.Reader, suffix string, visit func(sample)) error {
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	lines := bufio.NewScanner(text)
 	lines.Buffer(nil, 1<<20)
-	var unreadable error
-	read := false
+	var parseErr error
+	anyParsed := false
 	for lines.Scan() {
 		line := lines.Bytes()
 		if end := bytes.IndexAny(line, "{ "); end < 0 || !bytes.HasSuffix(line[:end], []byte(suffix)) {
@@ -131,7 +139,7 @@ func parseMetrics(text io.Reader, suffix string, each func(sample)) error {
 		}
 		families, err := parser.TextToMetricFamilies(strings.NewReader(string(line) + "\n"))
 		if err != nil {
-			unreadable = err
+			parseErr = err
 			continue
 		}
 		for name, family := range families {
@@ -140,12 +148,12 @@ func parseMetrics(text io.Reader, suffix string, each func(sample)) error {
 			for _, label := range metric.GetLabel() {
 				s.labels[label.GetName()] = label.GetValue()
 			}
-			read = true
-			each(s)
+			anyParsed = true
+			visit(s)
 		}
 	}
-	if !read && unreadable != nil {
-		return unreadable
+	if !anyParsed && parseErr != nil {
+		return parseErr
 	}
 	return lines.Err()
 }

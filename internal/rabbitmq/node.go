@@ -5,43 +5,43 @@ import (
 	"net/netip"
 )
 
-// AppState is what RabbitMQ does in a node whose Erlang virtual machine runs.
+// AppState is the state of the RabbitMQ application inside a running Erlang VM.
 type AppState string
 
-// The states of RabbitMQ in an Erlang virtual machine.
+// These are the states of the RabbitMQ application.
 const (
 	AppRunning AppState = "running"
 	AppBooting AppState = "booting"
 	AppStopped AppState = "stopped"
 )
 
-// AppState asks a node whose virtual machine runs what RabbitMQ does in it. That takes a command-line tool:
-// nothing else of RabbitMQ answers there.
+// AppState returns the state of RabbitMQ on a node whose Erlang VM is running. It uses a command-line tool,
+// because nothing else responds while RabbitMQ is stopped.
 func (c *Client) AppState(ctx context.Context, node string) (AppState, error) {
 	var state AppState
 	err := c.call(ctx, node, "app_state", nil, &state)
 	return state, err
 }
 
-// InMaintenance reports whether a node is drained. It is for nodes of which the cluster does not say so:
-// before 3.11 it never does.
+// InMaintenance reports whether a node is drained. Use it if the management API does not report this, which
+// is always the case before RabbitMQ 3.11.
 func (c *Client) InMaintenance(ctx context.Context, node string) (bool, error) {
 	var drained bool
 	err := c.call(ctx, node, "in_maintenance", nil, &drained)
 	return drained, err
 }
 
-// SelfReport is what a node says about itself and its cluster.
+// SelfReport is a node's own description of itself and its cluster.
 type SelfReport struct {
-	// Members is how many members its cluster has, and Queues how many queues.
+	// Members and Queues are the numbers of members and queues in the node's cluster.
 	Members int `json:"members"`
 	Queues  int `json:"queues"`
 	// Drained reports whether the node is in maintenance mode.
 	Drained bool `json:"drained"`
 }
 
-// SelfReport asks a node about itself by a command-line tool. It is for a node that has closed its listeners,
-// and so can't be asked in another way.
+// SelfReport queries a node with a command-line tool. Use it for a node that has closed its listeners, and
+// so cannot be queried in any other way.
 func (c *Client) SelfReport(ctx context.Context, node string) (SelfReport, error) {
 	var s SelfReport
 	err := c.call(ctx, node, "report", nil, &s)
@@ -55,8 +55,8 @@ func (c *Client) MaxMessageSize(ctx context.Context, node string) (int64, error)
 	return bytes, err
 }
 
-// SetAddress tells a node at which address a host is, whatever its container's hosts file says. The node
-// remembers it until it restarts.
+// SetAddress makes a node resolve a host name to the given address, overriding its container's hosts file.
+// The setting lasts until the node restarts.
 func (c *Client) SetAddress(ctx context.Context, node, host string, address netip.Addr) error {
 	return c.call(ctx, node, "set_address", map[string]any{"host": host, "address": address}, nil)
 }

@@ -11,10 +11,10 @@ import (
 	"warren/topology"
 )
 
-// probeTimeout bounds a probe. What is there answers at once, unless its machine is very busy.
+// probeTimeout limits a probe. A running node responds immediately unless its host is very busy.
 const probeTimeout = 5 * time.Second
 
-// connect opens a TCP connection to a port of the container with a host name.
+// connect opens a TCP connection to a port of the container with the given host name.
 func (c *Client) connect(ctx context.Context, host string, port int) (net.Conn, error) {
 	address, _, err := c.config.Locate(host, port)
 	if err != nil {
@@ -23,7 +23,7 @@ func (c *Client) connect(ctx context.Context, host string, port int) (net.Conn, 
 	return c.config.Transport.DialContext(ctx, "tcp", address)
 }
 
-// Listens reports whether something listens on a port of a node.
+// Listens reports whether a port of a node accepts TCP connections.
 func (c *Client) Listens(ctx context.Context, node string, port int) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -35,7 +35,8 @@ func (c *Client) Listens(ctx context.Context, node string, port int) bool {
 	return true
 }
 
-// Greets reports whether a node on the client's own host passes [Greet] at a port.
+// SpeaksAMQP reports whether a port of a node passes [CheckAMQP]. The node must be on the same host as the
+// client.
 func (c *Client) Greets(ctx context.Context, node string, port int) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -43,17 +44,19 @@ func (c *Client) Greets(ctx context.Context, node string, port int) bool {
 	return Greet(ctx, c.config.Transport.DialContext, address) == nil
 }
 
-// AMQP 0-9-1 specification, 4.2.2 and 4.2.3: a client begins with the protocol's header, the server with
-// Connection.Start, in a frame of type method.
+// A client starts by sending the protocol header, and the server responds with Connection.Start in a method
+// frame (AMQP 0-9-1 specification, sections 4.2.2 and 4.2.3).
 const (
 	protocolHeader = "AMQP\x00\x00\x09\x01"
 	methodFrame    = 1
 )
 
-// Greet returns nil if a broker answers at an address before the deadline of ctx: to the protocol's header it
-// sends its Connection.Start. A port that Docker publishes and a load balancer accept connections with nobody
-// behind them, and so does a node with settings that break every connection. RabbitMQ logs a warning about a
-// client that leaves so early.
+// CheckAMQP sends the AMQP protocol header to an address, and returns nil if a broker responds with
+// Connection.Start before the deadline of ctx. RabbitMQ logs a warning because the client disconnects so
+// early.
+//
+// A successful TCP connection would not be enough. A port published by Docker and a load balancer both
+// accept connections with no broker behind them, and so does a node whose settings break every connection.
 func Greet(ctx context.Context, dial Dialer, address string) error {
 	conn, err := dial(ctx, "tcp", address)
 	if err != nil {

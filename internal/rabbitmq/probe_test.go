@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestGreet(t *testing.T) {
+func TestCheckAMQP(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	answers := make(chan string, 1)
@@ -22,13 +22,14 @@ func TestGreet(t *testing.T) {
 			_ = conn.Close()
 		}
 	}()
-	address, dial := listener.Addr().String(), new(net.Dialer).DialContext
+	address := listener.Addr().String()
+	dial := new(net.Dialer).DialContext
 
 	answers <- "\x01\x00\x00"
 	require.NoError(t, Greet(t.Context(), dial, address))
-	answers <- protocolHeader // how a server declines the version
+	answers <- protocolHeader // This is how a server rejects the protocol version.
 	require.ErrorContains(t, Greet(t.Context(), dial, address), "does not speak AMQP")
-	answers <- "" // a published port with nobody behind it
+	answers <- "" // This is a published port with no broker behind it.
 	require.ErrorContains(t, Greet(t.Context(), dial, address), "does not answer an AMQP client")
 	require.NoError(t, listener.Close())
 	require.ErrorContains(t, Greet(t.Context(), dial, address), "refused")

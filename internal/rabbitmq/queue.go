@@ -1,7 +1,6 @@
 package rabbitmq
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"net/http"
@@ -11,17 +10,17 @@ import (
 	"warren/topology"
 )
 
-// QueueName names a queue.
+// QueueName identifies a queue.
 type QueueName struct {
 	VHost string `json:"vhost"`
 	Name  string `json:"name"`
 }
 
-// HasNoPath reports whether the management API can't be asked about a queue.
+// IsUnaddressable reports whether the queue cannot be addressed by a URL of the management API.
 func (q QueueName) HasNoPath() bool { return HasNoPath(q.VHost) || HasNoPath(q.Name) }
 
-// HasNoPath reports whether a name can't be part of a path of the management API: its server takes these
-// names for steps in the path, however they are written.
+// IsUnaddressable reports whether a name cannot be used in a URL path of the management API. The server
+// treats these names as path navigation, however they are escaped.
 func HasNoPath(name string) bool { return name == "" || name == "." || name == ".." }
 
 // Queue is a queue as the management API lists it.
@@ -35,47 +34,50 @@ type Queue struct {
 	AutoDelete bool           `json:"auto_delete"`
 	Exclusive  bool           `json:"exclusive"`
 	Arguments  map[string]any `json:"arguments"`
-	// Policy is what the policies in effect say; 3.10 does not tell.
+	// Policy is the combined definition of the policies in effect. RabbitMQ 3.10 does not report it.
 	Policy map[string]any `json:"effective_policy_definition"`
-	// OperatorPolicy is the name of the one in effect, if any.
+	// OperatorPolicy is the name of the operator policy in effect, if any.
 	OperatorPolicy string `json:"operator_policy"`
-	// Leader is the node that leads a quorum queue or stream, or led it last.
+	// Leader is the node of the current or most recent leader of a quorum queue or stream.
 	Leader string `json:"leader"`
-	// Members are the nodes with a replica of a quorum queue or stream; Online those of them that run. 3.10
-	// tells neither of a stream.
+	// Members lists the nodes with a replica of a quorum queue or stream, and Online lists those that are
+	// running. RabbitMQ 3.10 reports neither for a stream.
 	Members []string `json:"members"`
 	Online  []string `json:"online"`
-	// Mirrors are the nodes with a mirror of a classic queue, in 3.x; SyncedMirrors those with all
-	// messages.
+	// Mirrors lists the nodes with a mirror of a classic queue in RabbitMQ 3.x, and SyncedMirrors lists those
+	// that have all its messages.
 	Mirrors       []string `json:"slave_nodes"`
 	SyncedMirrors []string `json:"synchronised_slave_nodes"`
-	// Messages, Unacknowledged and Consumers are statistics, which only [Client.QueueWithStats] asks for.
+	// Unacknowledged, Messages and Consumers are statistics, which only [Client.QueueWithStats] requests.
 	Unacknowledged int `json:"messages_unacknowledged"`
 	Messages       int `json:"messages"`
 	Consumers      int `json:"consumers"`
 }
 
-// FullName is the queue's name with its virtual host.
+// FullName returns the queue's name together with its virtual host.
 func (q Queue) FullName() QueueName { return QueueName{VHost: q.VHost, Name: q.Name} }
 
-// State is what the management API says a queue does: "running", "minority", "down", ...
+// State is the state of a queue in the management API, such as "running", "minority" or "down".
 type State string
 
 // running is the state of a queue that can be used.
 const running State = "running"
 
-// UnmarshalText reads a state. Lists of 3.x without statistics call every queue "live" whose node runs.
+// UnmarshalText decodes a state. In lists without statistics, RabbitMQ 3.x reports "live" for every queue
+// whose node is running. That is decoded as "running".
 func (s *State) UnmarshalText(text []byte) error {
-	if *s = State(text); *s == "live" {
+	*s = State(text)
+	if *s == "live" {
 		*s = running
 	}
 	return nil
 }
 
-// Runs reports whether a classic queue can be used.
+// IsRunning reports whether a classic queue in this state can be used.
 func (s State) Runs() bool { return slices.Contains([]State{running, "idle", "flow", "syncing"}, s) }
 
-// Asked is the number of replicas that a policy or argument asks for; 0 if none does.
+// RequestedReplicas returns the number of replicas requested by a policy or an argument, or 0 if there is
+// no such request.
 func (q Queue) Asked() int {
 	for _, candidate := range []any{
 		q.Policy["target-group-size"], q.Arguments["x-quorum-target-group-size"],
@@ -88,9 +90,11 @@ func (q Queue) Asked() int {
 	return 0
 }
 
-// Queues lists all queues in one answer, without statistics. Pages would be read at different times: when a
-// queue is deleted in between, another one moves to a page that was read already, and is missed. And RabbitMQ
-// sorts all queues for every page, so that 11,000 of them took 27 s by pages of 500 and 2 s at once.
+// Queues lists all queues in a single request, without statistics.
+//
+// It does not use pagination, for two reasons. If a queue is deleted between two requests, another queue
+// moves to a page that has already been read, and is missed. RabbitMQ also sorts all queues for every page,
+// so 11,000 queues took 27 s in pages of 500, compared to 2 s in a single request.
 func (c *Client) Queues(ctx context.Context, node string) ([]Queue, error) {
 	return c.listQueues(ctx, node, "")
 }
@@ -107,9 +111,9 @@ func (c *Client) Queue(ctx context.Context, node string, name QueueName) (Queue,
 	return c.getQueue(ctx, node, name, "?disable_stats=true")
 }
 
-// QueueWithStats returns one queue with its messages and consumers.
+// QueueWithStats returns one queue with its message and consumer counts.
 func (c *Client) QueueWithStats(ctx context.Context, node string, name QueueName) (Queue, error) {
-	// The full answer has the details of every consumer.
+	// Select the columns, because the full response includes the details of every consumer.
 	return c.getQueue(ctx, node, name, "?columns=vhost,name,type,state,durable,auto_delete,exclusive,leader,"+
 		"node,members,online,arguments,effective_policy_definition,operator_policy,messages,"+
 		"messages_unacknowledged,consumers")
@@ -118,10 +122,14 @@ func (c *Client) QueueWithStats(ctx context.Context, node string, name QueueName
 func (c *Client) getQueue(ctx context.Context, node string, name QueueName, options string) (Queue, error) {
 	if name.HasNoPath() {
 		all, err := c.Queues(ctx, node)
-		if i := slices.IndexFunc(all, func(q Queue) bool { return q.FullName() == name }); i >= 0 {
-			return all[i], err
+		if err != nil {
+			return Queue{}, err
 		}
-		return Queue{}, cmp.Or[error](err, &StatusError{http.MethodGet, "queues", http.StatusNotFound, "Not Found"})
+		i := slices.IndexFunc(all, func(q Queue) bool { return q.FullName() == name })
+		if i < 0 {
+			return Queue{}, &StatusError{http.MethodGet, "queues", http.StatusNotFound, "Not Found"}
+		}
+		return all[i], nil
 	}
 	var queue Queue
 	err := c.Get(ctx, node, "queues/"+name.path()+options, &queue)
@@ -139,31 +147,34 @@ func (c *Client) CountQueues(ctx context.Context, node string) (int, error) {
 	return overview.Totals.Queues, err
 }
 
-// Messages asks every queue that runs how many messages it has. For many queues, see [Client.QuorumGroups].
+// Messages returns the message count of every running queue. For many queues, [Client.QuorumGroups] is
+// faster.
 //
-// Totals have 0 for a stream, so streams are looked up in the statistics. If these can't be had, as while a
-// node is frozen, the streams are missing in the result.
+// The totals in the list of queues are always 0 for streams, so streams are looked up in the statistics. If
+// those are unavailable, as they are while a node is frozen, the streams are missing from the result.
 func (c *Client) Messages(ctx context.Context, node string) (map[QueueName]int, error) {
 	queues, err := c.listQueues(ctx, node, "&enable_queue_totals=true&columns=vhost,name,type,messages")
 	messages := make(map[QueueName]int, len(queues))
-	answers := true
+	statsAvailable := true
 	for _, queue := range queues {
 		name := queue.FullName()
 		switch {
 		case queue.Type != topology.StreamQueue:
 			messages[name] = queue.Messages
-		case answers && !name.HasNoPath():
+		case statsAvailable && !name.HasNoPath():
 			stream, err := c.QueueWithStats(ctx, node, name)
-			if answers = err == nil || IsNotFound(err); err == nil {
-				messages[name] = stream.Messages
+			if err != nil {
+				statsAvailable = IsNotFound(err)
+				continue
 			}
+			messages[name] = stream.Messages
 		}
 	}
 	return messages, err
 }
 
-// Consumers counts the consumers of every queue. They are statistics, for which the node asks its peers, and
-// one that is frozen keeps it waiting.
+// Consumers returns the consumer count of every queue. The node collects these statistics from its peers,
+// so the request is slow while a peer is frozen.
 func (c *Client) Consumers(ctx context.Context, node string) (map[QueueName]int, error) {
 	var consumers []struct{ Queue QueueName }
 	if err := c.Get(ctx, node, "consumers?columns=queue.vhost,queue.name", &consumers); err != nil {

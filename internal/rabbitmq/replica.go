@@ -9,26 +9,27 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Replica is a member of a quorum queue's Raft group as /api/queues/quorum/{vhost}/{name}/status shows it.
+// Replica is a member of a quorum queue's Raft group, as reported by
+// /api/queues/quorum/{vhost}/{name}/status.
 type Replica struct {
 	Node string `json:"Node Name"`
-	// State is Raft's, such as "leader" or "follower", "noproc" if the member does not run, or why it could
-	// not be asked.
+	// State is the Raft state, such as "leader" or "follower". It is "noproc" if the member is not running.
+	// Any other value explains why the member could not be queried.
 	State string `json:"Raft State"`
-	// Membership is "voter", "promotable" or "non_voter"; empty if unknown.
+	// Membership is "voter", "promotable" or "non_voter", or empty if it is unknown.
 	Membership string `json:"Membership"`
-	// LastWritten, SnapshotIndex and CommitIndex are unknown, then -1, of a member that does not run.
+	// LastWritten, SnapshotIndex and CommitIndex are -1 for a member that is not running.
 	LastWritten   Index `json:"Last Written"`
 	SnapshotIndex Index `json:"Snapshot Index"`
 	CommitIndex   Index `json:"Commit Index"`
-	// Term is Raft's, which every election raises. It may be unknown, too.
+	// Term is the Raft term, which increases with every election. It is -1 if it is unknown.
 	Term Index `json:"Term"`
 }
 
-// Index is a place in a Raft log; unknown is written as text, and read as -1.
+// Index is a position in a Raft log. RabbitMQ reports an unknown index as a string, which is decoded as -1.
 type Index int64
 
-// UnmarshalJSON reads a number, or text as unknown.
+// UnmarshalJSON decodes a number, or any string as -1.
 func (i *Index) UnmarshalJSON(text []byte) error {
 	if len(text) > 0 && text[0] == '"' {
 		*i = -1
@@ -37,12 +38,12 @@ func (i *Index) UnmarshalJSON(text []byte) error {
 	return json.Unmarshal(text, (*int64)(i))
 }
 
-// Leads reports whether the replica leads its queue.
+// IsLeader reports whether the replica is the leader of its queue.
 func (r Replica) Leads() bool { return r.State == "leader" }
 
-// Online reports whether the replica takes part in its group, and whether that is known. It is known if the
-// replica takes part or does not run. While it reads its log after a start, which may take minutes, it is
-// there and may take part soon. If a node does not answer for another reason, nothing is known either.
+// Online reports whether the replica is participating in its group, and whether that is known. The result
+// is unknown while the replica is reading its log after a start, which can take minutes. It is also unknown
+// if the replica's node does not respond.
 func (r Replica) Online() (online, known bool) {
 	switch {
 	case slices.Contains([]string{"leader", "follower", "promotable", "non_voter", "candidate", "pre_vote",
@@ -55,15 +56,16 @@ func (r Replica) Online() (online, known bool) {
 	}
 }
 
-// Votes reports whether the replica counts for a majority. One that was added does not until it has caught
+// IsVoter reports whether the replica counts towards a majority. A new replica does not until it has caught
 // up.
 func (r Replica) Votes() bool { return r.Membership == "voter" }
 
-// Stored is how far the replica has the log on its disk, as entries or in a snapshot. The last entry written
-// of one that got a snapshot stays behind that until it gets another entry.
+// Stored returns the index up to which the replica has the log on disk, either as entries or in a snapshot.
+// After a snapshot is installed, the last written index lags behind it until the next entry arrives.
 func (r Replica) Stored() Index { return max(r.LastWritten, r.SnapshotIndex) }
 
-// Lacks returns how many entries of the log up to an index the replica does not have.
+// MissingEntries returns the number of log entries up to the committed index that the replica does not
+// have.
 func (r Replica) Lacks(committed Index) int64 {
 	missing := committed - r.Stored()
 	if r.State == "receive_snapshot" {
@@ -72,17 +74,18 @@ func (r Replica) Lacks(committed Index) int64 {
 	return int64(max(missing, 0))
 }
 
-// Group are the replicas of a quorum queue.
+// Group contains the replicas of a quorum queue.
 type Group struct {
 	Replicas []Replica
-	// Committed is how far the log was known to be committed before the replicas were asked. What is on its
-	// way is not a lag: a replica that has all of that has caught up.
+	// Committed is the highest commit index that was known before the replicas were queried. A replica that
+	// has every entry up to this index has caught up. Later entries are still in flight, and do not count as
+	// lag.
 	Committed Index
-	// Term is the highest term that was known before the replicas were asked.
+	// Term is the highest term that was known before the replicas were queried.
 	Term Index
 }
 
-// GroupOf are replicas that were asked once.
+// NewGroup returns the group for the result of a first query of the replicas.
 func GroupOf(replicas []Replica) Group {
 	g := Group{Replicas: replicas, Committed: -1}
 	for _, r := range replicas {
@@ -91,7 +94,7 @@ func GroupOf(replicas []Replica) Group {
 	return g
 }
 
-// Lags reports whether a replica that takes part lacks something.
+// HasLaggingReplica reports whether an online replica is missing committed entries.
 func (g Group) Lags() bool {
 	return slices.ContainsFunc(g.Replicas, func(r Replica) bool {
 		online, _ := r.Online()
@@ -99,31 +102,33 @@ func (g Group) Lags() bool {
 	})
 }
 
-// Elects reports whether an election has begun since the replicas were first asked.
+// HasNewTerm reports whether an election has started since the replicas were first queried.
 func (g Group) Elects() bool {
 	return g.Term > 0 && slices.ContainsFunc(g.Replicas, func(r Replica) bool { return r.Term > g.Term })
 }
 
-// Again is the group by a second answer of its replicas.
+// WithReplicas returns the group updated with the result of a second query. It keeps the commit index and
+// the term from the first query.
 func (g Group) Again(replicas []Replica) Group { return Group{replicas, g.Committed, g.Term} }
 
-// Concurrency is how many requests are made of a node at a time when there are many to make. More gain
-// nothing on two cores, where 1,000 take two seconds.
+// Concurrency is the number of concurrent requests to a node during a bulk operation. On two cores, 1,000
+// requests take two seconds, and more concurrency does not help.
 const Concurrency = 4
 
-// QuorumStatuses asks about the members of quorum queues, one queue after the other; from 3.13 on. If a
-// member lags, its queue is asked about a second time. A queue is missing in the result if the node does not
-// know it any more, or not the question. If the node fails to answer about one, it will fail for others too,
-// so no more are asked about.
+// QuorumStatuses queries the replicas of each given quorum queue. It requires RabbitMQ 3.13 or later. A
+// queue with a lagging replica is queried a second time.
+//
+// A queue is missing from the result if it no longer exists or the node does not have the endpoint. Any
+// other failure cancels the remaining requests, because they would fail too.
 func (c *Client) QuorumStatuses(
 	ctx context.Context, node string, queues []QueueName,
 ) (map[QueueName]Group, error) {
 	groups := make(map[QueueName]Group, len(queues))
 	var mu sync.Mutex
-	asking, ctx := errgroup.WithContext(ctx)
-	asking.SetLimit(Concurrency)
+	requests, ctx := errgroup.WithContext(ctx)
+	requests.SetLimit(Concurrency)
 	for _, queue := range queues {
-		asking.Go(func() error {
+		requests.Go(func() error {
 			var first, second []Replica
 			err := c.Get(ctx, node, quorumPath(queue)+"/status", &first)
 			if StatusCode(err)/100 == 4 && !IsUnauthorized(err) {
@@ -133,8 +138,11 @@ func (c *Client) QuorumStatuses(
 				return err
 			}
 			group := GroupOf(first)
-			if group.Lags() && c.Get(ctx, node, quorumPath(queue)+"/status", &second) == nil {
-				group = group.Again(second)
+			if group.Lags() {
+				// If the second query fails, the result of the first is used.
+				if err := c.Get(ctx, node, quorumPath(queue)+"/status", &second); err == nil {
+					group = group.Again(second)
+				}
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -142,7 +150,7 @@ func (c *Client) QuorumStatuses(
 			return nil
 		})
 	}
-	err := asking.Wait()
+	err := requests.Wait()
 	return groups, err
 }
 

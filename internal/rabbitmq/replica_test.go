@@ -21,7 +21,7 @@ func TestStatesOfListsWithoutStatistics(t *testing.T) {
 	}
 }
 
-func TestAnUnknownIndexIsText(t *testing.T) {
+func TestUnknownIndexIsDecodedAsMinusOne(t *testing.T) {
 	var r rabbitmq.Replica
 	require.NoError(t, json.Unmarshal(
 		[]byte(`{"Node Name":"n","Raft State":"noproc","Last Written":"","Commit Index":4}`), &r))
@@ -29,7 +29,7 @@ func TestAnUnknownIndexIsText(t *testing.T) {
 	assert.EqualValues(t, 4, r.CommitIndex)
 }
 
-func TestWhoTakesPart(t *testing.T) {
+func TestReplicaOnline(t *testing.T) {
 	for state, want := range map[string][2]bool{
 		"leader": {true, true}, "follower": {true, true}, "pre_vote": {true, true},
 		"noproc": {false, true}, "recover": {false, false}, "recovered": {false, false},
@@ -40,8 +40,8 @@ func TestWhoTakesPart(t *testing.T) {
 	}
 }
 
-// What was committed when the replicas were asked first counts: the rest is on its way.
-func TestWhatAReplicaLacks(t *testing.T) {
+// Lag is measured against the commit index from the first query, because later entries are still in flight.
+func TestReplicaLag(t *testing.T) {
 	follower := func(written, snapshot rabbitmq.Index) rabbitmq.Replica {
 		return rabbitmq.Replica{State: "follower", LastWritten: written, SnapshotIndex: snapshot,
 			CommitIndex: written}
@@ -54,8 +54,8 @@ func TestWhatAReplicaLacks(t *testing.T) {
 		{State: "leader", LastWritten: 90, CommitIndex: 90}, follower(9, 0),
 	}).Lags())
 	assert.False(t, first.Again([]rabbitmq.Replica{follower(5, 9)}).Lags(),
-		"it got a snapshot, and nothing since")
+		"a replica with an up-to-date snapshot is not lagging")
 	assert.True(t, first.Again([]rabbitmq.Replica{{State: "receive_snapshot", LastWritten: 9}}).Lags())
 	assert.False(t, first.Again([]rabbitmq.Replica{{State: "noproc", LastWritten: -1}}).Lags(),
-		"it does not run")
+		"a stopped replica is not lagging")
 }

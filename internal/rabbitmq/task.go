@@ -9,11 +9,11 @@ import (
 	"warren/topology"
 )
 
-// TaskRecord is what a cluster remembers of a routine task.
+// TaskRecord is the cluster's record of a routine task, such as a backup.
 type TaskRecord struct {
-	// Began is when the last successful run began. It is zero if there was none.
+	// Began is the start time of the last successful run. It is zero if there has been none.
 	Began time.Time `json:"began,omitzero"`
-	// Due is when the next successful run is overdue. It is zero if none is expected.
+	// Due is the time from which the next successful run is overdue. It is zero if no run is expected.
 	Due time.Time `json:"due,omitzero"`
 }
 

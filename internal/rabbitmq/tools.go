@@ -11,29 +11,29 @@ import (
 	"time"
 )
 
-// RabbitMQ's command-line tools. Each starts an Erlang virtual machine, which takes a second of CPU time.
+// These are RabbitMQ's command-line tools. Each call starts an Erlang VM, which takes a second of CPU time.
 const (
 	CTL     = "rabbitmqctl"
 	Upgrade = "rabbitmq-upgrade"
 )
 
-// toolTimeout bounds a command for which its caller sets no earlier end.
+// toolTimeout limits a command whose context has no deadline.
 const toolTimeout = 2 * time.Minute
 
-// Command is one call of a tool.
+// Command is one invocation of a command-line tool.
 type Command struct {
 	Tool string
-	// Node is the node that the tool talks to.
+	// Node is the node that the tool connects to.
 	Node string
 	Args []string
-	// Input is what the tool reads: secrets go this way, and no other.
+	// Input is the tool's standard input. Secrets must only be passed this way.
 	Input string
 }
 
-// CommandLine returns the arguments of the tool, and the variables that must be added to its environment.
+// CommandLine returns the tool's arguments, and the variables to add to its environment.
 //
-// RabbitMQ's wrapper script decides from the number of arguments whether a tool may read its standard input.
-// So a command with input gets no options, and its node is named in the environment.
+// RabbitMQ's wrapper script uses the number of arguments to decide whether a tool may read its standard
+// input. A command with input therefore gets no options, and its node is passed in the environment.
 func (c Command) CommandLine() (args, env []string) {
 	if c.Input != "" {
 		return c.Args, []string{"RABBITMQ_NODENAME=" + c.Node}
@@ -41,20 +41,20 @@ func (c Command) CommandLine() (args, env []string) {
 	return append([]string{"--quiet", "--node", c.Node}, c.Args...), nil
 }
 
-// Tools run commands.
+// Tools runs RabbitMQ's command-line tools.
 type Tools interface {
-	// Run returns what the command printed. Its error holds what the command complained of.
+	// Run runs a command and returns its output. If the command fails, the error includes its error message.
 	Run(ctx context.Context, command Command) (output string, err error)
 }
 
-// LocalTools are the tools of this machine.
+// LocalTools runs the command-line tools on the local machine.
 type LocalTools struct {
-	// Start and Wait start a command and wait for its end, if they are set: somebody else waits for the
-	// children of this process, too.
+	// Start and Wait, if set, replace the methods of exec.Cmd. They are needed if this process also reaps
+	// orphaned child processes.
 	Start, Wait func(*exec.Cmd) error
 }
 
-// Run runs a command. If ctx ends first, the command and everything that it started are killed.
+// Run runs a command. If ctx is done first, it kills the command and all its child processes.
 func (t LocalTools) Run(ctx context.Context, command Command) (string, error) {
 	if _, bounded := ctx.Deadline(); !bounded {
 		var cancel context.CancelFunc
@@ -67,12 +67,12 @@ func (t LocalTools) Run(ctx context.Context, command Command) (string, error) {
 	cmd.Stdin = strings.NewReader(command.Input)
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	// a tool is a shell script that starts the virtual machine
+	// Each tool is a shell script that starts an Erlang VM, so the whole process group has to be killed.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second
 	if err := t.run(cmd); err != nil {
-		return stdout.String(), &ToolError{Command: command, Output: complaint(stdout.String(), stderr.String()),
+		return stdout.String(), &ToolError{Command: command, Output: errorSummary(stdout.String(), stderr.String()),
 			Err: errors.Join(err, ctx.Err())}
 	}
 	return stdout.String(), nil
@@ -88,25 +88,25 @@ func (t LocalTools) run(cmd *exec.Cmd) error {
 	return t.Wait(cmd)
 }
 
-// ToolError is a command that failed.
+// ToolError describes a failed command.
 type ToolError struct {
 	Command Command
 	Output  string
 	Err     error
 }
 
-// Error names the command without its input, and what it complained of.
+// Error returns the command and its error message. It omits the command's input, which may be secret.
 func (e *ToolError) Error() string {
 	return fmt.Sprintf("%s %s on %s: %v: %s", e.Command.Tool, strings.Join(e.Command.Args, " "), e.Command.Node,
 		e.Err, e.Output)
 }
 
-// Unwrap returns why the command ended.
+// Unwrap returns the underlying error.
 func (e *ToolError) Unwrap() error { return e.Err }
 
-// complaint is the part of a command's output that says what is wrong. The tools explain at length how to
-// use them.
-func complaint(outputs ...string) string {
+// errorSummary extracts the error message from a command's output, which often includes lengthy usage
+// information.
+func errorSummary(outputs ...string) string {
 	const limit = 400
 	text := strings.Join(strings.Fields(strings.Join(outputs, " ")), " ")
 	if i := strings.Index(text, "Error"); i > 0 {

@@ -22,7 +22,8 @@ func (c *Client) Users(ctx context.Context, node string) ([]User, error) {
 	return users, err
 }
 
-// DeleteUser deletes a user, whose connections are closed; it may be gone already.
+// DeleteUser deletes a user, which closes the user's connections. It is not an error if the user does not
+// exist.
 func (c *Client) DeleteUser(ctx context.Context, node, name string) error {
 	if HasNoPath(name) {
 		_, err := c.config.Tools.Run(ctx, Command{Tool: CTL, Node: node, Args: []string{"delete_user", name}})
@@ -35,35 +36,47 @@ func (c *Client) DeleteUser(ctx context.Context, node, name string) error {
 	return err
 }
 
-// UserDefinitions are users with their permissions that the cluster gets once, in the format of RabbitMQ's
-// definitions.
+// UserDefinitions contains users and their permissions in RabbitMQ's definitions format. They are imported
+// into a cluster only once.
 type UserDefinitions json.RawMessage
 
-// HasUsers reports whether the cluster has got these users: each exists, with all its tags. A later change
-// by hand, such as another password, leaves the tags in place.
-func (c *Client) HasUsers(ctx context.Context, node string, given UserDefinitions) (bool, error) {
+// HasUsers reports whether these users have already been imported, which means that each exists and has all
+// its tags. A later manual change, such as a new password, does not affect the tags.
+func (c *Client) HasUsers(ctx context.Context, node string, definitions UserDefinitions) (bool, error) {
 	var wanted struct {
 		Users []User `json:"users"`
 	}
-	if err := json.Unmarshal(given, &wanted); err != nil {
-		return false, fmt.Errorf("the definitions of users: %w", err)
+	if err := json.Unmarshal(definitions, &wanted); err != nil {
+		return false, fmt.Errorf("parsing the user definitions: %w", err)
 	}
 	users, err := c.Users(ctx, node)
-	return err == nil && allGiven(wanted.Users, users), err
+	if err != nil {
+		return false, err
+	}
+	return containsAllUsers(wanted.Users, users), nil
 }
 
-// ImportUsers gives the cluster users, in place of those of the same names.
-func (c *Client) ImportUsers(ctx context.Context, node string, given UserDefinitions) error {
-	return c.Do(ctx, node, c.config.Timeout, http.MethodPost, "definitions", json.RawMessage(given), nil)
+// ImportUsers imports users into the cluster, and replaces existing users with the same names.
+func (c *Client) ImportUsers(ctx context.Context, node string, definitions UserDefinitions) error {
+	return c.Do(ctx, node, c.config.Timeout, http.MethodPost, "definitions", json.RawMessage(definitions), nil)
 }
 
-// allGiven reports whether a cluster with some users has been given those who are wanted.
-func allGiven(wanted, users []User) bool {
-	return !slices.ContainsFunc(wanted, func(want User) bool {
-		return !slices.ContainsFunc(users, func(user User) bool {
-			return user.Name == want.Name && !slices.ContainsFunc(want.Tags, func(tag string) bool {
-				return !slices.Contains(user.Tags, tag)
-			})
-		})
-	})
+// containsAllUsers reports whether every wanted user is in users and has all the wanted tags.
+func containsAllUsers(wanted, users []User) bool {
+	tags := make(map[string][]string, len(users))
+	for _, user := range users {
+		tags[user.Name] = user.Tags
+	}
+	for _, want := range wanted {
+		userTags, exists := tags[want.Name]
+		if !exists {
+			return false
+		}
+		for _, tag := range want.Tags {
+			if !slices.Contains(userTags, tag) {
+				return false
+			}
+		}
+	}
+	return true
 }

@@ -10,26 +10,26 @@ import (
 	"warren/topology"
 )
 
-func TestAnAdministratorIsGivenOnce(t *testing.T) {
-	given := rabbitmq.UserDefinitions(`{"users":[{"name":"admin","tags":["administrator","warren-1"]}]}`)
+func TestAdministratorIsImportedOnce(t *testing.T) {
+	definitions := rabbitmq.UserDefinitions(`{"users":[{"name":"admin","tags":["administrator","warren-1"]}]}`)
 	for name, test := range map[string]struct {
-		users string
-		given bool
+		users       string
+		needsImport bool
 	}{
-		"a new cluster":           {`[{"name":"warren-agent","tags":["administrator"]}]`, true},
-		"another password":        {`[{"name":"admin","tags":["administrator","warren-0"]}]`, true},
-		"another user's tag":      {`[{"name":"other","tags":["administrator","warren-1"]}]`, true},
-		"given before":            {`[{"name":"admin","tags":["administrator","warren-1"]}]`, false},
-		"given, with more rights": {`[{"name":"admin","tags":["x","warren-1","administrator"]}]`, false},
+		"a new cluster":               {`[{"name":"warren-agent","tags":["administrator"]}]`, true},
+		"another password":            {`[{"name":"admin","tags":["administrator","warren-0"]}]`, true},
+		"another user's tag":          {`[{"name":"other","tags":["administrator","warren-1"]}]`, true},
+		"already imported":            {`[{"name":"admin","tags":["administrator","warren-1"]}]`, false},
+		"already imported, more tags": {`[{"name":"admin","tags":["x","warren-1","administrator"]}]`, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := &server{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword(), users: test.users}
-			client, _ := start(t, s)
-			has, err := client.HasUsers(t.Context(), node, given)
+			s := &fakeAPI{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword(), users: test.users}
+			client, _ := newTestClient(t, s)
+			has, err := client.HasUsers(t.Context(), node, definitions)
 			require.NoError(t, err)
-			assert.Equal(t, !test.given, has)
-			require.NoError(t, client.ImportUsers(t.Context(), node, given))
-			assert.JSONEq(t, string(given), s.imported[0])
+			assert.Equal(t, !test.needsImport, has)
+			require.NoError(t, client.ImportUsers(t.Context(), node, definitions))
+			assert.JSONEq(t, string(definitions), s.imported[0])
 		})
 	}
 }

@@ -1,11 +1,13 @@
-// Package erlang contains all the Erlang code that Warren runs, and so everything that depends on RabbitMQ's
-// internal functions. Warren uses it only where RabbitMQ has neither an HTTP endpoint nor a command.
+// Package erlang contains all the Erlang code that Warren runs, and therefore everything that depends on
+// RabbitMQ's internal functions. Warren only uses it where RabbitMQ has neither an HTTP endpoint nor a
+// command.
 //
-// A [Call] names a function of one of the modules. Its argument and its result are passed as JSON. The script
-// loader.erl compiles the module in the node, unless the node already has that version, and makes the call.
+// A [Call] names a function in one of the modules. Its argument and its result are passed as JSON. The
+// script loader.erl compiles the module inside the node, unless that version is already loaded, and then
+// calls the function.
 //
-// Internal functions can change in any release. [SelfTest] finds out whether the modules work with the
-// RabbitMQ in an image.
+// Internal functions can change in any release. [SelfTest] checks whether the modules work with the
+// RabbitMQ version in an image.
 package erlang
 
 import (
@@ -23,8 +25,8 @@ import (
 //go:embed loader.erl
 var loader string
 
-// ListenScript listens on the TCP ports that follow -extra on the command line of erl. It is for erl's flag
-// -eval, and does not need RabbitMQ.
+// ListenScript listens on the TCP ports that follow -extra on the erl command line. Pass it to erl with
+// -eval. It does not need RabbitMQ.
 //
 //go:embed listen.erl
 var ListenScript string
@@ -34,22 +36,22 @@ type Call struct {
 	module   module
 	function string
 	argument any
-	// dependencies are the other modules that the function needs.
+	// dependencies lists the other modules that the function needs.
 	dependencies []module
 }
 
 // String returns the names of the module and the function, such as "warren_node:app_state".
 func (c Call) String() string { return c.module.name + ":" + c.function }
 
-// Evaluator passes a script to `rabbitmqctl eval` on its standard input, and returns what the command
-// prints. RabbitMQ's wrapper script only reads that input if "eval" is its only argument.
+// Evaluator passes a script to `rabbitmqctl eval` on its standard input, and returns the command's output.
+// RabbitMQ's wrapper script only reads standard input if "eval" is its only argument.
 type Evaluator func(ctx context.Context, script string) (output string, err error)
 
-// answerPrefix begins the line in which loader.erl prints its answer, as JSON in base64.
+// answerPrefix starts the line on which loader.erl prints its result, as base64-encoded JSON.
 const answerPrefix = "warren-answer:"
 
-// Run makes the call on a running Erlang virtual machine, and decodes its result into a value unless that is
-// nil. The error describes an exception of the function without the arguments that it was called with.
+// Run makes the call in a running Erlang VM, and decodes the return value into result unless result is nil.
+// If the function raises an exception, the error describes it but omits the function's arguments.
 func (c Call) Run(ctx context.Context, evaluate Evaluator, result any) error {
 	text, err := script(false, c)
 	if err != nil {
@@ -59,42 +61,44 @@ func (c Call) Run(ctx context.Context, evaluate Evaluator, result any) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", c, err)
 	}
-	_, rest, found := strings.Cut(output, answerPrefix)
+
+	_, encoded, found := strings.Cut(output, answerPrefix)
 	if !found {
-		return fmt.Errorf("%s: rabbitmqctl has printed no answer: %.300q", c, output)
+		return fmt.Errorf("%s: rabbitmqctl printed no result: %.300q", c, output)
 	}
-	line, _, _ := strings.Cut(rest, "\n")
+	line, _, _ := strings.Cut(encoded, "\n")
 	var answer struct {
 		Result json.RawMessage
 		Error  string
 	}
 	err = json.NewDecoder(base64.NewDecoder(base64.StdEncoding, strings.NewReader(line))).Decode(&answer)
 	if err != nil {
-		return fmt.Errorf("read the answer of %s: %w", c, err)
+		return fmt.Errorf("decoding the output of %s: %w", c, err)
 	}
 	if answer.Error != "" {
-		return fmt.Errorf("%s has failed: %.2000s", c, answer.Error)
+		return fmt.Errorf("%s failed: %.2000s", c, answer.Error)
 	}
 	if result == nil {
 		return nil
 	}
 	if err := json.Unmarshal(answer.Result, result); err != nil {
-		return fmt.Errorf("read the result of %s: %w", c, err)
+		return fmt.Errorf("decoding the result of %s: %w", c, err)
 	}
 	return nil
 }
 
-// StartupScript returns a script that makes some calls in the background when a node has started. A call
-// that fails leaves a warning in the node's log. Write the script to a file, and add [StartupArguments] to
-// the arguments of the node's virtual machine.
+// StartupScript returns a script that makes the given calls in the background once a node has started. A
+// failed call is logged as a warning in the node's log. Write the script to a file, and add
+// [StartupArguments] to the arguments of the node's Erlang VM.
 func StartupScript(calls ...Call) (string, error) { return script(true, calls...) }
 
-// StartupArguments returns the arguments that make an Erlang virtual machine run the script in a file.
+// StartupArguments returns the arguments that make an Erlang VM run the script at path.
 func StartupArguments(path string) string { return "-run file eval " + path }
 
 // script returns loader.erl with its variable Request bound to the calls.
 func script(atStartup bool, calls ...Call) (string, error) {
-	modules, encodedCalls := []map[string]any{}, []map[string]any{}
+	modules := []map[string]any{}
+	encodedCalls := []map[string]any{}
 	var seen []module
 	for _, call := range calls {
 		encodedCalls = append(encodedCalls,

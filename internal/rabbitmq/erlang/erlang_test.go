@@ -16,23 +16,23 @@ import (
 	"warren/topology"
 )
 
-// answering returns an evaluator that prints an answer of the loader, which is given as JSON.
-func answering(answer string) Evaluator {
+// fakeEvaluator returns an evaluator that prints the given JSON in the same way as loader.erl.
+func fakeEvaluator(answer string) Evaluator {
 	return func(context.Context, string) (string, error) {
 		return "a warning\n" + answerPrefix + base64.StdEncoding.EncodeToString([]byte(answer)) + "\nok\n", nil
 	}
 }
 
-func TestAnswers(t *testing.T) {
+func TestRunDecodesResults(t *testing.T) {
 	call := Node("report", nil)
 	var result struct{ Members int }
-	require.NoError(t, call.Run(t.Context(), answering(`{"result": {"members": 3}}`), &result))
+	require.NoError(t, call.Run(t.Context(), fakeEvaluator(`{"result": {"members": 3}}`), &result))
 	assert.Equal(t, 3, result.Members)
-	assert.EqualError(t, call.Run(t.Context(), answering(`{"error": "undef"}`), nil),
-		"warren_node:report has failed: undef")
-	assert.ErrorContains(t, call.Run(t.Context(), answering(`{"result": []}`), &result), "read the result")
+	assert.EqualError(t, call.Run(t.Context(), fakeEvaluator(`{"error": "undef"}`), nil),
+		"warren_node:report failed: undef")
+	assert.ErrorContains(t, call.Run(t.Context(), fakeEvaluator(`{"result": []}`), &result), "decoding the result")
 	silent := func(context.Context, string) (string, error) { return "ok\n", nil }
-	assert.ErrorContains(t, call.Run(t.Context(), silent, nil), "has printed no answer")
+	assert.ErrorContains(t, call.Run(t.Context(), silent, nil), "printed no result")
 }
 
 func TestAnArgumentCannotBecomeCode(t *testing.T) {
@@ -50,7 +50,7 @@ func TestCommentsDoNotChangeTheVersionOfAModule(t *testing.T) {
 }
 
 func TestAModuleThatFailsTurnsOffItsFeatures(t *testing.T) {
-	node := answering(`{"result": {"otp": 27, "failures": {"warren_transfer": "why"}}}`)
+	node := fakeEvaluator(`{"result": {"otp": 27, "failures": {"warren_transfer": "why"}}}`)
 	result, err := SelfTest(t.Context(), node, topology.NewestSeries)
 	require.NoError(t, err)
 	assert.Equal(t, []topology.FeatureFailure{
@@ -58,7 +58,7 @@ func TestAModuleThatFailsTurnsOffItsFeatures(t *testing.T) {
 	}, result.Failures)
 }
 
-// internalCall matches a call of one of RabbitMQ's modules, or of a library that comes with it.
+// internalCall matches a call to one of RabbitMQ's modules, or to a library that is bundled with RabbitMQ.
 var internalCall = regexp.MustCompile(
 	`\b(rabbit\w*|amqqueue|ra|ra_\w+|osiris\w*|khepri\w*|mc|mc_\w+|prometheus\w*):[a-z]\w*[(/]`)
 
@@ -71,7 +71,7 @@ func TestEveryModuleThatCallsRabbitMQHasASelfTest(t *testing.T) {
 		source, err := os.ReadFile(file)
 		require.NoError(t, err)
 		if name == "loader" || name == "warren_self_test" || !internalCall.Match(source) {
-			continue // The self-test cannot run without the first two.
+			continue // Every self-test exercises loader and warren_self_test.
 		}
 		isTested := slices.ContainsFunc(testedModules(), func(m testedModule) bool { return m.name == name })
 		assert.True(t, isTested, name)

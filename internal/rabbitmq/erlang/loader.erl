@@ -1,20 +1,21 @@
-%% This script is the only way in which Warren's modules get into a node. It compiles the modules of a request for the
-%% node's version of Erlang, loads them, and calls their functions. Each function takes one argument and returns one
-%% result, both in a form that JSON can express.
+%% This script is the only way in which Warren's modules are loaded into a node. It compiles the requested
+%% modules with the node's own Erlang version, loads them, and calls their functions. Each function takes
+%% one argument and returns one result, both of which must be representable as JSON.
 %%
-%% The variable Request is bound before the script runs: see script in erlang.go. `rabbitmqctl eval` evaluates the
-%% script on a running node, and file:eval/1 evaluates it when a node starts.
+%% The variable Request is bound before the script runs; see the function script in erlang.go. The script is
+%% evaluated by `rabbitmqctl eval` on a running node, or by file:eval/1 when a node starts.
 #{<<"modules">> := Modules, <<"calls">> := Calls, <<"startup">> := AtStartup} =
     rabbit_json:decode(base64:decode(Request)),
 
-%% The depth is limited and arguments are left out, because they can contain messages or secrets.
+%% Describe formats an exception. It limits the depth and omits arguments, because they can contain messages
+%% or secrets.
 Describe = fun(Reason, Stack) ->
     Where = [io_lib:format(" in ~w:~w", [M, F]) || {M, F, _, _} <- lists:sublist(Stack, 2)],
     unicode:characters_to_binary([io_lib:format("~0tP", [Reason, 12]), Where])
 end,
 
-%% The source is compiled from a file in memory, so that a node with a full disk still answers. Optimizing would double
-%% the time that this takes.
+%% The source is compiled from an in-memory file, so that this also works on a node with a full disk.
+%% Optimization is turned off because it would double the compile time.
 Compile = fun(Module, Checksum, Source) ->
     File = lists:concat(["/dev/shm/", Module, ".erl"]),
     ok = file:write_file(File, Source),
@@ -26,8 +27,8 @@ Compile = fun(Module, Checksum, Source) ->
     persistent_term:put({warren, Module}, {Checksum, Beam})
 end,
 
-%% Loading the same version again would take time, and could kill processes that an earlier call has started. The lock
-%% keeps commands that start at the same time from each loading it.
+%% Reloading the same version would waste time, and could kill processes that an earlier call has started.
+%% The lock prevents concurrent commands from each loading the module.
 Load = fun(#{<<"name">> := Name, <<"checksum">> := Checksum, <<"source">> := Source}) ->
     Module = binary_to_atom(Name),
     IsLoaded = fun() -> element(1, persistent_term:get({warren, Module}, {none})) =:= Checksum end,
@@ -62,7 +63,7 @@ case AtStartup of
         Answer = Call(hd(Calls), LoadAll()),
         io:put_chars(["warren-answer:", base64:encode(iolist_to_binary(rabbit_json:encode(Answer))), $\n]);
     true ->
-        %% A process of its own makes these calls, so that a failure does not stop the node.
+        %% The calls run in a separate process, so that a failure does not stop the node.
         spawn(fun() ->
             Loaded = LoadAll(),
             [logger:warning("Warren's module ~ts did not start: ~ts", [Name, Error], #{domain => [rabbitmq]})

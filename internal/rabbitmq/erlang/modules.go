@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// Each source has a variable of its own, so that a program only contains the modules that it uses. Otherwise
-// a change to any module would change the agent, and so restart all nodes.
+// Each source file has its own variable, so that the linker only includes the modules that a binary uses.
+// Otherwise a change to any module would change the agent, and so restart all nodes.
 var (
 	//go:embed warren_node.erl
 	nodeSource string
@@ -54,23 +54,25 @@ func Fault(function string, argument any) Call {
 	return Call{module: module{"warren_fault", faultSource}, function: function, argument: argument}
 }
 
-// BootSandbox returns the call that boots RabbitMQ so that no message expires: see warren_sandbox.erl. It is
-// for the [StartupScript] of a virtual machine that does not boot RabbitMQ by itself.
+// BootSandbox returns the call that boots RabbitMQ in a mode in which no message expires; see
+// warren_sandbox.erl. Use it in the [StartupScript] of an Erlang VM that does not boot RabbitMQ
+// automatically.
 func BootSandbox() Call {
 	return Call{module: module{"warren_sandbox", sandboxSource}, function: "boot"}
 }
 
-// The modules that run in a node for as long as the node does. Each has a function start.
+// These modules run inside a node for its whole lifetime. Each exports a function named start.
 const (
 	// NodePulse reports the node's state to its agent. Its argument is the agent's UDP port.
 	NodePulse = "node_pulse"
-	// PromptElection calls elections as soon as the node of a leader is gone. It has no argument.
+	// PromptElection triggers elections as soon as a leader's node goes down. It takes no argument.
 	PromptElection = "prompt_election"
 	// PeerAddresses caches the addresses of other nodes. Its argument is a list of their host names.
 	PeerAddresses = "peer_addresses"
 	// QuietLogins keeps the successful logins of a user out of the log. Its argument is the user's name.
 	QuietLogins = "quiet_logins"
-	// QuickShutdown keeps a shutdown from waiting for nodes that shut down too. It has no argument.
+	// QuickShutdown prevents a shutdown from waiting for other nodes that are also shutting down. It takes no
+	// argument.
 	QuickShutdown = "quick_shutdown"
 )
 
@@ -84,18 +86,18 @@ func residentModules() map[string]module {
 	}
 }
 
-// ModulesScript returns the [StartupScript] that starts modules such as [NodePulse]. It takes a JSON object
-// with the argument of each module, and returns an error for a module that it does not know.
+// ModulesScript returns the [StartupScript] that starts modules such as [NodePulse]. modulesJSON is a JSON
+// object that maps each module's name to its argument. An unknown module is an error.
 func ModulesScript(modulesJSON string) (string, error) {
 	var arguments map[string]any
 	if err := json.Unmarshal([]byte(modulesJSON), &arguments); err != nil {
-		return "", fmt.Errorf("read the list of Erlang modules: %w", err)
+		return "", fmt.Errorf("parsing the list of Erlang modules: %w", err)
 	}
 	var calls []Call
 	for _, name := range slices.Sorted(maps.Keys(arguments)) {
 		m, known := residentModules()[name]
 		if !known {
-			return "", fmt.Errorf("there is no Erlang module %q to start", name)
+			return "", fmt.Errorf("cannot start the unknown Erlang module %q", name)
 		}
 		calls = append(calls, Call{module: m, function: "start", argument: arguments[name]})
 	}

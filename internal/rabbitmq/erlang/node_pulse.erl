@@ -1,30 +1,30 @@
-%% node_pulse reports the state of this node to the node's agent several times a second. Each report is one
-%% datagram on the loopback interface, whose size does not depend on what the node holds. The agent uses them to
-%% answer the load balancers' checks.
+%% node_pulse sends a health report, called a pulse, to the node's agent several times a second. Each pulse
+%% is one datagram on the loopback interface, and its size does not depend on how much data the node has.
+%% The agent uses the pulses to respond to the load balancers' checks.
 %%
-%% It also adds to the node's metrics what RabbitMQ tells only queue by queue: Raft's elections, and the replicas
-%% that do not run.
+%% The module also exports node-level metrics for values that RabbitMQ only reports per queue: the number of
+%% Raft elections and the number of stopped replicas.
 %%
-%% Each node starts this module when it has booted, unless it has failed the self-test. Without reports, the agent
-%% tells the load balancers that the node is fine.
+%% Each node starts this module after booting, unless the module has failed the self-test. Without pulses,
+%% the agent reports the node to the load balancers as ready.
 -module(node_pulse).
 
 -export([start/1, self_test/1]).
-%% The callbacks of a prometheus_collector.
+%% These are the callbacks of a prometheus_collector.
 -export([collect_mf/2, deregister_cleanup/1]).
 
-%% Milliseconds between two pulses.
+%% The time between two pulses, in milliseconds.
 -define(INTERVAL, 200).
-%% Milliseconds until a pulse that failed starts again.
+%% The delay before a crashed pulse process is restarted, in milliseconds.
 -define(REST, 1000).
 -define(LOOPBACK, {127, 0, 0, 1}).
-%% The Raft systems that RabbitMQ starts. Each has a journal, and a supervisor of the servers that use it.
+%% The Raft systems that RabbitMQ starts. Each has a write-ahead log and a supervisor for its servers.
 -define(SYSTEMS, [coordination, quorum_queues]).
 
-%% start sends pulses to a UDP port.
+%% start starts sending pulses to a UDP port.
 -spec start(inet:port_number()) -> pid().
 start(Port) ->
-    %% Not linked to any process, so that none ends with it.
+    %% The process is not linked, so its exit cannot take another process down.
     spawn(fun() ->
         true = register(?MODULE, self()),
         keep(Port)
@@ -40,7 +40,7 @@ keep(Port) ->
     keep(Port).
 
 pulse(Port) ->
-    %% The pulse must not stop because the node is busy.
+    %% Pulses must continue even while the node is busy.
     process_flag(priority, high),
     {ok, Socket} = gen_udp:open(0, [{ip, ?LOOPBACK}, {active, false}]),
     self() ! beat,
@@ -51,7 +51,7 @@ loop(#{asked := Asked, socket := Socket, port := Port} = S) ->
         beat ->
             erlang:send_after(?INTERVAL, self(), beat),
             Now = ask(S),
-            _ = gen_udp:send(Socket, ?LOOPBACK, Port, text(Now)), % nobody listens before the agent does
+            _ = gen_udp:send(Socket, ?LOOPBACK, Port, text(Now)), % This fails until the agent is listening.
             loop(Now);
         {'DOWN', Asked, process, _, Answer} ->
             loop(learn(Answer, S#{asked := none}));
@@ -59,7 +59,7 @@ loop(#{asked := Asked, socket := Socket, port := Port} = S) ->
             loop(S)
     end.
 
-%% ask asks RabbitMQ in a process of its own, because it may take long to answer, or never do.
+%% ask queries RabbitMQ in a separate process, because the query can be slow or hang.
 ask(#{asked := none} = S) ->
     case runs() of
         true ->
@@ -72,12 +72,12 @@ ask(S) ->
     S.
 
 standing() ->
-    %% This is repeated, because the registry is gone whenever RabbitMQ stops.
+    %% Register the collector every time, because the registry is lost whenever RabbitMQ stops.
     try_to(fun() -> prometheus_registry:register_collector(?MODULE) end),
     {standing, try_to(fun() -> rabbit_nodes:all() end),
      try_to(fun() -> rabbit_maintenance:is_being_drained_local_read(node()) end)}.
 
-%% learn keeps what RabbitMQ has answered. What it could not tell stays as it was.
+%% learn stores the result of a query. A value that could not be determined keeps its previous value.
 learn({standing, Members, Draining}, S) ->
     known(draining, Draining, is_boolean(Draining),
           known(members, Members, is_list(Members) andalso Members =/= [], S));
@@ -90,7 +90,7 @@ known(_, _, false, S) -> S.
 try_to(F) ->
     try F() catch _:_ -> unknown end.
 
-%% runs tells whether RabbitMQ runs, or boots, in this virtual machine.
+%% runs returns true if RabbitMQ is running or booting in this VM.
 runs() ->
     whereis(rabbit_sup) =/= undefined.
 
@@ -101,8 +101,8 @@ text(#{members := Members, draining := Draining}) ->
     io_lib:format("{\"tickSeconds\":~b,\"members\":~b,\"present\":~b,\"draining\":~ts,\"lost\":[~ts]}",
                   [application:get_env(kernel, net_ticktime, 60), length(Members), Present, Draining, Lost]).
 
-%% is_lost tells whether RabbitMQ has started a Raft system that is gone. The node lives on without the queues
-%% in it, and nothing starts them again.
+%% is_lost returns true if a Raft system that RabbitMQ started is no longer running. The node then keeps
+%% running without the queues in that system, and nothing restarts them.
 is_lost(System) ->
     try ra_system:fetch(System) of
         #{names := #{wal := Journal, server_sup := Servers}} ->
@@ -123,15 +123,15 @@ metrics() ->
         prometheus_model_helpers:create_mf(warren_raft_groups,
             "Raft groups with a member on this node.", gauge, length(Elections)),
         prometheus_model_helpers:create_mf(warren_raft_elections,
-            "Elections that these members have called since they started.", gauge, lists:sum(Elections)),
+            "Elections that these members have triggered since they started.", gauge, lists:sum(Elections)),
         prometheus_model_helpers:create_mf(warren_raft_stopped_replicas,
-            "Replicas of quorum queues that belong on this node and do not run.", gauge, stopped_replicas())
+            "Replicas of quorum queues that belong on this node but are not running.", gauge, stopped_replicas())
     ].
 
 elections() ->
     [N || #{elections := N} <- maps:values(ra_counters:overview())].
 
-%% A node in maintenance has stopped its replicas on purpose.
+%% A node in maintenance mode has stopped its replicas deliberately.
 stopped_replicas() ->
     case rabbit_maintenance:is_being_drained_local_read(node()) of
         true -> 0;
@@ -145,7 +145,7 @@ deregister_cleanup(_Registry) ->
 log(Level, Format, Arguments) ->
     logger:log(Level, Format, Arguments, #{domain => [rabbitmq]}).
 
-%% The module ignores most failures while it runs, so the self-test checks each answer that it relies on.
+%% The module ignores most failures at run time, so the self-test checks every result that it relies on.
 self_test(_) ->
     Self = node(),
     {ok, _} = application:ensure_all_started(prometheus),

@@ -1,27 +1,29 @@
-%% peer_addresses keeps the addresses of the other nodes, so that Erlang never waits for a name server.
+%% peer_addresses caches the addresses of the other nodes, so that Erlang never waits for a name server.
 %%
-%% When a node is gone, the others try to connect to it again and again. Each time, Erlang looks up its name
-%% in the process that also sends the heartbeats to all other nodes. Docker answers for containers that run,
-%% and asks the machine's name servers about all other names. If these do not answer, a lookup takes 20 s.
-%% Then no heartbeats are sent, and the nodes take each other for dead. Without this module, the loss of one
-%% node stopped a whole cluster of RabbitMQ 3.10.
+%% When a node is down, the other nodes keep trying to reconnect to it. Each attempt looks up the node's
+%% name in the same process that sends heartbeats to all other nodes. Docker resolves the names of running
+%% containers itself, and forwards all other names to the host's name servers. If those do not respond, a
+%% lookup takes 20 s. No heartbeats are sent during that time, so the nodes consider each other dead.
+%% Without this module, the loss of one node has stopped a whole RabbitMQ 3.10 cluster.
 %%
-%% So the names are looked up here, ahead of time. Erlang finds the answers in a table.
+%% This module therefore resolves the names in advance, and stores the results in Erlang's host table.
 %%
-%% Each node starts this module when it has booted, unless it has failed the self-test. Without it, Erlang looks up
-%% the names itself. It is not for clusters on several hosts, whose containers have the addresses in a file.
+%% Each node starts this module after booting, unless the module has failed the self-test. Without it,
+%% Erlang resolves the names itself. The module is not used in clusters on several hosts, whose containers
+%% have the addresses in their hosts file.
 -module(peer_addresses).
 
 -export([start/1, self_test/1]).
 
-%% Milliseconds between two lookups of a name, and how long an answer may take. Docker's own takes a few.
+%% The time between two lookups of a name, and the timeout of a lookup, in milliseconds. Docker's own
+%% resolver responds within a few milliseconds.
 -define(INTERVAL, 1000).
 -define(PATIENCE, 1000).
 
-%% start keeps the addresses of some hosts, and of those of all nodes that this one gets to know.
+%% start starts caching the addresses of the given hosts, and of every node that this node learns about.
 -spec start([binary()]) -> pid().
 start(Hosts) ->
-    %% Not linked to any process, so that none ends with it.
+    %% The process is not linked, so its exit cannot take another process down.
     spawn(fun() ->
         true = register(?MODULE, self()),
         ok = inet_db:set_lookup([file, native]),
@@ -33,21 +35,22 @@ loop(Hosts) ->
         remember(look_up([H || H <- lists:usort(Hosts ++ hosts(known)) -- hosts(this), is_open(H)]))
     catch
         Class:Reason:Stack ->
-            logger:log(warning, "The addresses of other nodes are not known: ~tp", [{Class, Reason, Stack}],
+            logger:log(warning, "Cannot resolve the addresses of other nodes: ~tp", [{Class, Reason, Stack}],
                        #{domain => [rabbitmq]})
     end,
     timer:sleep(?INTERVAL),
     loop(Hosts).
 
-%% is_open tells whether the address of a host has to be looked up. That of a connected node does not change.
+%% is_open returns true if a host's address has to be looked up. The address of a connected node does not
+%% change.
 is_open(Host) ->
     not lists:member(Host, hosts(visible)) orelse lists:member(known(Host), [[], [nowhere(Host)]]).
 
 hosts(Which) ->
     [lists:last(string:split(atom_to_list(Node), "@")) || Node <- nodes(Which)].
 
-%% look_up asks for all hosts at the same time. It does not ask as Erlang itself does, which looks up one
-%% short name after the other.
+%% look_up resolves all hosts concurrently. It avoids Erlang's default resolver, which resolves short names
+%% one at a time.
 look_up(Hosts) ->
     Ask = fun(Host) -> exit({addresses, inet_res:lookup(Host, in, a, [], ?PATIENCE)}) end,
     Asked = [{Host, spawn_monitor(fun() -> Ask(Host) end)} || Host <- Hosts],
@@ -59,14 +62,15 @@ answer(Host, Lookup) ->
         {'DOWN', Lookup, process, _, _} -> nowhere(Host)
     end.
 
-%% nowhere is the address of a host that has none now. It is a multicast address, to which connecting fails at
-%% once. Each host has its own, because Erlang's table has one host for each address.
+%% nowhere returns a placeholder address for a host that currently does not resolve. It is a multicast
+%% address, so connecting to it fails immediately. Each host gets a different one, because Erlang's host
+%% table maps each address to a single host.
 nowhere(Host) ->
     Hash = erlang:phash2(Host, 65536),
     {239, 255, Hash div 256, Hash rem 256}.
 
-%% remember changes the table. It adds the new address of a host before it deletes the old one, so that the
-%% host is always there. Another host may have got the old one.
+%% remember updates the host table. It adds a host's new address before deleting the old one, so that the
+%% host is never missing. An old address is kept if it now belongs to another host.
 remember(Now) ->
     Changed = [{Host, Address, Before} ||
         {Host, Address} <- Now, Before <- [known(Host)], Before =/= [Address]],

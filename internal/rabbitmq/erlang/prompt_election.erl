@@ -1,37 +1,41 @@
-%% prompt_election gets each Raft group (a queue, or the metadata store) a new leader as soon as the node of its
-%% leader is gone.
+%% prompt_election makes each Raft group (a queue or the metadata store) elect a new leader as soon as the
+%% node of its leader goes down.
 %%
-%% Raft goes by the clock. A follower waits for a random 0.1 to 0.6 s before it calls an election, and if nobody
-%% wins, it waits for up to 6 s. That happens whenever the caller lacks the last entries, and when two call at
-%% once and split the vote, as some of a thousand groups always do. Shorter timers are no cure: with thousands
-%% of groups, elections are then repeated faster than they can end.
+%% Raft relies on timers. A follower waits for a random 0.1 to 0.6 s before it starts an election, and for
+%% up to 6 s more if that election has no winner. An election fails if the candidate is missing the latest
+%% entries, or if two candidates split the vote, which always happens to some of a thousand groups. Shorter
+%% timers do not help: with thousands of groups, elections are then restarted faster than they can finish.
 %%
-%% This module goes by the members' answers instead, so it slows down with the nodes. Every node works out the
-%% same order of a group's members. The first calls an election at once. The others call one in turn, if all
-%% have answered several times and nothing has changed. A node calls only for its own member, only when it has
-%% lost the leader itself, and for few groups at a time. Votes remain Raft's own.
+%% This module is paced by the members' responses instead of by timers, so it slows down when the nodes do.
+%% Every node computes the same order for a group's members. The first member starts an election
+%% immediately. The others take turns if all members have responded several times and nothing has changed. A
+%% node only starts an election for its own member, only if it has lost the leader itself, and only for a
+%% limited number of groups at a time. The voting itself is left to Raft.
 %%
-%% Each node starts this module when it has booted, unless it has failed the self-test. Without it, failover takes as
-%% long as Raft's timers.
+%% Each node starts this module after booting, unless the module has failed the self-test. Without it,
+%% failover takes as long as Raft's timers.
 -module(prompt_election).
 
 -export([start/1, self_test/1]).
 
-%% How many groups a node attends to at a time. One process writes the votes of all groups to the disk, in batches.
-%% This keeps it busy. With more, candidates give up before their votes are written.
+%% The number of groups that a node handles at a time. A single process writes the votes of all groups to
+%% disk in batches, and this number keeps it busy. With more groups, candidates time out before their votes
+%% are written.
 -define(AT_ONCE, 128).
-%% How many looks a turn lasts, and the milliseconds between two. A look is a round trip to every member, through
-%% the mailbox in which its votes wait. An election that can be won makes progress within two.
+%% The number of polls in one member's turn, and the time between polls in milliseconds. A poll is a round
+%% trip to every member, through the same mailbox as its votes. An election that can be won makes progress
+%% within two polls.
 -define(TURN, 4).
 -define(INTERVAL, 10).
-%% After so many looks, a group is left to Raft's timers. This bounds the elections that the module adds.
+%% The number of polls after which a group is left to Raft's timers. This limits the number of additional
+%% elections.
 -define(LOOKS, 30).
-%% Milliseconds that a member has to answer.
+%% The timeout for a member's response, in milliseconds.
 -define(PATIENCE, 5000).
 
 -spec start(null) -> pid().
 start(_) ->
-    %% Not linked to any process, so that none ends with it.
+    %% The process is not linked, so its exit cannot take another process down.
     spawn(fun() ->
         true = register(?MODULE, self()),
         ok = net_kernel:monitor_nodes(true),
@@ -48,7 +52,8 @@ loop(Waiting, Running) ->
         _ -> loop(Waiting, Running)
     end.
 
-%% orphans lists the groups that have lost their leader with a node. Those in which this node is first come first.
+%% orphans returns the groups whose leader was on the node Gone, sorted so that the groups in which this
+%% node has the first turn come first.
 orphans(Gone) ->
     Orphans = lists:sort([
         {rank(Group, Members), Group, Gone}
@@ -68,20 +73,21 @@ orphans(Gone) ->
     end,
     Orphans.
 
-%% defer gives a follower Raft's long timer in place of the short one, as if only the failure detector suspected its
-%% leader. Short timers would begin all elections at once, and a busy node would not vote before they are repeated.
+%% defer switches a follower from Raft's short election timer to the long one, as if its leader were only
+%% suspected by the failure detector. With short timers, all elections would start at once, and a busy node
+%% would not manage to vote before they were restarted.
 defer(Member, Gone) ->
     Member ! {node_event, Gone, up},
     Member ! {node_event, Gone, down}.
 
-%% rank is how many members have their turn before that of this node. It differs between groups, so that no node
-%% gets all leaders.
+%% rank returns the number of members whose turn comes before this node's. The order differs between groups,
+%% so that no single node gets all the leaders.
 rank(Group, Members) ->
     Place = fun(Node) -> {erlang:phash2({Group, Node}), Node} end,
     length([Node || {_, Node} <- present(Members), Place(Node) < Place(node())]).
 
-%% attend looks at a group until it has a leader. Before are the members that were in an election at the last
-%% look. Wait is how many looks without a change remain until this node's turn.
+%% attend polls a group until it has a leader. Before lists the members that were in an election at the
+%% previous poll. Wait is the number of polls without a change that remain until this node's turn.
 attend(_, _, _, _, _, 0) ->
     ok;
 attend(Group, Gone, Rank, Before, Wait, Looks) ->
@@ -95,8 +101,9 @@ attend(Group, Gone, Rank, Before, Wait, Looks) ->
                     Wait > 0 ->
                         Wait - 1;
                     true ->
-                        %% What Raft's timer sends. Unlike ra:trigger_election, it also ends a split vote. A
-                        %% member that has won meanwhile answers with an error, and would crash on a cast.
+                        %% Send the same event as Raft's own timer. Unlike ra:trigger_election, this also
+                        %% ends a split vote. It is sent as a request because a member that has won in the
+                        %% meantime responds with an error, whereas a cast would crash it.
                         _ = gen_statem:send_request(Own, election_timeout),
                         length(States) * ?TURN
                 end,
@@ -106,13 +113,14 @@ attend(Group, Gone, Rank, Before, Wait, Looks) ->
             ok
     end.
 
-%% look asks the members of a group for their states. It is leaderless if a majority answers and none leads.
+%% look polls the state of a group's members. The group is leaderless if a majority responds and none of
+%% them is the leader.
 look(Group, Gone) ->
     case lost_members(Group, Gone) of
         [] ->
             settled;
         Members ->
-            %% The own member is asked last, so that its answer is fresh when it is told to call an election.
+            %% The local member is polled last, so that its state is current if it has to start an election.
             {Own, Others} = lists:partition(fun({_, Node}) -> Node =:= node() end, present(Members)),
             States = [{M, State} || M <- Others ++ Own, {pong, State} <- [ping(M)]],
             Led = lists:keymember(leader, 2, States) orelse lost_members(Group, Gone) =:= [],
@@ -129,7 +137,7 @@ ping(Member) ->
         exit:_ -> timeout
     end.
 
-%% lost_members are the members of a group, unless this node knows of a new leader.
+%% lost_members returns the members of a group, or an empty list if this node already knows of a new leader.
 lost_members(Group, Gone) ->
     [M || {_, Leader, Members} <- ets:lookup(ra_leaderboard, Group), is_lost(Leader, Gone), M <- Members].
 
@@ -139,7 +147,8 @@ is_lost(_, _) -> true.
 present(Members) ->
     [Member || {_, Node} = Member <- Members, lists:member(Node, [node() | nodes()])].
 
-%% groups lists the names, leaders and members of all Raft groups. There are none while Ra does not run.
+%% groups returns the name, leader and members of every Raft group. The list is empty while Ra is not
+%% running.
 groups() ->
     try
         ets:tab2list(ra_leaderboard)
@@ -147,8 +156,9 @@ groups() ->
         error:badarg -> []
     end.
 
-%% A single node has no follower. So the self-test adds a Raft group whose other member is absent, which stays a
-%% follower, and checks that the messages which this module sends make it call an election.
+%% A single node has no followers. The self-test therefore creates a Raft group whose other member is
+%% absent, so that the local member stays a follower. It then checks that this module's messages make that
+%% member start an election.
 self_test(#{quorum := #{<<"vhost">> := VHost, <<"name">> := Name}}) ->
     {ok, Queue} = rabbit_amqqueue:lookup(rabbit_misc:r(VHost, queue, Name)),
     {Group, _} = Leader = amqqueue:get_pid(Queue),

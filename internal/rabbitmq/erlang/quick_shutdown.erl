@@ -1,20 +1,20 @@
-%% quick_shutdown keeps the shutdown of a node from waiting for other nodes that shut down at the same time. It handles
-%% SIGTERM just before Erlang's own handler, which stops RabbitMQ.
+%% quick_shutdown prevents a node's shutdown from waiting for other nodes that are shutting down at the same
+%% time. It handles SIGTERM just before Erlang's own handler, which stops RabbitMQ.
 %%
-%% Without a majority, RabbitMQ 4.3 waits in two places. A classic queue that stops records its state in the metadata
-%% store, which fails after Khepri's default timeout of 30 s. And a channel that uses a quorum queue holds up its
-%% connection for 5 s.
+%% Without a majority, RabbitMQ 4.3 waits in two places. A stopping classic queue records its state in the
+%% metadata store, which only fails after Khepri's default timeout of 30 s. A channel that uses a quorum
+%% queue also delays the closing of its connection by 5 s.
 -module(quick_shutdown).
 -behaviour(gen_event).
 
 -export([start/1, init/1, handle_event/2, handle_call/2, self_test/1]).
 
-%% Milliseconds for a write to the metadata store during the shutdown.
+%% The timeout for writes to the metadata store during the shutdown, in milliseconds.
 -define(STORE_TIMEOUT, 500).
-%% Milliseconds that the replicas keep running after the connections have closed, so that the other nodes still have a
-%% majority while they close theirs.
+%% How long the replicas keep running after the connections have closed, in milliseconds. This preserves the
+%% majority while the other nodes close their own connections.
 -define(GRACE_PERIOD, 1000).
-%% Milliseconds after which the shutdown begins in any case.
+%% The time after which the shutdown begins in any case, in milliseconds.
 -define(TIMEOUT, 2000).
 
 %% The handler that was added last is called first.
@@ -35,7 +35,7 @@ handle_event(sigterm, State) ->
 handle_event(_, State) ->
     {ok, State}.
 
-%% A node that has been drained has no connections, and does not wait.
+%% A drained node has no connections, so it skips the grace period.
 disconnect_clients() ->
     lists:foreach(fun ranch:suspend_listener/1, maps:keys(ranch:info())),
     case rabbit_maintenance:close_all_client_connections() of

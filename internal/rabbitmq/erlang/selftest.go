@@ -13,14 +13,14 @@ import (
 //go:embed warren_self_test.erl
 var selfTestSource string
 
-// testedModule is a module with the features that do not work without it.
+// testedModule is a module together with the features that depend on it.
 type testedModule struct {
 	module
 	features []topology.Feature
 }
 
-// testedModules returns the modules in the order in which they are tested. The last two change RabbitMQ's own
-// modules and stop it.
+// testedModules returns the modules in the order in which they are tested. The last two must come last,
+// because they modify RabbitMQ's own modules and stop it.
 func testedModules() []testedModule {
 	resident := residentModules()
 	return []testedModule{
@@ -46,10 +46,11 @@ func Version() string {
 	return fmt.Sprintf("%x", hash.Sum(nil))
 }
 
-// SelfTest tests the modules on a node that is booting or has booted without data, as warren_self_test.erl
-// describes. It leaves the node unusable. The modules for backups are only tested if the series has backups.
+// SelfTest tests the modules on an empty node that is booting or has booted, as described in
+// warren_self_test.erl. The node is unusable afterwards. The backup modules are only tested if the series
+// supports backups.
 //
-// A module that fails is not an error: the result lists the features that depend on it.
+// A failing module does not cause an error. Instead, the result lists the features that depend on it.
 func SelfTest(ctx context.Context, evaluate Evaluator, series topology.Series) (topology.SelfTest, error) {
 	tested := slices.DeleteFunc(testedModules(), func(m testedModule) bool {
 		return m.features[0] == topology.FeatureBackup && !series.HasBackups()

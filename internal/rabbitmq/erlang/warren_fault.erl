@@ -4,10 +4,10 @@
 -export([restore_memory_limit/1, restore_disk_limit/1, exhaust_memory/1, clock_offset/1, has_fake_clock/1,
          use_cookie/1, begin_raft_chaos/1, end_raft_chaos/1, roll_over_wal/1, force_checkpoints/1, self_test/1]).
 
-%% The modules and functions that only some series have. The self-test does not require them.
+%% These modules and functions only exist in some series, so the self-test does not require them.
 -series_specific([rabbit_chaos, {rabbit_quorum_queue, restart_server, 1}]).
 
-%% The next two functions give the node back a limit that it is configured with.
+%% The next two functions reset a limit to the node's configured value.
 restore_memory_limit(_) ->
     {ok, Limit} = application:get_env(rabbit, vm_memory_high_watermark),
     ok = vm_memory_monitor:set_vm_memory_high_watermark(Limit).
@@ -16,22 +16,24 @@ restore_disk_limit(_) ->
     {ok, Limit} = application:get_env(rabbit, disk_free_limit),
     ok = rabbit_disk_monitor:set_disk_free_limit(Limit).
 
-%% exhaust_memory returns at once, and uses more and more memory until the kernel kills the node.
+%% exhaust_memory returns immediately, and keeps allocating memory in the background until the kernel kills
+%% the node.
 exhaust_memory(_) ->
     spawn(fun() -> allocate([]) end),
     ok.
 
 allocate(Blocks) -> allocate([binary:copy(<<1>>, 64 * 1024 * 1024) | Blocks]).
 
-%% clock_offset returns by how many milliseconds the node's clock is ahead of its machine's.
+%% clock_offset returns how many milliseconds the node's clock is ahead of the host's clock.
 clock_offset(_) ->
     os:system_time(millisecond) - list_to_integer(string:trim(os:cmd("env -u LD_PRELOAD date +%s%3N"))).
 
 has_fake_clock(_) ->
     os:getenv("LD_PRELOAD") =/= false.
 
-%% use_cookie makes the node use the cookie in a file, and drops its connections, which had the old cookie. If peers are
-%% given, at least one of them must then accept a connection. Not every series reconnects by itself.
+%% use_cookie makes the node use the cookie in a file, and drops the connections that were made with the old
+%% cookie. If peers are given, it connects to them and fails unless at least one accepts, because not every
+%% series reconnects automatically.
 use_cookie(#{<<"file">> := File, <<"peers">> := Peers}) ->
     {ok, Cookie} = file:read_file(File),
     true = erlang:set_cookie(node(), binary_to_atom(string:trim(Cookie))),
@@ -39,8 +41,8 @@ use_cookie(#{<<"file">> := File, <<"peers">> := Peers}) ->
     Connected = [net_kernel:connect_node(binary_to_atom(Peer)) || Peer <- Peers],
     Peers =:= [] orelse lists:member(true, Connected) orelse error(no_peer_accepts_the_cookie).
 
-%% begin_raft_chaos makes the node kill its own Raft processes at an interval, and waits for the first one to exit.
-%% Times are in milliseconds.
+%% begin_raft_chaos makes the node kill its own Raft processes periodically, and waits for the first one to
+%% exit. Times are in milliseconds.
 begin_raft_chaos(#{<<"interval">> := Interval, <<"timeout">> := Timeout}) ->
     monitor_raft(),
     ok = rabbit_chaos:begin_quorum_chaos(Interval),
@@ -73,12 +75,13 @@ roll_over_wal(_) ->
     #{names := #{wal := Wal}} = ra_system:fetch(quorum_queues),
     ok = ra_log_wal:force_roll_over(Wal).
 
-%% Since version 8 of their state machine, in RabbitMQ 4.3, queues take no snapshot until many megabytes were consumed.
+%% Since version 8 of their state machine (RabbitMQ 4.3), queues only take a snapshot after many megabytes
+%% have been consumed.
 force_checkpoints(_) ->
     _ = [ra:cast_aux_command({Name, node()}, force_checkpoint) || rabbit_fifo:version() >= 8, Name <- replicas()],
     ok.
 
-%% self_test leaves out the faults that would break the node.
+%% self_test skips the faults that would break the node.
 self_test(_) ->
     case code:ensure_loaded(rabbit_chaos) of
         {module, _} ->

@@ -1,26 +1,26 @@
-%% warren_node answers the questions and makes the changes for which RabbitMQ has neither an HTTP endpoint nor a
-%% command. Deployments depend on it. It works in every series from 3.10 on.
+%% warren_node implements the queries and changes for which RabbitMQ has neither an HTTP endpoint nor a
+%% command. Deployments depend on it. It works in RabbitMQ 3.10 and later.
 -module(warren_node).
 
 -export([app_state/1, in_maintenance/1, report/1, max_message_size/1, set_address/1, forget_certificates/1,
          quorum_groups/1, streams/1, add_replica/1, remove_replica/1, transfer_leadership/1, write_missing_plugins/1,
          self_test/1]).
 
-%% The modules and functions that only some series have. The self-test does not require them.
+%% These modules and functions only exist in some series, so the self-test does not require them.
 -series_specific([{ra, key_metrics, 1}, {rabbit_quorum_queue, add_member, 4}, {rabbit_quorum_queue, add_member, 5},
                   rabbit_prelaunch, rabbit_prelaunch_conf]).
 
-%% Milliseconds that another node has to answer, and that adding a replica can take.
+%% The timeouts for a call to another node and for adding a replica, in milliseconds.
 -define(CALL_TIMEOUT, 10000).
 -define(ADD_TIMEOUT, 30000).
-%% The number of leaders that are transferred at the same time. Each transfer is an election, during which its queue is
-%% unavailable. More at once make each of them slower.
+%% The number of concurrent leadership transfers. Each transfer is an election, during which its queue is
+%% unavailable. More concurrency makes each transfer slower.
 -define(CONCURRENT_TRANSFERS, 32).
 
 %%% The node
 
-%% app_state counts a node as booting if RabbitMQ has stopped itself, to start again when a partition ends. Up to 4.2,
-%% a process of rabbit_node_monitor does that.
+%% app_state reports a node as booting if RabbitMQ has paused itself during a partition and will restart
+%% afterwards. Up to RabbitMQ 4.2, a process of rabbit_node_monitor does this.
 app_state(_) ->
     case {rabbit:is_running(), rabbit:is_booting(), whereis(rabbit_outside_app_process)} of
         {true, _, _} -> running;
@@ -28,8 +28,9 @@ app_state(_) ->
         _ -> booting
     end.
 
-%% in_maintenance also counts a node whose listeners are all suspended. If the metadata store has no majority, a drain
-%% fails to mark the node, continues, and reports success (rabbit_maintenance:drain/0 in 4.3).
+%% in_maintenance also returns true if all the node's listeners are suspended. If the metadata store has no
+%% majority, a drain fails to mark the node, but continues and reports success (rabbit_maintenance:drain/0
+%% in 4.3).
 in_maintenance(_) ->
     is_drained() orelse [suspended] =:= lists:usort([Status || #{status := Status} <- maps:values(ranch:info())]).
 
@@ -47,17 +48,18 @@ set_address(#{<<"host">> := Host, <<"address">> := Text}) ->
     ok = inet_db:add_host(Address, [binary_to_list(Host)]),
     ok = inet_db:set_lookup([file, native]).
 
-%% Erlang has a function to clear the certificates of client listeners only. The certificates of the distribution are
-%% cached by a process that looks for changes every two minutes, and is told to look now.
+%% Erlang's public function only clears the cached certificates of client listeners. The distribution's
+%% certificates are cached by a separate process that checks for changes every two minutes, so its cache is
+%% cleared directly.
 forget_certificates(_) ->
     ssl:clear_pem_cache(),
     Cache = whereis(ssl_pem_cache_dist),
     _ = Cache =/= undefined andalso gen_server:call(Cache, {unconditionally_clear_pem_cache, self()}),
     ok.
 
-%% write_missing_plugins waits for the node to boot. It then writes into a file which plugins are enabled and do not
-%% run, and which authentication backends and mechanisms are configured although their plugin does not run. RabbitMQ
-%% boots without either.
+%% write_missing_plugins waits for the node to boot. It then writes a file that lists the enabled plugins
+%% that are not running, and the configured authentication backends and mechanisms whose plugin is not
+%% running. RabbitMQ boots successfully in both cases.
 write_missing_plugins(File) ->
     Temporary = <<File/binary, ".new">>,
     ok = rabbit:await_startup(node(), false, 300000),
@@ -77,7 +79,8 @@ missing_plugins() ->
     (Enabled -- Running) ++ [Backend || Backend <- Backends, not Runs(Backend)] ++
         (Setting(auth_mechanisms) -- Mechanisms).
 
-%% RabbitMQ 4.3 drops a backend without a plugin from its settings, so it is asked to read its files again.
+%% RabbitMQ 4.3 drops a backend from its settings if the plugin is missing, so this reads the configuration
+%% files again.
 configured_backends() ->
     try
         #{config_files := Files, config_advanced_file := Advanced} = rabbit_prelaunch_conf:get_config_state(),
@@ -91,9 +94,9 @@ configured_backends() ->
 
 %%% Observing replicas
 
-%% quorum_groups queries the replicas of all quorum queues on all running nodes twice. Nodes that do not answer in time
-%% are missing. A node's answer has a list for each of Ra's metrics, in the order of the queues. The result also says
-%% how many messages the queues of all types have last reported.
+%% quorum_groups queries the replicas of all quorum queues on all running nodes twice. Nodes that do not
+%% respond in time are omitted. Each node's result contains one list for each of Ra's metrics, in the order
+%% of the queues. The result also contains the last reported message counts of the queues of all types.
 quorum_groups(_) ->
     Queues = queues(rabbit_quorum_queue),
     Servers = [element(1, amqqueue:get_pid(Queue)) || Queue <- Queues],
@@ -113,8 +116,9 @@ quorum_groups(_) ->
     ],
     #{queues => [name(Queue) || Queue <- Queues], first => First, second => Second, counts => Counts}.
 
-%% Since RabbitMQ 3.13, Ra's metrics are up to date, and can be read on a node that is still booting, which may already
-%% lead queues. Before, only a replica's own process knows its state, and it does not answer while it recovers.
+%% Since RabbitMQ 3.13, Ra's metrics are current, and can be read on a node that is still booting but may
+%% already lead queues. In earlier versions, the state has to be requested from the replica's own process,
+%% which does not respond while it is recovering.
 metrics_source() ->
     case is_exported(ra, key_metrics, 1) of
         true ->
@@ -135,8 +139,8 @@ metrics_of_process(Server) ->
         _:_ -> #{state => unknown}
     end.
 
-%% streams queries the replicas of all streams twice. The committed offset is from the first answers, so that a replica
-%% of a busy stream is not reported as behind if it keeps up.
+%% streams queries the replicas of all streams twice. The committed offset is taken from the first query, so
+%% that a replica that keeps up with a busy stream is not reported as lagging.
 streams(_) ->
     {_, Before} = stream_counters(),
     {Answering, Now} = stream_counters(),
@@ -155,7 +159,7 @@ streams(_) ->
         Key <- [{amqqueue:get_name(Queue), Node}]
     ].
 
-%% stream_counters returns the nodes that have answered, and the counters of their replicas by queue and node.
+%% stream_counters returns the nodes that responded, and the counters of their replicas by queue and node.
 stream_counters() ->
     Answers = [
         {Node, Overview}
@@ -188,8 +192,8 @@ try_to_add(#{<<"vhost">> := VHost, <<"name">> := Name, <<"node">> := Member} = R
 remove_replica(Replica) ->
     ok = try_to_remove(Replica).
 
-%% The replica of a stream is removed by the coordinator itself. Before 4.0, rabbit_stream_queue refuses to do that for
-%% a node that is down, so a dead node could never leave.
+%% A stream's replica is removed by calling the coordinator directly. Before 4.0, rabbit_stream_queue
+%% refuses to remove a replica from a node that is down, so a dead node could never leave the cluster.
 try_to_remove(#{<<"vhost">> := VHost, <<"name">> := Name, <<"node">> := Member} = Replica) ->
     Queue = lookup(Replica),
     case amqqueue:get_type(Queue) of
@@ -201,8 +205,9 @@ try_to_remove(#{<<"vhost">> := VHost, <<"name">> := Name, <<"node">> := Member} 
             rabbit_quorum_queue:delete_member(VHost, Name, binary_to_atom(Member))
     end.
 
-%% transfer_leadership makes the given replicas the leaders of their quorum queues. Each transfer has a process of its
-%% own, and the next one starts when one has ended. The result describes the transfers that have failed.
+%% transfer_leadership makes the given replicas the leaders of their quorum queues. Each transfer runs in
+%% its own process, and a new one starts whenever another has finished. The result describes the transfers
+%% that failed.
 transfer_leadership(Replicas) ->
     [unicode:characters_to_binary(io_lib:format("~0tP", [Outcome, 12]))
      || Outcome <- run_transfers(Replicas, 0), not is_transferred(Outcome)].
@@ -219,8 +224,8 @@ run_transfers(Rest, Running) ->
         [late]
     end.
 
-%% While messages flow, the next leader may be missing the latest ones. The transfer is then repeated, because stopping
-%% the leader instead can cause an election that nobody wins.
+%% While messages are flowing, the target may be missing the latest entries. The transfer is then retried,
+%% because stopping the leader instead can cause an election without a winner.
 transfer(Queue, To, Attempts) ->
     case rabbit_quorum_queue:transfer_leadership(Queue, To) of
         {_, not_up_to_date} when Attempts > 0 ->
@@ -249,8 +254,8 @@ is_exported(Module, Function, Arity) ->
 
 %%% Self-test
 
-%% A single node cannot get a second replica. So the changes are requested for the replica that exists, which RabbitMQ
-%% must either accept or refuse in the usual way.
+%% A queue on a single node cannot get a second replica. The self-test therefore requests changes to the
+%% existing replica, which RabbitMQ must either accept or reject with an ordinary error.
 self_test(#{quorum := #{<<"name">> := QuorumName} = Quorum, stream := #{<<"name">> := StreamName} = Stream}) ->
     Self = node(),
     running = app_state(null),

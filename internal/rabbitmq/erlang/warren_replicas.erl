@@ -1,11 +1,14 @@
-%% warren_replicas does the parts of a backup and of a restore that must run inside a node. It is loaded on demand.
+%% warren_replicas implements the parts of a backup and a restore that must run inside a node. It is loaded
+%% on demand.
 %%
-%% A restore starts with copies of one or more nodes, taken at different times, and without the other nodes. Raft
-%% cannot continue from there: a majority may be missing, and two copies may list different members. So each copy is
-%% booted in a sandbox without a network, by warren_sandbox. Each queue has one home, the node whose replica becomes its
-%% only one. One node, the base, keeps its metadata. Every other node becomes a new member of the base's Khepri cluster
-%% with an empty log, and keeps its queues. Together they then boot as a cluster whose queues are missing replicas,
-%% which the deployment adds.
+%% A restore starts from copies of one or more nodes, taken at different times, while the other nodes are
+%% missing. Raft cannot continue from that state, because a majority may be missing and two copies may list
+%% different members. Each copy is therefore booted by warren_sandbox, in a sandbox without a network.
+%%
+%% Each queue is assigned a home node, whose replica becomes the queue's only replica. One node, called the
+%% base, keeps its metadata. Every other node keeps its queues, and becomes a new member of the base's
+%% Khepri cluster with an empty log. The nodes then boot together as a cluster, and the deployment adds the
+%% missing replicas.
 -module(warren_replicas).
 
 -export([survey/1, keep_replicating/1, isolate/1, prepare_transfers/1, seal/1, keep_queues_alive/1,
@@ -16,14 +19,14 @@
 -define(FAR_FUTURE, 4102444800000).
 -define(KHEPRI, {rabbitmq_metadata, node()}).
 -define(COORDINATOR, {rabbit_stream_coordinator, node()}).
-%% Milliseconds for a replica to read its log, and to catch up with its leader.
+%% The timeouts for a replica to read its log and to catch up with its leader, in milliseconds.
 -define(RECOVERY, 3600000).
 -define(CATCH_UP, 10000).
-%% Milliseconds within which a node is drained after a backup has asked it to stop.
+%% The longest time between a backup's stop request and the drain of the node, in milliseconds.
 -define(STOP_DELAY, 180000).
 
-%% survey describes the replicas on a node that serves. It waits until each has what its queue had confirmed when
-%% the survey began, or else calls it behind.
+%% survey describes the replicas on a serving node. It waits until each replica has every message that its
+%% queue had confirmed when the survey began. A replica that does not catch up in time is marked as behind.
 survey(_) ->
     ok = rabbit_khepri:fence(?CATCH_UP),
     Marks = each(fun(Q) -> {Q, attempt(fun() -> committed(type(Q), Q) end)} end, [Q || Q <- queues(), held(Q)]),
@@ -38,9 +41,10 @@ survey(_) ->
     end,
     #{queues => each(Describe, Marks)}.
 
-%% keep_replicating prepares a node for being stopped and copied. A drain stops the node's quorum replicas seconds
-%% before its classic queues. A retry that a classic queue dead-letters in between would be in neither copy. So the
-%% replicas of the queues that it dead-letters into are started again, and stop after it.
+%% keep_replicating prepares a node for being stopped and copied. A drain stops the node's quorum replicas
+%% several seconds before its classic queues. A message that a classic queue dead-letters in between, such
+%% as a retry, would be in neither copy. The replicas of the dead-letter targets are therefore restarted, so
+%% that they stop after the classic queues.
 keep_replicating(_) ->
     Classic = [Q || Q <- queues(), type(Q) =:= classic, held(Q)],
     Targets = lists:usort([
@@ -57,7 +61,7 @@ keep_replicating(_) ->
          || Name <- Targets, {ok, Q} <- [rabbit_amqqueue:lookup(Name)], type(Q) =:= quorum, held(Q)],
     #{}.
 
-%% committed is at least the position of the last confirmed message.
+%% committed returns a position at or after the last confirmed message.
 committed(quorum, Q) ->
     Metrics = [attempt(fun() -> ra:key_metrics({server(Q), Node}, ?CATCH_UP) end) || Node <- members(Q)],
     true = lists:member(leader, [State || #{state := State} <- Metrics]),
@@ -69,8 +73,9 @@ committed(stream, Q) ->
 committed(classic, _) ->
     0.
 
-%% has tells whether the local replica has written all up to a position. A follower of an idle queue may never hear
-%% that its last entry is committed. If that is of the current term, its log is the leader's all the same.
+%% has returns true if the local replica has written every entry up to a position. A follower of an idle
+%% queue may never learn that its last entry is committed. If that entry is from the current term, the
+%% follower's log still matches the leader's.
 has(quorum, Q, {Term, Index}) ->
     {ok, #{commit_index := Committed, log := #{last_written_index_term := {Written, WrittenTerm}}}, _} =
         ra:member_overview({server(Q), node()}, ?CATCH_UP),
@@ -85,7 +90,8 @@ stream_counters(Q) ->
     All = [osiris_counters:counters({Role, amqqueue:get_name(Q)}, [offset]) || Role <- [osiris_writer, osiris_replica]],
     hd([Counters || #{} = Counters <- All]).
 
-%% position is where the local replica's log ends. The greater term, and then the greater index, has more.
+%% position returns the end of the local replica's log. The replica with the higher term, and then the
+%% higher index, is more up to date.
 position(quorum, Q) ->
     log_end({server(Q), node()});
 position(stream, Q) ->
@@ -116,9 +122,10 @@ contents(classic, Q) ->
     true = is_integer(Messages),
     #{messages => Messages}.
 
-%% outlook describes what would remove messages from a queue once it leaves the sandbox: see replica in sandbox.go.
+%% outlook describes the settings and timers that would remove messages from a queue once it leaves the
+%% sandbox. See the type replica in package backup.
 outlook(quorum, Q, Horizon) ->
-    %% The state machine is a pure function, so it can be asked what it would do at a later time.
+    %% The state machine is a pure function, so it can be evaluated for a future time.
     Ask = fun(State) ->
         Live = fun(S) ->
             #{num_ready_messages := Ready, num_delayed_messages := Delayed} = rabbit_fifo:overview(S),
@@ -159,8 +166,8 @@ count_at_shutdown(Q) ->
         Counts -> lists:sum(Counts)
     end.
 
-%% tracking_entries counts the offsets of a stream at which a consumer's offset is stored instead of a message. Each
-%% record of an index file describes a chunk and ends with its type, which is 0 for messages.
+%% tracking_entries counts the offsets in a stream that store a consumer's offset instead of a message. Each
+%% record in an index file describes a chunk and ends with the chunk's type, which is 0 for messages.
 tracking_entries(Q) ->
     Count = fun(File, Sum) ->
         {ok, <<"OSII", _Version:32, Records/binary>>} = file:read_file(File),
@@ -168,8 +175,8 @@ tracking_entries(Q) ->
     end,
     filelib:fold_files(stream_folder(Q), "[.]index$", false, Count, 0).
 
-%% Unacknowledged messages do not count towards a limit, so a queue can exceed it when they return. A limit that is
-%% not set is an atom, which is greater than every number.
+%% Unacknowledged messages do not count towards a limit, so a queue can exceed the limit when they are
+%% requeued. An unset limit is an atom, which compares greater than every number.
 exceeds_limit(Q, Messages, Bytes) ->
     Messages > limit(<<"max-length">>, Q) orelse Bytes > limit(<<"max-length-bytes">>, Q).
 
@@ -177,8 +184,9 @@ limit(Key, Q) -> rabbit_queue_type_util:args_policy_lookup(Key, fun min/2, Q).
 
 retention(Q) -> maps:get(retention, rabbit_stream_queue:update_stream_conf(Q, #{})).
 
-%% declaration returns what keep_queues_alive needs to declare a classic queue again, if the queue would expire
-%% before the horizon. Its timer starts when the node boots, and nothing can renew it until the node has booted.
+%% declaration returns the data that keep_queues_alive needs to redeclare a classic queue, if the queue
+%% would expire before the horizon. Its expiry timer starts when the node starts, and cannot be renewed
+%% until the node has booted.
 declaration(classic, Q, Horizon) ->
     case limit(<<"expires">>, Q) < Horizon - os:system_time(millisecond) of
         true ->
@@ -191,8 +199,8 @@ declaration(classic, Q, Horizon) ->
 declaration(_, _, _) ->
     <<>>.
 
-%% isolate lets a copy continue without the other nodes, and describes its queues. The positions are those that the
-%% copy had before.
+%% isolate makes a copy of a node independent of the other nodes, and describes its queues. The reported log
+%% positions are those from before this change.
 isolate(#{<<"base">> := Base, <<"homes">> := Listed, <<"horizon">> := Horizon}) ->
     true = until(fun() -> is_map(attempt(fun() -> log_end(?KHEPRI) end)) end, infinity),
     Metadata = log_end(?KHEPRI),
@@ -202,7 +210,8 @@ isolate(#{<<"base">> := Base, <<"homes">> := Listed, <<"horizon">> := Horizon}) 
         {rabbit_misc:r(VHost, queue, Name), binary_to_atom(Home)}
      || #{<<"vhost">> := VHost, <<"name">> := Name, <<"node">> := Home} <- Listed
     ]),
-    %% A queue without a home was declared later, or is lost. The base keeps it, with what it has of it.
+    %% A queue without a home node was declared later or is lost. The base keeps it, with whatever data it
+    %% has.
     HomeOf = fun(Q) ->
         Home = maps:get(amqqueue:get_name(Q), Homes, none),
         case lists:member(Home, members(Q)) of
@@ -210,9 +219,11 @@ isolate(#{<<"base">> := Base, <<"homes">> := Listed, <<"horizon">> := Horizon}) 
             false -> binary_to_atom(Base)
         end
     end,
-    %% The old coordinator waits for members that never come back. A new one is told of each stream.
+    %% The old stream coordinator would wait for members that never come back. It is replaced, and each
+    %% stream is registered with the new one.
     _ = ra:force_delete_server(coordination, ?COORDINATOR),
-    %% It adds one node with each tick, by default 30 s. Until then, that node has no streams for consumers.
+    %% The coordinator adds one node per tick, by default every 30 s. Until a node is added, its consumers
+    %% cannot use streams.
     ok = application:set_env(rabbit, stream_tick_interval, 3000),
     Settle = fun(Q) ->
         Type = type(Q),
@@ -232,7 +243,8 @@ isolate(#{<<"base">> := Base, <<"homes">> := Listed, <<"horizon">> := Horizon}) 
     Queues = queues(),
     _ = [sync_coordinator() || lists:member(stream, [type(Q) || Q <- Queues])],
     Settled = each(Settle, Queues),
-    %% A consumer of a node that was not stopped cleanly fails before keep/2 has lifted the delivery limit.
+    %% Count the messages dropped at the delivery limit. If a node was not stopped cleanly, its consumers
+    %% fail before keep/2 has lifted that limit.
     Dropped = [
         N
      || Labels := #{messages_dead_lettered_delivery_limit_total := N} <- rabbit_global_counters:overview(),
@@ -240,15 +252,16 @@ isolate(#{<<"base">> := Base, <<"homes">> := Listed, <<"horizon">> := Horizon}) 
     ],
     #{metadata => Metadata, queues => Settled, dropped => lists:sum(Dropped)}.
 
-%% keep makes the local replica of a queue its only one.
+%% keep makes the local replica the queue's only replica.
 keep(quorum, Q) ->
     Server = {server(Q), node()},
     shrink(Server),
     record(Q, node()),
-    %% This lifts the limits, which warren_sandbox hides. The answer comes when the whole log is applied.
+    %% The next two calls lift the queue's limits, which warren_sandbox hides. The first returns once the
+    %% whole log has been applied.
     command(Q, rabbit_fifo:make_garbage_collection()),
     apply_settings(Q),
-    %% Messages that consumers on other nodes held go back into the queue.
+    %% Requeue the messages that were held by consumers on other nodes.
     {ok, {_, Clients}, _} = ra:local_query(Server, {rabbit_fifo, query_processes, []}, ?RECOVERY),
     command(Q, rabbit_fifo:make_purge_nodes(lists:usort(members(Q) ++ [node(P) || P <- Clients]) -- [node()])),
     DeadLetters = warren_sandbox:take_dead_letters(amqqueue:get_name(Q)),
@@ -266,8 +279,8 @@ command(Q, Command) ->
 apply_settings(Q) ->
     ok = rabbit_quorum_queue:policy_changed(amqqueue:set_pid(Q, {server(Q), node()})).
 
-%% give_up deletes the local replica of a queue, if there is one, and records the queue's home. If that is this
-%% node, the queue is empty from the next boot on.
+%% give_up deletes the local replica of a queue, if there is one, and records the queue's home node. If the
+%% home is this node, the queue is empty after the next boot.
 give_up(quorum, Q, Home) ->
     _ = ra:force_delete_server(quorum_queues, {server(Q), node()}),
     record(Q, Home);
@@ -285,7 +298,8 @@ shrink(Server) ->
     true = until(Force, in(?RECOVERY)),
     {ok, [Server], Server} = ra:members(Server, ?RECOVERY).
 
-%% record makes the metadata say that a quorum queue has one replica. A node deletes one with another UID at boot.
+%% record changes a quorum queue's metadata so that it has a single replica, on Home. A booting node deletes
+%% any replica whose UID does not match.
 record(Q, Home) ->
     update(Q, fun(Now) ->
         #{nodes := Nodes} = State = amqqueue:get_type_state(Now),
@@ -298,8 +312,8 @@ record(Q, Home) ->
         amqqueue:set_pid(amqqueue:set_type_state(Now, State#{nodes => Only}), {server(Q), Home})
     end).
 
-%% coordinate tells the coordinator of a stream with one replica. It begins with the first epoch, and elects again
-%% until it has reached that of the log.
+%% coordinate registers a stream with a single replica with the coordinator. The coordinator starts at the
+%% first epoch, and repeats the election until it reaches the epoch of the log.
 coordinate(Q, Home) ->
     #{name := ID} = State = amqqueue:get_type_state(Q),
     Only = State#{nodes => [Home], leader_node => Home, replica_nodes => []},
@@ -308,7 +322,8 @@ coordinate(Q, Home) ->
     ok = ra:pipeline_command(?COORDINATOR, Command, no_correlation, normal),
     sync_coordinator().
 
-%% sync_coordinator starts the coordinator, and waits until it has applied what it was sent: no stream has that ID.
+%% sync_coordinator starts the coordinator, and waits until it has applied all earlier commands. It does so
+%% by deleting a stream ID that does not exist.
 sync_coordinator() ->
     {ok, ok, _} = rabbit_stream_coordinator:process_command({delete_stream, "", #{}}).
 
@@ -316,8 +331,9 @@ update(Q, Change) ->
     _ = rabbit_amqqueue:update(amqqueue:get_name(Q), Change),
     ok.
 
-%% prepare_transfers makes the messages of some queues ready that wait for a delayed retry. For each queue that names a
-%% holding queue, it declares that queue on this node. It returns the records of the holding queues, for the base.
+%% prepare_transfers releases the messages that are waiting for a delayed retry in the given queues. For
+%% each transfer that names a holding queue, it declares that queue on this node. It returns the records of
+%% the holding queues, which the base needs.
 prepare_transfers(Transfers) ->
     Prepare = fun(Transfer) ->
         Q = lookup(Transfer),
@@ -326,8 +342,9 @@ prepare_transfers(Transfers) ->
     end,
     lists:flatmap(Prepare, Transfers).
 
-%% A holding queue is a quorum queue, because that also keeps transient messages. It is in a virtual host of its own,
-%% where no policy or limit applies. Its clock stands in the far future, so a message's own TTL does not run out there.
+%% A holding queue is a quorum queue, because a quorum queue also keeps transient messages. It is in a
+%% separate virtual host, where no policy or limit applies. Its clock is frozen in the far future, so
+%% per-message TTLs do not expire in it.
 declare_holding_queue({resource, VHost, queue, _} = Name) ->
     ensure_vhost(VHost),
     Arguments = [{<<"x-queue-type">>, longstr, <<"quorum">>}, {<<"x-delivery-limit">>, long, -1},
@@ -342,7 +359,8 @@ ensure_vhost(VHost) ->
     _ = [ok = rabbit_vhost:add(VHost, ?USER) || not rabbit_vhost:exists(VHost)],
     ok.
 
-%% seal prepares an isolated copy to join the other copies, and stops RabbitMQ. It returns what is left in the queues.
+%% seal prepares an isolated copy to join the other copies, and stops RabbitMQ. It returns the remaining
+%% contents of the queues.
 seal(Request) ->
     #{<<"base">> := Base, <<"horizon">> := Horizon, <<"queues">> := Local} = Request,
     warren_sandbox:enforce_limits(),
@@ -358,7 +376,8 @@ seal(Request) ->
 
 seal_queue(quorum, Q, Horizon) ->
     apply_settings(Q),
-    %% No message that is left expires by the horizon. The queue counts as used then, so it does not expire either.
+    %% None of the remaining messages expires before the horizon. The queue is marked as used at that time,
+    %% so that it does not expire either.
     warren_sandbox:set_clock(whereis(server(Q)), Horizon),
     renew(quorum, Q),
     contents(quorum, Q);
@@ -384,7 +403,8 @@ seal_base(#{<<"holdingQueues">> := Holding, <<"remove">> := Remove, <<"others">>
     Add = fun(Node) -> fun() -> element(1, ra:add_member(?KHEPRI, new_member(Node))) =:= ok end end,
     [true = until(Add(Node), in(?CATCH_UP)) || Node <- Others].
 
-%% The new members of Khepri cannot vote before they have the base's log, so they never elect a leader of their own.
+%% The new members of Khepri cannot vote until they have the base's log, so they never elect their own
+%% leader.
 new_member(Node) ->
     #{id => {rabbitmq_metadata, binary_to_atom(Node)}, membership => promotable,
       uid => <<"RESTORED", (binary:encode_hex(erlang:md5(Node)))/binary>>}.
@@ -399,7 +419,8 @@ become_new_member(Self, Base) ->
     _ = ra_system:start(System),
     _ = [ra:force_delete_server(coordination, Server) || Server <- [?COORDINATOR, ?KHEPRI]],
     #{uid := UID} = New = new_member(Self),
-    %% With an empty tree the node would take itself for new, and delete its queues to join the cluster.
+    %% With an empty tree, the node would consider itself new, and delete its queues in order to join the
+    %% cluster.
     #{machine := {module, Machine, Settings}} = Old,
     Root = {put, [rabbitmq], khepri_payload:none(), #{}},
     ok = ra:start_server(coordination, maps:merge(Old, New#{
@@ -414,9 +435,9 @@ has_tree(State) ->
     {ok, Found} = khepri_tree:find_matching_nodes(khepri_machine:get_tree(State), [rabbitmq], #{}),
     map_size(Found) > 0.
 
-%% keep_queues_alive runs in a cluster. It declares the queues that seal has removed. Then it keeps these and some other
-%% queues from expiring for as long as a file exists. A message's TTL starts again when it is put back, so the time
-%% after which its queue expires must start again too.
+%% keep_queues_alive runs in the restored cluster. It redeclares the queues that seal has removed, and then
+%% prevents them and the other listed queues from expiring for as long as File exists. A message's TTL
+%% restarts when the message is put back, so its queue's expiry timer must restart too.
 keep_queues_alive(Request) ->
     #{<<"declarations">> := Declarations, <<"queues">> := Names, <<"file">> := File} = Request,
     lists:foreach(fun(Declaration) -> keep_alive(redeclare(decode(Declaration)), File) end, Declarations),
@@ -429,7 +450,7 @@ redeclare({Old, Exchanges, Bindings}) ->
     {Outcome, Q} = rabbit_amqqueue:declare(Name, true, amqqueue:is_auto_delete(Old), Arguments, none, ?USER,
                                            {ignore_location, amqqueue:qnode(Old)}),
     true = lists:member(Outcome, [new, existing]),
-    %% An auto-delete exchange was deleted with its last binding.
+    %% An auto-delete exchange may have been deleted together with its last binding.
     _ = [{ok, _} = rabbit_exchange:declare(element(2, X), element(3, X), element(4, X), element(5, X), element(6, X),
                                            element(7, X), ?USER) || X <- Exchanges],
     _ = [ok = rabbit_binding:add(Binding, ?USER) || Binding <- Bindings],
@@ -446,7 +467,8 @@ keep_alive(Q, File) ->
         Expires -> spawn(fun() -> Loop(min(max(Expires div 4, 50), 2000)) end)
     end.
 
-%% renew makes a queue count as used. Declaring a quorum queue does not do that, but losing contact with a client does.
+%% renew marks a queue as recently used. Declaring a quorum queue does not have that effect, but a client
+%% losing its connection does.
 renew(quorum, Q) ->
     {ok, _, _} = ra:process_command(amqqueue:get_pid(Q), {down, self(), noconnection}, ?CATCH_UP),
     ok;
@@ -454,7 +476,8 @@ renew(classic, Q) ->
     {ok, _, _} = rabbit_amqqueue:stat(Q),
     ok.
 
-%% dead_letter_targets returns, for each of some queues, the names of the queues that its dead letters can reach.
+%% dead_letter_targets returns, for each given queue, the names of the queues that its dead-lettered
+%% messages can reach.
 dead_letter_targets(Names) ->
     [lists:usort(targets_of(lookup(Name))) || Name <- Names].
 
@@ -476,8 +499,8 @@ targets_of(Q) ->
         end,
     [N || {resource, _, queue, N} = Target <- Reached, Target =/= Name, rabbit_amqqueue:exists(Target)].
 
-%% reachable follows the bindings of some exchanges. If the routing key is known, it leaves out the bindings of direct
-%% exchanges that have another key.
+%% reachable returns everything that can be reached through the bindings of the given exchanges. If the
+%% routing key is known, it skips the bindings of direct exchanges that have a different key.
 reachable([], _, Seen) ->
     Seen;
 reachable([Name | Rest], Key, Seen) ->
@@ -496,7 +519,8 @@ exchange_type(Name) ->
     {ok, X} = rabbit_exchange:lookup(Name),
     element(3, X).
 
-%% The fields of a binding. RabbitMQ's header files are not part of every image.
+%% These functions access the fields of a binding by position, because not every image includes RabbitMQ's
+%% header files.
 source(Binding) -> element(2, Binding).
 key(Binding) -> element(3, Binding).
 destination(Binding) -> element(4, Binding).
@@ -538,7 +562,8 @@ server(Q) -> element(1, amqqueue:get_pid(Q)).
 
 stream_folder(Q) -> osiris_log:directory(maps:get(name, amqqueue:get_type_state(Q))).
 
-%% each is lists:map by 32 processes, in any order. It fails if one of them does.
+%% each is like lists:map, but uses 32 processes and does not preserve the order. It fails if any of the
+%% processes fails.
 each(F, List) ->
     Numbered = lists:enumerate(List),
     Share = fun(I) -> fun() -> exit({done, [F(X) || {N, X} <- Numbered, N rem 32 =:= I]}) end end,
@@ -555,7 +580,7 @@ attempt(F) ->
 
 in(Milliseconds) -> erlang:monotonic_time(millisecond) + Milliseconds.
 
-%% until tells whether a condition has held by a deadline.
+%% until waits for a condition, and returns whether it became true before the deadline.
 until(Holds, Deadline) ->
     Holds() orelse (in(0) < Deadline andalso timer:sleep(50) =:= ok andalso until(Holds, Deadline)).
 

@@ -1,15 +1,18 @@
-%% warren_sandbox boots RabbitMQ on a copy of a node's data so that no message leaves its queue by itself.
+%% warren_sandbox boots RabbitMQ on a copy of a node's data in such a way that no message leaves its queue
+%% automatically.
 %%
-%% A node that boots normally expires messages at once. It dead-letters them at most once, into queues that have no
-%% leader yet or are on another node, so they are lost. It also deletes unused queues and enforces length limits and
-%% stream retention. None of that can be configured. So before RabbitMQ boots, this module loads a few of its modules
-%% with some of their calls redirected to the functions of the same names below. No file is changed, and the nodes of
-%% a cluster never load this module.
+%% A normally booted node expires messages immediately. It dead-letters them at most once, into queues that
+%% have no leader yet or are on another node, so they are lost. It also deletes unused queues, and enforces
+%% length limits and stream retention. None of this can be turned off in the configuration.
+%%
+%% Before RabbitMQ boots, this module therefore loads a few of RabbitMQ's modules with some of their calls
+%% redirected to the functions of the same names below. No files are changed, and the nodes of a real
+%% cluster never load this module.
 -module(warren_sandbox).
 
 -export([boot/1, set_clock/2, enforce_limits/0, next_expiry/1, count_at_shutdown/1, take_dead_letters/1,
          self_test/1]).
-%% The redirected calls.
+%% These functions are the targets of the redirected calls.
 -export([system_time/1, time_offset/1, send_after/3, args_policy_lookup/3, publish/5, lookup/1, read/2,
          evaluate_retention/2]).
 
@@ -25,7 +28,7 @@
 ]).
 -define(CENTURY_SECONDS, (100 * 365 * 86400)).
 
-%% boot boots RabbitMQ in a virtual machine that does not do that by itself. If it fails, the virtual machine exits.
+%% boot boots RabbitMQ in an Erlang VM that does not boot it automatically. The VM exits if this fails.
 boot(_) ->
     try
         install()
@@ -73,18 +76,19 @@ redirect(Module, Calls) ->
     {ok, NewBeam} = beam_lib:build_module([{Name, maps:get(Name, Changed, Data)} || {Name, Data} <- Chunks]),
     {module, Module} = code:load_binary(Module, File, NewBeam).
 
-%% append_atom adds an atom of less than 16 bytes to an atom table, and returns its index. Since OTP 28 the number of
-%% atoms is negative, and their lengths are tagged.
+%% append_atom adds an atom of less than 16 bytes to an atom table, and returns its index and the new table.
+%% Since OTP 28, the number of atoms is stored as a negative number, and their lengths are tagged.
 append_atom(<<Count:32/signed, Atoms/binary>>, Name) when Count < 0 ->
     {1 - Count, <<(Count - 1):32/signed, Atoms/binary, (byte_size(Name)):4, 0:4, Name/binary>>};
 append_atom(<<Count:32, Atoms/binary>>, Name) ->
     {Count + 1, <<(Count + 1):32, Atoms/binary, (byte_size(Name)), Name/binary>>}.
 
-%% set_clock sets the time at which the clock of a queue's process stands, in milliseconds since 1970.
+%% set_clock sets the frozen clock of a queue's process, in milliseconds since 1970.
 set_clock(Pid, Time) ->
     true = ets:insert(?MODULE, {{clock, Pid}, Time}).
 
-%% enforce_limits lets queues see their real settings again, the next time that they read them.
+%% enforce_limits makes the queues' real settings visible again, from the next time that the queues read
+%% them.
 enforce_limits() ->
     true = ets:insert(?MODULE, {enforce_limits, true}).
 
@@ -98,21 +102,22 @@ count_at_shutdown(Name) ->
     Directory = filename:basename(rabbit_classic_queue_index_v2:queue_dir("", Name)),
     ets:lookup_element(?MODULE, {count_at_shutdown, iolist_to_binary(Directory)}, 2, null).
 
-%% take_dead_letters returns the messages that a quorum queue has tried to dead-letter, and forgets them.
+%% take_dead_letters removes and returns the messages that a quorum queue has tried to dead-letter.
 take_dead_letters(Name) ->
     Key = {dead_letter, Name, '_'},
     Messages = ets:select(?MODULE, [{{Key, '$1'}, [], ['$1']}]),
     true = ets:match_delete(?MODULE, {Key, '_'}),
     Messages.
 
-%% The clock of every queue stands still, by default at the start of 1970.
+%% Every queue's clock is frozen, by default at the start of 1970.
 system_time(Unit) ->
     case is_queue() of
         true -> erlang:convert_time_unit(ets:lookup_element(?MODULE, {clock, self()}, 2, 0), millisecond, Unit);
         false -> erlang:system_time(Unit)
     end.
 
-%% Ra sets timers for the real time at which a message expires. These would fire again and again.
+%% Ra sets timers for the real time at which a message expires. Without this offset, they would fire
+%% continuously.
 time_offset(Unit) ->
     case is_queue() of
         true -> erlang:time_offset(Unit) - erlang:convert_time_unit(?CENTURY_SECONDS, second, Unit);
@@ -123,14 +128,15 @@ is_queue() ->
     Self = self(),
     Self =/= whereis(rabbitmq_metadata) andalso Self =/= whereis(rabbit_stream_coordinator).
 
-%% A classic queue sets a timer for the expiry of its first message. As its clock stands at 0, the delay is that time.
+%% A classic queue sets a timer for the expiry of its first message. Its clock is frozen at 0, so the delay
+%% equals the expiry time.
 send_after(Delay, Pid, {drop_expired, _} = Message) ->
     true = ets:insert(?MODULE, {{next_expiry, Pid}, Delay}),
     rabbit_misc:send_after(Delay, Pid, Message);
 send_after(Delay, Pid, Message) ->
     rabbit_misc:send_after(Delay, Pid, Message).
 
-%% Queues do not see the settings that would remove messages, or the queue itself.
+%% This hides the settings that would remove messages or delete the queue.
 args_policy_lookup(Key, Resolve, Q) ->
     case {ets:member(?MODULE, enforce_limits), Key} of
         {false, <<"expires">>} -> undefined;
@@ -140,12 +146,14 @@ args_policy_lookup(Key, Resolve, Q) ->
         _ -> rabbit_queue_type_util:args_policy_lookup(Key, Resolve, Q)
     end.
 
-%% A quorum queue can still dead-letter while it applies the end of its log. These messages are put back later.
+%% A quorum queue can still dead-letter messages while it applies the end of its log. They are captured here
+%% and put back later.
 publish(Message, _Reason, _Exchange, _RoutingKey, Name) ->
     true = ets:insert(?MODULE, {{dead_letter, Name, erlang:unique_integer([monotonic])}, Message}),
     ok.
 
-%% With at-least-once dead-lettering, a queue keeps its dead letters as long as it does not find the exchange.
+%% With at-least-once dead-lettering, a queue keeps its dead-lettered messages for as long as it cannot find
+%% the exchange.
 lookup(_Exchange) ->
     {error, not_found}.
 

@@ -1,18 +1,19 @@
-%% warren_self_test finds out whether Warren's modules work with the RabbitMQ in an image. It runs on a temporary node,
-%% and leaves that node unusable.
+%% warren_self_test checks whether Warren's modules work with the RabbitMQ version in an image. It runs on a
+%% temporary node, and leaves that node unusable.
 %%
-%% A module passes if every function that it calls exists, except for those in its attribute series_specific, and if
-%% its own self_test/1 succeeds. That function gets the names of a quorum queue, a stream and a classic queue. It uses
-%% the module on them, and matches the results against the shapes that the module relies on.
+%% A module passes if every function that it calls exists, except for those in its series_specific
+%% attribute, and if its own self_test/1 succeeds. That function receives the names of a quorum queue, a
+%% stream and a classic queue. It exercises the module on them, and matches the results against the shapes
+%% that the module relies on.
 -module(warren_self_test).
 
 -export([run/1, declare/3]).
 
-%% Milliseconds that the boot may take, and the test of one module.
+%% The timeouts for the boot and for the test of one module, in milliseconds.
 -define(BOOT_TIMEOUT, 300000).
 -define(TIMEOUT, 120000).
 
-%% run tests some modules in the given order. The result contains the reason for each module that has failed.
+%% run tests the given modules in order. The result contains the reason for each module that failed.
 run(Names) ->
     ok = await_boot(?BOOT_TIMEOUT),
     Began = erlang:monotonic_time(millisecond),
@@ -33,7 +34,7 @@ await_boot(Remaining) ->
         false -> error(rabbitmq_has_not_booted)
     end.
 
-%% declare declares a queue, and returns its name in the form in which requests contain it.
+%% declare declares a queue, and returns its name in the form that requests use.
 declare(Name, Type, Arguments) ->
     Resource = rabbit_misc:r(<<"/">>, queue, Name),
     Typed = [{<<"x-queue-type">>, longstr, atom_to_binary(Type)} | Arguments],

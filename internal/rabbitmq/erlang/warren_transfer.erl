@@ -1,20 +1,24 @@
-%% warren_transfer takes messages from queues and puts messages into queues, on behalf of package messages.
+%% warren_transfer takes messages from queues and puts messages into queues, on behalf of the Go package
+%% messages.
 %%
-%% It uses rabbit_queue_type, the interface through which RabbitMQ's own protocols and its local shovel reach
-%% queues of every type. Messages therefore stay in the form in which RabbitMQ stores them, whichever protocol
-%% they were published with. The module makes no decisions: it answers the requests of one TCP connection.
+%% It uses rabbit_queue_type, the interface through which RabbitMQ's own protocols and its local shovel
+%% access queues of every type. Messages therefore stay in the form in which RabbitMQ stores them, whichever
+%% protocol they were published with. The module makes no decisions, and only serves the requests of one TCP
+%% connection.
 %%
-%% A request or a response is a frame of JSON, followed by as many binary frames as its field "blobs" says.
-%% Every frame begins with its length in four bytes. Strings that need not be UTF-8 are in base64.
+%% Each request and response consists of a JSON frame, followed by the number of binary frames given in its
+%% "blobs" field. Every frame starts with its length in four bytes. Strings that may not be valid UTF-8 are
+%% encoded in base64.
 %%
-%% RabbitMQ stores a message as a message container (module mc) from 3.13 on, and as a basic_message before.
+%% RabbitMQ 3.13 and later store a message as a message container (module mc), and earlier versions as a
+%% basic_message.
 -module(warren_transfer).
 
 -export([listen/1, self_test/1]).
-%% For the self-test of warren_replicas.
+%% This function is exported for the self-test of warren_replicas.
 -export([put_test_message/2]).
 
-%% The modules and functions that only some series have. The self-test does not require them.
+%% These modules and functions only exist in some series, so the self-test does not require them.
 -series_specific([mc, mc_amqpl, {ra, member_overview, 2}, {rabbit_basic, delivery, 4}, {rabbit_basic, message, 3},
                   {rabbit_queue_type, cancel, 3}, {rabbit_queue_type, cancel, 5}, {rabbit_queue_type, deliver, 3},
                   {rabbit_queue_type, deliver, 4}]).
@@ -22,11 +26,11 @@
 %% Milliseconds to wait for the client to connect, and for its next request.
 -define(ACCEPT_TIMEOUT, 60000).
 -define(REQUEST_TIMEOUT, 600000).
-%% Milliseconds to wait for a confirm or another answer of a queue.
+%% Milliseconds to wait for a confirm or any other response from a queue.
 -define(QUEUE_TIMEOUT, 30000).
-%% Milliseconds to wait for the next delivery. Other consumers can have received the remaining messages.
+%% Milliseconds to wait for the next delivery. Other consumers may have received the remaining messages.
 -define(DELIVERY_TIMEOUT, 3000).
-%% A response ends with the message that brings it to this many bytes.
+%% No further messages are added to a response once it has reached this many bytes.
 -define(RESPONSE_BYTES, 16777216).
 -define(USER, <<"warren">>).
 
@@ -46,7 +50,7 @@
     received = [],
     %% The publishes of the current request, as SequenceNumber => pending | confirmed | rejected.
     publishes = #{},
-    %% The ID that the source has given to the last message.
+    %% The ID that the source queue assigned to the last message.
     last_id = none
 }).
 
@@ -71,14 +75,15 @@ accept(Listener, Token) ->
             ok
     end.
 
-%% Every transfer gets a new process, because the state of a queue's client goes stale when the queue is declared
-%% again. The state can't be reset within a process: a quorum queue would take new publishes for duplicates.
+%% Every transfer gets a new process, because the client state for a queue goes stale when the queue is
+%% redeclared. The state cannot be reset within a process, because a quorum queue would treat new publishes
+%% as duplicates.
 serve_in_new_process(Socket) ->
     Server = spawn(fun() -> serve(Socket, #session{queues = rabbit_queue_type:init()}) end),
     ok = gen_tcp:controlling_process(Socket, Server).
 
-%% serve answers requests. When the client is gone or a request fails, it gives back the messages that it holds,
-%% because RabbitMQ would count the exit of this process as a failed delivery.
+%% serve handles requests. If the client disconnects or a request fails, it requeues the messages that it
+%% holds, because RabbitMQ would otherwise count the exit of this process as a failed delivery.
 serve(Socket, Session) ->
     try
         {ok, Text} = gen_tcp:recv(Socket, 0, ?REQUEST_TIMEOUT),
@@ -173,8 +178,9 @@ type(Queue) ->
         _ -> other
     end.
 
-%% settings returns what a queue's arguments, policy and operator policy set together. In classic and quorum
-%% queues alike, the lowest limit applies, and an argument names the dead-letter exchange before a policy does.
+%% settings returns the effective settings from a queue's arguments, policy and operator policy. In both
+%% classic and quorum queues, the lowest limit applies, and a dead-letter exchange in an argument overrides
+%% one in a policy.
 settings(Queue) ->
     Lowest = fun(Name) -> integer_or_null(rabbit_queue_type_util:args_policy_lookup(Name, fun min/2, Queue)) end,
     #{
@@ -191,7 +197,7 @@ settings(Queue) ->
         deadLetterRoutingKey => dead_letter_setting(<<"dead-letter-routing-key">>, Queue)
     }.
 
-%% The overflow mode of a classic queue is its argument's, but that of a quorum queue is its policy's.
+%% If both set the overflow mode, a classic queue uses the argument, but a quorum queue uses the policy.
 overflow(Type, Queue) ->
     Resolve = fun(Policy, Argument) -> case Type of quorum -> Policy; _ -> Argument end end,
     case rabbit_queue_type_util:args_policy_lookup(<<"overflow">>, Resolve, Queue) of
@@ -206,7 +212,7 @@ dead_letter_setting(Name, Queue) ->
         Value -> Value
     end.
 
-%% contents asks the queue itself what it contains.
+%% contents queries the queue itself for its current contents.
 contents(classic, Queue) ->
     Info = rabbit_amqqueue:info(Queue, [messages_ready, messages_unacknowledged, message_bytes, consumers]),
     #{messages_ready := Ready, messages_unacknowledged := Held, message_bytes := Bytes, consumers := Consumers} =
@@ -260,9 +266,9 @@ integer_or_null(_) -> null.
 
 %%% Taking messages
 
-%% take receives up to Count messages. A classic queue is polled, so that it never has a consumer whose
-%% departure could delete it. Polling a quorum queue would cost a disk write for each message, so it gets a
-%% consumer for each batch, and so does a stream.
+%% take receives up to Count messages. A classic queue is polled, because cancelling a consumer could
+%% auto-delete it. Polling a quorum queue would cost a disk write for each message, so quorum queues and
+%% streams get one consumer for each batch.
 take(classic, Queue, Count, Session) ->
     poll(Queue, Count, ?RESPONSE_BYTES, Session);
 take(Type, Queue, Count, #session{queues = Queues, last_id = LastId} = Session) ->
@@ -319,7 +325,7 @@ hold(Tag, {_, _, MessageId, _, Message}, #session{source = Name, held = Held, re
         last_id = MessageId
     }.
 
-%% A stream delivers its messages in a decoded form, whose size RabbitMQ cannot tell.
+%% A stream delivers its messages in a decoded form, for which RabbitMQ cannot compute the size.
 stored_form({mc, mc_amqp, _, _} = Message) -> mc:prepare(store, Message);
 stored_form(Message) -> Message.
 
@@ -353,8 +359,9 @@ settle(Outcome, Ids, #session{held = Held} = Session) ->
     Remaining = Session#session{held = maps:without(Ids, Held), at_limit = maps:without(Ids, Session#session.at_limit)},
     lists:foldl(Settle, Remaining, Ordered).
 
-%% give_back returns all held messages, and waits until the queues have applied that and all acknowledgements.
-%% A message that has reached the delivery limit would be dropped, so it is replaced with a copy instead.
+%% give_back requeues all held messages, and waits until the queues have applied that and all
+%% acknowledgements. A message that has reached the delivery limit would be dropped, so it is replaced with
+%% a copy instead.
 give_back(#session{source = Source, at_limit = AtLimit} = Session) ->
     {Ids, Messages} = lists:unzip(lists:sort(maps:to_list(AtLimit))),
     {Outcomes, Copied} = put_messages([{Source, edit(Message, #{})} || Message <- Messages], Session),
@@ -368,9 +375,10 @@ give_back(#session{source = Source, at_limit = AtLimit} = Session) ->
         {timeout, _} -> error(queue_does_not_answer)
     end.
 
-%% await_classic_source waits until a classic queue has applied the acknowledgements. They reach another node
-%% through a delegate process, so the exit of this process could overtake them, and the queue would then keep
-%% messages that were moved. This call takes the same way, whereas a call with gen_server2 would go directly.
+%% await_classic_source waits until a classic queue has applied the acknowledgements. They reach another
+%% node through a delegate process, so the exit of this process could overtake them, and the queue would
+%% then keep messages that were moved. This call takes the same path as the acknowledgements, whereas a
+%% gen_server2 call would go directly.
 await_classic_source(undefined) ->
     ok;
 await_classic_source(Source) ->
@@ -388,7 +396,8 @@ pending_commands(Queues) ->
 
 %%% Events of queues
 
-%% await handles the events of queues until a condition holds, or until no event has arrived for a while.
+%% await handles queue events until a condition holds, or until no event has arrived for Timeout
+%% milliseconds.
 await(Condition, Timeout, #session{queues = Queues} = Session) ->
     case Condition(Session) of
         true ->
@@ -456,17 +465,18 @@ without_implied_route(stream, {resource, _, queue, Stream}, {mc, mc_amqp, _, #{x
 without_implied_route(_, _, Message) ->
     Message.
 
-%% decode accepts only messages. A blob can come from an archive, and RabbitMQ calls the module that it names.
+%% decode only accepts messages of known types. A blob can come from an archive, and RabbitMQ calls the
+%% module that is named in it.
 decode(Blob) ->
     case binary_to_term(Blob) of
         #basic_message{content = Content} = Message ->
-            %% A quorum queue only finds the expiration in properties that are decoded.
+            %% A quorum queue only sees the expiration if the properties are decoded.
             Message#basic_message{content = rabbit_binary_parser:ensure_content_decoded(Content)};
         {mc, Module, _, #{}} = Message when Module =:= mc_amqpl; Module =:= mc_amqp; Module =:= mc_mqtt ->
             Message
     end.
 
-%% route returns the names of the queues that receive a message which an edit has dead-lettered.
+%% route returns the names of the queues that would receive a message that is dead-lettered by an edit.
 route(Message, #{<<"deadLetter">> := #{<<"queue">> := #{<<"vhost">> := VHost} = Name}}) ->
     Found =
         case dead_letter_setting(<<"dead-letter-exchange">>, lookup(Name)) of
@@ -481,7 +491,7 @@ route(Message, #{<<"deadLetter">> := #{<<"queue">> := #{<<"vhost">> := VHost} = 
         end,
     [Target || {resource, _, queue, Target} = Resource <- Routed, rabbit_amqqueue:lookup(Resource) =/= {error, not_found}].
 
-%% edit makes the changes that the type edit in decision.go describes.
+%% edit applies the changes described by the type edit in the Go package messages.
 edit(Message, Edit) ->
     Steps = [
         {<<"forgetDeaths">>, fun(_, Now) -> forget_deaths(Now) end},
@@ -498,13 +508,13 @@ edit(Message, Edit) ->
     end,
     lists:foldl(Apply, forget_deliveries(Message), Steps).
 
-%% forget_deliveries removes what the source has added for the delivery. A quorum queue would take the delivery
-%% count over, so that a message could arrive there already over the delivery limit.
+%% forget_deliveries removes the annotations that the source queue added for the delivery. A quorum queue
+%% would keep the delivery count, so the message could already exceed the delivery limit on arrival.
 forget_deliveries(Message) ->
     forget([delivery_count, acquired_count, <<"x-delivery-count">>, <<"x-acquired-count">>, <<"x-stream-offset">>], Message).
 
-%% forget_deaths removes the history of deaths, from which RabbitMQ could conclude that the message is in a
-%% dead-letter cycle, and drop it.
+%% forget_deaths removes the dead-lettering history. RabbitMQ could otherwise conclude that the message is
+%% in a dead-letter cycle, and drop it.
 forget_deaths(Message) ->
     Headers = [
         <<"x-", Which/binary, "-death-", What/binary>>
@@ -512,7 +522,7 @@ forget_deaths(Message) ->
     ],
     forget([deaths, <<"x-death">> | Headers], Message).
 
-%% forget removes annotations of a message container. A basic_message has them as headers.
+%% forget removes annotations from a message container, or the corresponding headers from a basic_message.
 forget(Keys, #basic_message{} = Message) ->
     update_properties(Message, fun
         (#{headers := Headers} = Properties) ->
@@ -523,7 +533,7 @@ forget(Keys, #basic_message{} = Message) ->
 forget(Keys, Message) ->
     lists:foldl(fun(Key, Now) -> element(2, mc:take_annotation(Key, Now)) end, Message, Keys).
 
-%% dead_letter changes a message as a queue does when it dead-letters the message.
+%% dead_letter changes a message in the same way as a queue does when it dead-letters the message.
 dead_letter(#{<<"queue">> := #{<<"name">> := QueueName} = Name, <<"reason">> := Reason}, Message) ->
     Queue = lookup(Name),
     Dead =
@@ -587,7 +597,7 @@ sizes(Message) -> mc:size(Message).
 annotations(#basic_message{routing_keys = Keys}) ->
     #{protocol => mc_amqpl, hasDied => true, routingKeys => [base64:encode(Key) || Key <- Keys]};
 annotations({mc, Protocol, _, _} = Message) ->
-    %% A dead-lettered message has arrived in its queue when it died.
+    %% A dead-lettered message arrived in its current queue at the time when it was last dead-lettered.
     Deaths =
         case mc:get_annotation(deaths, Message) of
             List when is_list(List) -> [Time || {_, {death, _, _, _, #{last_time := Time}}} <- List];
@@ -605,7 +615,7 @@ annotations({mc, Protocol, _, _} = Message) ->
 amqp091_content(#basic_message{content = Content}) -> Content;
 amqp091_content(Message) -> mc:protocol_state(mc:convert(mc_amqpl, Message)).
 
-%% properties_and_body returns those properties of AMQP 0-9-1 that are set.
+%% properties_and_body returns the AMQP 0-9-1 properties that are set, and the body.
 properties_and_body(Content) ->
     {Record, Body} = rabbit_basic:from_content(Content),
     Names = [content_type, content_encoding, headers, delivery_mode, priority, correlation_id, reply_to, expiration,
@@ -613,7 +623,8 @@ properties_and_body(Content) ->
     Set = [{Name, Value} || {Name, Value} <- lists:zip(Names, tl(tuple_to_list(Record))), Value =/= undefined],
     {maps:from_list(Set), Body}.
 
-%% last_death reads the first entry of the header x-death. A publisher can have put anything there.
+%% last_death reads the first entry of the x-death header. It tolerates any content, because a publisher can
+%% set that header.
 last_death(Headers) ->
     try
         {array, [{table, Death} | _]} = rabbit_misc:table_lookup(Headers, <<"x-death">>),
@@ -717,7 +728,7 @@ take_test_message(Name, RoutingKey, Outcome) ->
         {Blob, Next}
     end).
 
-%% in_test_session runs a function in a session, which has a process of its own like a real session.
+%% in_test_session runs a function in a session with its own process, like a real session.
 in_test_session(Function) ->
     {_, Ref} = spawn_monitor(fun() ->
         {Result, Session} = Function(#session{queues = rabbit_queue_type:init()}),

@@ -21,67 +21,68 @@ import (
 
 var images = []string{"warren/rabbitmq:4.3", "warren/rabbitmq:4.0", "warren/rabbitmq:3.10"}
 
-// TestAgentRunsACluster starts a cluster by the agent alone, in every series, and stops it.
+// TestAgentRunsACluster starts and stops a cluster of each series using only the agent, without Pulumi.
 func TestAgentRunsACluster(t *testing.T) {
 	for _, image := range images {
 		t.Run(image, func(t *testing.T) {
-			r := testcluster.New(t, image, 3)
+			cluster := testcluster.New(t, image, 3)
 			start := time.Now()
-			r.StartNodes()
-			for _, n := range r.Cluster.Nodes {
-				r.StartJob(n.Name+"-join", r.Desired(plan.ScopeJoin, n.Name))
+			cluster.StartNodes()
+			for _, n := range cluster.Cluster.Nodes {
+				cluster.StartJob(n.Name+"-join", cluster.Desired(plan.ScopeJoin, n.Name))
 			}
-			for _, n := range r.Cluster.Nodes {
-				r.AwaitJob(n.Name + "-join")
+			for _, n := range cluster.Cluster.Nodes {
+				cluster.AwaitJob(n.Name + "-join")
 			}
-			r.StartJob("reconcile", r.Desired(plan.ScopeReconcile, ""))
-			r.AwaitJob("reconcile")
-			t.Logf("from nothing: %.1f s", time.Since(start).Seconds())
+			cluster.StartJob("reconcile", cluster.Desired(plan.ScopeReconcile, ""))
+			cluster.AwaitJob("reconcile")
+			t.Logf("first start: %.1f s", time.Since(start).Seconds())
 
-			observer := observe.New(r.Rabbit, r.Peers, r.Names())
-			view := observer.Observe(t.Context())
-			require.Len(t, view.Nodes, 3)
-			for _, n := range view.Nodes {
+			observer := observe.New(cluster.Rabbit, cluster.Peers, cluster.Names())
+			state := observer.Observe(t.Context())
+			require.Len(t, state.Nodes, 3)
+			for _, n := range state.Nodes {
 				assert.Equal(t, plan.Serving, n.State, n.Name)
 				assert.True(t, n.Member.Is(true))
 				assert.True(t, n.Data.Is(true))
 			}
-			assert.True(t, view.QueuesKnown)
-			assert.True(t, view.LostKnown)
+			assert.True(t, state.QueuesKnown)
+			assert.True(t, state.LostKnown)
 			for _, scope := range []plan.Scope{plan.ScopeReconcile, plan.ScopeJoin} {
-				decision := plan.Plan(view, r.Desired(scope, "rabbit2"))
+				decision := plan.Plan(state, cluster.Desired(scope, "rabbit2"))
 				assert.Truef(t, decision.Done(), "%s: %+v", scope, decision)
 			}
 
-			t.Log("a node that is stopped drains, and starts again")
+			t.Log("a stopped node drains, and can be started again")
 			start = time.Now()
-			r.Docker("stop", r.Container("rabbit1"))
+			cluster.Docker("stop", cluster.Container("rabbit1"))
 			t.Logf("stopped: %.1f s", time.Since(start).Seconds())
-			log := r.Docker("logs", r.Container("rabbit1"))
+			log := cluster.Docker("logs", cluster.Container("rabbit1"))
 			assert.Contains(t, log, "drain rabbit@rabbit1")
-			r.Docker("start", r.Container("rabbit1"))
-			r.Await("rabbit1 to serve again", func(ctx context.Context) error {
+			cluster.Docker("start", cluster.Container("rabbit1"))
+			cluster.Await("rabbit1 to serve again", func(ctx context.Context) error {
 				if s := observer.Observe(ctx).Nodes[0].State; s != plan.Serving {
 					return fmt.Errorf("it is %s", s)
 				}
 				return nil
 			})
 
-			t.Log("all go at once when all are told to stop")
+			t.Log("nodes that are stopped together do not drain")
 			start = time.Now()
-			r.Docker("stop", r.Container("rabbit1"), r.Container("rabbit2"), r.Container("rabbit3"))
+			cluster.Docker("stop", cluster.Container("rabbit1"), cluster.Container("rabbit2"),
+				cluster.Container("rabbit3"))
 			t.Logf("all stopped: %.1f s", time.Since(start).Seconds())
-			var logs string // only the node that is told last is sure to find the others stopping
-			for _, n := range r.Cluster.Nodes {
-				logs += r.Docker("logs", r.Container(n.Name))
+			var logs string // Only the last node to get the signal is certain to see the others stopping.
+			for _, n := range cluster.Cluster.Nodes {
+				logs += cluster.Docker("logs", cluster.Container(n.Name))
 			}
-			assert.Contains(t, logs, "all nodes stop")
+			assert.Contains(t, logs, "all nodes stopping")
 
-			t.Log("a cluster of which all nodes are stopped starts together")
-			for _, n := range r.Cluster.Nodes {
-				r.Docker("start", r.Container(n.Name))
+			t.Log("a fully stopped cluster starts again")
+			for _, n := range cluster.Cluster.Nodes {
+				cluster.Docker("start", cluster.Container(n.Name))
 			}
-			r.Await("all to serve", func(ctx context.Context) error {
+			cluster.Await("all nodes to serve", func(ctx context.Context) error {
 				for _, n := range observer.Observe(ctx).Nodes {
 					if n.State != plan.Serving {
 						return errors.New(string(n.Name) + " is " + string(n.State))
@@ -93,19 +94,19 @@ func TestAgentRunsACluster(t *testing.T) {
 			require.NoError(t, err)
 			t.Logf("%s", text)
 
-			t.Log("a stream lets go of the replica on a node that is dead")
+			t.Log("a stream replica can be removed from a dead node")
 			const first, dead = "rabbit@rabbit1", "rabbit@rabbit3"
-			_, err = r.Run(t.Context(), rabbitmq.Command{Tool: rabbitmq.CTL, Node: first, Args: []string{"eval",
+			_, err = cluster.Run(t.Context(), rabbitmq.Command{Tool: rabbitmq.CTL, Node: first, Args: []string{"eval",
 				`rabbit_amqqueue:declare(rabbit_misc:r(<<"/">>, queue, <<"s">>), true, false, ` +
 					`[{<<"x-queue-type">>, longstr, <<"stream">>}], none, <<"test">>).`}})
 			require.NoError(t, err)
-			r.Docker("kill", r.Container("rabbit3"))
+			cluster.Docker("kill", cluster.Container("rabbit3"))
 			stream := rabbitmq.QueueName{VHost: "/", Name: "s"}
-			r.Await("the stream to let go", func(ctx context.Context) error {
-				return r.Rabbit.ChangeReplica(ctx, first, stream, dead, false)
+			cluster.Await("the replica to be removed", func(ctx context.Context) error {
+				return cluster.Rabbit.ChangeReplica(ctx, first, stream, dead, false)
 			})
-			r.Await("two replicas", func(ctx context.Context) error {
-				streams, err := r.Rabbit.Streams(ctx, first)
+			cluster.Await("two replicas", func(ctx context.Context) error {
+				streams, err := cluster.Rabbit.Streams(ctx, first)
 				if n := len(streams[stream]); err == nil && n != 2 {
 					err = fmt.Errorf("there are %d", n)
 				}

@@ -14,33 +14,34 @@ import (
 	"warren/topology"
 )
 
-// TestAFirstBootThatWasCutShort starts nodes that were killed while they booted for the first time. Their
-// files are damaged, so that RabbitMQ can't boot with them, or hold nothing that others would have to wait
-// for.
-func TestAFirstBootThatWasCutShort(t *testing.T) {
+// TestInterruptedFirstBoot starts nodes that were killed during their first boot. Their files are either
+// too damaged for RabbitMQ to boot with, or contain nothing that the other nodes would have to wait for.
+func TestInterruptedFirstBoot(t *testing.T) {
 	for _, image := range images {
 		t.Run(image, func(t *testing.T) {
-			r := testcluster.New(t, image, 3)
-			for name, left := range map[string]string{
-				"rabbit1": "/quorum/rabbit@rabbit1/names.dets", // a file that Erlang creates empty
+			cluster := testcluster.New(t, image, 3)
+			for name, leftover := range map[string]string{
+				"rabbit1": "/quorum/rabbit@rabbit1/names.dets", // Erlang creates this file empty.
 				"rabbit2": "/coordination/rabbit@rabbit2/config",
 				"rabbit3": "-feature_flags",
 			} {
-				file := fmt.Sprintf("%s/mnesia/%s%s", topology.DataPath, topology.NodeName(name), left)
-				r.Docker("run", "--rm", "--volume", r.Container(name)+topology.VolumeSuffix+":"+topology.DataPath,
+				file := fmt.Sprintf("%s/mnesia/%s%s", topology.DataPath, topology.NodeName(name), leftover)
+				cluster.Docker("run", "--rm", "--volume",
+					cluster.Container(name)+topology.VolumeSuffix+":"+topology.DataPath,
 					"--entrypoint", "sh", image, "-c", `mkdir -p "$(dirname "$1")" && : > "$1"`, "sh", file)
 			}
-			r.StartNodes()
-			for _, n := range r.Cluster.Nodes {
-				r.StartJob(n.Name+"-join", r.Desired(plan.ScopeJoin, n.Name))
+			cluster.StartNodes()
+			for _, n := range cluster.Cluster.Nodes {
+				cluster.StartJob(n.Name+"-join", cluster.Desired(plan.ScopeJoin, n.Name))
 			}
-			for _, n := range r.Cluster.Nodes {
-				r.AwaitJob(n.Name + "-join")
+			for _, n := range cluster.Cluster.Nodes {
+				cluster.AwaitJob(n.Name + "-join")
 			}
 			var crashes int
-			_, err := fmt.Sscan(r.Docker("inspect", "--format", "{{.RestartCount}}", r.Container("rabbit1")), &crashes)
+			_, err := fmt.Sscan(cluster.Docker("inspect", "--format", "{{.RestartCount}}",
+				cluster.Container("rabbit1")), &crashes)
 			require.NoError(t, err)
-			assert.LessOrEqual(t, crashes, 1, "once, to find out that the files are damaged")
+			assert.LessOrEqual(t, crashes, 1, "the node may crash once, to detect the damaged files")
 		})
 	}
 }

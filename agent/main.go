@@ -1,5 +1,5 @@
-// Command agent runs in the containers of a stack: it starts, watches and stops a node, and does the jobs of
-// a deployment. It is one static binary without dependencies, and works in every image that has RabbitMQ.
+// Command agent runs in the containers of a stack. It starts, monitors and stops a node, and runs the jobs
+// of a deployment. It is a single static binary, so it works in any image that contains RabbitMQ.
 package main
 
 import (
@@ -27,12 +27,12 @@ import (
 
 const usage = `usage: agent COMMAND
 
-  run           does what the desired scope says, in environment variable ` + topology.DesiredVariable + `: runs a node,
-                a join job or the reconcile job
-  look          prints what the cluster looks like, as JSON
-  trial         boots the node once, alone, and succeeds if it has what was asked for
-  pause         keeps RabbitMQ stopped while input comes, for a backup
-  certificate   gives HAProxy, which runs in another container, the certificate in the volume that both share
+  run           run a node, a join job or the reconcile job, depending on the scope in
+                the environment variable ` + topology.DesiredVariable + `
+  look          print the observed state of the cluster as JSON
+  trial         boot a trial node in isolation, and check that it works with the configured settings
+  pause         keep RabbitMQ stopped for a backup, for as long as standard input keeps arriving
+  certificate   load the certificate from the shared volume into HAProxy, which runs in another container
 `
 
 func main() {
@@ -41,8 +41,11 @@ func main() {
 		os.Exit(2)
 	}
 	commands := map[string]func(context.Context) error{
-		"run": run, "look": look, "certificate": giveCertificate, "trial": trial,
-		"pause": func(ctx context.Context) error { return node.Pause(ctx, os.Stdin, os.Stdout) },
+		"run":         run,
+		"look":        look,
+		"certificate": reloadHAProxyCertificate,
+		"trial":       trial,
+		"pause":       func(ctx context.Context) error { return node.Pause(ctx, os.Stdin, os.Stdout) },
 	}
 	command, known := commands[os.Args[1]]
 	if !known {
@@ -58,17 +61,17 @@ func main() {
 	}
 }
 
-// desired is what the container is for.
-func desired() (plan.Desired, error) {
+// readDesired reads the desired state from the container's environment.
+func readDesired() (plan.Desired, error) {
 	var d plan.Desired
 	if err := json.Unmarshal([]byte(os.Getenv(topology.DesiredVariable)), &d); err != nil {
-		return d, fmt.Errorf("%s: %w", topology.DesiredVariable, err)
+		return d, fmt.Errorf("parsing %s: %w", topology.DesiredVariable, err)
 	}
 	return d, nil
 }
 
-// prepare makes the container's files usable, goes on as user rabbitmq, and returns what is desired and the
-// Erlang cookie.
+// prepare returns the desired state and the Erlang cookie. If it runs as root, it first sets up the
+// container's files and then re-executes the program as the rabbitmq user.
 func prepare() (d plan.Desired, cookie string, err error) {
 	if os.Geteuid() == 0 {
 		if err := node.CheckDataLocation(); err != nil {
@@ -79,7 +82,9 @@ func prepare() (d plan.Desired, cookie string, err error) {
 		}
 		return d, "", node.DropPrivileges()
 	}
-	if d, err = desired(); err != nil {
+
+	d, err = readDesired()
+	if err != nil {
 		return d, "", err
 	}
 	cookie, err = readCookie()
@@ -92,19 +97,19 @@ func run(ctx context.Context) error {
 		return err
 	}
 	log := slog.New(logHandler(os.Stdout))
-	stopped, release := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
+	signalCtx, release := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
 	defer release()
 	switch d.Scope {
 	case plan.ScopeStart:
-		return node.New(d, cookie, log).Run(ctx, stopped.Done())
+		return node.New(d, cookie, log).Run(ctx, signalCtx.Done())
 	case plan.ScopeJoin, plan.ScopeReconcile:
-		return reconcile.RunJob(stopped, d, cookie, log)
+		return reconcile.RunJob(signalCtx, d, cookie, log)
 	default:
-		return fmt.Errorf("%s: no agent has the scope %q", topology.DesiredVariable, d.Scope)
+		return fmt.Errorf("%s contains the scope %q, which the agent cannot run", topology.DesiredVariable, d.Scope)
 	}
 }
 
-// logHandler writes the log in the format that the environment asks for.
+// logHandler returns a log handler for the format that is set in the environment.
 func logHandler(w io.Writer) slog.Handler {
 	if topology.LogFormat(os.Getenv(topology.LogFormatVariable)) == topology.LogJSON {
 		return slog.NewJSONHandler(w, nil)
@@ -117,9 +122,9 @@ func readCookie() (string, error) {
 	return strings.TrimSpace(string(text)), err
 }
 
-// look prints the view of the cluster.
+// look prints the observed state of the cluster as JSON.
 func look(ctx context.Context) error {
-	d, err := desired()
+	d, err := readDesired()
 	if err != nil {
 		return err
 	}
@@ -132,7 +137,7 @@ func look(ctx context.Context) error {
 	return json.NewEncoder(os.Stdout).Encode(observer.ObserveAfterElections(ctx))
 }
 
-// trial boots the node once, and judges it.
+// trial boots a trial node and checks that it works.
 func trial(ctx context.Context) error {
 	d, cookie, err := prepare()
 	if err != nil {
@@ -141,9 +146,9 @@ func trial(ctx context.Context) error {
 	return node.New(d, cookie, slog.New(logHandler(os.Stdout))).Trial(ctx, cookie)
 }
 
-// giveCertificate makes HAProxy use the certificate in the volume instead of the one that it has read before.
-// It does the same with the certificate of the nodes' authority, if there is one.
-func giveCertificate(ctx context.Context) error {
+// reloadHAProxyCertificate makes the running HAProxy use the certificate in the shared volume. It also
+// reloads the CA certificate for the nodes, if there is one.
+func reloadHAProxyCertificate(ctx context.Context) error {
 	text, err := os.ReadFile(topology.LoadBalancerCertificatePath)
 	if err != nil {
 		return err
@@ -153,6 +158,7 @@ func giveCertificate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	text, err = os.ReadFile(topology.LoadBalancerAuthorityPath)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -10,7 +10,7 @@ import (
 	"warren/topology"
 )
 
-func TestTheLogHasTheFormatThatIsAskedFor(t *testing.T) {
+func TestLogFormat(t *testing.T) {
 	for format, want := range map[string]string{"": `level=INFO msg="it runs"`, "json": `"msg":"it runs"`} {
 		t.Setenv(topology.LogFormatVariable, format)
 		var text bytes.Buffer

@@ -9,64 +9,71 @@ import (
 	"time"
 )
 
-// agentCheckHandler answers the agent checks of HAProxy. It remembers which load balancer got which answer.
+// agentCheckHandler responds to HAProxy's agent checks, and records the last response sent to each load
+// balancer.
 type agentCheckHandler struct {
 	current func() readiness
 
 	mu        sync.Mutex
-	balancers map[string]lastAnswer
+	balancers map[string]lastResponse
 }
 
-// lastAnswer is what a load balancer was told last, and when.
-type lastAnswer struct {
-	state readinessState
-	at    time.Time
+// lastResponse is the last state that was sent to a load balancer, and the time at which it was sent.
+type lastResponse struct {
+	state  readinessState
+	sentAt time.Time
 }
 
-// balancerTimeout is how long a load balancer counts as present after its last question. That is several
-// times the longest interval between checks, 2 s.
+// balancerTimeout is how long a load balancer is considered present after its last check. It is several
+// times the longest check interval, which is 2 s.
 const balancerTimeout = 10 * time.Second
 
-// maxBalancers is many more than a stack has load balancers. Anybody may ask.
+// maxBalancers limits the number of recorded load balancers, because any client can send a check. It is far
+// more than a stack has.
 const maxBalancers = 256
 
-// newAgentCheckHandler returns a handler that answers with what current returns.
+// newAgentCheckHandler returns a handler that responds with the result of current.
 func newAgentCheckHandler(current func() readiness) *agentCheckHandler {
-	return &agentCheckHandler{current: current, balancers: map[string]lastAnswer{}}
+	return &agentCheckHandler{current: current, balancers: map[string]lastResponse{}}
 }
 
-// words are the answers for HAProxy. Each says whether the node gets new clients ("ready" or "drain") and
-// whether it keeps those it has ("up" or "down"). HAProxy does not change what an answer leaves out.
-var words = map[readinessState]string{stateReady: "ready up", stateDrain: "drain up", stateDown: "ready down"}
+// haproxyStates maps each state to its agent check response. The first word controls whether the node gets
+// new clients ("ready" or "drain"), and the second whether it keeps its existing clients ("up" or "down").
+// Both are always sent, because HAProxy leaves an omitted setting unchanged.
+var haproxyStates = map[readinessState]string{stateReady: "ready up", stateDrain: "drain up",
+	stateDown: "ready down"}
 
-// ServeHTTP answers with a single line of plain text, not with HTTP, because that is what HAProxy's agent
-// check reads.
+// ServeHTTP responds with a single line of plain text rather than an HTTP response, because that is what
+// HAProxy's agent check expects.
 func (h *agentCheckHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	hijacker, ok := w.(http.Hijacker)
 	if !ok {
-		http.Error(w, "can't answer without HTTP", http.StatusInternalServerError)
+		http.Error(w, "cannot send a plain-text response on this connection", http.StatusInternalServerError)
 		return
 	}
 	conn, _, err := hijacker.Hijack()
 	if err != nil {
-		return // the other side has left
+		return // The client has disconnected.
 	}
 	defer conn.Close()
-	answer := h.current()
-	line := words[answer.State]
-	if answer.Reason != "" {
-		line += " #" + answer.Reason
+
+	current := h.current()
+	line := haproxyStates[current.State]
+	if current.Reason != "" {
+		line += " #" + current.Reason
 	}
-	const patience = time.Second
-	if conn.SetDeadline(time.Now().Add(patience)) != nil {
+
+	const writeTimeout = time.Second
+	if err := conn.SetDeadline(time.Now().Add(writeTimeout)); err != nil {
 		return
 	}
-	if _, err := fmt.Fprintf(conn, "%s\n", line); err == nil {
-		h.note(r.RemoteAddr, answer.State, time.Now())
+	if _, err := fmt.Fprintf(conn, "%s\n", line); err != nil {
+		return
 	}
+	h.recordResponse(r.RemoteAddr, current.State, time.Now())
 }
 
-func (h *agentCheckHandler) note(address string, state readinessState, at time.Time) {
+func (h *agentCheckHandler) recordResponse(address string, state readinessState, now time.Time) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		host = address
@@ -74,25 +81,26 @@ func (h *agentCheckHandler) note(address string, state readinessState, at time.T
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if _, known := h.balancers[host]; !known && len(h.balancers) >= maxBalancers {
-		maps.DeleteFunc(h.balancers, func(_ string, last lastAnswer) bool {
-			return at.Sub(last.at) > balancerTimeout
+		maps.DeleteFunc(h.balancers, func(_ string, last lastResponse) bool {
+			return now.Sub(last.sentAt) > balancerTimeout
 		})
 		if len(h.balancers) >= maxBalancers {
 			return
 		}
 	}
-	h.balancers[host] = lastAnswer{state, at}
+	h.balancers[host] = lastResponse{state, now}
 }
 
-// Unaware counts the load balancers that have asked recently, and whose last answer was another state.
-func (h *agentCheckHandler) Unaware(state readinessState, now time.Time) int {
+// countUninformed returns the number of recently seen load balancers whose last response was not the given
+// state.
+func (h *agentCheckHandler) countUninformed(state readinessState, now time.Time) int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	count := 0
-	for asker, last := range h.balancers {
+	for sender, last := range h.balancers {
 		switch {
-		case now.Sub(last.at) > balancerTimeout:
-			delete(h.balancers, asker)
+		case now.Sub(last.sentAt) > balancerTimeout:
+			delete(h.balancers, sender)
 		case last.state != state:
 			count++
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// ask asks as HAProxy does.
-func ask(t *testing.T, address string) string {
+// sendAgentCheck sends an agent check as HAProxy does, and returns the response.
+func sendAgentCheck(t *testing.T, address string) string {
 	t.Helper()
 	conn, err := net.Dial("tcp", address)
 	require.NoError(t, err)
@@ -25,10 +25,10 @@ func ask(t *testing.T, address string) string {
 	return string(answer)
 }
 
-func TestDeskAnswersInHAProxysWords(t *testing.T) {
-	var verdict readiness
-	desk := newAgentCheckHandler(func() readiness { return verdict })
-	server := httptest.NewServer(desk)
+func TestAgentCheckResponses(t *testing.T) {
+	var result readiness
+	handler := newAgentCheckHandler(func() readiness { return result })
+	server := httptest.NewServer(handler)
 	defer server.Close()
 	address := server.Listener.Addr().String()
 	for _, c := range []struct {
@@ -36,24 +36,24 @@ func TestDeskAnswersInHAProxysWords(t *testing.T) {
 		answer  string
 	}{
 		{readiness{State: stateReady}, "ready up\n"},
-		{readiness{stateDrain, "it was told to stop"}, "drain up #it was told to stop\n"},
+		{readiness{stateDrain, "the node is stopping"}, "drain up #the node is stopping\n"},
 		{readiness{stateDown, "no majority"}, "ready down #no majority\n"},
 	} {
-		verdict = c.verdict
-		assert.Equal(t, c.answer, ask(t, address))
+		result = c.verdict
+		assert.Equal(t, c.answer, sendAgentCheck(t, address))
 	}
 }
 
-func TestDeskKnowsWhoHasBeenTold(t *testing.T) {
-	desk := newAgentCheckHandler(nil)
+func TestAgentCheckTracksLoadBalancers(t *testing.T) {
+	handler := newAgentCheckHandler(nil)
 	now := time.Now()
-	assert.Zero(t, desk.Unaware(stateDrain, now), "nobody asks")
-	desk.note("192.0.2.1:4000", stateReady, now)
-	desk.note("192.0.2.2:4000", stateReady, now)
-	assert.Equal(t, 2, desk.Unaware(stateDrain, now))
-	desk.note("192.0.2.1:4001", stateDrain, now)
-	assert.Equal(t, 1, desk.Unaware(stateDrain, now))
-	assert.Equal(t, 1, desk.Unaware(stateDrain, now.Add(balancerTimeout)))
-	assert.Zero(t, desk.Unaware(stateDrain, now.Add(balancerTimeout+time.Millisecond)),
-		"who asks no more is not waited for")
+	assert.Zero(t, handler.countUninformed(stateDrain, now), "no load balancer has sent a check")
+	handler.recordResponse("192.0.2.1:4000", stateReady, now)
+	handler.recordResponse("192.0.2.2:4000", stateReady, now)
+	assert.Equal(t, 2, handler.countUninformed(stateDrain, now))
+	handler.recordResponse("192.0.2.1:4001", stateDrain, now)
+	assert.Equal(t, 1, handler.countUninformed(stateDrain, now))
+	assert.Equal(t, 1, handler.countUninformed(stateDrain, now.Add(balancerTimeout)))
+	assert.Zero(t, handler.countUninformed(stateDrain, now.Add(balancerTimeout+time.Millisecond)),
+		"a load balancer that has stopped checking must not be waited for")
 }

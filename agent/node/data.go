@@ -13,70 +13,83 @@ import (
 	"warren/topology"
 )
 
-// data is what is on a node's volume.
-type data struct {
-	// home is where the volume is mounted, node the node's name.
+// nodeData provides access to the RabbitMQ data on a node's volume.
+type nodeData struct {
+	// home is the mount point of the volume, and node is the node's name.
 	home, node string
 }
 
-// folder is where RabbitMQ keeps the node's data.
-func (d data) folder() string { return filepath.Join(d.home, "mnesia", d.node) }
+// directory returns RabbitMQ's data directory for the node.
+func (d nodeData) directory() string { return filepath.Join(d.home, "mnesia", d.node) }
 
-// identityFile is the file that says which cluster the data are of, for the time when nobody can be asked.
-func (d data) identityFile() string { return filepath.Join(d.home, topology.IdentityFile) }
+// identityFile returns the path of the file that records which cluster the data belongs to. It is used
+// while RabbitMQ is not running.
+func (d nodeData) identityFile() string { return filepath.Join(d.home, topology.IdentityFile) }
 
-// serial is the file in which RabbitMQ counts its boots.
-func (d data) serial() string { return filepath.Join(d.folder(), "rabbit_serial") }
+// serialFile returns the path of the file in which RabbitMQ counts its boots.
+func (d nodeData) serialFile() string { return filepath.Join(d.directory(), "rabbit_serial") }
 
-// exist reports whether the volume holds files of a node. What can't be read counts as such.
-func (d data) exist() bool {
-	entries, err := os.ReadDir(d.folder())
+// exists reports whether the data directory contains any files. A directory that cannot be read counts as
+// containing data.
+func (d nodeData) exists() bool {
+	entries, err := os.ReadDir(d.directory())
 	return len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist)
 }
 
-// initialized reports whether the files may hold something. They do once RabbitMQ has written the number that
-// it gives each of its boots: that is after it has joined or founded a cluster, and before it takes clients.
-// See the boot step guid_generator in RabbitMQ's rabbit.erl. That file is not enough: until the next boot, it
-// is missing after a move from Mnesia to Khepri. But then the node has been up.
-func (d data) initialized() bool {
-	return d.exist() && (!missing(d.serial()) || !missing(d.identityFile()))
+// initialized reports whether the data may contain anything of value. This is the case once RabbitMQ has
+// written its serial file, which it does after joining or forming a cluster and before accepting clients
+// (see the boot step guid_generator in RabbitMQ's rabbit.erl).
+//
+// After a migration from Mnesia to Khepri, the serial file is missing until the next boot. Such a node has
+// been up before, so it has an identity file instead.
+func (d nodeData) initialized() bool {
+	return d.exists() && (!isMissing(d.serialFile()) || !isMissing(d.identityFile()))
 }
 
-// wereReset reports whether the files are what `rabbitmqctl reset` has left of a node that was up. A reset
-// deletes the number of the boots, but so does a move from Mnesia to Khepri. In series that can move, the
-// message stores must be gone too, as they are after a reset with Mnesia.
-func (d data) wereReset() bool {
+// wasReset reports whether the files are the remains of a node that was up and was then reset with
+// `rabbitmqctl reset`. A reset deletes the serial file, but so does a migration from Mnesia to Khepri. In
+// series that support that migration, the message stores must therefore be missing too, as they are after a
+// reset with Mnesia.
+func (d nodeData) wasReset() bool {
 	series, wasUp := plan.SeriesOf(d.origin().Version)
-	if !wasUp || !missing(d.serial()) {
+	if !wasUp || !isMissing(d.serialFile()) {
 		return false
 	}
-	return !series.CanMoveToKhepri() || missing(filepath.Join(d.folder(), "msg_stores"))
+	return !series.CanMoveToKhepri() || isMissing(filepath.Join(d.directory(), "msg_stores"))
 }
 
-// missing reports whether a file is certainly not there.
-func missing(file string) bool {
+// isMissing reports whether a file is known not to exist.
+func isMissing(file string) bool {
 	_, err := os.Stat(file)
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// origin is where data come from.
+// origin identifies the cluster and the RabbitMQ version that wrote a node's data.
 type origin struct {
 	ClusterID string `json:"clusterId"`
 	Version   string `json:"version"`
 }
 
-// origin returns what was noted of the data; nothing if there are none, or nothing was noted.
-func (d data) origin() origin {
-	var o origin
+// origin returns the recorded origin of the data. It returns the zero value if there is no data or no
+// readable record.
+func (d nodeData) origin() origin {
 	text, err := os.ReadFile(d.identityFile())
-	if err != nil || json.Unmarshal(text, &o) != nil || !d.exist() {
+	if err != nil {
+		return origin{}
+	}
+	var o origin
+	if err := json.Unmarshal(text, &o); err != nil {
+		return origin{}
+	}
+	if !d.exists() {
 		return origin{}
 	}
 	return o
 }
 
-// recordIdentity notes the cluster that the running node is in, if that is not noted yet.
-func (d data) recordIdentity(id rabbitmq.Identity) error {
+// recordIdentity writes the running node's cluster and version to the identity file, unless they are
+// already recorded.
+func (d nodeData) recordIdentity(id rabbitmq.Identity) error {
 	o := origin{ClusterID: id.ClusterID, Version: id.Version}
 	if d.origin() == o {
 		return nil
@@ -92,66 +105,83 @@ func (d data) recordIdentity(id rabbitmq.Identity) error {
 	return os.Rename(temporary, d.identityFile())
 }
 
-// setAside moves the data to a place where RabbitMQ does not look for them, and returns that place.
-func (d data) setAside(now time.Time) (string, error) {
-	aside := d.folder() + ".removed-" + now.UTC().Format("20060102T150405")
-	_, err := d.moveTo(aside)
-	return aside, err
+// setAside moves the data to a directory that RabbitMQ does not use, and returns that directory.
+func (d nodeData) setAside(now time.Time) (string, error) {
+	destination := d.directory() + ".removed-" + now.UTC().Format("20060102T150405")
+	_, err := d.moveTo(destination)
+	return destination, err
 }
 
-// restartFirstBoot moves away what a first boot has left that did not get far, so that the next one starts
-// from nothing. A node that was killed while it created its files may never boot with them. There is one such
-// place, because a node with a wrong configuration fails again and again. It returns an empty text if nothing
-// was left, or if the data matter.
-func (d data) restartFirstBoot() (string, error) {
+// discardFirstBoot moves away the files left by an incomplete first boot, so that the next boot starts from
+// scratch. A node that was killed while creating its files may never be able to boot with them. The
+// destination is always the same, because a misconfigured node fails repeatedly.
+//
+// It returns the destination, or an empty string if there were no files or the data is initialized.
+func (d nodeData) discardFirstBoot() (string, error) {
 	if d.initialized() {
 		return "", nil
 	}
-	aside := d.folder() + ".first-boot"
-	if err := errors.Join(os.RemoveAll(aside), os.RemoveAll(aside+flagsSuffix)); err != nil {
+	destination := d.directory() + ".first-boot"
+	if err := os.RemoveAll(destination); err != nil {
 		return "", err
 	}
-	if moved, err := d.moveTo(aside); !moved || err != nil {
+	if err := os.RemoveAll(destination + flagsSuffix); err != nil {
 		return "", err
 	}
-	return aside, nil
+
+	moved, err := d.moveTo(destination)
+	if err != nil {
+		return "", err
+	}
+	if !moved {
+		return "", nil
+	}
+	return destination, nil
 }
 
-// dropEmptyFlags removes the file with the enabled feature flags if it is empty, and tells whether it did. A
-// node that is killed while it writes that file never boots again. Without the file it boots with its data,
-// and with the flags that its series requires. The other nodes tell it the rest, or the reconcile job
-// enables them.
+// removeEmptyFlagsFile removes the feature flags file if it is empty, and reports whether it did. A node
+// that is killed while writing that file cannot boot again. Without the file, the node boots with its data
+// and the flags that its series requires. It gets the remaining flags from the other nodes or from the
+// reconcile job.
 //
-// That would be wrong in series where a flag decides whether the data are Mnesia's or Khepri's: the node
-// might found another cluster. Then the file stays, and the node down.
-func (d data) dropEmptyFlags(series topology.Series) (bool, error) {
+// This is unsafe in series where a feature flag selects between Mnesia and Khepri, because the node could
+// form another cluster. In those series the file is kept, and the node stays down.
+func (d nodeData) removeEmptyFlagsFile(series topology.Series) (bool, error) {
 	if d.initialized() && series.CanMoveToKhepri() {
 		return false, nil
 	}
-	file := d.folder() + flagsSuffix
+	file := d.directory() + flagsSuffix
 	info, err := os.Stat(file)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() > 0 {
+	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
-	if err == nil {
-		err = os.Remove(file)
+	if err != nil {
+		return false, err
 	}
-	return err == nil, err
+	if info.Size() > 0 {
+		return false, nil
+	}
+	if err := os.Remove(file); err != nil {
+		return false, err
+	}
+	return true, nil
 }
 
-// flagsSuffix follows the folder's name in that of the file with the enabled feature flags, which is beside
-// it.
+// flagsSuffix is appended to the path of the data directory to get the path of the feature flags file.
 const flagsSuffix = "-feature_flags"
 
-// moveTo moves the data, and tells whether there was something.
-func (d data) moveTo(aside string) (moved bool, err error) {
+// moveTo moves the data directory and the feature flags file, and deletes the identity file. It reports
+// whether there was anything to move.
+func (d nodeData) moveTo(destination string) (moved bool, err error) {
 	for _, suffix := range []string{"", flagsSuffix} {
-		switch err := os.Rename(d.folder()+suffix, aside+suffix); {
-		case err == nil:
-			moved = true
-		case !errors.Is(err, fs.ErrNotExist):
+		err := os.Rename(d.directory()+suffix, destination+suffix)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
 			return moved, err
 		}
+		moved = true
 	}
 	if err := os.Remove(d.identityFile()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return moved, err

@@ -15,157 +15,157 @@ import (
 
 var series43 = topology.Series{Major: 4, Minor: 3}
 
-func emptyVolume(t *testing.T) data { return data{home: t.TempDir(), node: "rabbit@rabbit1"} }
+func emptyVolume(t *testing.T) nodeData { return nodeData{home: t.TempDir(), node: "rabbit@rabbit1"} }
 
-func fill(t *testing.T, d data) {
+func writeData(t *testing.T, d nodeData) {
 	t.Helper()
-	require.NoError(t, os.MkdirAll(d.folder(), 0o700))
-	require.NoError(t, os.WriteFile(filepath.Join(d.folder(), "msg"), []byte("x"), 0o600))
+	require.NoError(t, os.MkdirAll(d.directory(), 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(d.directory(), "msg"), []byte("x"), 0o600))
 }
 
 func TestAnEmptyVolumeHasNoData(t *testing.T) {
 	d := emptyVolume(t)
-	assert.False(t, d.exist())
-	require.NoError(t, os.MkdirAll(d.folder(), 0o700))
-	assert.False(t, d.exist(), "an empty folder")
-	fill(t, d)
-	assert.True(t, d.exist())
+	assert.False(t, d.exists())
+	require.NoError(t, os.MkdirAll(d.directory(), 0o700))
+	assert.False(t, d.exists(), "an empty directory is not data")
+	writeData(t, d)
+	assert.True(t, d.exists())
 }
 
-func TestWhatCanNotBeReadCountsAsData(t *testing.T) {
+func TestUnreadableDirectoryCountsAsData(t *testing.T) {
 	d := emptyVolume(t)
-	require.NoError(t, os.MkdirAll(filepath.Dir(d.folder()), 0o700))
-	require.NoError(t, os.WriteFile(d.folder(), nil, 0o600))
-	assert.True(t, d.exist())
+	require.NoError(t, os.MkdirAll(filepath.Dir(d.directory()), 0o700))
+	require.NoError(t, os.WriteFile(d.directory(), nil, 0o600))
+	assert.True(t, d.exists())
 }
 
-func TestTheOriginOfDataIsNoted(t *testing.T) {
+func TestOriginIsRecorded(t *testing.T) {
 	d := emptyVolume(t)
 	id := rabbitmq.Identity{ClusterID: "id-1", Version: "4.3.6"}
 	require.NoError(t, d.recordIdentity(id))
-	assert.Empty(t, d.origin(), "without data it says nothing")
-	fill(t, d)
+	assert.Empty(t, d.origin(), "the record must be ignored without data")
+	writeData(t, d)
 	assert.Equal(t, origin{ClusterID: "id-1", Version: "4.3.6"}, d.origin())
 	require.NoError(t, d.recordIdentity(rabbitmq.Identity{ClusterID: "id-2", Version: "4.3.6"}))
 	assert.Equal(t, "id-2", d.origin().ClusterID)
 	require.NoError(t, os.WriteFile(d.identityFile(), []byte("{"), 0o600))
-	assert.Empty(t, d.origin(), "what can't be read is unknown")
+	assert.Empty(t, d.origin(), "an unreadable record must be ignored")
 }
 
-func TestDataAreSetAsideWithTheirFlags(t *testing.T) {
+func TestDataIsSetAsideWithItsFeatureFlags(t *testing.T) {
 	d := emptyVolume(t)
-	fill(t, d)
+	writeData(t, d)
 	require.NoError(t, d.recordIdentity(rabbitmq.Identity{ClusterID: "id-1", Version: "4.3.6"}))
-	require.NoError(t, os.WriteFile(d.folder()+"-feature_flags", nil, 0o600))
-	aside, err := d.setAside(time.Unix(0, 0))
+	require.NoError(t, os.WriteFile(d.directory()+"-feature_flags", nil, 0o600))
+	destination, err := d.setAside(time.Unix(0, 0))
 	require.NoError(t, err)
-	assert.False(t, d.exist())
+	assert.False(t, d.exists())
 	assert.Empty(t, d.origin())
-	assert.FileExists(t, filepath.Join(aside, "msg"))
-	assert.FileExists(t, aside+"-feature_flags")
-	assert.Contains(t, aside, ".removed-19700101T000000")
+	assert.FileExists(t, filepath.Join(destination, "msg"))
+	assert.FileExists(t, destination+"-feature_flags")
+	assert.Contains(t, destination, ".removed-19700101T000000")
 }
 
-func TestAFirstBootThatFailedStartsFromNothing(t *testing.T) {
+func TestFailedFirstBootIsDiscarded(t *testing.T) {
 	d := emptyVolume(t)
-	flags := d.folder() + flagsSuffix
-	left, err := d.restartFirstBoot()
+	flags := d.directory() + flagsSuffix
+	destination, err := d.discardFirstBoot()
 	require.NoError(t, err)
-	assert.Empty(t, left, "there is nothing")
+	assert.Empty(t, destination, "there is nothing to move")
 
-	for range 2 { // it may fail again
-		fill(t, d)
+	for range 2 { // The boot may fail repeatedly.
+		writeData(t, d)
 		require.NoError(t, os.WriteFile(flags, nil, 0o600))
 		assert.False(t, d.initialized())
-		left, err = d.restartFirstBoot()
+		destination, err = d.discardFirstBoot()
 		require.NoError(t, err)
-		assert.FileExists(t, filepath.Join(left, "msg"))
-		assert.False(t, d.exist())
+		assert.FileExists(t, filepath.Join(destination, "msg"))
+		assert.False(t, d.exists())
 		assert.NoFileExists(t, flags)
 	}
 	require.NoError(t, os.WriteFile(flags, nil, 0o600))
-	_, err = d.restartFirstBoot()
+	_, err = d.discardFirstBoot()
 	require.NoError(t, err)
 	assert.NoFileExists(t, flags, "3.x writes the flags before anything else")
 
-	fill(t, d)
-	require.NoError(t, os.WriteFile(filepath.Join(d.folder(), "rabbit_serial"), []byte("1.\n"), 0o600))
+	writeData(t, d)
+	require.NoError(t, os.WriteFile(filepath.Join(d.directory(), "rabbit_serial"), []byte("1.\n"), 0o600))
 	assert.True(t, d.initialized())
-	left, err = d.restartFirstBoot()
+	destination, err = d.discardFirstBoot()
 	require.NoError(t, err)
-	assert.Empty(t, left, "a node that has come further may hold messages")
-	assert.True(t, d.exist())
+	assert.Empty(t, destination, "a node with a serial file may have messages")
+	assert.True(t, d.exists())
 
-	// 4.0 to 4.2 delete that file when they move to Khepri.
+	// RabbitMQ 4.0 to 4.2 delete the serial file when they migrate to Khepri.
 	require.NoError(t, d.recordIdentity(rabbitmq.Identity{ClusterID: "id-1", Version: "4.2.9"}))
-	require.NoError(t, os.Remove(filepath.Join(d.folder(), "rabbit_serial")))
-	left, err = d.restartFirstBoot()
+	require.NoError(t, os.Remove(filepath.Join(d.directory(), "rabbit_serial")))
+	destination, err = d.discardFirstBoot()
 	require.NoError(t, err)
-	assert.Empty(t, left, "a node that has been up may hold messages")
+	assert.Empty(t, destination, "a node that has been up may have messages")
 	assert.True(t, d.initialized())
 }
 
-func TestWhatAResetHasLeftIsRecognised(t *testing.T) {
+func TestResetIsDetected(t *testing.T) {
 	for name, test := range map[string]struct {
 		version string
 		files   []string
 		reset   bool
 	}{
-		"a first boot":         {"", nil, false},
-		"a member":             {"4.3.6", []string{"rabbit_serial", "msg_stores"}, false},
-		"reset with Khepri":    {"4.3.6", []string{"msg_stores"}, true},
-		"reset with Mnesia":    {"3.10.8", nil, true},
-		"reset, and can move":  {"4.0.5", nil, true},
-		"just moved to Khepri": {"4.2.9", []string{"msg_stores"}, false},
+		"a first boot":                       {"", nil, false},
+		"a member":                           {"4.3.6", []string{"rabbit_serial", "msg_stores"}, false},
+		"reset with Khepri":                  {"4.3.6", []string{"msg_stores"}, true},
+		"reset with Mnesia":                  {"3.10.8", nil, true},
+		"reset in a series that can migrate": {"4.0.5", nil, true},
+		"just migrated to Khepri":            {"4.2.9", []string{"msg_stores"}, false},
 	} {
 		d := emptyVolume(t)
-		fill(t, d)
+		writeData(t, d)
 		for _, file := range test.files {
-			require.NoError(t, os.WriteFile(filepath.Join(d.folder(), file), nil, 0o600))
+			require.NoError(t, os.WriteFile(filepath.Join(d.directory(), file), nil, 0o600))
 		}
 		require.NoError(t, d.recordIdentity(rabbitmq.Identity{Version: test.version}))
-		assert.Equal(t, test.reset, d.wereReset(), name)
+		assert.Equal(t, test.reset, d.wasReset(), name)
 	}
 }
 
 func TestOnlyAnEmptyFileOfFlagsIsDropped(t *testing.T) {
 	d := emptyVolume(t)
-	fill(t, d)
-	flags := d.folder() + flagsSuffix
+	writeData(t, d)
+	flags := d.directory() + flagsSuffix
 	for _, content := range []string{"", "[quorum_queue].\n"} {
 		require.NoError(t, os.WriteFile(flags, []byte(content), 0o600))
-		dropped, err := d.dropEmptyFlags(series43)
+		removed, err := d.removeEmptyFlagsFile(series43)
 		require.NoError(t, err)
-		assert.Equal(t, content == "", dropped)
+		assert.Equal(t, content == "", removed)
 	}
 	assert.FileExists(t, flags)
 	require.NoError(t, os.Remove(flags))
-	dropped, err := d.dropEmptyFlags(series43)
+	removed, err := d.removeEmptyFlagsFile(series43)
 	require.NoError(t, err)
-	assert.False(t, dropped)
+	assert.False(t, removed)
 }
 
-// 4.0 to 4.2 have data of Mnesia's or of Khepri's, and only a flag tells of which.
-func TestFlagsThatTellTheDatabaseStay(t *testing.T) {
+// RabbitMQ 4.0 to 4.2 can use either Mnesia or Khepri, and only a feature flag records which.
+func TestFlagsFileIsKeptIfItSelectsTheMetadataStore(t *testing.T) {
 	d := emptyVolume(t)
 	drops := func(minor int) bool {
-		require.NoError(t, os.WriteFile(d.folder()+flagsSuffix, nil, 0o600))
-		dropped, err := d.dropEmptyFlags(topology.Series{Major: 4, Minor: minor})
+		require.NoError(t, os.WriteFile(d.directory()+flagsSuffix, nil, 0o600))
+		removed, err := d.removeEmptyFlagsFile(topology.Series{Major: 4, Minor: minor})
 		require.NoError(t, err)
-		return dropped
+		return removed
 	}
-	fill(t, d)
+	writeData(t, d)
 	assert.True(t, drops(2), "a first boot has no data")
 	require.NoError(t, d.recordIdentity(rabbitmq.Identity{ClusterID: "id-1", Version: "4.2.9"}))
-	assert.False(t, drops(2), "they may be Khepri's")
-	assert.True(t, drops(3), "they are")
+	assert.False(t, drops(2), "in 4.2, the flag selects the metadata store")
+	assert.True(t, drops(3), "4.3 always uses Khepri")
 }
 
 func TestInstalledFilesAreForOneAccountOnly(t *testing.T) {
 	dir := t.TempDir()
 	from, to := filepath.Join(dir, "from"), filepath.Join(dir, "to")
 	require.NoError(t, os.WriteFile(from, []byte("secret"), 0o400))
-	for range 2 { // a container that starts again finds the file
+	for range 2 { // The file already exists when a container restarts.
 		require.NoError(t, install(from, to, account{os.Getuid(), os.Getgid()}))
 	}
 	info, err := os.Stat(to)

@@ -14,10 +14,10 @@ import (
 	"warren/topology"
 )
 
-// rabbitmqUser is the user that RabbitMQ runs as, in official images and in Debian's packages.
+// rabbitmqUser is the user that RabbitMQ runs as, both in the official images and in Debian's packages.
 const rabbitmqUser = "rabbitmq"
 
-// account is the number of a user and of its group.
+// account contains the numeric IDs of a user and its group.
 type account struct{ uid, gid int }
 
 func rabbitmqAccount() (account, error) {
@@ -25,21 +25,28 @@ func rabbitmqAccount() (account, error) {
 	if err != nil {
 		return account{}, fmt.Errorf("the image has no user %s: %w", rabbitmqUser, err)
 	}
-	uid, uidErr := strconv.Atoi(u.Uid)
-	gid, gidErr := strconv.Atoi(u.Gid)
-	return account{uid, gid}, errors.Join(uidErr, gidErr)
+	uid, err := strconv.Atoi(u.Uid)
+	if err != nil {
+		return account{}, fmt.Errorf("parsing the user ID of %s: %w", rabbitmqUser, err)
+	}
+	gid, err := strconv.Atoi(u.Gid)
+	if err != nil {
+		return account{}, fmt.Errorf("parsing the group ID of %s: %w", rabbitmqUser, err)
+	}
+	return account{uid, gid}, nil
 }
 
-// PrepareFiles makes, as root, the files of a container usable for user rabbitmq: its volume, which has
-// another owner when it is new or the image has changed, its Erlang cookie, and, if there are some, the
-// definitions and the certificate. The engine makes uploaded files root's, and RabbitMQ refuses a cookie that
-// somebody else may read.
+// PrepareFiles gives the rabbitmq user access to the container's volume, its Erlang cookie, and any
+// definitions and certificates. It must run as root.
+//
+// The volume has a different owner when it is new or the image has changed. Files uploaded through the
+// Docker engine belong to root, and RabbitMQ rejects a cookie that other users can read.
 func PrepareFiles() error {
 	owner, err := rabbitmqAccount()
 	if err != nil {
 		return err
 	}
-	if err := chown(topology.DataPath, owner); err != nil {
+	if err := chownTree(topology.DataPath, owner); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(topology.RunPath, 0o700); err != nil {
@@ -52,24 +59,24 @@ func PrepareFiles() error {
 		return err
 	}
 	err = install(topology.UploadedDefinitionsPath, topology.DefinitionsPath, owner)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the reconcile job has none
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // The reconcile job has no definitions.
 		return err
 	}
 	return prepareCertificate(owner)
 }
 
-// prepareCertificate hands a node's certificate over in the volume that the node and its join job share, if
-// there is one. The job has the certificate, because its container can be replaced while the node
-// runs.
+// prepareCertificate installs a node's certificates in the volume that the node shares with its join job,
+// if the stack uses TLS. The certificates are uploaded to the job, because the job's container can be
+// replaced while the node keeps running.
 func prepareCertificate(owner account) error {
-	if _, err := os.Stat(topology.UploadedInterNodePath); err == nil { // the reconcile job shares no volume
+	if _, err := os.Stat(topology.UploadedInterNodePath); err == nil { // The reconcile job has no shared volume.
 		if err := os.MkdirAll(topology.TLSPath, 0o700); err != nil {
 			return err
 		}
 	}
 	err := os.Chown(topology.TLSPath, owner.uid, owner.gid)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // the stack has no TLS
+		return nil // The stack does not use TLS.
 	}
 	if err != nil {
 		return err
@@ -77,7 +84,7 @@ func prepareCertificate(owner account) error {
 	if err := os.Chmod(topology.TLSPath, 0o700); err != nil {
 		return err
 	}
-	// The certificate comes last, because the node waits for it.
+	// The node's certificate is installed last, because the node starts as soon as it appears.
 	for _, file := range []struct{ from, to string }{
 		{topology.UploadedClientAuthorityPath, topology.ClientAuthorityPath},
 		{topology.UploadedInterNodeAuthorityPath, topology.InterNodeAuthorityPath},
@@ -88,7 +95,7 @@ func prepareCertificate(owner account) error {
 	} {
 		err := install(file.from, file.to, owner)
 		if errors.Is(err, fs.ErrNotExist) {
-			err = withdraw(file.to)
+			err = removeStaleFile(file.to)
 		}
 		if err != nil {
 			return err
@@ -97,9 +104,9 @@ func prepareCertificate(owner account) error {
 	return nil
 }
 
-// withdraw removes what an earlier join job handed over and this one does not. A node has nothing to hand
-// over, and leaves all as it is.
-func withdraw(file string) error {
+// removeStaleFile removes a file that a previous join job installed and the current one does not have. It
+// does nothing in a node's own container, which has no uploaded certificates.
+func removeStaleFile(file string) error {
 	_, err := os.Stat(topology.UploadedCertificatePath)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -113,16 +120,16 @@ func withdraw(file string) error {
 	return nil
 }
 
-// missingFrom returns a file in a folder that configuration files name and that is not there; empty if all
-// are.
-func missingFrom(folder string, configurations ...string) string {
-	named := regexp.MustCompile(regexp.QuoteMeta(folder) + `/[A-Za-z0-9._-]+`)
+// firstMissingFile returns the first file in a directory that is referenced by the configuration files but
+// does not exist. It returns an empty string if they all exist.
+func firstMissingFile(directory string, configurations ...string) string {
+	reference := regexp.MustCompile(regexp.QuoteMeta(directory) + `/[A-Za-z0-9._-]+`)
 	for _, configuration := range configurations {
 		text, err := os.ReadFile(configuration)
 		if err != nil {
-			continue // not every node has all of them, and RabbitMQ says so if it misses one
+			continue // Some files are optional, and RabbitMQ reports a required one that is missing.
 		}
-		for _, file := range named.FindAllString(string(text), -1) {
+		for _, file := range reference.FindAllString(string(text), -1) {
 			if _, err := os.Stat(file); err != nil {
 				return file
 			}
@@ -131,10 +138,10 @@ func missingFrom(folder string, configurations ...string) string {
 	return ""
 }
 
-// chown gives everything in a folder to an account. It changes what has another owner only: a volume may
-// hold many files.
-func chown(folder string, owner account) error {
-	return filepath.WalkDir(folder, func(path string, entry fs.DirEntry, err error) error {
+// chownTree recursively changes the owner of a directory. It skips files that already have the right owner,
+// because a volume can contain many files.
+func chownTree(directory string, owner account) error {
+	return filepath.WalkDir(directory, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
@@ -149,7 +156,7 @@ func chown(folder string, owner account) error {
 	})
 }
 
-// install copies a file, for one account to read. The copy replaces what was there in one step.
+// install copies a file and makes the copy readable only by owner. It replaces the destination atomically.
 func install(from, to string, owner account) error {
 	text, err := os.ReadFile(from)
 	if err != nil {
@@ -168,8 +175,8 @@ func install(from, to string, owner account) error {
 	return os.Rename(temporary, to)
 }
 
-// DropPrivileges continues this program as user rabbitmq, with the same arguments. It returns only if it
-// fails.
+// DropPrivileges re-executes this program as the rabbitmq user, with the same arguments. It only returns if
+// it fails.
 func DropPrivileges() error {
 	owner, err := rabbitmqAccount()
 	if err != nil {
@@ -182,10 +189,15 @@ func DropPrivileges() error {
 	if err := os.Setenv("HOME", topology.DataPath); err != nil {
 		return err
 	}
-	if err := errors.Join(
-		syscall.Setgroups([]int{owner.gid}), syscall.Setgid(owner.gid), syscall.Setuid(owner.uid),
-	); err != nil {
-		return fmt.Errorf("becoming user %s: %w", rabbitmqUser, err)
+
+	if err := syscall.Setgroups([]int{owner.gid}); err != nil {
+		return fmt.Errorf("setting the groups of user %s: %w", rabbitmqUser, err)
+	}
+	if err := syscall.Setgid(owner.gid); err != nil {
+		return fmt.Errorf("switching to the group of user %s: %w", rabbitmqUser, err)
+	}
+	if err := syscall.Setuid(owner.uid); err != nil {
+		return fmt.Errorf("switching to user %s: %w", rabbitmqUser, err)
 	}
 	return syscall.Exec(self, os.Args, os.Environ())
 }

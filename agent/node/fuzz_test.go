@@ -14,24 +14,25 @@ func FuzzEveryPulseGivesOneLine(f *testing.F) {
 	f.Add([]byte(`{"tickSeconds":-1,"members":0,"present":-1}`))
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		var pulse pulseReport
-		if json.Unmarshal(raw, &pulse) != nil {
+		if err := json.Unmarshal(raw, &pulse); err != nil {
 			return
 		}
-		var memory pulseTracker
+		var tracker pulseTracker
 		now := time.Now()
-		memory.Add(pulse, now)
-		verdict := readinessOf(memory.snapshot(now.Add(time.Second)))
-		require.Contains(t, words, verdict.State)
-		require.NotContains(t, verdict.Reason, "\n")
+		tracker.addPulse(pulse, now)
+		result := readinessOf(tracker.snapshot(now.Add(time.Second)))
+		require.Contains(t, haproxyStates, result.State)
+		require.NotContains(t, result.Reason, "\n")
 	})
 }
 
-func TestDeskRemembersOnlySoManyAskers(t *testing.T) {
-	desk, now := newAgentCheckHandler(nil), time.Now()
+func TestAgentCheckLimitsTrackedLoadBalancers(t *testing.T) {
+	handler := newAgentCheckHandler(nil)
+	now := time.Now()
 	for i := range 2 * maxBalancers {
-		desk.note(fmt.Sprint(i), stateReady, now)
+		handler.recordResponse(fmt.Sprint(i), stateReady, now)
 	}
-	require.Len(t, desk.balancers, maxBalancers)
-	desk.note("later", stateReady, now.Add(2*balancerTimeout))
-	require.Len(t, desk.balancers, 1)
+	require.Len(t, handler.balancers, maxBalancers)
+	handler.recordResponse("later", stateReady, now.Add(2*balancerTimeout))
+	require.Len(t, handler.balancers, 1)
 }

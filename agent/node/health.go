@@ -13,41 +13,41 @@ import (
 	"warren/topology"
 )
 
-// health is what was seen of the node for the load balancers.
+// health guards the pulse tracker from which the load balancers' checks are answered.
 type health struct {
-	mu     sync.Mutex
-	memory pulseTracker
+	mu      sync.Mutex
+	tracker pulseTracker
 }
 
-// readiness is what load balancers are told about the node.
+// readiness returns the state to report to the load balancers.
 func (a *Agent) readiness() readiness {
-	seen := a.healthState()
-	seen.Stopping = a.store.get().Phase == peer.Stopping
-	return readinessOf(seen)
+	state := a.healthState()
+	state.Stopping = a.store.get().Phase == peer.Stopping
+	return readinessOf(state)
 }
 
-// healthState is what the node's pulses say until now.
+// healthState returns the node's health according to the pulses received so far.
 func (a *Agent) healthState() healthState {
 	a.health.mu.Lock()
 	defer a.health.mu.Unlock()
-	return a.health.memory.snapshot(time.Now())
+	return a.health.tracker.snapshot(time.Now())
 }
 
-// pulseLimit is more than a pulse has, in bytes.
-const pulseLimit = 4 << 10
+// maxPulseSize is the size of the receive buffer in bytes. It is larger than any pulse.
+const maxPulseSize = 4 << 10
 
-// listen takes the node's pulses until ctx ends.
-func (a *Agent) listen(ctx context.Context) {
-	const rest = time.Second
+// receivePulses receives the node's pulses until ctx is done, and listens again after an error.
+func (a *Agent) receivePulses(ctx context.Context) {
+	const retryDelay = time.Second
 	for ctx.Err() == nil {
-		if err := a.listenUntilItFails(ctx); err != nil && ctx.Err() == nil {
-			a.log.Warn("can't receive the node's health reports", "error", err)
+		if err := a.receiveUntilError(ctx); err != nil && ctx.Err() == nil {
+			a.log.Warn("cannot receive the node's health reports", "error", err)
 		}
-		_ = wait.Sleep(ctx, rest) // the loop sees that ctx has ended
+		_ = wait.Sleep(ctx, retryDelay) // The loop condition checks ctx.
 	}
 }
 
-func (a *Agent) listenUntilItFails(ctx context.Context) error {
+func (a *Agent) receiveUntilError(ctx context.Context) error {
 	address := fmt.Sprintf("127.0.0.1:%d", topology.AgentPort)
 	conn, err := new(net.ListenConfig).ListenPacket(ctx, "udp4", address)
 	if err != nil {
@@ -56,7 +56,7 @@ func (a *Agent) listenUntilItFails(ctx context.Context) error {
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
-	buffer := make([]byte, pulseLimit)
+	buffer := make([]byte, maxPulseSize)
 	for {
 		n, _, err := conn.ReadFrom(buffer)
 		if err != nil {
@@ -64,46 +64,47 @@ func (a *Agent) listenUntilItFails(ctx context.Context) error {
 		}
 		var pulse pulseReport
 		if err := json.Unmarshal(buffer[:n], &pulse); err != nil {
-			return fmt.Errorf("%q is no pulse: %w", buffer[:n], err)
+			return fmt.Errorf("parsing the pulse %q: %w", buffer[:n], err)
 		}
 		a.health.mu.Lock()
-		a.health.memory.Add(pulse, time.Now())
+		a.health.tracker.addPulse(pulse, time.Now())
 		a.health.mu.Unlock()
 	}
 }
 
-// probeSilentNode tries to connect to a node that has stopped sending pulses, until ctx ends. Silence alone
-// does not count against a node.
+// probeSilentNode makes an AMQP connection to the node whenever it has stopped sending pulses, until ctx is
+// done. Missing pulses alone are not enough to mark the node as down.
 func (a *Agent) probeSilentNode(ctx context.Context) {
 	const interval = time.Second
 	for wait.Sleep(ctx, interval) == nil {
 		now := time.Now()
 		a.health.mu.Lock()
-		quiet := a.health.memory.Quiet(now)
+		needsProbe := a.health.tracker.needsProbe(now)
 		a.health.mu.Unlock()
-		if !quiet {
+		if !needsProbe {
 			continue
 		}
-		asking, done := context.WithTimeout(ctx, interval)
-		answered := a.rabbit.Greets(asking, string(a.desired.Self), topology.AMQPPort)
-		done()
+		probeCtx, cancel := context.WithTimeout(ctx, interval)
+		responded := a.rabbit.Greets(probeCtx, string(a.desired.Self), topology.AMQPPort)
+		cancel()
 		a.health.mu.Lock()
-		a.health.memory.Answered(answered, now)
+		a.health.tracker.addProbe(responded, now)
 		a.health.mu.Unlock()
 	}
 }
 
-// awaitLoadBalancers waits until the load balancers know that the node stops, and send it no new clients.
-// They ask several times a second. The wait has a limit, because a load balancer may be gone.
+// awaitLoadBalancers waits until every load balancer has learned that the node is stopping, and so sends it
+// no new clients. The load balancers check several times a second. The wait is limited, because a load
+// balancer may have disappeared.
 func (a *Agent) awaitLoadBalancers(ctx context.Context) {
 	const (
 		limit    = 3 * time.Second
 		interval = 20 * time.Millisecond
 	)
-	err := wait.Within(ctx, limit, interval, "the load balancers to know that the node stops",
+	err := wait.Within(ctx, limit, interval, "the load balancers to learn that the node is stopping",
 		func(context.Context) error {
-			if n := a.agentCheck.Unaware(stateDrain, time.Now()); n > 0 {
-				return fmt.Errorf("%d still send it clients", n)
+			if n := a.agentCheck.countUninformed(stateDrain, time.Now()); n > 0 {
+				return fmt.Errorf("%d of them may still send it clients", n)
 			}
 			return nil
 		})

@@ -11,16 +11,16 @@ import (
 	"warren/topology"
 )
 
-// CheckDataLocation returns a [topology.MissingDataError] unless the container has the data that the node's
-// volume says it should have. Without this check, a node whose disk is not mounted would start with an empty
-// directory, and the cluster would replace it as a member that has lost its data.
+// CheckDataLocation returns a [topology.MissingDataError] if the container does not have the data directory
+// that is recorded in the node's volume. Without this check, a node whose disk is not mounted would start
+// with an empty directory, and the cluster would replace it like a member that has lost its data.
 //
-// The container exits with that error instead of waiting, because it only sees a newly mounted disk when the
-// engine starts it again.
+// The container exits with that error instead of waiting, because a newly mounted disk only becomes visible
+// when the engine restarts the container.
 func CheckDataLocation() error { return checkDataLocation(topology.NodeVolumePath, topology.DataPath) }
 
 func checkDataLocation(volume, data string) error {
-	usesDirectory := !missing(volume)
+	usesDirectory := !isMissing(volume)
 	if !usesDirectory {
 		volume = data
 	}
@@ -32,10 +32,11 @@ func checkDataLocation(volume, data string) error {
 		return err
 	}
 	if err := json.Unmarshal(text, &location); err != nil {
-		return fmt.Errorf("read %s: %w", topology.LocationFile, err)
+		return fmt.Errorf("parsing %s: %w", topology.LocationFile, err)
 	}
 	if usesDirectory != (location.Directory != "") {
-		return errors.New("the node's data were moved, and this container does not have them: run `warren up`")
+		return errors.New("the node's data was moved to a location that this container does not mount: run " +
+			"`warren up`")
 	}
 	if !usesDirectory {
 		return nil

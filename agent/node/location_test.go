@@ -12,14 +12,14 @@ import (
 	"warren/topology"
 )
 
-func TestANodeStartsOnlyWithTheDataThatItsVolumeNames(t *testing.T) {
+func TestCheckDataLocation(t *testing.T) {
 	volume, data := t.TempDir(), t.TempDir()
 	noVolume := filepath.Join(volume, "absent")
 	write := func(directory, name, text string) {
 		require.NoError(t, os.WriteFile(filepath.Join(directory, name), []byte(text), 0o600))
 	}
 	require.NoError(t, checkDataLocation(noVolume, data), "a node that has never had a directory")
-	require.ErrorContains(t, checkDataLocation(volume, data), "were moved")
+	require.ErrorContains(t, checkDataLocation(volume, data), "was moved")
 
 	location, err := json.Marshal(topology.DataLocation{Directory: "/mnt/rabbit1", Token: "current"})
 	require.NoError(t, err)
@@ -30,5 +30,5 @@ func TestANodeStartsOnlyWithTheDataThatItsVolumeNames(t *testing.T) {
 	assert.Equal(t, missing, checkDataLocation(volume, data), "another disk is mounted")
 	write(data, topology.TokenFile, "current")
 	require.NoError(t, checkDataLocation(volume, data))
-	require.ErrorContains(t, checkDataLocation(noVolume, volume), "were moved", "the volume alone is mounted")
+	require.ErrorContains(t, checkDataLocation(noVolume, volume), "was moved", "only the volume is mounted")
 }

@@ -1,6 +1,7 @@
-// Package node is the agent that runs a node. It is the entry point of the node's container. Before it starts
-// RabbitMQ, it settles what RabbitMQ can't settle itself. It remembers which cluster the node is in, and
-// takes the node out of service before it stops it.
+// Package node implements the agent that runs a RabbitMQ node, as the entry point of the node's container.
+// Before starting RabbitMQ, the agent makes the decisions that RabbitMQ cannot make itself, such as whether
+// an empty node may form a cluster. It records which cluster the node is in, and takes the node out of
+// service before stopping it.
 package node
 
 import (
@@ -27,19 +28,20 @@ import (
 )
 
 const (
-	// StopTimeout is how long a node may take to stop until the engine kills it: waiting for other nodes'
-	// replicas, handing over, draining and shutting down.
+	// StopTimeout is how long a node may take to stop before the Docker engine kills it. It covers waiting for
+	// other nodes' replicas, transferring leaders, draining and shutting down.
 	StopTimeout = 3 * time.Minute
-	// waitForOthers is how much of that time a node waits for other nodes before it stops anyway. It is short
-	// enough for `docker stop` with a timeout of a minute. The rest is for slow machines, where draining and
-	// stopping took half a minute each.
-	waitForOthers = 30 * time.Second
-	// waitForBoot is how much of it a node waits while another one boots, which took 46 s on a slow machine.
-	waitForBoot = StopTimeout - shutdownTime - 30*time.Second
-	// shutdownTime is what is left of StopTimeout for RabbitMQ to shut down, however long a look at a cluster
-	// with many queues takes, or a drain.
+	// peerWaitTimeout is how long a stopping node waits for other nodes before it stops anyway. It is short
+	// enough for `docker stop` with a timeout of one minute. The rest of StopTimeout is for slow machines, on
+	// which draining and stopping have each taken half a minute.
+	peerWaitTimeout = 30 * time.Second
+	// bootingPeerWaitTimeout replaces peerWaitTimeout while another node is booting. A boot has taken 46 s on
+	// a slow machine.
+	bootingPeerWaitTimeout = StopTimeout - shutdownTime - 30*time.Second
+	// shutdownTime is the part of StopTimeout that is reserved for RabbitMQ's shutdown, however long the drain
+	// or the observation of a cluster with many queues takes.
 	shutdownTime = time.Minute
-	// identityInterval is between two notes of the cluster that the node is in.
+	// identityInterval is the time between checks of which cluster the node is in.
 	identityInterval = 5 * time.Second
 )
 
@@ -50,32 +52,37 @@ type Agent struct {
 	tools   rabbitmq.LocalTools
 	peers   *peer.Client
 	store   statusStore
-	data    data
+	data    nodeData
 	log     *slog.Logger
 
-	reaper reconcile.Reaper
-	server *exec.Cmd
-	ended  chan struct{}
-	err    error
+	reaper  reconcile.Reaper
+	server  *exec.Cmd
+	exited  chan struct{}
+	exitErr error
 
 	health     health
 	agentCheck *agentCheckHandler
-	// up reports that RabbitMQ has come up since it was started.
-	up atomic.Bool
+	// hasBooted is true once RabbitMQ has finished booting.
+	hasBooted atomic.Bool
 
 	mu sync.Mutex
-	// stopping are the other nodes that have said, since this one was told to stop, that they were told so
-	// too.
-	stopping map[plan.NodeName]bool
-	// othersBoot reports whether another node boots, as far as is known since this one was told to stop.
-	othersBoot atomic.Bool
+	// stoppingPeers contains the other nodes that have reported that they are stopping, since this node was
+	// asked to stop.
+	stoppingPeers map[plan.NodeName]bool
+	// peerBooting is true if another node was seen booting after this node was asked to stop.
+	peerBooting atomic.Bool
 }
 
-// New returns the agent of the node desired.Self. The desired nodes are the seeds and itself.
+// New returns the agent for the node desired.Self. desired.Nodes must contain the seeds and the node
+// itself.
 func New(desired plan.Desired, cookie string, log *slog.Logger) *Agent {
 	a := &Agent{
-		desired: desired, log: log, ended: make(chan struct{}), stopping: map[plan.NodeName]bool{},
-		peers: peer.NewClient(nil), data: data{home: topology.DataPath, node: string(desired.Self)},
+		desired:       desired,
+		log:           log,
+		exited:        make(chan struct{}),
+		stoppingPeers: map[plan.NodeName]bool{},
+		peers:         peer.NewClient(nil),
+		data:          nodeData{home: topology.DataPath, node: string(desired.Self)},
 	}
 	a.tools = rabbitmq.LocalTools{Start: a.reaper.Start, Wait: a.reaper.Wait}
 	a.rabbit = rabbitmq.ForAgent(cookie, a.tools, nil)
@@ -84,73 +91,77 @@ func New(desired plan.Desired, cookie string, log *slog.Logger) *Agent {
 	return a
 }
 
-// errNotUp is the error of a run that was stopped before RabbitMQ was up. Another version may have written
-// the data, so the container must not look as if the node had run with them.
+// errNotUp is returned if the agent is stopped before RabbitMQ has booted. The data may have been written
+// by another version, so the container's exit status must not suggest that this version has run on it.
 var errNotUp = errors.New("stopped before RabbitMQ was up")
 
-// errRestoring is the error of a run on a volume that a restore has not finished.
+// errRestoring is returned if the volume contains an unfinished restore.
 var errRestoring = errors.New("a restore of this node's data is not finished: run `warren restore` again")
 
-// errEnded is the error of a run in which RabbitMQ ended by itself. That is a failure whatever the exit
-// status is: 3.10 reports success when it could not boot.
-var errEnded = errors.New("RabbitMQ ended by itself")
+// errExited is returned if RabbitMQ exits without being asked to. This is a failure regardless of the exit
+// status, because RabbitMQ 3.10 reports success even if it could not boot.
+var errExited = errors.New("RabbitMQ exited unexpectedly")
 
-// Run runs the node until stop is closed or a backup asks for a pause, and then stops it. An error means that
-// RabbitMQ did not come up, or ended by itself. The engine starts the container again, unless it was told to
-// stop it.
+// Run runs the node until stop is closed or a backup requests a pause, and then stops it. It returns an
+// error if RabbitMQ did not come up or exited unexpectedly. The Docker engine restarts the container
+// afterwards, unless the container was stopped deliberately.
 func (a *Agent) Run(ctx context.Context, stop <-chan struct{}) error {
-	if !missing(topology.RestoringPath) {
+	if !isMissing(topology.RestoringPath) {
 		return errRestoring
 	}
-	// What a reset has left is no data. With them, RabbitMQ might found a second cluster, or vote with empty
-	// replicas.
-	if a.data.wereReset() {
+	// The files left by a reset do not count as data. If RabbitMQ started on them, it could form a second
+	// cluster or vote with empty replicas.
+	if a.data.wasReset() {
 		if err := a.setDataAside("this node was reset"); err != nil {
 			return err
 		}
 	}
-	if err := os.RemoveAll(topology.StopAllPath); err != nil { // It was meant for the last run.
+	if err := os.RemoveAll(topology.StopAllPath); err != nil { // This marker is left over from the previous run.
 		return err
 	}
+
 	go a.reaper.Reap()
-	go a.listen(ctx)
+	go a.receivePulses(ctx)
 	go a.probeSilentNode(ctx)
 	go a.serve(ctx)
 	go a.exportClusterMetrics(ctx)
 	if err := a.start(ctx, stop); err != nil {
 		return err
 	}
+
 	select {
 	case <-stop:
 		a.stop(ctx)
-		if !a.up.Load() {
+		if !a.hasBooted.Load() {
 			return errNotUp
 		}
 		return nil
 	case backup := <-a.pauseRequests(ctx):
 		a.log.Info("stopping for a backup")
 		a.stop(ctx)
-		hold(backup, pauseTimeout, stop)
+		holdPause(backup, pauseTimeout, stop)
 		return nil
-	case <-a.ended:
-		if !a.up.Load() {
-			a.restartFirstBoot()
+	case <-a.exited:
+		if !a.hasBooted.Load() {
+			a.discardFirstBoot()
 		}
-		return fmt.Errorf("%w: %w", errEnded, a.err)
+		return fmt.Errorf("%w: %w", errExited, a.exitErr)
 	}
 }
 
-// restartFirstBoot makes the next boot a first one, if this one was and has failed.
-func (a *Agent) restartFirstBoot() {
-	aside, err := a.data.restartFirstBoot()
+// discardFirstBoot moves away the files of a failed first boot, so that the next boot starts from scratch.
+func (a *Agent) discardFirstBoot() {
+	destination, err := a.data.discardFirstBoot()
 	if err != nil {
-		a.log.Warn("can't move what a failed first boot has left", "error", err)
-	} else if aside != "" {
-		a.log.Info("the first boot failed: its files were moved, the next boot starts without them", "to", aside)
+		a.log.Warn("cannot move the files of the failed first boot", "error", err)
+	} else if destination != "" {
+		a.log.Info("the first boot failed: its files were moved, and the next boot starts without them", "to",
+			destination)
 	}
 }
 
-// start settles what has to be settled and starts RabbitMQ, unless stop is closed before.
+// start follows the planner until RabbitMQ has started. It returns nil without starting RabbitMQ if stop is
+// closed first.
 func (a *Agent) start(ctx context.Context, stop <-chan struct{}) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -162,38 +173,39 @@ func (a *Agent) start(ctx context.Context, stop <-chan struct{}) error {
 		}
 	}()
 	if !a.awaitCertificate(ctx) {
-		return nil // it is to stop before it has started
+		return nil // The agent was stopped before RabbitMQ started.
 	}
 	desired := a.desired
 	desired.Scope = plan.ScopeStart
 	decision, err := a.loop(func() plan.Desired { return desired }).Run(ctx, plan.StartNode, plan.FoundCluster)
 	if err != nil {
-		return nil // it is to stop before it has started
+		return nil // The agent was stopped before RabbitMQ started.
 	}
 	if a.server == nil {
-		return fmt.Errorf("%s does not start: %s", desired.Self, refusals(decision))
+		return fmt.Errorf("%s cannot start: %s", desired.Self, describeRefusals(decision))
 	}
 	go a.recordIdentity(ctx)
 	return nil
 }
 
-// awaitCertificate waits until the join job has handed over the certificates that the node's configuration
-// names, if the stack has TLS: RabbitMQ does not start without them. They stay in their volume when the job
-// has ended. It returns false if ctx ends before.
+// awaitCertificate waits until the join job has installed the certificates that the node's configuration
+// refers to, because RabbitMQ cannot start without them. They remain in the shared volume after the job has
+// exited. It returns true immediately for a stack without TLS, and false if ctx is done first.
 func (a *Agent) awaitCertificate(ctx context.Context) bool {
-	const tryEvery = 200 * time.Millisecond
+	const pollInterval = 200 * time.Millisecond
 	if _, err := os.Stat(topology.TLSPath); err != nil {
 		return true
 	}
 	for {
-		missing := missingFrom(topology.TLSPath, topology.RabbitMQConfPath, topology.InterNodeOptionsPath)
+		missing := firstMissingFile(topology.TLSPath, topology.RabbitMQConfPath, topology.InterNodeOptionsPath)
 		if missing == "" {
 			a.store.set(peer.Preparing, "")
 			return true
 		}
-		a.store.set(peer.Preparing, fmt.Sprintf("%s waits for the certificates that its join job has: "+
-			"%s is not there", a.desired.Self, missing))
-		if wait.Sleep(ctx, tryEvery) != nil {
+		reason := fmt.Sprintf("%s is waiting for its join job to install the certificates: %s is missing",
+			a.desired.Self, missing)
+		a.store.set(peer.Preparing, reason)
+		if err := wait.Sleep(ctx, pollInterval); err != nil {
 			return false
 		}
 	}
@@ -208,18 +220,19 @@ func (a *Agent) loop(desired func() plan.Desired) *reconcile.Loop {
 	}
 }
 
-func refusals(decision plan.Decision) string {
-	text := "nothing is left to do"
-	for i, r := range decision.Refusals {
-		if i == 0 {
-			text = ""
-		}
+func describeRefusals(decision plan.Decision) string {
+	if len(decision.Refusals) == 0 {
+		return "the planner has no further actions"
+	}
+	text := ""
+	for _, r := range decision.Refusals {
 		text += "\n  - " + r.Text()
 	}
 	return text
 }
 
-// recordIdentity notes which cluster the node is in: as soon as it is up, and then from time to time.
+// recordIdentity records which cluster the node is in as soon as the node is up, and periodically after
+// that.
 func (a *Agent) recordIdentity(ctx context.Context) {
 	ctx = context.WithoutCancel(ctx)
 	for pause := time.Second; wait.Sleep(ctx, pause) == nil; {
@@ -228,9 +241,9 @@ func (a *Agent) recordIdentity(ctx context.Context) {
 			continue
 		}
 		pause = identityInterval
-		a.up.Store(true)
+		a.hasBooted.Store(true)
 		if err := a.data.recordIdentity(id); err != nil {
-			a.log.Warn("can't note which cluster the node is in", "error", err)
+			a.log.Warn("cannot record which cluster the node is in", "error", err)
 		}
 	}
 }
@@ -244,20 +257,23 @@ func (a *Agent) Start(context.Context) error {
 	return a.startServer(script)
 }
 
-// startupScriptPath is the Erlang script that the node runs when it has booted.
+// startupScriptPath is the path of the Erlang script that the node runs after it has booted.
 const startupScriptPath = topology.RunPath + "/startup.erl"
 
-// startServer starts RabbitMQ with a script of [erlang.StartupScript].
+// startServer starts RabbitMQ with a script created by [erlang.StartupScript].
 func (a *Agent) startServer(startupScript string) error {
 	if err := os.WriteFile(startupScriptPath, []byte(startupScript), 0o600); err != nil {
 		return err
 	}
-	if dropped, err := a.data.dropEmptyFlags(a.desired.Series); err != nil {
+	removed, err := a.data.removeEmptyFlagsFile(a.desired.Series)
+	if err != nil {
 		return err
-	} else if dropped {
-		a.log.Warn("the file with the enabled feature flags was empty, and is written again")
 	}
-	// No context ends it: it is stopped, and never killed.
+	if removed {
+		a.log.Warn("the feature flags file was empty and will be recreated")
+	}
+
+	// The server is always stopped gracefully, so no context may kill it.
 	server := exec.CommandContext(context.Background(), "rabbitmq-server")
 	server.Env = append(os.Environ(), pluginsEnvironment("/")...)
 	server.Env = append(server.Env, topology.ErlangArgsVariable+"="+os.Getenv(topology.ErlangArgsVariable)+" "+
@@ -269,44 +285,45 @@ func (a *Agent) startServer(startupScript string) error {
 	a.server = server
 	a.store.set(peer.Running, "")
 	go func() {
-		a.err = a.reaper.Wait(server)
-		close(a.ended)
+		a.exitErr = a.reaper.Wait(server)
+		close(a.exited)
 	}()
 	return nil
 }
 
-// Stop stops RabbitMQ and its Erlang virtual machine.
+// Stop stops RabbitMQ and its Erlang VM.
 func (a *Agent) Stop(ctx context.Context) error {
 	if err := a.server.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
 	select {
-	case <-a.ended:
+	case <-a.exited:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("RabbitMQ has not stopped: %w", context.Cause(ctx))
+		return fmt.Errorf("waiting for RabbitMQ to stop: %w", context.Cause(ctx))
 	}
 }
 
-// SetDataAside moves the node's data to another place on its volume.
+// SetDataAside moves the node's data to another directory on its volume.
 func (a *Agent) SetDataAside(context.Context) error {
 	return a.setDataAside("the cluster has removed this node")
 }
 
-func (a *Agent) setDataAside(why string) error {
-	aside, err := a.data.setAside(time.Now())
-	if err == nil {
-		a.log.Info(why+": its old data were moved and may be deleted", "to", aside)
+func (a *Agent) setDataAside(reason string) error {
+	destination, err := a.data.setAside(time.Now())
+	if err != nil {
+		return err
 	}
-	return err
+	a.log.Info(reason+": its old data was moved and can be deleted", "to", destination)
+	return nil
 }
 
-// peerTimeout is how long a node that was told to stop waits for others.
+// peerTimeout returns how long a stopping node waits for other nodes.
 func (a *Agent) peerTimeout() time.Duration {
-	if a.othersBoot.Load() {
-		return waitForBoot
+	if a.peerBooting.Load() {
+		return bootingPeerWaitTimeout
 	}
-	return waitForOthers
+	return peerWaitTimeout
 }
 
 // stop takes the node out of service and stops it.
@@ -316,34 +333,34 @@ func (a *Agent) stop(ctx context.Context) {
 	}
 	a.store.set(peer.Stopping, "")
 	start := time.Now()
-	if clusterStops() || a.allStop(ctx) {
-		a.log.Info(errAllStop.Error())
+	if stopAllAnnounced() || a.allStopping(ctx) {
+		a.log.Info(errAllStopping.Error())
 		a.stopServer(ctx, start)
 		return
 	}
-	// The others may be told to stop a little later. That interrupts whatever this node is doing, because a look
-	// at the cluster or a drain can hang for a minute once the majority is gone.
-	deciding, interrupt := context.WithCancelCause(ctx)
+	// The other nodes may be asked to stop slightly later. In that case, interrupt whatever this node is
+	// doing, because an observation or a drain can hang for a minute once the majority is gone.
+	drainCtx, interrupt := context.WithCancelCause(ctx)
 	defer interrupt(nil)
 	go func() {
-		for wait.Sleep(deciding, 250*time.Millisecond) == nil {
-			if a.allStop(deciding) {
-				interrupt(errAllStop)
+		for wait.Sleep(drainCtx, 250*time.Millisecond) == nil {
+			if a.allStopping(drainCtx) {
+				interrupt(errAllStopping)
 			}
 		}
 	}()
-	err := a.drainAndStop(deciding, start)
-	if errors.Is(context.Cause(deciding), errAllStop) {
-		a.log.Info(errAllStop.Error())
+	err := a.drainAndStop(drainCtx, start)
+	if errors.Is(context.Cause(drainCtx), errAllStopping) {
+		a.log.Info(errAllStopping.Error())
 	} else if err != nil {
 		a.log.Warn("stopping anyway", "error", err)
 	}
 	a.stopServer(ctx, start)
 }
 
-var errAllStop = errors.New("all nodes stop: stopping without draining")
+var errAllStopping = errors.New("all nodes stopping together: skipping the drain")
 
-// drainAndStop follows the planner until RabbitMQ has stopped, for a stop that began at start.
+// drainAndStop follows the planner until RabbitMQ has stopped. Its deadlines are measured from start.
 func (a *Agent) drainAndStop(ctx context.Context, start time.Time) error {
 	a.awaitLoadBalancers(ctx)
 	ctx, cancel := context.WithDeadline(ctx, start.Add(StopTimeout-shutdownTime))
@@ -351,7 +368,7 @@ func (a *Agent) drainAndStop(ctx context.Context, start time.Time) error {
 	desired := func() plan.Desired {
 		d := a.desired
 		d.Scope = plan.ScopeStop
-		d.CameUp = a.up.Load()
+		d.CameUp = a.hasBooted.Load()
 		d.OutOfTime = time.Since(start) > a.peerTimeout()
 		return d
 	}
@@ -359,20 +376,20 @@ func (a *Agent) drainAndStop(ctx context.Context, start time.Time) error {
 		return err
 	}
 	select {
-	case <-a.ended:
+	case <-a.exited:
 		return nil
 	default:
-		return errors.New("nothing stopped RabbitMQ")
+		return errors.New("the planner finished without stopping RabbitMQ")
 	}
 }
 
-// stopServer stops RabbitMQ, if that has not been done, and says how long it has taken since start.
+// stopServer stops RabbitMQ if it is still running, and logs the time elapsed since start.
 func (a *Agent) stopServer(ctx context.Context, start time.Time) {
 	select {
-	case <-a.ended:
+	case <-a.exited:
 	default:
 		if err := a.Stop(ctx); err != nil {
-			a.log.Error("RabbitMQ does not stop", "error", err)
+			a.log.Error("cannot stop RabbitMQ", "error", err)
 		}
 	}
 	a.log.Info("stopped", "after", time.Since(start).Round(100*time.Millisecond).String())

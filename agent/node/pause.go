@@ -10,20 +10,21 @@ import (
 	"warren/topology"
 )
 
-// A backup needs a node's files at rest. It does not stop the container, which nobody would start again if
-// the backup was killed. It asks the agent for a pause instead, and the agent ends that by itself.
+// A backup needs a node's files to stay unchanged while it copies them. It does not stop the container,
+// because the container would stay stopped if the backup were killed. Instead, it asks the agent for a
+// pause, which the agent ends by itself.
 
-// pauseTimeout ends a pause of which the backup says nothing: it has lost its network, or nobody reads what
-// it writes.
+// pauseTimeout ends a pause if the backup stops sending keepalives, for example because it has lost its
+// network connection or its output is blocked.
 const pauseTimeout = 2 * time.Minute
 
-// pauseRequests delivers the connection of the first backup that asks for a pause.
+// pauseRequests returns a channel that receives the connection of the first backup that requests a pause.
 func (a *Agent) pauseRequests(ctx context.Context) <-chan net.Conn {
 	requests := make(chan net.Conn, 1)
-	_ = os.Remove(topology.PauseSocketPath) // of the container's last run, if any
+	_ = os.Remove(topology.PauseSocketPath) // The socket may be left over from the previous run.
 	listener, err := new(net.ListenConfig).Listen(ctx, "unix", topology.PauseSocketPath)
 	if err != nil {
-		a.log.Warn("this node can't be backed up", "error", err)
+		a.log.Warn("cannot listen for pause requests, so this node cannot be backed up", "error", err)
 		return requests
 	}
 	go func() {
@@ -35,36 +36,47 @@ func (a *Agent) pauseRequests(ctx context.Context) <-chan net.Conn {
 	return requests
 }
 
-// hold tells a backup that RabbitMQ has stopped. It returns when the backup hangs up, has sent nothing for
-// timeout, or stop is closed.
-func hold(backup net.Conn, timeout time.Duration, stop <-chan struct{}) {
+// holdPause notifies a backup that RabbitMQ has stopped. It returns when the backup disconnects, when the
+// backup has sent nothing for timeout, or when stop is closed.
+func holdPause(backup net.Conn, timeout time.Duration, stop <-chan struct{}) {
 	defer backup.Close()
-	over := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
-		defer close(over)
-		_, err := backup.Write([]byte{'\n'})
-		for err == nil {
-			if err = backup.SetReadDeadline(time.Now().Add(timeout)); err == nil {
-				_, err = backup.Read(make([]byte, 64))
+		defer close(done)
+		if _, err := backup.Write([]byte{'\n'}); err != nil {
+			return
+		}
+		for {
+			if err := backup.SetReadDeadline(time.Now().Add(timeout)); err != nil {
+				return
+			}
+			if _, err := backup.Read(make([]byte, 64)); err != nil {
+				return
 			}
 		}
 	}()
 	select {
-	case <-over:
+	case <-done:
 	case <-stop:
 	}
 }
 
-// Pause has the agent of this container stop RabbitMQ, and writes a line when that is done. RabbitMQ stays
-// stopped as long as input keeps coming. Then the container starts again.
+// Pause asks the agent in this container to stop RabbitMQ, and writes a line to output once it has stopped.
+// RabbitMQ stays stopped for as long as input keeps arriving. The container is then restarted.
 func Pause(ctx context.Context, input io.Reader, output io.Writer) error {
 	agent, err := new(net.Dialer).DialContext(ctx, "unix", topology.PauseSocketPath)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
-	ended := make(chan error, 2)
-	go func() { _, err := io.Copy(agent, input); ended <- err }()
-	go func() { _, err := io.Copy(output, agent); ended <- err }()
-	return <-ended
+	results := make(chan error, 2)
+	go func() {
+		_, err := io.Copy(agent, input)
+		results <- err
+	}()
+	go func() {
+		_, err := io.Copy(output, agent)
+		results <- err
+	}()
+	return <-results
 }

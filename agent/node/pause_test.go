@@ -9,18 +9,19 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-func TestAPauseEndsWithoutHelp(t *testing.T) {
+func TestPauseEndsAutomatically(t *testing.T) {
 	for name, test := range map[string]struct {
 		then  func(backup net.Conn, stop chan struct{})
 		lasts time.Duration
 	}{
-		"the backup hangs up":  {func(backup net.Conn, _ chan struct{}) { _ = backup.Close() }, 0},
-		"the backup is silent": {func(net.Conn, chan struct{}) {}, pauseTimeout},
-		"the container stops":  {func(_ net.Conn, stop chan struct{}) { close(stop) }, 0},
+		"the backup disconnects": {func(backup net.Conn, _ chan struct{}) { _ = backup.Close() }, 0},
+		"the backup is silent":   {func(net.Conn, chan struct{}) {}, pauseTimeout},
+		"the container stops":    {func(_ net.Conn, stop chan struct{}) { close(stop) }, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			agent, backup := net.Pipe()
-			began, stop := time.Now(), make(chan struct{})
+			began := time.Now()
+			stop := make(chan struct{})
 			go func() {
 				_, _ = backup.Read(make([]byte, 1))
 				for range 60 {
@@ -29,7 +30,7 @@ func TestAPauseEndsWithoutHelp(t *testing.T) {
 				}
 				test.then(backup, stop)
 			}()
-			hold(agent, pauseTimeout, stop)
+			holdPause(agent, pauseTimeout, stop)
 			assert.Equal(t, time.Hour+test.lasts, time.Since(began), name)
 		})
 	}

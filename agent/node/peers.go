@@ -14,20 +14,22 @@ import (
 	"warren/topology"
 )
 
-// electionInterval is how often an agent checks whether it is the one to export the cluster's metrics.
+// electionInterval is how often an agent checks whether it should be the one that exports the cluster's
+// metrics.
 const electionInterval = 5 * time.Second
 
-// exportClusterMetrics exports the metrics of the whole cluster while this agent is the first seed whose node
-// is up, until ctx ends. One agent is enough, and listing many queues costs the nodes much. Agents that are
-// cut off from each other may both export; the alerts aggregate over them.
+// exportClusterMetrics exports the metrics of the whole cluster whenever this agent's node is the first
+// seed that is up, until ctx is done. Only one agent exports them, because listing many queues is
+// expensive. During a partition, several agents may export them, so the alerts aggregate over all agents.
 func (a *Agent) exportClusterMetrics(ctx context.Context) {
 	var watched []plan.NodeName
 	stop := func() {}
 	for wait.Sleep(ctx, electionInterval) == nil {
 		var nodes []plan.NodeName
-		if a.exports(ctx) {
+		if a.isExporter(ctx) {
 			var err error
-			if nodes, err = a.members(ctx); err != nil && watched != nil {
+			nodes, err = a.members(ctx)
+			if err != nil && watched != nil {
 				continue
 			}
 		}
@@ -35,7 +37,8 @@ func (a *Agent) exportClusterMetrics(ctx context.Context) {
 			continue
 		}
 		stop()
-		if watched = nodes; nodes == nil {
+		watched = nodes
+		if nodes == nil {
 			a.store.setMetrics(nil)
 		} else {
 			stop = a.watch(ctx, nodes)
@@ -43,8 +46,8 @@ func (a *Agent) exportClusterMetrics(ctx context.Context) {
 	}
 }
 
-// exports reports whether this agent's node is up with its queues, and none of the seeds before it.
-func (a *Agent) exports(ctx context.Context) bool {
+// isExporter reports whether this agent's node is the first seed that is up and has running queues.
+func (a *Agent) isExporter(ctx context.Context) bool {
 	up := func(name plan.NodeName) bool {
 		status, err := localFirst{a}.Status(ctx, name.Host())
 		return err == nil && status.Phase == peer.Running && status.Node != nil &&
@@ -55,7 +58,8 @@ func (a *Agent) exports(ctx context.Context) bool {
 	return first >= 0 && names[first] == a.desired.Self
 }
 
-// watch keeps the metrics of a cluster of some nodes up to date, until the returned function is called.
+// watch keeps the metrics for a cluster of the given nodes up to date, until the returned function is
+// called.
 func (a *Agent) watch(ctx context.Context, nodes []plan.NodeName) (stop func()) {
 	exporter := observe.Exporter{
 		RabbitMQ: a.rabbit, Agents: a.peers,
@@ -65,13 +69,17 @@ func (a *Agent) watch(ctx context.Context, nodes []plan.NodeName) (stop func()) 
 		exporter.Nodes = append(exporter.Nodes, string(name))
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	var watching sync.WaitGroup
-	watching.Go(func() { exporter.Watch(ctx, a.store.setMetrics) })
-	return func() { cancel(); watching.Wait() }
+	var wg sync.WaitGroup
+	wg.Go(func() { exporter.Watch(ctx, a.store.setMetrics) })
+	return func() {
+		cancel()
+		wg.Wait()
+	}
 }
 
-// members returns the sorted names of the stack's nodes. The agent itself knows the seeds, and a node that is
-// up all members. If it can't tell, the others are returned with the error.
+// members returns the sorted names of the stack's nodes. The agent's configuration only lists the seeds, so
+// it queries its own node for the other members. If that fails, it returns the configured nodes together
+// with the error.
 func (a *Agent) members(ctx context.Context) ([]plan.NodeName, error) {
 	names := a.desired.Names()
 	members, err := a.rabbit.Nodes(ctx, string(a.desired.Self))
@@ -82,56 +90,58 @@ func (a *Agent) members(ctx context.Context) ([]plan.NodeName, error) {
 	return slices.Compact(names), err
 }
 
-// allStop reports whether all other nodes have said, since this one was told to stop, that they were told so
-// too, as when a machine shuts down. Then nobody is left to take over, and the node need not drain. Silence
-// proves nothing.
-func (a *Agent) allStop(ctx context.Context) bool {
-	if !a.areStopping(ctx, a.desired.Names()) {
+// allStopping reports whether every other node has reported that it is stopping too, as happens when a
+// machine shuts down. No node is then left to take over, so this node does not need to drain. A node that
+// does not respond does not count as stopping.
+func (a *Agent) allStopping(ctx context.Context) bool {
+	if !a.announceStop(ctx, a.desired.Names()) {
 		return false
 	}
-	// RabbitMQ can take a minute to list the members while some of them shut down. The seeds then have to do.
+	// RabbitMQ can take a minute to list the members while some of them are shutting down. In that case, only
+	// the seeds are considered.
 	const membersTimeout = time.Second
-	listing, cancel := context.WithTimeout(ctx, membersTimeout)
+	listCtx, cancel := context.WithTimeout(ctx, membersTimeout)
 	defer cancel()
-	members, _ := a.members(listing)
-	return len(members) > 1 && a.areStopping(ctx, slices.DeleteFunc(members, a.desired.Has))
+	members, _ := a.members(listCtx)
+	return len(members) > 1 && a.announceStop(ctx, slices.DeleteFunc(members, a.desired.Has))
 }
 
-// areStopping tells the other nodes among some that this one stops, and reports whether all of them stop too.
-// It also notes whether one of them boots.
-func (a *Agent) areStopping(ctx context.Context, nodes []plan.NodeName) bool {
+// announceStop informs the given nodes that this node is stopping, and reports whether they are all
+// stopping too. It also records whether any of them is booting.
+func (a *Agent) announceStop(ctx context.Context, nodes []plan.NodeName) bool {
 	others := slices.DeleteFunc(nodes, func(name plan.NodeName) bool { return name == a.desired.Self })
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	for _, node := range others {
-		asking.Go(func() {
+		wg.Go(func() {
 			status, err := a.peers.AnnounceStop(ctx, node.Host(), string(a.desired.Self))
 			if err != nil {
 				return
 			}
 			if status.Node != nil && status.Node.Booting && time.Since(status.Since) < StopTimeout {
-				a.othersBoot.Store(true) // for good: what has just booted may not have its replicas back
+				a.peerBooting.Store(true) // Never reset, because its replicas may still be catching up after the boot.
 			}
-			a.noteStopping(node, status.Phase == peer.Stopping) // One that says otherwise has come back.
+			a.setPeerStopping(node, status.Phase == peer.Stopping) // A node in any other phase has restarted.
 		})
 	}
-	asking.Wait()
-	return !slices.ContainsFunc(others, func(node plan.NodeName) bool { return !a.isStopping(node) })
+	wg.Wait()
+	return !slices.ContainsFunc(others, func(node plan.NodeName) bool { return !a.isPeerStopping(node) })
 }
 
-func (a *Agent) noteStopping(node plan.NodeName, stopping bool) {
+func (a *Agent) setPeerStopping(node plan.NodeName, stopping bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.stopping[node] = stopping
+	a.stoppingPeers[node] = stopping
 }
 
-func (a *Agent) isStopping(node plan.NodeName) bool {
+func (a *Agent) isPeerStopping(node plan.NodeName) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.stopping[node]
+	return a.stoppingPeers[node]
 }
 
-// clusterStops reports whether `warren stop --all` has just announced that it stops every node.
-func clusterStops() bool {
+// stopAllAnnounced reports whether `warren stop --all` has recently announced that it is stopping every
+// node.
+func stopAllAnnounced() bool {
 	info, err := os.Stat(topology.StopAllPath)
 	return err == nil && time.Since(info.ModTime()) < time.Minute
 }

@@ -8,26 +8,27 @@ import (
 	"warren/topology"
 )
 
-// pluginsVariable tells RabbitMQ in which folders to look for plugins.
+// pluginsVariable is the environment variable that lists the directories in which RabbitMQ looks for
+// plugins.
 const pluginsVariable = "RABBITMQ_PLUGINS_DIR"
 
-// shippedPlugins is where Debian's package has the plugins that come with RabbitMQ.
+// shippedPlugins matches the directory in which Debian's package installs RabbitMQ's own plugins.
 const shippedPlugins = "/usr/lib/rabbitmq/lib/rabbitmq_server-*/plugins"
 
-// pluginsEnvironment is what RabbitMQ must be told to find plugins that an operator has brought. Debian's own
-// package looks only among those that it ships. Empty if there is nothing to tell.
+// pluginsEnvironment returns the environment variables that RabbitMQ needs to find plugins added by the
+// operator, or nil if it needs none. By default, Debian's package only finds the plugins that it ships.
 func pluginsEnvironment(root string) []string {
 	if os.Getenv(pluginsVariable) != "" {
 		return nil
 	}
-	brought := filepath.Join(root, topology.PluginFolders[0])
+	custom := filepath.Join(root, topology.PluginFolders[0])
 	shipped, err := filepath.Glob(filepath.Join(root, shippedPlugins))
 	if err != nil || len(shipped) == 0 {
 		return nil
 	}
-	if _, err := os.Stat(brought); err != nil {
+	if _, err := os.Stat(custom); err != nil {
 		return nil
 	}
-	folders := append([]string{brought}, shipped...)
-	return []string{pluginsVariable + "=" + strings.Join(folders, string(os.PathListSeparator))}
+	directories := append([]string{custom}, shipped...)
+	return []string{pluginsVariable + "=" + strings.Join(directories, string(os.PathListSeparator))}
 }

@@ -9,14 +9,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPluginsOfTheOperatorAreFound(t *testing.T) {
+func TestCustomPluginsAreFound(t *testing.T) {
 	root := t.TempDir()
 	shipped := filepath.Join(root, "usr/lib/rabbitmq/lib/rabbitmq_server-4.3.6/plugins")
-	brought := filepath.Join(root, "usr/lib/rabbitmq/plugins")
+	custom := filepath.Join(root, "usr/lib/rabbitmq/plugins")
 	require.NoError(t, os.MkdirAll(shipped, 0o750))
-	assert.Empty(t, pluginsEnvironment(root), "nobody has brought any")
-	require.NoError(t, os.MkdirAll(brought, 0o750))
-	assert.Equal(t, []string{"RABBITMQ_PLUGINS_DIR=" + brought + ":" + shipped}, pluginsEnvironment(root))
+	assert.Empty(t, pluginsEnvironment(root), "there are no additional plugins")
+	require.NoError(t, os.MkdirAll(custom, 0o750))
+	assert.Equal(t, []string{"RABBITMQ_PLUGINS_DIR=" + custom + ":" + shipped}, pluginsEnvironment(root))
 	t.Setenv("RABBITMQ_PLUGINS_DIR", "/elsewhere")
-	assert.Empty(t, pluginsEnvironment(root), "the image says where they are")
+	assert.Empty(t, pluginsEnvironment(root), "the image's own setting must be kept")
 }

@@ -7,149 +7,154 @@ import (
 	"time"
 )
 
-// The agent works out whether its node takes clients from the pulses that the node sends. So its answer to a
-// load balancer is quick even if the node is busy or holds much.
+// A node sends its agent a short health report, called a pulse, several times a second. The agent derives
+// the node's readiness from these pulses, so it can respond to a load balancer quickly even if the node is
+// busy or has a lot of data.
 
-// readinessState says what a node can do for clients.
+// readinessState describes whether a node can serve clients.
 type readinessState string
 
-// The states.
+// These are the readiness states.
 const (
-	// stateReady: the node takes clients. The load balancer checks itself whether it accepts connections.
+	// stateReady means that the node can take new clients. The load balancer checks separately whether the
+	// node accepts connections.
 	stateReady readinessState = "serves"
-	// stateDrain: the node keeps its clients, and gets no new ones.
+	// stateDrain means that the node keeps its clients, but gets no new ones.
 	stateDrain readinessState = "drains"
-	// stateDown: the node can't even serve the clients that it has. Their connections are closed.
+	// stateDown means that the node cannot serve even its existing clients, so their connections are closed.
 	stateDown readinessState = "fails"
 )
 
-// readiness is what the agent of a node says about it.
+// readiness is the state that an agent reports to the load balancers.
 type readiness struct {
 	State readinessState
-	// Reason says why the node does not serve.
+	// Reason explains why the node is not ready.
 	Reason string
 }
 
-// pulseReport is what a node says of itself, several times a second (erlang.NodePulse).
+// pulseReport is the health report that a node sends several times a second. See erlang.NodePulse.
 type pulseReport struct {
 	// TickSeconds is the node's net_ticktime.
 	TickSeconds int `json:"tickSeconds"`
-	// Members is how many members the node knows in its cluster, 0 if it knows none, and Present how many
-	// of them it is connected to, itself included.
+	// Members is the number of members in the node's cluster, or 0 if the node does not know them. Present is
+	// the number of members that it is connected to, including itself.
 	Members int `json:"members"`
 	Present int `json:"present"`
 	// Draining reports whether the node is in maintenance mode.
 	Draining bool `json:"draining"`
-	// Lost are the Raft systems that RabbitMQ had started and that are gone.
+	// Lost lists the Raft systems that RabbitMQ started and that are no longer running.
 	Lost []string `json:"lost"`
 }
 
-// minority reports whether a node is connected to half of the members or fewer.
-func (p pulseReport) minority() bool { return p.Members > 0 && 2*p.Present <= p.Members }
+// inMinority reports whether the node is connected to at most half of the members.
+func (p pulseReport) inMinority() bool { return p.Members > 0 && 2*p.Present <= p.Members }
 
-// healthState is what an agent has seen of its node.
+// healthState summarizes what an agent has observed about its node.
 type healthState struct {
-	// Stopping reports whether the node was told to stop.
+	// Stopping is true if the node has been asked to stop.
 	Stopping bool
-	// Pulse is the last one, Silence how long ago it came. There is none until RabbitMQ has started.
+	// Pulse is the most recent pulse, and Silence is the time since it arrived. Pulse is nil until RabbitMQ
+	// has started.
 	Pulse   *pulseReport
 	Silence time.Duration
-	// Mute reports that the node did not answer a client either during the silence.
-	Mute bool
-	// Minority and Lost are for how long every pulse has reported the same problem.
-	Minority, Lost time.Duration
+	// ProbeFailed is true if the node has also failed to respond to an AMQP probe since the last pulse.
+	ProbeFailed bool
+	// MinorityFor and LostFor are the durations for which consecutive pulses have reported a minority or a
+	// lost Raft system.
+	MinorityFor, LostFor time.Duration
 }
 
 const (
-	// minorityThreshold is how long a node must be in a minority: two pulses. A single one may only have seen
-	// how a connection was replaced.
+	// minorityThreshold is how long a node must be in a minority before it is marked as down. It requires two
+	// pulses, because a single pulse may have been sent while a connection was being replaced.
 	minorityThreshold = 150 * time.Millisecond
-	// lostThreshold is how long a Raft system must be gone. A supervisor that starts it again takes
-	// milliseconds, and some seconds if the journal is long.
+	// lostThreshold is how long a Raft system must be gone before the node is marked as down. A supervisor
+	// restarts one within milliseconds, or within a few seconds if the write-ahead log is long.
 	lostThreshold = 3 * time.Second
 )
 
-// timeout is how long a node may be silent. After that its peers have given up on it as well: they take a
-// node for down that has sent nothing for 0.75 to 1.25 of net_ticktime.
+// timeout returns how long a node may go without sending a pulse. By then its peers have given up on it
+// too, because they consider a node down after 0.75 to 1.25 times net_ticktime without traffic.
 func (p pulseReport) timeout() time.Duration {
 	return time.Duration(p.TickSeconds) * time.Second * 5 / 4
 }
 
-// WithoutQueues reports whether the node runs without its queues.
-func (s healthState) WithoutQueues() bool { return s.Lost >= lostThreshold }
+// queuesStopped reports whether the node is running while its queues have stopped.
+func (s healthState) queuesStopped() bool { return s.LostFor >= lostThreshold }
 
-// readinessOf works out whether a node takes clients. Only known facts count against a node, because it is
-// worse to take out a good node than to leave a bad one in.
+// readinessOf decides whether a node should get clients. A node is only taken out for a known problem,
+// because removing a healthy node is worse than keeping an unhealthy one.
 func readinessOf(s healthState) readiness {
 	switch {
 	case s.Stopping:
-		return readiness{stateDrain, "it was told to stop"}
+		return readiness{stateDrain, "the node is stopping"}
 	case s.Pulse == nil:
 		return readiness{State: stateReady}
-	case s.Silence > s.Pulse.timeout() && s.Mute:
-		return readiness{stateDown, fmt.Sprintf("it has not answered for %s", s.Silence.Round(time.Second))}
-	case s.WithoutQueues():
-		return readiness{stateDown, "it runs without its queues: " +
+	case s.Silence > s.Pulse.timeout() && s.ProbeFailed:
+		return readiness{stateDown, fmt.Sprintf("the node has not responded for %s", s.Silence.Round(time.Second))}
+	case s.queuesStopped():
+		return readiness{stateDown, "the node is running without its queues: " +
 			strings.Join(slices.Sorted(slices.Values(s.Pulse.Lost)), " and ") +
 			" stopped, and only a restart of the node brings them back"}
-	case s.Minority >= minorityThreshold:
-		return readiness{stateDown, fmt.Sprintf("it is connected to %d of %d members, itself included, which is "+
-			"no majority",
-			s.Pulse.Present, s.Pulse.Members)}
+	case s.MinorityFor >= minorityThreshold:
+		return readiness{stateDown,
+			fmt.Sprintf("the node has no majority: it is connected to %d of %d members, including itself",
+				s.Pulse.Present, s.Pulse.Members)}
 	case s.Pulse.Draining:
-		return readiness{stateDrain, "it is drained for maintenance"}
+		return readiness{stateDrain, "the node is drained for maintenance"}
 	default:
 		return readiness{State: stateReady}
 	}
 }
 
-// pulseTracker gathers what is seen of a node. Its zero value has seen nothing.
+// pulseTracker derives a healthState from a node's pulses. The zero value is ready to use.
 type pulseTracker struct {
-	seen                   healthState
-	last                   time.Time
-	minorityFrom, lostFrom time.Time
+	state                    healthState
+	lastPulse                time.Time
+	minoritySince, lostSince time.Time
 }
 
-// Add takes a pulse that came at a time.
-func (m *pulseTracker) Add(p pulseReport, at time.Time) {
-	m.last = at
-	m.seen.Pulse = &p
-	m.seen.Mute = false
-	m.seen.Minority = lasting(&m.minorityFrom, p.minority(), at)
-	m.seen.Lost = lasting(&m.lostFrom, len(p.Lost) > 0, at)
+// addPulse records a pulse and the time at which it arrived.
+func (m *pulseTracker) addPulse(p pulseReport, now time.Time) {
+	m.lastPulse = now
+	m.state.Pulse = &p
+	m.state.ProbeFailed = false
+	m.state.MinorityFor = trackDuration(&m.minoritySince, p.inMinority(), now)
+	m.state.LostFor = trackDuration(&m.lostSince, len(p.Lost) > 0, now)
 }
 
-// lasting is for how long something has been so.
-func lasting(from *time.Time, so bool, at time.Time) time.Duration {
+// trackDuration returns how long a condition has been continuously true. It stores the start of that period
+// in since.
+func trackDuration(since *time.Time, isTrue bool, now time.Time) time.Duration {
 	switch {
-	case !so:
-		*from = time.Time{}
+	case !isTrue:
+		*since = time.Time{}
 		return 0
-	case from.IsZero():
-		*from = at
+	case since.IsZero():
+		*since = now
 	}
-	return at.Sub(*from)
+	return now.Sub(*since)
 }
 
-// Quiet reports whether the node has been silent for so long that it should be asked whether it answers a
-// client: more than half of what is tolerated.
-func (m *pulseTracker) Quiet(now time.Time) bool {
-	return m.seen.Pulse != nil && now.Sub(m.last) > m.seen.Pulse.timeout()/2
+// needsProbe reports whether the node should be probed with an AMQP connection, because it has sent no
+// pulse for more than half of its timeout.
+func (m *pulseTracker) needsProbe(now time.Time) bool {
+	return m.state.Pulse != nil && now.Sub(m.lastPulse) > m.state.Pulse.timeout()/2
 }
 
-// Answered takes whether a quiet node answered a client that began to ask at a time. A pulse that has come
-// since says more.
-func (m *pulseTracker) Answered(answered bool, asked time.Time) {
-	if m.last.Before(asked) {
-		m.seen.Mute = !answered
+// addProbe records the result of an AMQP probe that started at the given time. The result is ignored if a
+// pulse has arrived since then.
+func (m *pulseTracker) addProbe(responded bool, started time.Time) {
+	if m.lastPulse.Before(started) {
+		m.state.ProbeFailed = !responded
 	}
 }
 
-// snapshot is what was seen until now.
+// snapshot returns the node's health at the given time.
 func (m *pulseTracker) snapshot(now time.Time) healthState {
-	seen := m.seen
-	if seen.Pulse != nil {
-		seen.Silence = now.Sub(m.last)
+	state := m.state
+	if state.Pulse != nil {
+		state.Silence = now.Sub(m.lastPulse)
 	}
-	return seen
+	return state
 }

@@ -9,62 +9,62 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// healthy is what an agent has seen of a node that is well.
+// healthy returns the health state of a node without problems.
 func healthy() healthState {
 	return healthState{Pulse: &pulseReport{TickSeconds: 4, Members: 3, Present: 3},
 		Silence: 100 * time.Millisecond}
 }
 
-// Each rule has the input at which it says no, and the nearest one at which it does not.
-func TestJudge(t *testing.T) {
+// Each check is tested with an input that fails it, and with the nearest input that passes.
+func TestReadinessOf(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change func(*healthState)
 		want   readinessState
 		reason string
 	}{
-		{"all is well", func(*healthState) {}, stateReady, ""},
-		{"nothing is known yet", func(s *healthState) { *s = healthState{} }, stateReady, ""},
-		{"it stops", func(s *healthState) { s.Stopping = true }, stateDrain, "told to stop"},
-		{"it stops, and never had a pulse", func(s *healthState) { *s = healthState{Stopping: true} },
-			stateDrain, "told to stop"},
+		{"healthy", func(*healthState) {}, stateReady, ""},
+		{"no pulse yet", func(s *healthState) { *s = healthState{} }, stateReady, ""},
+		{"stopping", func(s *healthState) { s.Stopping = true }, stateDrain, "is stopping"},
+		{"stopping before the first pulse", func(s *healthState) { *s = healthState{Stopping: true} },
+			stateDrain, "is stopping"},
 
 		{"silent for longer than its peers tolerate", func(s *healthState) {
-			s.Silence, s.Mute = 5001*time.Millisecond, true
+			s.Silence, s.ProbeFailed = 5001*time.Millisecond, true
 		},
-			stateDown, "not answered for 5s"},
-		{"silent for as long as they tolerate", func(s *healthState) {
-			s.Silence, s.Mute = 5*time.Second, true
+			stateDown, "not responded for 5s"},
+		{"silent for exactly as long as its peers tolerate", func(s *healthState) {
+			s.Silence, s.ProbeFailed = 5*time.Second, true
 		}, stateReady, ""},
-		{"silent, and answers clients", func(s *healthState) { s.Silence = time.Hour }, stateReady, ""},
+		{"silent but responding to clients", func(s *healthState) { s.Silence = time.Hour }, stateReady, ""},
 
 		{"two members of three are gone", func(s *healthState) {
-			s.Pulse.Present, s.Minority = 1, time.Second
+			s.Pulse.Present, s.MinorityFor = 1, time.Second
 		}, stateDown, "1 of 3 members"},
-		{"for one pulse only", func(s *healthState) { s.Pulse.Present = 1 }, stateReady, ""},
+		{"in a minority for one pulse only", func(s *healthState) { s.Pulse.Present = 1 }, stateReady, ""},
 		{"the members are not known", func(s *healthState) { s.Pulse.Members, s.Pulse.Present = 0, 0 },
 			stateReady, ""},
 
-		{"its queues are gone", func(s *healthState) {
-			s.Pulse.Lost, s.Lost = []string{"quorum_queues", "coordination"}, 3*time.Second
+		{"its queues have stopped", func(s *healthState) {
+			s.Pulse.Lost, s.LostFor = []string{"quorum_queues", "coordination"}, 3*time.Second
 		},
 			stateDown, "coordination and quorum_queues stopped"},
-		{"for a moment", func(s *healthState) {
-			s.Pulse.Lost, s.Lost = []string{"coordination"}, 2999*time.Millisecond
+		{"its queues have stopped briefly", func(s *healthState) {
+			s.Pulse.Lost, s.LostFor = []string{"coordination"}, 2999*time.Millisecond
 		}, stateReady, ""},
 
-		{"drained by hand", func(s *healthState) { s.Pulse.Draining = true }, stateDrain, "maintenance"},
+		{"drained manually", func(s *healthState) { s.Pulse.Draining = true }, stateDrain, "maintenance"},
 		{"drained and in a minority", func(s *healthState) {
-			s.Pulse.Draining, s.Minority = true, time.Second
+			s.Pulse.Draining, s.MinorityFor = true, time.Second
 		}, stateDown, "majority"},
 	} {
-		seen := healthy()
-		c.change(&seen)
-		verdict := readinessOf(seen)
-		assert.Equal(t, c.want, verdict.State, c.name)
-		assert.Contains(t, verdict.Reason, c.reason, c.name)
-		assert.Equal(t, c.want == stateReady, verdict.Reason == "",
-			"%s: a reason is given if the node does not serve", c.name)
+		state := healthy()
+		c.change(&state)
+		result := readinessOf(state)
+		assert.Equal(t, c.want, result.State, c.name)
+		assert.Contains(t, result.Reason, c.reason, c.name)
+		assert.Equal(t, c.want == stateReady, result.Reason == "",
+			"%s: there must be a reason exactly if the node is not ready", c.name)
 	}
 }
 
@@ -76,51 +76,52 @@ func TestMinority(t *testing.T) {
 		{0, 0, false}, {1, 1, false}, {2, 2, false}, {2, 1, true}, {3, 2, false}, {3, 1, true},
 		{4, 3, false}, {4, 2, true}, {5, 3, false}, {5, 2, true},
 	} {
-		assert.Equal(t, c.want, pulseReport{Members: c.members, Present: c.present}.minority(), "%d of %d",
+		assert.Equal(t, c.want, pulseReport{Members: c.members, Present: c.present}.inMinority(), "%d of %d",
 			c.present, c.members)
 	}
 }
 
-func TestMemoryKnowsHowLongThingsLast(t *testing.T) {
+func TestPulseTrackerMeasuresDurations(t *testing.T) {
 	start := time.Now()
 	at := func(ms int) time.Time { return start.Add(time.Duration(ms) * time.Millisecond) }
-	well, alone := pulseReport{TickSeconds: 4, Members: 3, Present: 3},
-		pulseReport{TickSeconds: 4, Members: 3, Present: 1, Lost: []string{"coordination"}}
+	healthyPulse := pulseReport{TickSeconds: 4, Members: 3, Present: 3}
+	isolatedPulse := pulseReport{TickSeconds: 4, Members: 3, Present: 1, Lost: []string{"coordination"}}
 
 	var m pulseTracker
-	assert.Equal(t, healthState{}, m.snapshot(at(0)), "nothing is known")
-	assert.False(t, m.Quiet(at(100_000)), "a node that never sent a pulse is not quiet")
-	m.Add(well, at(0))
-	m.Add(alone, at(200))
-	assert.Zero(t, m.snapshot(at(10_000)).Minority, "one pulse lasts no time, however long ago it came")
-	m.Add(alone, at(400))
-	seen := m.snapshot(at(450))
-	assert.Equal(t, 200*time.Millisecond, seen.Minority)
-	assert.Equal(t, 200*time.Millisecond, seen.Lost)
-	assert.Equal(t, 50*time.Millisecond, seen.Silence)
-	m.Add(well, at(600))
-	m.Add(alone, at(800))
-	assert.Zero(t, m.snapshot(at(800)).Minority, "it has been well in between")
+	assert.Equal(t, healthState{}, m.snapshot(at(0)), "no pulse has arrived")
+	assert.False(t, m.needsProbe(at(100_000)), "a node that has never sent a pulse must not be probed")
+	m.addPulse(healthyPulse, at(0))
+	m.addPulse(isolatedPulse, at(200))
+	assert.Zero(t, m.snapshot(at(10_000)).MinorityFor, "a single pulse has no duration, however old it is")
+	m.addPulse(isolatedPulse, at(400))
+	state := m.snapshot(at(450))
+	assert.Equal(t, 200*time.Millisecond, state.MinorityFor)
+	assert.Equal(t, 200*time.Millisecond, state.LostFor)
+	assert.Equal(t, 50*time.Millisecond, state.Silence)
+	m.addPulse(healthyPulse, at(600))
+	m.addPulse(isolatedPulse, at(800))
+	assert.Zero(t, m.snapshot(at(800)).MinorityFor, "a healthy pulse must reset the duration")
 }
 
-func TestMemoryOfAQuietNode(t *testing.T) {
+func TestPulseTrackerProbesSilentNode(t *testing.T) {
 	start := time.Now()
 	var m pulseTracker
-	m.Add(pulseReport{TickSeconds: 4}, start)
-	assert.False(t, m.Quiet(start.Add(2500*time.Millisecond)))
-	assert.True(t, m.Quiet(start.Add(2501*time.Millisecond)))
-	m.Answered(false, start.Add(3*time.Second))
-	assert.True(t, m.snapshot(start.Add(4*time.Second)).Mute)
-	m.Answered(true, start.Add(4*time.Second))
-	assert.False(t, m.snapshot(start.Add(5*time.Second)).Mute)
-	m.Answered(false, start.Add(5*time.Second))
-	m.Add(pulseReport{TickSeconds: 4}, start.Add(6*time.Second))
-	assert.False(t, m.snapshot(start.Add(6*time.Second)).Mute, "it has a pulse again")
-	m.Answered(false, start.Add(5500*time.Millisecond))
-	assert.False(t, m.snapshot(start.Add(6*time.Second)).Mute, "the pulse has come since")
+	m.addPulse(pulseReport{TickSeconds: 4}, start)
+	assert.False(t, m.needsProbe(start.Add(2500*time.Millisecond)))
+	assert.True(t, m.needsProbe(start.Add(2501*time.Millisecond)))
+	m.addProbe(false, start.Add(3*time.Second))
+	assert.True(t, m.snapshot(start.Add(4*time.Second)).ProbeFailed)
+	m.addProbe(true, start.Add(4*time.Second))
+	assert.False(t, m.snapshot(start.Add(5*time.Second)).ProbeFailed)
+	m.addProbe(false, start.Add(5*time.Second))
+	m.addPulse(pulseReport{TickSeconds: 4}, start.Add(6*time.Second))
+	assert.False(t, m.snapshot(start.Add(6*time.Second)).ProbeFailed, "a pulse must clear a failed probe")
+	m.addProbe(false, start.Add(5500*time.Millisecond))
+	assert.False(t, m.snapshot(start.Add(6*time.Second)).ProbeFailed,
+		"a probe from before the last pulse must be ignored")
 }
 
-func TestAPulseAsTheNodeWritesIt(t *testing.T) {
+func TestPulseIsDecoded(t *testing.T) {
 	var p pulseReport
 	require.NoError(t, json.Unmarshal([]byte(
 		`{"tickSeconds":5,"members":3,"present":2,"draining":false,"lost":["coordination","quorum_queues"]}`), &p))

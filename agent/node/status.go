@@ -22,18 +22,21 @@ import (
 var (
 	phaseDesc = prometheus.NewDesc("warren_agent_phase", "Whether the agent is in a phase.",
 		[]string{"phase"}, nil)
-	sinceDesc = prometheus.NewDesc("warren_agent_phase_since_seconds", "When the phase began.", nil, nil)
-	clockDesc = prometheus.NewDesc("warren_agent_time_seconds", "The clock of the agent's machine.", nil, nil)
+	sinceDesc = prometheus.NewDesc("warren_agent_phase_since_seconds", "Unix time at which the phase began.",
+		nil, nil)
+	clockDesc = prometheus.NewDesc("warren_agent_time_seconds", "Current Unix time on the agent's host.", nil,
+		nil)
 )
 
-// statusStore holds the agent's phase and the cluster's metrics. It is a [prometheus.Collector] of both.
+// statusStore contains the agent's phase and the cluster's metrics, and exports both as a
+// [prometheus.Collector].
 type statusStore struct {
 	mu      sync.Mutex
 	status  peer.Status
 	metrics []prometheus.Metric
 }
 
-// set changes the phase, or the reason for it.
+// set updates the phase and its reason.
 func (s *statusStore) set(phase peer.Phase, reason string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -43,7 +46,7 @@ func (s *statusStore) set(phase peer.Phase, reason string) {
 	s.status.Phase, s.status.Reason = phase, reason
 }
 
-// get returns the status, without the node.
+// get returns the status without its Node field.
 func (s *statusStore) get() peer.Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -56,20 +59,21 @@ func (s *statusStore) setMetrics(metrics []prometheus.Metric) {
 	s.metrics = metrics
 }
 
-// Describe describes nothing, because which metrics there are depends on what is known.
+// Describe sends no descriptors, because the set of metrics depends on what could be observed.
 func (*statusStore) Describe(chan<- *prometheus.Desc) {}
 
 // Collect collects the metrics of the agent and of the cluster.
 func (s *statusStore) Collect(to chan<- prometheus.Metric) {
 	s.mu.Lock()
-	status, metrics := s.status, s.metrics
+	status := s.status
+	metrics := s.metrics
 	s.mu.Unlock()
 	for _, phase := range []peer.Phase{peer.Preparing, peer.Running, peer.Stopping} {
-		is := 0.0
+		value := 0.0
 		if status.Phase == phase {
-			is = 1
+			value = 1
 		}
-		to <- prometheus.MustNewConstMetric(phaseDesc, prometheus.GaugeValue, is, string(phase))
+		to <- prometheus.MustNewConstMetric(phaseDesc, prometheus.GaugeValue, value, string(phase))
 	}
 	for desc, t := range map[*prometheus.Desc]time.Time{sinceDesc: status.Since, clockDesc: time.Now()} {
 		to <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(t.UnixMilli())/1000)
@@ -79,20 +83,21 @@ func (s *statusStore) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// status is what others are told about the agent and its node.
+// status returns the status that is reported to other agents.
 func (a *Agent) status() peer.Status {
-	status, origin := a.store.get(), a.data.origin()
+	status := a.store.get()
+	origin := a.data.origin()
 	status.Node = &peer.Node{
-		Name: string(a.desired.Self), Booting: status.Phase == peer.Running && !a.up.Load(),
+		Name: string(a.desired.Self), Booting: status.Phase == peer.Running && !a.hasBooted.Load(),
 		Data: a.data.initialized(), ClusterID: origin.ClusterID, Version: origin.Version,
-		WithoutQueues: a.healthState().WithoutQueues(),
+		WithoutQueues: a.healthState().queuesStopped(),
 	}
 	return status
 }
 
-// localFirst asks the agents of the stack, and answers for the agent's own node without the network. Files of
-// a first boot that was cut short are no data to others, which need not wait for them. The node itself goes
-// on with them.
+// localFirst queries other agents over the network, and the agent's own status directly. The two differ for
+// the files of an interrupted first boot. Other nodes treat such a node as empty, so that they do not wait
+// for it, but the node itself continues with those files.
 type localFirst struct{ *Agent }
 
 // Status returns the status of the agent on a host.
@@ -101,24 +106,24 @@ func (l localFirst) Status(ctx context.Context, host string) (peer.Status, error
 		return l.peers.Status(ctx, host)
 	}
 	status := l.status()
-	status.Node.Data = l.data.exist()
+	status.Node.Data = l.data.exists()
 	return status, nil
 }
 
-// handler answers other agents, Prometheus and load balancers.
+// handler returns the HTTP handler for other agents, Prometheus and the load balancers.
 func (a *Agent) handler() http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(&a.store)
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+peer.StatusPath, func(w http.ResponseWriter, r *http.Request) {
 		status := a.status()
-		if asker := r.URL.Query().Get(peer.StoppingParameter); asker != "" && status.Phase == peer.Stopping {
-			a.noteStopping(plan.NodeName(asker), true)
+		if sender := r.URL.Query().Get(peer.StoppingParameter); sender != "" && status.Phase == peer.Stopping {
+			a.setPeerStopping(plan.NodeName(sender), true)
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(status) // the other side has left
+		_ = json.NewEncoder(w).Encode(status) // This only fails if the client has disconnected.
 	})
-	// The answer is small, and a compressor would take the agent a megabyte.
+	// The response is small, and compression would cost the agent a megabyte of memory.
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true}))
 	mux.Handle("GET "+topology.AgentCheckPath, a.agentCheck)
 	mux.HandleFunc("GET "+topology.AlivePath, func(w http.ResponseWriter, _ *http.Request) {
@@ -127,17 +132,18 @@ func (a *Agent) handler() http.Handler {
 	return mux
 }
 
-// serve answers at the agent's port until ctx ends. Load balancers take a node out whose agent does not.
+// serve serves HTTP on the agent's port until ctx is done. The load balancers take a node out of service if
+// its agent does not respond.
 func (a *Agent) serve(ctx context.Context) {
-	const rest = time.Second
+	const retryDelay = time.Second
 	for ctx.Err() == nil {
 		listener, err := new(net.ListenConfig).Listen(ctx, "tcp", fmt.Sprintf(":%d", topology.AgentPort))
 		if err == nil {
 			err = httpserver.Serve(ctx, listener, a.handler())
 		}
 		if err != nil {
-			a.log.Error("can't answer other agents", "error", err)
+			a.log.Error("cannot serve the agent's port", "error", err)
 		}
-		_ = wait.Sleep(ctx, rest) // the loop sees that ctx has ended
+		_ = wait.Sleep(ctx, retryDelay) // The loop condition checks ctx.
 	}
 }

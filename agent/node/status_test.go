@@ -16,8 +16,8 @@ import (
 	"warren/internal/plan"
 )
 
-// agents returns the agents of some seeds, which reach each other.
-func agents(t *testing.T, names ...plan.NodeName) (all []*Agent, servers []*httptest.Server) {
+// startAgents starts the HTTP servers of agents for the given seeds, and connects them to each other.
+func startAgents(t *testing.T, names ...plan.NodeName) (all []*Agent, servers []*httptest.Server) {
 	t.Helper()
 	var seeds []plan.DesiredNode
 	addresses := map[string]string{}
@@ -32,25 +32,27 @@ func agents(t *testing.T, names ...plan.NodeName) (all []*Agent, servers []*http
 		a := New(plan.Desired{Self: name, Nodes: seeds}, "COOKIE", slog.New(slog.DiscardHandler))
 		server := httptest.NewServer(a.handler())
 		t.Cleanup(server.Close)
-		a.peers, addresses[name.Host()] = peers, server.Listener.Addr().String()
-		all, servers = append(all, a), append(servers, server)
+		a.peers = peers
+		addresses[name.Host()] = server.Listener.Addr().String()
+		all = append(all, a)
+		servers = append(servers, server)
 	}
 	return all, servers
 }
 
 func TestStatus(t *testing.T) {
-	all, _ := agents(t, "rabbit@rabbit1")
-	all[0].store.set(peer.Stopping, "told to")
+	all, _ := startAgents(t, "rabbit@rabbit1")
+	all[0].store.set(peer.Stopping, "some reason")
 	status, err := all[0].peers.Status(t.Context(), "rabbit1")
 	require.NoError(t, err)
 	assert.Equal(t, peer.Stopping, status.Phase)
-	assert.Equal(t, "told to", status.Reason)
+	assert.Equal(t, "some reason", status.Reason)
 	assert.Equal(t, "rabbit@rabbit1", status.Node.Name)
 }
 
-func TestMetricsTellThePhaseAndTheTime(t *testing.T) {
-	all, _ := agents(t, "rabbit@rabbit1")
-	all[0].store.set(peer.Stopping, "told to")
+func TestMetricsIncludePhaseAndTime(t *testing.T) {
+	all, _ := startAgents(t, "rabbit@rabbit1")
+	all[0].store.set(peer.Stopping, "some reason")
 	ends := prometheus.NewDesc("warren_ends", "When it ends.", []string{"host"}, nil)
 	all[0].store.setMetrics([]prometheus.Metric{
 		prometheus.MustNewConstMetric(ends, prometheus.GaugeValue, 0.5, "rabbit2"),
@@ -60,14 +62,14 @@ func TestMetricsTellThePhaseAndTheTime(t *testing.T) {
 	assert.Contains(t, body, `warren_agent_phase{phase="running"} 0`)
 	assert.Regexp(t, `warren_agent_time_seconds 1\.\d+e\+09\n`, body)
 	assert.Contains(t, body, `warren_ends{host="rabbit2"} 0.5`)
-	assert.NotContains(t, body, "told to", "reasons would be a series each")
+	assert.NotContains(t, body, "some reason", "each reason would create a new time series")
 }
 
 func TestTheFirstSeedThatIsUpExportsTheMetricsOfTheCluster(t *testing.T) {
-	all, servers := agents(t, "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3")
-	exporters := func(of []*Agent) (names []string) {
-		for _, a := range of {
-			if a.exports(t.Context()) {
+	all, servers := startAgents(t, "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3")
+	exporters := func(agents []*Agent) (names []string) {
+		for _, a := range agents {
+			if a.isExporter(t.Context()) {
 				names = append(names, a.desired.Self.Host())
 			}
 		}
@@ -76,9 +78,9 @@ func TestTheFirstSeedThatIsUpExportsTheMetricsOfTheCluster(t *testing.T) {
 	for _, a := range all {
 		a.store.set(peer.Running, "")
 	}
-	assert.Empty(t, exporters(all), "all boot")
+	assert.Empty(t, exporters(all), "all nodes are still booting")
 	for _, a := range all {
-		a.up.Store(true)
+		a.hasBooted.Store(true)
 	}
 	assert.Equal(t, []string{"rabbit1"}, exporters(all))
 	all[0].store.set(peer.Stopping, "")

@@ -19,87 +19,99 @@ import (
 )
 
 const (
-	// trialTimeout bounds a trial. A node without data boots in 5 to 50 s.
+	// trialTimeout limits a trial. A node without data boots in 5 to 50 s.
 	trialTimeout = 5 * time.Minute
-	// missingPath is where the node lists the plugins that it is missing, when it has booted.
-	missingPath = topology.RunPath + "/missing"
+	// missingPluginsPath is the file in which the node lists its missing plugins after it has booted.
+	missingPluginsPath = topology.RunPath + "/missing"
 )
 
-// Trial boots RabbitMQ, which has neither data nor a network, and returns what keeps it from serving: it
-// ends, lacks a plugin that was asked for, or does not do what Warren and its clients need. RabbitMQ is left
-// running, and ends with the container.
+// Trial boots RabbitMQ without data or a network. It returns an error if RabbitMQ exits, is missing a
+// configured plugin, or fails an operation that Warren or its clients need. RabbitMQ is left running, and
+// exits with the container.
 func (a *Agent) Trial(ctx context.Context, cookie string) error {
 	go a.reaper.Reap()
-	if err := os.RemoveAll(missingPath); err != nil { // An earlier run of this container has written it.
+	if err := os.RemoveAll(missingPluginsPath); err != nil { // The file may be left over from a previous run.
 		return err
 	}
-	// The node makes this call by itself, because a command-line tool would need a second virtual machine.
-	script, err := erlang.StartupScript(erlang.Node("write_missing_plugins", missingPath))
+	// The node makes this call at startup, because a command-line tool would need a second Erlang VM.
+	script, err := erlang.StartupScript(erlang.Node("write_missing_plugins", missingPluginsPath))
 	if err != nil {
 		return err
 	}
 	if err := a.startServer(script); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
 	var missing []byte
 	err = wait.Until(ctx, 50*time.Millisecond, "RabbitMQ to boot", func(context.Context) (err error) {
 		select {
-		case <-a.ended:
-			return wait.Abort(errEnded)
+		case <-a.exited:
+			return wait.Abort(errExited)
 		default:
 		}
-		if missing, err = os.ReadFile(missingPath); err != nil {
+		missing, err = os.ReadFile(missingPluginsPath)
+		if err != nil {
 			return errors.New("it is still booting")
 		}
 		return nil
 	})
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case len(missing) > 0:
+	}
+	if len(missing) > 0 {
 		return fmt.Errorf("RabbitMQ runs without %s: check warren:plugins, warren:pluginFiles and the image",
 			missing)
 	}
+
 	self := string(a.desired.Self)
 	var problems []error
 	if _, err := a.rabbit.Identity(ctx, self); err != nil {
-		problems = append(problems, fmt.Errorf("the metrics can't be read: %w", err))
+		problems = append(problems, fmt.Errorf("cannot read the metrics: %w", err))
 	}
 	if _, err := a.rabbit.Nodes(ctx, self); err != nil {
-		problems = append(problems, fmt.Errorf("the management API does not take Warren's password: %w", err))
+		problems = append(problems, fmt.Errorf("the management API does not accept Warren's password: %w", err))
 	}
 	if err := declareQueue(ctx, topology.Secrets{ErlangCookie: cookie}.AgentPassword()); err != nil {
-		problems = append(problems, fmt.Errorf("a client can't log in and declare a quorum queue: %w", err))
+		problems = append(problems, fmt.Errorf("a client cannot log in and declare a quorum queue: %w", err))
 	}
 	if len(problems) > 0 {
 		return errors.Join(problems...)
 	}
-	return a.answer(context.WithoutCancel(ctx), self)
+	return a.runRequests(context.WithoutCancel(ctx), self)
 }
 
-// answer makes the requests that were left for the trial, and writes down why the node has refused each.
-func (a *Agent) answer(ctx context.Context, node string) error {
+// runRequests sends the management API requests that were uploaded for the trial. It writes a file with the
+// reason why the node rejected each request, or an empty string for a request that succeeded.
+func (a *Agent) runRequests(ctx context.Context, node string) error {
 	var requests []rabbitmq.Request
 	text, err := os.ReadFile(topology.TrialRequestsPath)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err := errors.Join(err, json.Unmarshal(text, &requests)); err != nil {
+	if err != nil {
 		return err
 	}
+	if err := json.Unmarshal(text, &requests); err != nil {
+		return err
+	}
+
 	answers := make([]string, len(requests))
 	for i, r := range requests {
 		err := a.rabbit.Do(ctx, node, time.Minute, r.Method, r.Path, r.Body, nil)
-		if refused, ok := errors.AsType[*rabbitmq.StatusError](err); ok {
-			answers[i] = cmp.Or(refused.Reason, refused.Error())
+		if statusErr, ok := errors.AsType[*rabbitmq.StatusError](err); ok {
+			answers[i] = cmp.Or(statusErr.Reason, statusErr.Error())
 		} else if err != nil {
 			return err
 		}
 	}
+
 	text, err = json.Marshal(answers)
-	return errors.Join(err, os.WriteFile(topology.TrialAnswersPath, text, 0o600))
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(topology.TrialAnswersPath, text, 0o600)
 }
 
 // declareQueue logs in to the node in this container, and declares a quorum queue.
@@ -112,7 +124,8 @@ func declareQueue(ctx context.Context, password string) error {
 	if err != nil {
 		return err
 	}
-	context.AfterFunc(ctx, func() { _ = connection.CloseDeadline(time.Now()) }) // the library has no deadlines
+	// The library does not support contexts, so close the connection when ctx is done.
+	context.AfterFunc(ctx, func() { _ = connection.CloseDeadline(time.Now()) })
 	channel, err := connection.Channel()
 	if err != nil {
 		return err

@@ -17,63 +17,69 @@ import (
 
 const rabbit1, rabbit2 = "rabbit@rabbit1", "rabbit@rabbit2"
 
-// calls notes every call.
-type calls struct {
-	made []string
-	// fail is how the calls begin that fail.
-	fail string
+// callRecorder records every call that the executor makes.
+type callRecorder struct {
+	calls []string
+	// failPrefix makes the calls fail whose description starts with it.
+	failPrefix string
 }
 
-func (c *calls) note(format string, args ...any) error {
-	c.made = append(c.made, fmt.Sprintf(format, args...))
-	if c.fail != "" && strings.HasPrefix(format, c.fail) {
+func (c *callRecorder) record(format string, args ...any) error {
+	c.calls = append(c.calls, fmt.Sprintf(format, args...))
+	if c.failPrefix != "" && strings.HasPrefix(format, c.failPrefix) {
 		return errors.New("failed")
 	}
 	return nil
 }
 
-func (c *calls) Run(_ context.Context, command rabbitmq.Command) (string, error) {
-	return "", c.note("%s -n %s %s", command.Tool, command.Node, strings.Join(command.Args, " "))
+func (c *callRecorder) Run(_ context.Context, command rabbitmq.Command) (string, error) {
+	return "", c.record("%s -n %s %s", command.Tool, command.Node, strings.Join(command.Args, " "))
 }
 
-func (c *calls) AddReplica(_ context.Context, node string, q rabbitmq.QueueName, member string) error {
-	return c.note("POST %s add %s %s", node, q.Name, member)
+func (c *callRecorder) AddReplica(_ context.Context, node string, q rabbitmq.QueueName, member string) error {
+	return c.record("POST %s add %s %s", node, q.Name, member)
 }
 
-func (c *calls) RemoveReplica(_ context.Context, node string, q rabbitmq.QueueName, member string) error {
-	return c.note("DELETE %s %s %s", node, q.Name, member)
+func (c *callRecorder) RemoveReplica(
+	_ context.Context, node string, q rabbitmq.QueueName, member string,
+) error {
+	return c.record("DELETE %s %s %s", node, q.Name, member)
 }
 
-func (c *calls) SetLostReplicas(_ context.Context, node, member string, queues []rabbitmq.QueueName) error {
-	return c.note("PUT %s lost %s %d", node, member, len(queues))
+func (c *callRecorder) SetLostReplicas(
+	_ context.Context, node, member string, queues []rabbitmq.QueueName,
+) error {
+	return c.record("PUT %s lost %s %d", node, member, len(queues))
 }
 
-func (c *calls) DeleteUser(_ context.Context, node, name string) error {
-	return c.note("DELETE %s user %s", node, name)
+func (c *callRecorder) DeleteUser(_ context.Context, node, name string) error {
+	return c.record("DELETE %s user %s", node, name)
 }
 
-func (c *calls) EnableFeatureFlag(_ context.Context, node, name string) error {
-	return c.note("PUT %s flag %s", node, name)
+func (c *callRecorder) EnableFeatureFlag(_ context.Context, node, name string) error {
+	return c.record("PUT %s flag %s", node, name)
 }
 
-func (c *calls) TransferLeadership(_ context.Context, node string, transfers []rabbitmq.Transfer) error {
-	return c.note("transfer %s %d", node, len(transfers))
+func (c *callRecorder) TransferLeadership(
+	_ context.Context, node string, transfers []rabbitmq.Transfer,
+) error {
+	return c.record("transfer %s %d", node, len(transfers))
 }
 
-func (c *calls) ChangeReplica(
+func (c *callRecorder) ChangeReplica(
 	_ context.Context, node string, q rabbitmq.QueueName, on string, add bool,
 ) error {
-	return c.note("eval %s %s %s %t", node, q.Name, on, add)
+	return c.record("eval %s %s %s %t", node, q.Name, on, add)
 }
 
-func (c *calls) Start(context.Context) error        { return c.note("start") }
-func (c *calls) Stop(context.Context) error         { return c.note("stop") }
-func (c *calls) SetDataAside(context.Context) error { return c.note("aside") }
+func (c *callRecorder) Start(context.Context) error        { return c.record("start") }
+func (c *callRecorder) Stop(context.Context) error         { return c.record("stop") }
+func (c *callRecorder) SetDataAside(context.Context) error { return c.record("aside") }
 
-// viewOf is a cluster of two nodes that serve, of a version.
-func viewOf(version string) plan.State {
+// twoNodeState returns a cluster of two serving nodes that run the given version.
+func twoNodeState(version string) plan.State {
 	v := plan.State{ClusterID: "id", Flags: []plan.FeatureFlag{
-		{Name: "new", Stable: true}, {Name: "old", Stable: true, Enabled: true}, {Name: "daring"},
+		{Name: "new", Stable: true}, {Name: "old", Stable: true, Enabled: true}, {Name: "experimental"},
 	}}
 	for _, n := range []plan.NodeName{rabbit1, rabbit2} {
 		v.Nodes = append(v.Nodes, plan.Node{
@@ -87,9 +93,12 @@ func viewOf(version string) plan.State {
 func TestEveryActionIsOneCall(t *testing.T) {
 	queue := plan.QueueID{VHost: "/", Name: "q"}
 	quorum := plan.Action{Node: rabbit1, Queue: queue, QueueType: plan.Quorum}
-	of := func(verb plan.Verb, a plan.Action) plan.Action { a.Verb = verb; return a }
-	stream, dots, left := quorum, quorum, quorum
-	left.Node = "rabbit@left"
+	withVerb := func(verb plan.Verb, a plan.Action) plan.Action {
+		a.Verb = verb
+		return a
+	}
+	stream, dots, nonMember := quorum, quorum, quorum
+	nonMember.Node = "rabbit@left"
 	dots.Queue.Name = ".."
 	stream.QueueType = plan.Stream
 	for _, test := range []struct {
@@ -112,48 +121,48 @@ func TestEveryActionIsOneCall(t *testing.T) {
 			"PUT rabbit@rabbit2 lost rabbit@rabbit1 1"},
 		{plan.Action{Verb: plan.DeleteUser, User: "old"}, "", "DELETE rabbit@rabbit1 user old"},
 		{plan.Action{Verb: plan.EnableFlags}, "", "PUT rabbit@rabbit1 flag new"},
-		{of(plan.TransferLeadership, quorum), "", "transfer rabbit@rabbit1 1"},
-		{of(plan.AddReplica, quorum), "4.3.6", "POST rabbit@rabbit2 add q rabbit@rabbit1"},
-		{of(plan.RemoveReplica, quorum), "3.13.1", "DELETE rabbit@rabbit2 q rabbit@rabbit1"},
-		{of(plan.AddReplica, quorum), "3.12.9", "eval rabbit@rabbit2 q rabbit@rabbit1 true"},
-		{of(plan.RemoveReplica, quorum), "3.10.8", "eval rabbit@rabbit2 q rabbit@rabbit1 false"},
-		{of(plan.AddReplica, stream), "4.3.6", "eval rabbit@rabbit2 q rabbit@rabbit1 true"},
-		{of(plan.RemoveReplica, stream), "4.3.6", "eval rabbit@rabbit2 q rabbit@rabbit1 false"},
-		{of(plan.RemoveReplica, left), "4.3.6", "eval rabbit@rabbit1 q rabbit@left false"},
-		{of(plan.AddReplica, dots), "4.3.6", "eval rabbit@rabbit2 .. rabbit@rabbit1 true"},
+		{withVerb(plan.TransferLeadership, quorum), "", "transfer rabbit@rabbit1 1"},
+		{withVerb(plan.AddReplica, quorum), "4.3.6", "POST rabbit@rabbit2 add q rabbit@rabbit1"},
+		{withVerb(plan.RemoveReplica, quorum), "3.13.1", "DELETE rabbit@rabbit2 q rabbit@rabbit1"},
+		{withVerb(plan.AddReplica, quorum), "3.12.9", "eval rabbit@rabbit2 q rabbit@rabbit1 true"},
+		{withVerb(plan.RemoveReplica, quorum), "3.10.8", "eval rabbit@rabbit2 q rabbit@rabbit1 false"},
+		{withVerb(plan.AddReplica, stream), "4.3.6", "eval rabbit@rabbit2 q rabbit@rabbit1 true"},
+		{withVerb(plan.RemoveReplica, stream), "4.3.6", "eval rabbit@rabbit2 q rabbit@rabbit1 false"},
+		{withVerb(plan.RemoveReplica, nonMember), "4.3.6", "eval rabbit@rabbit1 q rabbit@left false"},
+		{withVerb(plan.AddReplica, dots), "4.3.6", "eval rabbit@rabbit2 .. rabbit@rabbit1 true"},
 	} {
-		c := &calls{}
+		c := &callRecorder{}
 		actor := &reconcile.Executor{RabbitMQ: c, Tools: c, Host: c}
-		require.NoError(t, actor.Do(t.Context(), test.action, viewOf(test.version)))
-		assert.Equal(t, []string{test.want}, c.made, test.action.String())
+		require.NoError(t, actor.Do(t.Context(), test.action, twoNodeState(test.version)))
+		assert.Equal(t, []string{test.want}, c.calls, test.action.String())
 	}
 }
 
-func TestActionsThatStopAndStartRabbitMQ(t *testing.T) {
-	c := &calls{}
+func TestResetAlsoStopsTheErlangVM(t *testing.T) {
+	c := &callRecorder{}
 	actor := &reconcile.Executor{RabbitMQ: c, Tools: c}
-	require.NoError(t, actor.Do(t.Context(), plan.Action{Verb: plan.ResetNode, Node: rabbit1}, viewOf("")))
+	require.NoError(t, actor.Do(t.Context(), plan.Action{Verb: plan.ResetNode, Node: rabbit1}, twoNodeState("")))
 	assert.Equal(t, []string{
 		"rabbitmqctl -n rabbit@rabbit1 stop_app", "rabbitmqctl -n rabbit@rabbit1 reset",
 		"rabbitmqctl -n rabbit@rabbit1 stop",
-	}, c.made)
+	}, c.calls)
 }
 
-func TestWhatCanNotBeDoneHere(t *testing.T) {
-	c := &calls{}
+func TestImpossibleActionsFail(t *testing.T) {
+	c := &callRecorder{}
 	actor := &reconcile.Executor{RabbitMQ: c, Tools: c}
-	err := actor.Do(t.Context(), plan.Action{Verb: plan.StopNode, Node: rabbit1}, viewOf(""))
+	err := actor.Do(t.Context(), plan.Action{Verb: plan.StopNode, Node: rabbit1}, twoNodeState(""))
 	require.ErrorContains(t, err, "in the node's own container")
 	err = actor.Do(t.Context(), plan.Action{Verb: plan.ForgetNode, Node: rabbit1}, plan.State{})
-	require.ErrorContains(t, err, "no member of the cluster runs")
-	err = actor.Do(t.Context(), plan.Action{Verb: plan.DeleteNode, Node: rabbit1}, viewOf(""))
-	require.ErrorContains(t, err, "not for an agent")
-	assert.Empty(t, c.made)
+	require.ErrorContains(t, err, "no member of the cluster is running")
+	err = actor.Do(t.Context(), plan.Action{Verb: plan.DeleteNode, Node: rabbit1}, twoNodeState(""))
+	require.ErrorContains(t, err, "an agent cannot run")
+	assert.Empty(t, c.calls)
 }
 
-func TestManyTransfersGoByOneCall(t *testing.T) {
-	c := &calls{}
+func TestTransfersAreBatched(t *testing.T) {
+	c := &callRecorder{}
 	actor := &reconcile.Executor{RabbitMQ: c, Tools: c}
 	require.NoError(t, actor.Transfer(t.Context(), make([]plan.Action, 333)))
-	assert.Equal(t, []string{"transfer  333"}, c.made)
+	assert.Equal(t, []string{"transfer  333"}, c.calls)
 }

@@ -9,63 +9,68 @@ import (
 	"time"
 )
 
-// answerTimeout bounds one command. HAProxy answers at once, unless its machine is very busy.
-const answerTimeout = 10 * time.Second
+// commandTimeout limits one command. HAProxy responds immediately unless its host is very busy.
+const commandTimeout = 10 * time.Second
 
-// The files that HAProxy can replace while it runs.
+// These are the kinds of files that can be replaced in a running HAProxy.
 const (
-	// Certificate is one that it shows, with its key.
+	// CertificateFile contains a certificate that HAProxy presents, together with its key.
 	Certificate = "cert"
-	// Authority has the certificates of authorities by which it recognises servers.
+	// CAFile contains the CA certificates with which HAProxy verifies servers.
 	Authority = "ca-file"
 )
 
-// SetHAProxyFile replaces a Certificate or an Authority of a running HAProxy, by its runtime
-// API (management guide, section 9.3). New connections use it; open ones stay as they are. The error
-// never shows the text.
+// SetHAProxyFile replaces a [CertificateFile] or a [CAFile] in a running HAProxy, using its runtime API
+// (management guide, section 9.3). New connections use the new file, and open connections are not affected.
+// The error never contains the file's text.
 func SetHAProxyFile(ctx context.Context, socket, kind, file, text string) error {
 	if strings.Contains(text, "\n\n") {
-		return fmt.Errorf("%s has an empty line, at which HAProxy would stop to read", file)
+		return fmt.Errorf("%s contains an empty line, at which HAProxy would stop reading", file)
 	}
-	// Abort a change that somebody else has begun: HAProxy keeps one set of changes for each file.
-	if _, err := command(ctx, socket, "abort ssl "+kind+" "+file+"\n"); err != nil {
+	// Abort any unfinished transaction, because HAProxy only keeps one for each file.
+	if _, err := sendCommand(ctx, socket, "abort ssl "+kind+" "+file+"\n"); err != nil {
 		return err
 	}
-	for _, step := range []struct{ text, expect string }{
-		{"set ssl " + kind + " " + file + " <<\n" + strings.TrimRight(text, "\n") + "\n\n", "created for"},
-		{"commit ssl " + kind + " " + file + "\n", "Success!"},
-	} {
-		answer, err := command(ctx, socket, step.text)
-		if err != nil {
-			return err
-		}
-		if !strings.Contains(answer, step.expect) {
-			return fmt.Errorf("HAProxy does not take the certificate: %s", strings.TrimSpace(answer))
-		}
+	payload := strings.TrimRight(text, "\n") + "\n\n"
+	if err := expectResponse(ctx, socket, "set ssl "+kind+" "+file+" <<\n"+payload, "created for"); err != nil {
+		return err
+	}
+	return expectResponse(ctx, socket, "commit ssl "+kind+" "+file+"\n", "Success!")
+}
+
+// expectResponse sends a command, and returns an error unless the response contains want.
+func expectResponse(ctx context.Context, socket, text, want string) error {
+	response, err := sendCommand(ctx, socket, text)
+	if err != nil {
+		return err
+	}
+	if !strings.Contains(response, want) {
+		return fmt.Errorf("HAProxy rejected the certificate: %s", strings.TrimSpace(response))
 	}
 	return nil
 }
 
-// command gives a command and returns the answer, after which HAProxy closes the connection.
-func command(ctx context.Context, socket, text string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+// sendCommand sends a command to the runtime API and returns the response. HAProxy closes the connection
+// after responding.
+func sendCommand(ctx context.Context, socket, text string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", socket)
 	if err != nil {
-		return "", fmt.Errorf("HAProxy's runtime API: %w", err)
+		return "", fmt.Errorf("connecting to HAProxy's runtime API: %w", err)
 	}
 	defer conn.Close()
-	if end, ok := ctx.Deadline(); ok {
-		if err := conn.SetDeadline(end); err != nil {
+	if deadline, ok := ctx.Deadline(); ok {
+		if err := conn.SetDeadline(deadline); err != nil {
 			return "", err
 		}
 	}
 	if _, err := io.WriteString(conn, text); err != nil {
-		return "", fmt.Errorf("HAProxy's runtime API: %w", err)
+		return "", fmt.Errorf("writing to HAProxy's runtime API: %w", err)
 	}
-	answer, err := io.ReadAll(conn)
+	response, err := io.ReadAll(conn)
 	if err != nil {
-		return "", fmt.Errorf("HAProxy's runtime API: %w", err)
+		return "", fmt.Errorf("reading from HAProxy's runtime API: %w", err)
 	}
-	return string(answer), nil
+	return string(response), nil
 }

@@ -11,8 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// serve answers commands on a socket, as HAProxy does, and returns those that it was given.
-func serve(t *testing.T, answers map[string]string) (socket string, given func() []string) {
+// startFakeHAProxy responds to runtime API commands on a socket. The returned function stops it and returns
+// the commands that it has received.
+func startFakeHAProxy(t *testing.T, answers map[string]string) (socket string, received func() []string) {
 	t.Helper()
 	socket = filepath.Join(t.TempDir(), "s")
 	l, err := net.Listen("unix", socket)
@@ -26,7 +27,7 @@ func serve(t *testing.T, answers map[string]string) (socket string, given func()
 			if err != nil {
 				return
 			}
-			commands <- answer(conn, answers)
+			commands <- handleCommand(conn, answers)
 		}
 	}()
 	return socket, func() []string {
@@ -41,7 +42,7 @@ func serve(t *testing.T, answers map[string]string) (socket string, given func()
 	}
 }
 
-func answer(conn net.Conn, answers map[string]string) string {
+func handleCommand(conn net.Conn, answers map[string]string) string {
 	defer conn.Close()
 	reader := bufio.NewReader(conn)
 	text, _ := reader.ReadString('\n')
@@ -57,8 +58,8 @@ func answer(conn net.Conn, answers map[string]string) string {
 	return text
 }
 
-func TestWhatHAProxyTakes(t *testing.T) {
-	socket, given := serve(t, map[string]string{
+func TestSetHAProxyFile(t *testing.T) {
+	socket, received := startFakeHAProxy(t, map[string]string{
 		"abort": "No ongoing transaction!\n", "set": "Transaction created for certificate /c!\n",
 		"commit": "Committing /c.\nSuccess!\n",
 	})
@@ -66,16 +67,16 @@ func TestWhatHAProxyTakes(t *testing.T) {
 	require.NoError(t, SetHAProxyFile(t.Context(), socket, Authority, "/ca", "root\n"))
 	assert.Equal(t, []string{"abort ssl cert /c\n", "set ssl cert /c <<\nkey\nchain\n\n",
 		"commit ssl cert /c\n", "abort ssl ca-file /ca\n", "set ssl ca-file /ca <<\nroot\n\n",
-		"commit ssl ca-file /ca\n"}, given())
+		"commit ssl ca-file /ca\n"}, received())
 }
 
-func TestACertificateThatIsNotTaken(t *testing.T) {
-	socket, given := serve(t, map[string]string{"set": "unable to load certificate\n"})
+func TestSetHAProxyFileErrors(t *testing.T) {
+	socket, received := startFakeHAProxy(t, map[string]string{"set": "unable to load certificate\n"})
 	err := SetHAProxyFile(t.Context(), socket, Certificate, "/c", "secret\n")
 	require.ErrorContains(t, err, "unable to load certificate")
 	assert.NotContains(t, err.Error(), "secret")
-	assert.Len(t, given(), 2, "it is not committed")
+	assert.Len(t, received(), 2, "a rejected certificate must not be committed")
 
 	assert.ErrorContains(t, SetHAProxyFile(t.Context(), socket, Certificate, "/c", "a\n\nb"), "empty line")
-	assert.Error(t, SetHAProxyFile(t.Context(), socket, Certificate, "/c", "a"), "nobody listens any more")
+	assert.Error(t, SetHAProxyFile(t.Context(), socket, Certificate, "/c", "a"), "the socket is closed")
 }

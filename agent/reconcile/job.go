@@ -16,9 +16,10 @@ import (
 	"warren/topology"
 )
 
-// stallTimeout is how long a job may work without progress: without doing or waiting for something new, or
-// getting further with replicas that are copied. It is many times what a node with much data takes to start.
-// How long the whole takes does not matter: 1,000 queues get their replicas one after the other.
+// stallTimeout is how long a job may run without progress. Progress means a new action, a new condition to
+// wait for, or more data copied to a replica. The timeout is many times as long as a node with a lot of
+// data takes to start. The total run time is not limited, because 1,000 queues get their replicas one at a
+// time.
 const stallTimeout = 15 * time.Minute
 
 var (
@@ -26,10 +27,10 @@ var (
 	errRefused = errors.New("refused for the reasons above")
 )
 
-// JobStatus is how far a job is. The job keeps it at [topology.JobStatusPath], where the deployment reads it,
-// also after the job has ended.
+// JobStatus is the current state of a job. The job writes it to [topology.JobStatusPath], from where the
+// deployment can read it even after the job has exited.
 type JobStatus struct {
-	// Waiting says what the job waits for, if it does.
+	// Waiting describes what the job is waiting for, if anything.
 	Waiting  string         `json:"waiting,omitempty"`
 	Refusals []plan.Refusal `json:"refusals,omitempty"`
 }
@@ -40,45 +41,49 @@ type job struct {
 	rabbit   *rabbitmq.Client
 	executor *Executor
 	observer *observe.Observer
-	progress *progress
+	watchdog *watchdog
 	log      *slog.Logger
 }
 
-// RunJob runs a join job or the reconcile job, as the scope says, in the first process of a container. It
-// returns nil when all is as desired, and an error if something is refused or makes no progress. A job keeps
-// nothing between two runs, so it can be killed and run again at any time.
+// RunJob runs a join job or the reconcile job, depending on desired.Scope. It expects to be the first
+// process in its container. It returns nil when the desired state is reached, and an error if the planner
+// refuses or the job stalls. A job keeps no state between runs, so it can be killed and restarted at any
+// time.
 func RunJob(ctx context.Context, desired plan.Desired, cookie string, log *slog.Logger) error {
-	var children Reaper
-	go children.Reap()
+	var reaper Reaper
+	go reaper.Reap()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	tools := rabbitmq.LocalTools{Start: children.Start, Wait: children.Wait}
+	tools := rabbitmq.LocalTools{Start: reaper.Start, Wait: reaper.Wait}
 	rabbit := rabbitmq.ForAgent(cookie, tools, nil)
 	j := &job{
-		desired: desired, rabbit: rabbit, executor: &Executor{RabbitMQ: rabbit, Tools: tools}, log: log,
+		desired:  desired,
+		rabbit:   rabbit,
+		executor: &Executor{RabbitMQ: rabbit, Tools: tools},
+		log:      log,
 		observer: observe.New(rabbit, peer.NewClient(nil), desired.Names()),
-		progress: newProgress(func() { cancel(errStalled) }),
+		watchdog: newWatchdog(func() { cancel(errStalled) }),
 	}
 	if desired.Scope == plan.ScopeJoin {
 		return j.join(ctx)
 	}
-	_, err := j.converge(ctx)
-	if err == nil {
-		log.Info("the cluster consists of the stack's nodes", "nodes", len(desired.Nodes))
+	if _, err := j.converge(ctx); err != nil {
+		return err
 	}
-	return err
+	log.Info("the cluster's members match the stack's nodes", "nodes", len(desired.Nodes))
+	return nil
 }
 
-// converge observes, decides and acts until all is as desired, and returns the last state of the cluster.
+// converge runs a [Loop] until the desired state is reached, and returns the last observed state.
 func (j *job) converge(ctx context.Context) (plan.State, error) {
 	l := &Loop{
 		Observer: j.observer, Actor: j.executor, Log: j.log,
 		Desired:  func() plan.Desired { return j.desired },
-		OnAction: func(action plan.Action) { j.progress.step(action.String()) },
+		OnAction: func(action plan.Action) { j.watchdog.recordStep(action.String()) },
 	}
 	l.OnDecision = func(d plan.Decision) {
 		j.report(JobStatus{Waiting: describeWaits(d.Waiting), Refusals: d.Refusals})
-		j.progress.copied(l.State.Copied(d.Waiting))
+		j.watchdog.recordCopied(l.State.Copied(d.Waiting))
 	}
 	decision, err := l.Run(ctx)
 	if err == nil && len(decision.Refusals) > 0 {
@@ -87,43 +92,52 @@ func (j *job) converge(ctx context.Context) (plan.State, error) {
 	return l.State, err
 }
 
-// report replaces the job's status in one step.
+// report publishes the job's status. A failure to save it is only logged.
 func (j *job) report(status JobStatus) {
-	j.progress.step(status.Waiting)
-	const temporary = topology.JobStatusPath + ".new"
-	text, err := json.Marshal(status)
-	if err == nil {
-		err = errors.Join(os.WriteFile(temporary, text, 0o600), os.Rename(temporary, topology.JobStatusPath))
-	}
-	if err != nil {
-		j.log.Warn("can't save the job's status", "error", err)
+	j.watchdog.recordStep(status.Waiting)
+	if err := saveStatus(status); err != nil {
+		j.log.Warn("cannot save the job's status", "error", err)
 	}
 }
 
-// progress is a watchdog that fires when a job has made no progress for stallTimeout.
-type progress struct {
+// saveStatus replaces the job's status file atomically.
+func saveStatus(status JobStatus) error {
+	text, err := json.Marshal(status)
+	if err != nil {
+		return err
+	}
+	const temporary = topology.JobStatusPath + ".new"
+	if err := os.WriteFile(temporary, text, 0o600); err != nil {
+		return err
+	}
+	return os.Rename(temporary, topology.JobStatusPath)
+}
+
+// watchdog fires when a job has made no progress for stallTimeout.
+type watchdog struct {
 	timer *time.Timer
 	steps map[string]bool
 	count int64
 }
 
-func newProgress(stalled func()) *progress {
-	return &progress{timer: time.AfterFunc(stallTimeout, stalled), steps: map[string]bool{}}
+func newWatchdog(stalled func()) *watchdog {
+	return &watchdog{timer: time.AfterFunc(stallTimeout, stalled), steps: map[string]bool{}}
 }
 
-// step notes what is done or waited for. Only the first time is progress: a job may go in circles.
-func (p *progress) step(what string) {
-	if !p.steps[what] {
-		p.steps[what] = true
-		p.timer.Reset(stallTimeout)
+// recordStep records an action or a wait. Only its first occurrence counts as progress, because a job may
+// be going in circles.
+func (w *watchdog) recordStep(description string) {
+	if !w.steps[description] {
+		w.steps[description] = true
+		w.timer.Reset(stallTimeout)
 	}
 }
 
-// copied notes how far the replicas are that are being copied, or 0 if none was looked at. Any other number
-// than before is progress.
-func (p *progress) copied(count int64) {
-	if count != 0 && count != p.count {
-		p.count = count
-		p.timer.Reset(stallTimeout)
+// recordCopied records the result of [plan.State.CopyProgress], which is 0 if no replica is being copied.
+// Any change to a non-zero value counts as progress.
+func (w *watchdog) recordCopied(count int64) {
+	if count != 0 && count != w.count {
+		w.count = count
+		w.timer.Reset(stallTimeout)
 	}
 }

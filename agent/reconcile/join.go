@@ -15,33 +15,34 @@ import (
 	"warren/topology"
 )
 
-// join makes a node a member of its cluster that has its replicas and serves clients.
+// join makes a node a member of its cluster that has all its replicas and is serving clients.
 func (j *job) join(ctx context.Context) error {
-	var announcing sync.WaitGroup
-	defer announcing.Wait()
-	j.announceAddress(ctx, &announcing)
+	var announcements sync.WaitGroup
+	defer announcements.Wait()
+	j.announceAddress(ctx, &announcements)
 	state, err := j.converge(ctx)
 	if err != nil {
 		return err
 	}
-	j.takeLeaders(ctx, state)
-	for _, step := range []struct {
-		goal string
-		try  func(context.Context) error
-	}{
-		{"answers AMQP clients", j.checkAMQP},
-		{"presents its certificate", j.checkCertificates},
-		{"has the stack's administrator", j.administratorImport()},
-	} {
-		if err := j.retry(ctx, fmt.Sprintf("%s %s", j.desired.Self, step.goal), step.try); err != nil {
-			return err
-		}
+	j.reclaimLeaders(ctx, state)
+
+	if err := j.retry(ctx, fmt.Sprintf("%s answers AMQP clients", j.desired.Self), j.checkAMQP); err != nil {
+		return err
 	}
-	j.log.Info("the node is a member of its cluster, with its replicas", "node", j.desired.Self)
+	err = j.retry(ctx, fmt.Sprintf("%s presents its certificate", j.desired.Self), j.checkCertificates)
+	if err != nil {
+		return err
+	}
+	err = j.retry(ctx, fmt.Sprintf("%s has the stack's administrator", j.desired.Self), j.administratorImport())
+	if err != nil {
+		return err
+	}
+
+	j.log.Info("the node is a member of its cluster and has all its replicas", "node", j.desired.Self)
 	return nil
 }
 
-// retry tries to reach a goal until that succeeds or ctx ends. Only the first error is logged.
+// retry calls try until it succeeds or ctx is done. It only logs the first error.
 func (j *job) retry(ctx context.Context, goal string, try func(context.Context) error) error {
 	for first := true; ; first = false {
 		err := try(ctx)
@@ -58,14 +59,16 @@ func (j *job) retry(ctx context.Context, goal string, try func(context.Context) 
 	}
 }
 
-// announceAddress tells the nodes that serve at which address this node's host is. Their containers know
-// the address from when they were created, and are replaced only after this node is a member. But it
-// becomes one only with its replicas of streams. For these, the node of a stream's leader connects to this
-// one by its name. The calls go on in the background.
+// announceAddress sends the address of this node's host to all serving nodes. The calls continue in the
+// background.
+//
+// The other nodes' containers still have the address from when they were created, and are only replaced
+// after this node has joined. However, this node cannot finish joining without its stream replicas, and to
+// create those, each stream's leader connects to this node by name.
 func (j *job) announceAddress(ctx context.Context, calls *sync.WaitGroup) {
 	address, err := netip.ParseAddr(j.desired.Address)
 	if err != nil || !address.Is4() {
-		return // all nodes are on one host
+		return // All nodes are on one host.
 	}
 	self := j.desired.Self.Host()
 	for _, n := range j.observer.ObserveNodes(ctx).Nodes {
@@ -82,9 +85,9 @@ func (j *job) announceAddress(ctx context.Context, calls *sync.WaitGroup) {
 	}
 }
 
-// takeLeaders makes the node the leader of its share of the quorum queues. A leader that can't be transferred
-// stays where it is, which does no harm.
-func (j *job) takeLeaders(ctx context.Context, state plan.State) {
+// reclaimLeaders makes the node the leader of its share of the quorum queues. A failed transfer is
+// harmless, because the queue keeps its current leader.
+func (j *job) reclaimLeaders(ctx context.Context, state plan.State) {
 	for from, transfers := range plan.TakeLeaders(state, j.desired) {
 		j.log.Info("transferring queue leaders to this node", "queues", len(transfers), "from", from)
 		if err := j.executor.Transfer(ctx, transfers); err != nil {
@@ -93,54 +96,63 @@ func (j *job) takeLeaders(ctx context.Context, state plan.State) {
 	}
 }
 
-// checkAMQP fails unless the node answers an AMQP client. An open port does not prove that: a node with wrong
-// settings may accept connections and then close all of them.
+// checkAMQP returns an error unless the node responds to an AMQP client. An open port is not enough,
+// because a misconfigured node may accept connections and then close them all.
 func (j *job) checkAMQP(ctx context.Context) error {
 	if !j.rabbit.Greets(ctx, string(j.desired.Self), topology.AMQPPort) {
-		return errors.New("it closes their connections, and its log says why")
+		return errors.New("the node closes client connections; see its log for the reason")
 	}
 	return nil
 }
 
-// checkCertificates fails unless the node uses the certificates that this job has handed over, if there are
-// some: the one for clients, and the one for other nodes. A node that still uses an older one is told to read
-// them again, which keeps its connections open.
+// checkCertificates returns an error unless the node presents the client and inter-node certificates that
+// this job has installed, if any. If the node still presents an older certificate, it is asked to reload
+// its certificates, which does not close any connections.
 func (j *job) checkCertificates(ctx context.Context) error {
 	self := string(j.desired.Self)
 	for port, file := range map[int]string{
 		topology.AMQPTLSPort:      topology.CertificatePath,
 		topology.DistributionPort: topology.InterNodePath,
 	} {
-		switch shown, err := j.rabbit.Presents(ctx, self, port, file); {
-		case shown || errors.Is(err, fs.ErrNotExist):
-		case err != nil:
-			return err
-		default:
-			return errors.Join(errors.New("it has an older one, and is told to read its certificates again"),
-				j.rabbit.ForgetCertificates(ctx, self))
-		}
-	}
-	return nil
-}
-
-// administratorImport returns a function that creates the stack's administrator in the cluster, unless that
-// was done before. An import that failed halfway is repeated, whatever is there of it.
-func (j *job) administratorImport() func(context.Context) error {
-	self, begun := string(j.desired.Self), false
-	return func(ctx context.Context) error {
-		users, err := os.ReadFile(topology.DefinitionsPath)
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil // the cluster has its administrator from elsewhere
+		presented, err := j.rabbit.Presents(ctx, self, port, file)
+		if presented || errors.Is(err, fs.ErrNotExist) {
+			continue
 		}
 		if err != nil {
 			return err
 		}
-		if !begun {
-			if done, err := j.rabbit.HasUsers(ctx, self, users); done || err != nil {
+		if err := j.rabbit.ForgetCertificates(ctx, self); err != nil {
+			return fmt.Errorf("the node presents an older certificate, and cannot reload it: %w", err)
+		}
+		return errors.New("the node presents an older certificate, and has been asked to reload it")
+	}
+	return nil
+}
+
+// administratorImport returns a function that creates the stack's administrator, unless the cluster already
+// has it. Once an import has started, the function always repeats it, because a failed import may have been
+// applied in part.
+func (j *job) administratorImport() func(context.Context) error {
+	self := string(j.desired.Self)
+	started := false
+	return func(ctx context.Context) error {
+		users, err := os.ReadFile(topology.DefinitionsPath)
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil // This job was not given an administrator to create.
+		}
+		if err != nil {
+			return err
+		}
+		if !started {
+			done, err := j.rabbit.HasUsers(ctx, self, users)
+			if err != nil {
 				return err
 			}
+			if done {
+				return nil
+			}
 		}
-		begun = true
+		started = true
 		return j.rabbit.ImportUsers(ctx, self, users)
 	}
 }

@@ -11,67 +11,70 @@ import (
 )
 
 const (
-	// shortestPause is the time between two looks while there is nothing to do but wait, and after an action
-	// that failed.
+	// shortestPause is the minimum time between observations while the loop is waiting, and after a failed
+	// action.
 	shortestPause = 500 * time.Millisecond
-	// observeShare limits how much of the time is spent on looking: the longer a look takes, the longer the
-	// pause after it, up to longestPause.
-	observeShare = 2
-	// waitShare and longestPause make the pause grow while the same thing is waited for. Otherwise many agents
-	// that wait for the same node would slow it down.
-	waitShare    = 20
-	longestPause = 5 * time.Second
+	// observeTimeFactor limits the share of time spent observing. The pause is at least this many times as
+	// long as the last observation, up to longestPause.
+	observeTimeFactor = 2
+	// waitTimeDivisor makes the pause grow, up to longestPause, while the loop keeps waiting for the same
+	// conditions. Otherwise, many agents that are waiting for the same node would slow it down.
+	waitTimeDivisor = 20
+	longestPause    = 5 * time.Second
 )
 
-// pause is how long to wait between two looks, by how long a look takes and how long the same has been waited
-// for.
-func pause(looked, waited time.Duration) time.Duration {
-	return max(shortestPause, min(max(observeShare*looked, waited/waitShare), longestPause))
+// pause returns the time to wait before the next observation, given how long the last observation took and
+// how long the decision has been unchanged.
+func pause(observeTime, waitTime time.Duration) time.Duration {
+	return max(shortestPause, min(max(observeTimeFactor*observeTime, waitTime/waitTimeDivisor), longestPause))
 }
 
-// Observer looks at the cluster.
+// Observer reads the state of the cluster. observe.Observer implements it.
 type Observer interface {
 	Observe(ctx context.Context) plan.State
 	ObserveNodes(ctx context.Context) plan.State
-	Refresh(ctx context.Context, view plan.State, queue plan.QueueID) plan.State
+	Refresh(ctx context.Context, state plan.State, queue plan.QueueID) plan.State
 }
 
-// Actor acts.
+// Actor carries out actions. [Executor] implements it.
 type Actor interface {
-	Do(ctx context.Context, action plan.Action, view plan.State) error
+	Do(ctx context.Context, action plan.Action, state plan.State) error
 	Transfer(ctx context.Context, actions []plan.Action) error
 }
 
-// Loop brings about what is desired.
+// Loop is a control loop that brings a cluster to its desired state.
 type Loop struct {
 	Observer Observer
 	Actor    Actor
-	// Desired is asked before every decision: it may change with time.
+	// Desired is called before every decision, because the desired state can change over time.
 	Desired func() plan.Desired
 	// OnDecision, if not nil, is called with every decision.
 	OnDecision func(plan.Decision)
-	// OnAction, if not nil, is called with every action before it is done.
+	// OnAction, if not nil, is called with every action before it runs.
 	OnAction func(plan.Action)
 	Log      *slog.Logger
 
-	// State is what the last decision was about.
+	// State is the observed state on which the last decision was based.
 	State plan.State
 
-	// reported is the last decision that was logged, and since when it has been the same.
-	reported string
-	since    time.Time
-	// changed reports that the last action was not done because things had changed.
-	changed bool
+	// lastLogged is the text of the last decision, and unchangedSince is the time at which that text last
+	// changed.
+	lastLogged     string
+	unchangedSince time.Time
+	// retriedAfterSkip is true if the loop planned again immediately after skipping an action, and has not run
+	// an action since.
+	retriedAfterSkip bool
 }
 
-// Run looks, decides and acts until all is as desired, until an action of one of the last verbs is done, or
-// until something is refused and nothing else is left to do. Its error is that of ctx.
-func (l *Loop) Run(ctx context.Context, last ...plan.Verb) (plan.Decision, error) {
+// Run observes, plans and acts repeatedly. It returns when the desired state is reached, when an action
+// with one of the finalVerbs has succeeded, or when the planner refuses and has nothing else to do. It only
+// returns an error if ctx is done.
+func (l *Loop) Run(ctx context.Context, finalVerbs ...plan.Verb) (plan.Decision, error) {
 	for {
 		start := time.Now()
-		view, decision := l.decide(ctx)
-		l.State = view
-		looked := time.Since(start)
+		state, decision := l.decide(ctx)
+		l.State = state
+		observeTime := time.Since(start)
 		if err := context.Cause(ctx); err != nil {
 			return plan.Decision{}, err
 		}
@@ -79,40 +82,41 @@ func (l *Loop) Run(ctx context.Context, last ...plan.Verb) (plan.Decision, error
 		if decision.Done() || len(decision.Actions) == 0 && len(decision.Waiting) == 0 {
 			return decision, nil
 		}
-		progress, finished := l.execute(ctx, decision.Actions, view, last)
+		planNow, finished := l.execute(ctx, decision.Actions, state, finalVerbs)
 		if finished {
 			return decision, nil
 		}
-		if !progress {
-			rest := pause(looked, time.Since(l.since))
-			if l.Desired().Scope == plan.ScopeStop { // which the engine ends after a while
-				rest = shortestPause
+		if !planNow {
+			delay := pause(observeTime, time.Since(l.unchangedSince))
+			// The Docker engine kills a container that takes too long to stop.
+			if l.Desired().Scope == plan.ScopeStop {
+				delay = shortestPause
 			}
-			if err := wait.Sleep(ctx, rest); err != nil {
+			if err := wait.Sleep(ctx, delay); err != nil {
 				return decision, err
 			}
 		}
 	}
 }
 
-// decide looks and plans. A glance at the nodes is enough while something about them is waited for, and when
-// the whole stack goes.
+// decide observes the cluster and calls the planner. It skips the expensive observation of the queues while
+// it is only waiting for nodes, and when the stack is being destroyed.
 func (l *Loop) decide(ctx context.Context) (plan.State, plan.Decision) {
-	view := l.Observer.ObserveNodes(ctx)
+	state := l.Observer.ObserveNodes(ctx)
 	desired := l.Desired()
-	decision := plan.Plan(view, desired)
-	if desired.Destroy { // queues don't matter any more, and nodes that are gone take long to answer
-		return view, decision
+	decision := plan.Plan(state, desired)
+	if desired.Destroy { // The queues no longer matter, and requests to deleted nodes are slow to fail.
+		return state, decision
 	}
-	if len(decision.Actions) == 0 && len(decision.Refusals) == 0 && len(decision.Waiting) > 0 &&
-		!slices.ContainsFunc(decision.Waiting, needsQueues) {
-		return view, decision
+	onlyWaiting := len(decision.Actions) == 0 && len(decision.Refusals) == 0 && len(decision.Waiting) > 0
+	if onlyWaiting && !slices.ContainsFunc(decision.Waiting, needsQueues) {
+		return state, decision
 	}
-	view = l.Observer.Observe(ctx)
-	return view, plan.Plan(view, l.Desired())
+	state = l.Observer.Observe(ctx)
+	return state, plan.Plan(state, l.Desired())
 }
 
-// needsQueues reports whether a condition takes more than the state of the nodes.
+// needsQueues reports whether a condition depends on more than the state of the nodes.
 func needsQueues(c plan.Condition) bool {
 	switch c.Predicate {
 	case plan.Serves, plan.ClusterServes, plan.NotStopping, plan.DataKnown, plan.PeersSeeStopped:
@@ -122,58 +126,66 @@ func needsQueues(c plan.Condition) bool {
 	}
 }
 
-// execute does actions in order, each after a fresh look at what it needs. After one that is not right any
-// more or that fails, it goes on only with other queues. Progress tells whether to look again at once: there
-// were actions and all were done, or things have changed, though not twice in a row. Finished tells that one
-// of the last verbs was done.
+// execute runs actions in order, and checks the preconditions of each against a fresh observation. After an
+// action is skipped or fails, only the actions for other queues are run.
+//
+// The result planNow reports whether to plan again without a pause. That is the case if all actions
+// succeeded, or if an action was skipped because the cluster had changed, but not twice in a row. The
+// result finished reports whether an action with one of the finalVerbs has succeeded.
 func (l *Loop) execute(
-	ctx context.Context, actions []plan.Action, view plan.State, last []plan.Verb,
-) (progress, finished bool) {
+	ctx context.Context, actions []plan.Action, state plan.State, finalVerbs []plan.Verb,
+) (planNow, finished bool) {
 	if len(actions) == 0 {
 		return false, false
 	}
-	changed, failed := false, false
+	var skipped, failed bool
 	for len(actions) > 0 && ctx.Err() == nil {
-		n := transfers(actions)
+		n := countLeadingTransfers(actions)
 		if n > 1 {
-			view = l.Observer.Refresh(ctx, view, actions[0].Queue)
-			l.transfer(ctx, actions[:n], view)
+			state = l.Observer.Refresh(ctx, state, actions[0].Queue)
+			l.transfer(ctx, actions[:n], state)
 			actions = actions[n:]
 			continue
 		}
 		action := actions[0]
 		actions = actions[1:]
 		if len(action.Needs) > 0 {
-			view = l.Observer.Refresh(ctx, view, action.Queue)
+			state = l.Observer.Refresh(ctx, state, action.Queue)
 		}
-		if unmet := action.Unmet(view, l.Desired()); len(unmet) > 0 {
+		if unmet := action.Unmet(state, l.Desired()); len(unmet) > 0 {
 			l.Log.Info("action skipped: the cluster has changed", "action", action.String(),
 				"unmet", unmet[0].Predicate)
-			changed, actions = true, plan.AfterChange(unmet[0], actions)
+			skipped = true
+			actions = plan.AfterChange(unmet[0], actions)
 			continue
 		}
-		l.changed = false
+
+		l.retriedAfterSkip = false
 		l.Log.Info(action.String())
 		if l.OnAction != nil {
 			l.OnAction(action)
 		}
-		if err := l.Actor.Do(ctx, action, view); err != nil {
+		if err := l.Actor.Do(ctx, action, state); err != nil {
 			l.Log.Warn("action failed", "action", action.String(), "error", err)
-			failed, actions = failed || !action.BestEffort, plan.AfterFailure(action, actions)
+			if !action.BestEffort {
+				failed = true
+			}
+			actions = plan.AfterFailure(action, actions)
 			continue
 		}
-		for _, verb := range last {
-			if action.Verb == verb {
-				return true, true
-			}
+		if slices.Contains(finalVerbs, action.Verb) {
+			return true, true
 		}
 	}
-	l.changed = changed && !l.changed
-	return !failed && changed == l.changed && ctx.Err() == nil, false
+
+	skippedAgain := skipped && l.retriedAfterSkip
+	l.retriedAfterSkip = skipped && !skippedAgain
+	return !failed && !skippedAgain && ctx.Err() == nil, false
 }
 
-// transfers counts the transfers of leadership from one node that actions begin with.
-func transfers(actions []plan.Action) int {
+// countLeadingTransfers returns the number of consecutive leadership transfers from the same node at the
+// start of actions.
+func countLeadingTransfers(actions []plan.Action) int {
 	n := 0
 	for n < len(actions) && actions[n].Verb == plan.TransferLeadership && actions[n].Node == actions[0].Node {
 		n++
@@ -181,24 +193,25 @@ func transfers(actions []plan.Action) int {
 	return n
 }
 
-// transfer hands over leaders. What fails is done by Raft itself a little later, when the node drains.
-func (l *Loop) transfer(ctx context.Context, actions []plan.Action, view plan.State) {
-	var right []plan.Action
+// transfer runs several leadership transfers in one call. If a transfer fails, Raft elects a new leader
+// shortly afterwards, when the node drains.
+func (l *Loop) transfer(ctx context.Context, actions []plan.Action, state plan.State) {
+	var valid []plan.Action
 	for _, action := range actions {
-		if len(action.Unmet(view, l.Desired())) == 0 {
-			right = append(right, action)
+		if len(action.Unmet(state, l.Desired())) == 0 {
+			valid = append(valid, action)
 		}
 	}
-	l.Log.Info("transferring queue leaders to other nodes", "queues", len(right), "from", actions[0].Node)
-	if len(right) == 0 {
+	l.Log.Info("transferring queue leaders to other nodes", "queues", len(valid), "from", actions[0].Node)
+	if len(valid) == 0 {
 		return
 	}
-	if err := l.Actor.Transfer(ctx, right); err != nil {
+	if err := l.Actor.Transfer(ctx, valid); err != nil {
 		l.Log.Warn("could not transfer all queue leaders", "error", err)
 	}
 }
 
-// logDecision logs what is waited for and what is refused, when that changes.
+// logDecision calls OnDecision, and logs the decision's waits, refusals and notices if they have changed.
 func (l *Loop) logDecision(decision plan.Decision) {
 	if l.OnDecision != nil {
 		l.OnDecision(decision)
@@ -213,20 +226,21 @@ func (l *Loop) logDecision(decision plan.Decision) {
 	for _, notice := range decision.Notices {
 		text += "\nnotice: " + notice.Text()
 	}
-	if text != "" && text != l.reported {
+	if text != "" && text != l.lastLogged {
 		l.Log.Info(text)
 	}
-	if text != l.reported || l.since.IsZero() {
-		l.reported, l.since = text, time.Now()
+	if text != l.lastLogged || l.unchangedSince.IsZero() {
+		l.lastLogged = text
+		l.unchangedSince = time.Now()
 	}
 }
 
-// describeWaits says what is waited for.
+// describeWaits describes the first few conditions in a single line.
 func describeWaits(conditions []plan.Condition) string {
-	const shown = 3
+	const maxListed = 3
 	text := ""
 	for i, c := range conditions {
-		if i == shown {
+		if i == maxListed {
 			return text + ", and more"
 		}
 		if i > 0 {

@@ -17,22 +17,22 @@ import (
 
 const r1, r2, r3 = "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"
 
-// world is a cluster of three nodes on which actions take effect.
+// world is a fake cluster of three nodes that implements both Observer and Actor.
 type world struct {
-	view    plan.State
-	done    []plan.Verb
-	fail    map[plan.Verb]int
-	looks   int
-	glances int
-	// between changes the world before an action is looked at again.
-	between func(*plan.State)
+	state            plan.State
+	done             []plan.Verb
+	fail             map[plan.Verb]int
+	fullObservations int
+	nodeObservations int
+	// onRefresh, if not nil, changes the state just before an action's preconditions are checked.
+	onRefresh func(*plan.State)
 }
 
 func serving() *world {
 	w := &world{fail: map[plan.Verb]int{}}
-	w.view = plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true}
+	w.state = plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true}
 	for _, n := range []plan.NodeName{r1, r2, r3} {
-		w.view.Nodes = append(w.view.Nodes, plan.Node{
+		w.state.Nodes = append(w.state.Nodes, plan.Node{
 			Name: n, State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("id"),
 			Data: plan.Known(true),
 			Type: plan.Known(plan.DesiredNode{Type: "disc"}.Type),
@@ -42,26 +42,33 @@ func serving() *world {
 }
 
 func (w *world) node(name plan.NodeName) *plan.Node {
-	for i := range w.view.Nodes {
-		if w.view.Nodes[i].Name == name {
-			return &w.view.Nodes[i]
+	for i := range w.state.Nodes {
+		if w.state.Nodes[i].Name == name {
+			return &w.state.Nodes[i]
 		}
 	}
 	return nil
 }
 
-func (w *world) Observe(context.Context) plan.State      { w.looks++; return w.copy() }
-func (w *world) ObserveNodes(context.Context) plan.State { w.glances++; return w.copy() }
+func (w *world) Observe(context.Context) plan.State {
+	w.fullObservations++
+	return w.copy()
+}
+
+func (w *world) ObserveNodes(context.Context) plan.State {
+	w.nodeObservations++
+	return w.copy()
+}
 
 func (w *world) Refresh(context.Context, plan.State, plan.QueueID) plan.State {
-	if w.between != nil {
-		w.between(&w.view)
+	if w.onRefresh != nil {
+		w.onRefresh(&w.state)
 	}
 	return w.copy()
 }
 
 func (w *world) copy() plan.State {
-	v := w.view
+	v := w.state
 	v.Nodes = append([]plan.Node(nil), v.Nodes...)
 	return v
 }
@@ -70,7 +77,7 @@ func (w *world) Do(_ context.Context, action plan.Action, _ plan.State) error {
 	w.done = append(w.done, action.Verb)
 	if w.fail[action.Verb] > 0 {
 		w.fail[action.Verb]--
-		return errors.New("cut off")
+		return errors.New("interrupted")
 	}
 	n := w.node(action.Node)
 	switch action.Verb {
@@ -100,7 +107,7 @@ func (w *world) loop(d plan.Desired) *reconcile.Loop {
 	}, Log: slog.New(slog.DiscardHandler)}
 }
 
-func TestActionsAreDoneInOrderUntilTheLast(t *testing.T) {
+func TestActionsRunInOrderUntilFinalVerb(t *testing.T) {
 	w := serving()
 	_, err := w.loop(plan.Desired{Scope: plan.ScopeStop, Self: r1}).Run(t.Context(), plan.StopNode)
 	require.NoError(t, err)
@@ -115,11 +122,11 @@ func TestAnActionThatFailsIsPlannedAgain(t *testing.T) {
 	assert.Equal(t, []plan.Verb{plan.DrainNode, plan.DrainNode, plan.StopNode}, w.done)
 }
 
-func TestWhatIsNotRightAnyMoreIsNotDone(t *testing.T) {
+func TestActionWithUnmetPreconditionIsSkipped(t *testing.T) {
 	w := serving()
 	ctx, cancel := context.WithCancel(t.Context())
-	w.between = func(v *plan.State) {
-		v.Nodes[1].State = plan.Down // another node goes between the plan and the act
+	w.onRefresh = func(v *plan.State) {
+		v.Nodes[1].State = plan.Down // Another node goes down between planning and acting.
 		cancel()
 	}
 	_, err := w.loop(plan.Desired{Scope: plan.ScopeStop, Self: r1}).Run(ctx, plan.StopNode)
@@ -127,49 +134,50 @@ func TestWhatIsNotRightAnyMoreIsNotDone(t *testing.T) {
 	assert.Empty(t, w.done)
 }
 
-func TestWaitingForNodesTakesAGlanceOnly(t *testing.T) {
+func TestWaitingForNodesDoesNotObserveQueues(t *testing.T) {
 	w := serving()
 	w.node(r1).State = plan.Starting
 	ctx, cancel := context.WithCancel(t.Context())
 	l := w.loop(plan.Desired{Scope: plan.ScopeJoin, Self: r1})
-	told := 0
+	decisions := 0
 	l.OnDecision = func(d plan.Decision) {
 		assert.NotEmpty(t, d.Waiting)
-		if told++; told == 2 {
+		decisions++
+		if decisions == 2 {
 			cancel()
 		}
 	}
 	_, err := l.Run(ctx)
 	require.ErrorIs(t, err, context.Canceled)
-	assert.Zero(t, w.looks)
-	assert.Positive(t, w.glances)
+	assert.Zero(t, w.fullObservations)
+	assert.Positive(t, w.nodeObservations)
 }
 
-// TestWaitingLeavesPauses: every look asks all nodes, of which one is booting and needs the processor.
-func TestWaitingLeavesPauses(t *testing.T) {
+// Every observation queries all nodes, so a waiting loop must pause to leave CPU time for the booting node.
+func TestWaitingLoopPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := serving()
 		w.node(r1).State = plan.Starting
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		const most = 21 // every half second
+		const maxObservations = 21 // One observation every half second.
 		l := w.loop(plan.Desired{Scope: plan.ScopeJoin, Self: r1})
 		l.OnDecision = func(plan.Decision) {
-			if w.glances > most {
+			if w.nodeObservations > maxObservations {
 				cancel()
 			}
 		}
 		_, err := l.Run(ctx)
-		require.ErrorIs(t, err, context.DeadlineExceeded, "it looks without pauses")
-		assert.Greater(t, w.glances, most/2)
+		require.ErrorIs(t, err, context.DeadlineExceeded, "the loop observed too often")
+		assert.Greater(t, w.nodeObservations, maxObservations/2)
 	})
 }
 
 func TestARefusalEndsTheLoop(t *testing.T) {
 	w := serving()
-	w.view.Nodes = append(w.view.Nodes,
+	w.state.Nodes = append(w.state.Nodes,
 		plan.Node{Name: "rabbit@rabbit4", State: plan.Serving, Member: plan.Known(true)})
-	w.view.Queues = []plan.Queue{{
+	w.state.Queues = []plan.Queue{{
 		QueueID: plan.QueueID{VHost: "/", Name: "orders"}, Type: plan.Classic, Durable: true,
 		Group: plan.Group{Replicas: []plan.Replica{{Node: "rabbit@rabbit4", Online: plan.Known(true),
 			Voter: plan.Known(true)}}},

@@ -7,9 +7,9 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// A long wait takes a twentieth longer at most, and costs the fewer looks the longer it lasts.
+// The pause grows with the time already spent waiting, and extends a long wait by at most a twentieth.
 func TestPause(t *testing.T) {
-	for _, test := range []struct{ looked, waited, pause time.Duration }{
+	for _, test := range []struct{ observeTime, waitTime, pause time.Duration }{
 		{0, 0, shortestPause},
 		{0, 8 * time.Second, shortestPause},
 		{0, 40 * time.Second, 2 * time.Second},
@@ -17,6 +17,6 @@ func TestPause(t *testing.T) {
 		{time.Second, 0, 2 * time.Second},
 		{10 * time.Second, time.Hour, longestPause},
 	} {
-		assert.Equal(t, test.pause, pause(test.looked, test.waited))
+		assert.Equal(t, test.pause, pause(test.observeTime, test.waitTime))
 	}
 }

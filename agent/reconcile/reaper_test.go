@@ -9,11 +9,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAProcessThatSomebodyWaitsForIsNotReaped(t *testing.T) {
+func TestRegisteredProcessIsNotReaped(t *testing.T) {
 	var c Reaper
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", "exit 3")
 	require.NoError(t, c.Start(cmd))
-	require.Eventually(t, func() bool { return ended() == cmd.Process.Pid }, 10*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return peekExitedChild() == cmd.Process.Pid }, 10*time.Second,
+		time.Millisecond)
 	assert.False(t, c.reapOne())
 	err := c.Wait(cmd)
 	var exit *exec.ExitError
@@ -24,8 +25,9 @@ func TestAProcessThatSomebodyWaitsForIsNotReaped(t *testing.T) {
 func TestAnInheritedProcessIsReaped(t *testing.T) {
 	var c Reaper
 	cmd := exec.CommandContext(t.Context(), "true")
-	require.NoError(t, cmd.Start()) // nobody is known to wait for it
-	require.Eventually(t, func() bool { return ended() == cmd.Process.Pid }, 10*time.Second, time.Millisecond)
+	require.NoError(t, cmd.Start()) // The process is not registered with the reaper.
+	require.Eventually(t, func() bool { return peekExitedChild() == cmd.Process.Pid }, 10*time.Second,
+		time.Millisecond)
 	assert.True(t, c.reapOne())
 	assert.Error(t, cmd.Wait())
 }

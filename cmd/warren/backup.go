@@ -2,14 +2,12 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/docker/go-units"
@@ -58,34 +56,6 @@ func (f *archiveFlags) read(cmd *cobra.Command, name string, use func(*backup.Ar
 	}
 	defer archive.Close()
 	return use(archive)
-}
-
-// writeComplete writes a file, which gets its name only when it is complete and on the disk.
-func writeComplete(name string, write func(io.Writer) error) error {
-	if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() { // such as a pipe
-		file, err := os.OpenFile(name, os.O_WRONLY, 0)
-		if err != nil {
-			return err
-		}
-		return cmp.Or(write(file), file.Close())
-	}
-	file, err := os.OpenFile(name+partialSuffix, os.O_WRONLY|os.O_CREATE, 0o600)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	if syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == syscall.EWOULDBLOCK {
-		return fmt.Errorf("another command writes %s", name)
-	}
-	for _, step := range []func() error{
-		func() error { return file.Truncate(0) }, func() error { return write(file) }, file.Sync,
-		func() error { return os.Rename(file.Name(), name) },
-	} {
-		if err := step(); err != nil {
-			return errors.Join(err, os.Remove(file.Name()))
-		}
-	}
-	return nil
 }
 
 // confirm says something, and returns an error unless the operator agrees, or has done so by --yes.
@@ -268,7 +238,7 @@ func (o *options) save(cmd *cobra.Command, c *cluster.Cluster, name string, flag
 		err = write(out)
 		out = cmd.ErrOrStderr()
 	} else {
-		err = writeComplete(name, write)
+		err = backup.WriteFile(name, write)
 	}
 	if err != nil {
 		return fmt.Errorf("no archive was made: %w", err)

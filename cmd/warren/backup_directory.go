@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"warren/operate/backup"
 )
 
 // archiveDirectory is a directory with archives of a stack, which are named after the time of their backups.
@@ -18,8 +20,6 @@ type archiveDirectory struct{ path, stack string }
 const (
 	archiveTimeLayout = "20060102T150405Z"
 	archiveSuffix     = ".warren"
-	// partialSuffix ends the name of a file while it is being written.
-	partialSuffix = ".partial"
 )
 
 // isDirectory reports whether a name stands for a directory. With a slash at its end it always does, so that
@@ -36,7 +36,7 @@ func (d archiveDirectory) claim(owner string) error {
 	file := filepath.Join(d.path, "."+d.stack+".owner")
 	recorded, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		return writeComplete(file, func(w io.Writer) error {
+		return backup.WriteFile(file, func(w io.Writer) error {
 			_, err := io.WriteString(w, owner)
 			return err
 		})
@@ -94,7 +94,7 @@ func (d archiveDirectory) prune(written string, keep int, progress io.Writer) er
 	if err != nil {
 		return err
 	}
-	partial, err := d.files(partialSuffix)
+	partial, err := d.files(backup.PartialSuffix)
 	if err != nil {
 		return err
 	}

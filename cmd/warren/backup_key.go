@@ -158,7 +158,7 @@ func createKey(name string) (backup.Key, error) {
 	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 		return nil, err
 	}
-	err = writeComplete(name, func(to io.Writer) error {
+	err = backup.WriteFile(name, func(to io.Writer) error {
 		_, err := fmt.Fprintf(to, "# public key: %s\n%s\n", identity.Recipient(), identity)
 		return err
 	})

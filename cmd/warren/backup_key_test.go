@@ -58,7 +58,7 @@ func TestAnArchiveForAnotherKeyIsNotOverwritten(t *testing.T) {
 	t.Chdir(t.TempDir())
 	identity, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
-	require.NoError(t, writeComplete("archive", func(to io.Writer) error {
+	require.NoError(t, backup.WriteFile("archive", func(to io.Writer) error {
 		_, err := age.Encrypt(to, identity.Recipient())
 		return err
 	}))

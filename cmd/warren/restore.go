@@ -1,8 +1,6 @@
 package main
 
 import (
-	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -10,11 +8,11 @@ import (
 	"strings"
 	"time"
 
+	"filippo.io/age"
 	"github.com/spf13/cobra"
 
 	"warren/definitions/live"
 	"warren/infra/deploy"
-	"warren/internal/engine"
 	"warren/internal/plan"
 	"warren/internal/terminal"
 	"warren/operate/backup"
@@ -54,15 +52,7 @@ func newRestore(opts *options) *cobra.Command {
 				if len(flags.queues) > 0 {
 					return opts.restoreQueues(cmd, a, flags)
 				}
-				if cmd.Flags().Changed("stack") && opts.stack != a.Stack {
-					return fmt.Errorf("the archive is of stack %s, and is restored under that name", a.Stack)
-				}
-				if err := unpackProject(cmd, a, flags); err != nil {
-					return err
-				}
-				return withReserved(cmd, a.Stack, flags.lost, func(s *deploy.Stack) error {
-					return opts.restoreStack(cmd, s, a, nil)
-				})
+				return opts.restoreStack(cmd, a, flags)
 			})
 		},
 	}
@@ -131,79 +121,56 @@ func isArchive(name string) bool {
 	return backup.IsArchive(beginning)
 }
 
-// withReserved opens a stack whose files are there, and keeps other restores from it while it is used.
-func withReserved(cmd *cobra.Command, stack string, lost bool, use func(*deploy.Stack) error) error {
-	progress := cmd.ErrOrStderr()
-	s, err := deploy.Open(cmd.Context(), ".", stack,
-		deploy.Options{Lost: lost, Stdout: progress, Stderr: progress})
-	if err != nil {
-		return err
-	}
-	reserved, err := s.Reserve(cmd.Context())
-	if err != nil {
-		return err
-	}
-	defer reserved.Close()
-	return use(s)
+// openForRestore opens a stack of the project in the working directory. Pulumi's output goes to standard error,
+// because standard output is reserved for the report.
+func openForRestore(cmd *cobra.Command, stack string, lost bool) (*deploy.Stack, error) {
+	stderr := cmd.ErrOrStderr()
+	return deploy.Open(cmd.Context(), ".", stack, deploy.Options{Lost: lost, Stdout: stderr, Stderr: stderr})
 }
 
-// restoreStack restores a reserved stack in three steps: it fills the volumes, deploys the cluster, and puts
-// back the messages that were set aside. replace are the nodes whose volumes may be deleted.
-func (o *options) restoreStack(
-	cmd *cobra.Command, s *deploy.Stack, a *backup.Archive, replace []string,
-) error {
-	ctx, progress := cmd.Context(), cmd.ErrOrStderr()
-	fits := func(ctx context.Context, c *topology.Cluster, on engine.Group) error {
-		return a.Fits(ctx, c, on, progress)
+// restoreStack writes the project files that are missing, and restores the whole stack from the archive.
+func (o *options) restoreStack(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) error {
+	if cmd.Flags().Changed("stack") && o.stack != a.Stack {
+		return fmt.Errorf("the archive belongs to stack %s, and can only be restored under that name", a.Stack)
 	}
-	fill := func(
-		c *topology.Cluster, on engine.Group, newVolume func(topology.Node) error,
-	) (deploy.Filled, error) {
-		restoration, err := a.Restore(ctx, c, on, newVolume, progress)
-		if err != nil {
-			return deploy.Filled{}, err
-		}
-		state, err := json.Marshal(restoration)
-		return deploy.Filled{DeployBy: restoration.DeployBy(), Progress: state}, err
+	if err := unpackProject(cmd, a, flags); err != nil {
+		return err
 	}
-	state, err := s.Restore(ctx, deploy.Restoration{
-		ID: a.ID, Nodes: a.Nodes, Saved: a.StackFiles(), Fits: fits, Fill: fill, Replace: replace,
-	})
+
+	stack, err := openForRestore(cmd, a.Stack, flags.lost)
 	if err != nil {
 		return err
 	}
-	var restoration backup.Restoration
-	if err := json.Unmarshal(state, &restoration); err != nil {
-		return fmt.Errorf("read the progress of the restore: %w", err)
-	}
-	outputs, err := cluster.StackOutputs(ctx, ".", a.Stack, o.cluster)
+	target, err := stack.LockForRestore(cmd.Context())
 	if err != nil {
 		return err
 	}
-	c, err := cluster.Open(outputs)
-	if err != nil {
-		return err
+	defer target.Close()
+	return a.RestoreStack(cmd.Context(), target, o.restoreOptions(cmd))
+}
+
+func (o *options) restoreOptions(cmd *cobra.Command) backup.RestoreOptions {
+	return backup.RestoreOptions{
+		Component: o.cluster,
+		Printer:   restorePrinter{cmd: cmd, opts: o},
+		Progress:  cmd.ErrOrStderr(),
 	}
-	defer c.Close()
-	report, err := restoration.Release(ctx, c, func() error {
-		state, err := json.Marshal(restoration)
-		if err != nil {
-			return err
-		}
-		return s.SaveRestoreProgress(state)
-	}, progress)
-	if err != nil {
-		return fmt.Errorf("%w\nNo message is lost. Fix the cause, and run `warren restore` again", err)
-	}
-	reportErr := o.printReport(cmd.OutOrStdout(), report)
-	if !restoration.Finished() {
-		return fmt.Errorf("%w\nThe cluster is running. Make room for the waiting messages, and run "+
-			"`warren restore` again", reportErr)
-	}
-	if err := s.FinishRestore(); err != nil {
-		return err
-	}
-	return errors.Join(printAddresses(progress, outputs, a.Stack), reportErr)
+}
+
+// restorePrinter implements [backup.Printer]. Only the report goes to standard output.
+type restorePrinter struct {
+	cmd  *cobra.Command
+	opts *options
+}
+
+func (p restorePrinter) PrintManifest(m backup.Manifest) { printManifest(p.cmd.ErrOrStderr(), m) }
+
+func (p restorePrinter) PrintReport(r backup.Report) error {
+	return p.opts.printReport(p.cmd.OutOrStdout(), r)
+}
+
+func (p restorePrinter) PrintAddresses(stack string, outputs topology.Outputs) error {
+	return printAddresses(p.cmd.ErrOrStderr(), outputs, stack)
 }
 
 func (o *options) restoreQueues(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) error {
@@ -270,18 +237,7 @@ func newRecover(opts *options) *cobra.Command {
 			"names of the lost ones.",
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if opts.outputs != "" {
-				return errors.New("recover deploys, so it needs the project and takes no --outputs")
-			}
-			return withReserved(cmd, opts.stack, true, func(s *deploy.Stack) error {
-				if err := s.CheckRestored(); err != nil {
-					return err
-				}
-				return opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, args []string) error {
-					name := append(args, c.Stack()+time.Now().UTC().Format("-20060102T150405.warren"))[0]
-					return opts.recover(cmd, s, c, name, flags)
-				})(cmd, args)
-			})
+			return opts.recoverStack(cmd, args, &flags)
 		},
 	}
 	flags.register(cmd)
@@ -289,43 +245,55 @@ func newRecover(opts *options) *cobra.Command {
 	return cmd
 }
 
-func (o *options) recover(
-	cmd *cobra.Command, s *deploy.Stack, c *cluster.Cluster, name string, flags archiveFlags,
-) error {
-	if _, err := os.Stat(name); err == nil || name == "-" {
-		return fmt.Errorf("%s exists or is no file: name a new one", name)
+// recoverStack runs `warren recover`. args contains the name of the archive, if one was given.
+func (o *options) recoverStack(cmd *cobra.Command, args []string, flags *archiveFlags) error {
+	if o.outputs != "" {
+		return errors.New("recover deploys the stack, so it must run in the project and does not accept --outputs")
 	}
-	ctx, how := cmd.Context(), o.archiveOptions(cmd, flags.yes)
-	survivors, err := backup.FindSurvivors(ctx, c)
+
+	ctx := cmd.Context()
+	stack, err := openForRestore(cmd, o.stack, true)
 	if err != nil {
 		return err
 	}
-	how.Key = func(current backup.Key) (backup.Key, error) {
+	target, err := stack.LockForRestore(ctx)
+	if err != nil {
+		return err
+	}
+	defer target.Close()
+	if err := stack.CheckRestored(); err != nil {
+		return err
+	}
+	c, err := o.open(ctx)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+
+	name := c.Stack() + time.Now().UTC().Format("-20060102T150405.warren")
+	if len(args) > 0 {
+		name = args[0]
+	}
+	if _, err := os.Stat(name); err == nil || name == "-" {
+		return fmt.Errorf("cannot save the archive as %s: specify a file that does not exist yet", name)
+	}
+
+	saveOptions := o.archiveOptions(cmd, flags.yes)
+	saveOptions.Key = func(current backup.Key) (backup.Key, error) {
 		return flags.recoveryKey(cmd.ErrOrStderr(), current, name)
 	}
-	ask := func(a *backup.Archive) error {
-		cmd.PrintErrf("What is left is saved in %s.\n", name)
-		printManifest(cmd.ErrOrStderr(), a.Manifest)
-		return how.Confirm(fmt.Sprintf("These nodes count as lost, and must never run again: %s.\nNext, the "+
-			"stack's containers and volumes are replaced by the archive.\nIf that is interrupted, continue with "+
-			"`warren restore %s --key %s`.", strings.Join(survivors.Lost, ", "), name, flags.keyFile()))
-	}
-	err = writeComplete(name, func(to io.Writer) error { return survivors.Save(ctx, to, how) })
-	if err == nil {
-		err = flags.read(cmd, name, func(a *backup.Archive) error {
-			if err := ask(a); err != nil {
-				return err
-			}
-			return o.restoreStack(cmd, s, a, survivors.Seen)
-		})
-	}
-	switch {
-	case err == nil || errors.Is(err, backup.ErrUnaccounted) && s.CheckRestored() == nil:
-		return err // The new cluster has replaced the stopped nodes.
-	case s.CheckRestored() != nil:
-		return fmt.Errorf("%w\nNothing more is lost. To continue, run `warren restore %s --key %s`", err, name,
-			flags.keyFile())
-	}
-	cmd.PrintErrln("Starting the nodes that were stopped.")
-	return errors.Join(err, survivors.Resume(ctx))
+	return backup.Recover(ctx, c, target, backup.RecoverOptions{
+		ArchivePath: name,
+		KeyFile:     recoveryKeyFile{flags},
+		Save:        saveOptions,
+		Restore:     o.restoreOptions(cmd),
+	})
 }
+
+// recoveryKeyFile implements [backup.KeyFile]. It reads the flags on each call, because recoveryKey may point them
+// at a new key file.
+type recoveryKeyFile struct{ flags *archiveFlags }
+
+func (k recoveryKeyFile) Path() string { return k.flags.keyFile() }
+
+func (k recoveryKeyFile) Identities() ([]age.Identity, error) { return k.flags.identities() }

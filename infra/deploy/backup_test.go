@@ -28,7 +28,7 @@ func TestARestoredStateCannotNameAPlugin(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, []any{map[string]any{
 		"type": "pulumi:providers:pulumi", "urn": "urn:pulumi:prod::q::pulumi:providers:pulumi::default",
-	}}, st.identity())
+	}}, st.identityResources())
 }
 
 func TestARestoreDeletesOnlyWhatItMay(t *testing.T) {
@@ -38,9 +38,9 @@ func TestARestoreDeletesOnlyWhatItMay(t *testing.T) {
 		resumes, delete bool
 	}{
 		"a cluster's":                {volume: nodeVolume{node: "a"}, resumes: true},
-		"that of a killed restore":   {volume: nodeVolume{node: "a", archive: "x"}, resumes: true, delete: true},
-		"that of an earlier restore": {volume: nodeVolume{node: "a", archive: "x"}},
-		"a restored cluster elsewhere": {volume: nodeVolume{node: "a", archive: "x", deployed: true},
+		"that of a killed restore":   {volume: nodeVolume{node: "a", archiveID: "x"}, resumes: true, delete: true},
+		"that of an earlier restore": {volume: nodeVolume{node: "a", archiveID: "x"}},
+		"a restored cluster elsewhere": {volume: nodeVolume{node: "a", archiveID: "x", deployed: true},
 			resumes: true},
 		"one that was saved":     {volume: nodeVolume{node: "a"}, replace: []string{"a"}, delete: true},
 		"one that has come back": {volume: nodeVolume{node: "b"}, replace: []string{"a"}},

@@ -9,14 +9,16 @@ import (
 
 func TestVolumesThatWereFilledLongAgoAreFilledAgain(t *testing.T) {
 	now := time.Now()
-	r := Restoration{ID: "A", Nodes: []string{"rabbit1"}}
-	note := restoreNote{Archive: "A", Filled: Filled{DeployBy: now}}
-	filled := []nodeVolume{{node: "rabbit1", archive: "A"}}
-	deployed := []nodeVolume{{node: "rabbit1", archive: "A", deployed: true}}
+	nodes := []string{"rabbit1"}
+	record := restoreRecord{Archive: "A", DeployBy: now}
+	filled := []nodeVolume{{node: "rabbit1", archiveID: "A"}}
+	deployed := []nodeVolume{{node: "rabbit1", archiveID: "A", deployed: true}}
+	before := now.Add(-time.Second)
+	after := now.Add(time.Second)
 
-	assert.True(t, note.canDeploy(r, filled, now.Add(-time.Second)))
-	assert.False(t, note.canDeploy(r, filled, now.Add(time.Second)), "messages could expire during the boot")
-	assert.True(t, note.canDeploy(r, deployed, now.Add(time.Second)), "the volumes can have new messages")
-	assert.False(t, note.canDeploy(r, nil, now.Add(-time.Second)), "a volume is missing")
-	assert.False(t, restoreNote{Archive: "B"}.canDeploy(r, deployed, now), "another archive")
+	assert.True(t, record.canDeploy("A", nodes, filled, before))
+	assert.False(t, record.canDeploy("A", nodes, filled, after), "messages could expire while the nodes boot")
+	assert.True(t, record.canDeploy("A", nodes, deployed, after), "deployed volumes may contain new messages")
+	assert.False(t, record.canDeploy("A", nodes, nil, before), "a volume is missing")
+	assert.False(t, restoreRecord{Archive: "B"}.canDeploy("A", nodes, deployed, now), "the archive is different")
 }

@@ -8,9 +8,12 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"path"
 	"slices"
+	"strings"
 
+	"filippo.io/age"
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
@@ -21,6 +24,94 @@ import (
 	"warren/operate/cluster"
 	"warren/topology"
 )
+
+// KeyFile is the file with the private key that decrypts the archive of a recovery. The file may be chosen or
+// created while the archive is written.
+type KeyFile interface {
+	// Path returns the name of the file.
+	Path() string
+	// Identities returns the private keys in the file.
+	Identities() ([]age.Identity, error)
+}
+
+// RecoverOptions configures [Recover].
+type RecoverOptions struct {
+	// ArchivePath is the file in which the surviving nodes are saved.
+	ArchivePath string
+	// KeyFile decrypts that archive.
+	KeyFile KeyFile
+	// Save configures how the archive is written.
+	Save Options
+	// Restore configures how the archive is restored.
+	Restore RestoreOptions
+}
+
+// restoreCommand returns the command line that continues an interrupted recovery.
+func (o RecoverOptions) restoreCommand() string {
+	return fmt.Sprintf("warren restore %s --key %s", o.ArchivePath, o.KeyFile.Path())
+}
+
+// Recover rebuilds a cluster that has permanently lost half of its nodes or more. It saves the surviving nodes in
+// an archive, asks for confirmation, and restores the stack from that archive. If it fails before the restore has
+// changed anything, it restarts the nodes that it stopped.
+func Recover(ctx context.Context, c *cluster.Cluster, target Target, o RecoverOptions) error {
+	nodes, err := FindSurvivors(ctx, c)
+	if err != nil {
+		return err
+	}
+
+	err = nodes.saveAndRestore(ctx, target, o)
+	switch {
+	case err == nil:
+		return nil
+	case target.InProgress():
+		return fmt.Errorf("%w\nNothing more is lost. To continue, run `%s`", err, o.restoreCommand())
+	case errors.Is(err, ErrUnaccounted):
+		return err // The new cluster has replaced the stopped nodes.
+	}
+	fmt.Fprintf(o.Restore.Progress, "Starting the nodes that were stopped.\n")
+	return errors.Join(err, nodes.Resume(ctx))
+}
+
+// saveAndRestore performs the steps of a recovery.
+func (r *Survivors) saveAndRestore(ctx context.Context, target Target, o RecoverOptions) error {
+	// Step 1: stop the surviving nodes and save them.
+	err := WriteFile(o.ArchivePath, func(to io.Writer) error { return r.Save(ctx, to, o.Save) })
+	if err != nil {
+		return err
+	}
+
+	// Step 2: verify that the archive can be read back.
+	identities, err := o.KeyFile.Identities()
+	if err != nil {
+		return err
+	}
+	file, err := os.Open(o.ArchivePath)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	fmt.Fprintf(o.Restore.Progress, "Verifying the archive.\n")
+	archive, err := Open(ctx, file, identities...)
+	if err != nil {
+		return fmt.Errorf("%s: %w", o.ArchivePath, err)
+	}
+	defer archive.Close()
+
+	// Step 3: show what may be lost, and ask for confirmation.
+	fmt.Fprintf(o.Restore.Progress, "The surviving data is saved in %s.\n", o.ArchivePath)
+	o.Restore.Printer.PrintManifest(archive.Manifest)
+	question := fmt.Sprintf("These nodes are considered lost, and must never run again: %s.\n"+
+		"Next, the stack's containers and volumes will be replaced with the contents of the archive.\n"+
+		"If that is interrupted, continue with `%s`.", strings.Join(r.Lost, ", "), o.restoreCommand())
+	if err := o.Save.Confirm(question); err != nil {
+		return err
+	}
+
+	// Step 4: restore the stack, replacing the volumes of all reachable nodes.
+	o.Restore.replace = r.Seen
+	return archive.RestoreStack(ctx, target, o.Restore)
+}
 
 // Survivors are the remaining nodes of a cluster that has lost half of its nodes or more.
 type Survivors struct {

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -63,10 +64,20 @@ func (r *Restoration) Finished() bool {
 	return !slices.ContainsFunc(r.Holds, func(h hold) bool { return !h.Done })
 }
 
-// Release puts the held messages back into the deployed cluster, as if they had been in their queues all
-// along, and returns the final report. It calls save whenever r must be stored. It can be called again.
+// save stores the checkpoint in the target.
+func (r *Restoration) save(target Target) error {
+	encoded, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	return target.SaveCheckpoint(encoded)
+}
+
+// releaseAll moves the held messages back to their queues in the deployed cluster, as if they had been there all
+// along, and returns the final report. It stores its progress in the target, and can be called again after an
+// interruption.
 func (r *Restoration) Release(
-	ctx context.Context, c *cluster.Cluster, save func() error, progress io.Writer,
+	ctx context.Context, c *cluster.Cluster, target Target, progress io.Writer,
 ) (Report, error) {
 	if r.Deployed.IsZero() {
 		r.Deployed = time.Now()
@@ -91,13 +102,13 @@ func (r *Restoration) Release(
 		if h.Done {
 			continue
 		}
-		kept[h.QueueID], err = r.release(ctx, broker, h, save, progress)
+		kept[h.QueueID], err = r.release(ctx, broker, h, target, progress)
 		if err != nil {
 			err = fmt.Errorf("put back the messages of %s: %w", names([]plan.QueueID{h.QueueID}, 1), err)
-			return Report{}, errors.Join(err, save())
+			return Report{}, errors.Join(err, r.save(target))
 		}
 	}
-	if err := save(); err != nil {
+	if err := r.save(target); err != nil {
 		return Report{}, err
 	}
 	if r.Finished() && len(r.Holds) > 0 {
@@ -110,7 +121,7 @@ func (r *Restoration) Release(
 
 // release empties one holding queue. If some messages must stay there, it returns why.
 func (r *Restoration) release(
-	ctx context.Context, broker *messages.Broker, h *hold, save func() error, progress io.Writer,
+	ctx context.Context, broker *messages.Broker, h *hold, target Target, progress io.Writer,
 ) (string, error) {
 	count := r.Report.count(h.QueueID)
 	waiting, err := awaitReady(ctx, broker, h.Holding)
@@ -125,10 +136,10 @@ func (r *Restoration) release(
 		count.Earlier += max(0, count.Waiting-waiting)
 	}
 	count.Waiting, h.Started = waiting, true
-	if err := save(); err != nil {
+	if err := r.save(target); err != nil {
 		return "", err
 	}
-	target, err := broker.Describe(ctx, rabbitmq.QueueName(h.QueueID))
+	queue, err := broker.Describe(ctx, rabbitmq.QueueName(h.QueueID))
 	if errors.Is(err, messages.ErrNoQueue) {
 		return "the queue does not exist", nil
 	}
@@ -136,7 +147,7 @@ func (r *Restoration) release(
 		return "", err
 	}
 	fmt.Fprintf(progress, "Putting back %s of %q.\n", topology.Plural(waiting, "message"), h.Name)
-	result, err := resume(ctx, broker, h.Holding, broker, target, progress)
+	result, err := resume(ctx, broker, h.Holding, broker, queue, progress)
 	count.add(result)
 	if err != nil {
 		return "", err

@@ -55,12 +55,10 @@ func (m Manifest) assignment(all sandboxes, horizon time.Time) assignment {
 	return a
 }
 
-// Restore fills the volumes of a cluster that is not deployed yet, so that its first deployment recreates the
-// archive's cluster. newVolume creates the empty volume of a node. Nodes that get none join later. After the
-// deployment, [Restoration.Release] completes the restore.
-func (a *Archive) Restore(
-	ctx context.Context, c *topology.Cluster, engines engine.Group, newVolume func(topology.Node) error,
-	progress io.Writer,
+// fillVolumes creates and fills the volumes of a cluster that is not deployed yet, so that its first deployment
+// recreates the archive's cluster. Nodes that get no volume here join the cluster later.
+func (a *Archive) fillVolumes(
+	ctx context.Context, c *topology.Cluster, engines engine.Group, target Target, progress io.Writer,
 ) (r *Restoration, err error) {
 	if err := a.checkClusterDiskSpace(ctx, c, engines); err != nil {
 		return nil, err
@@ -73,7 +71,7 @@ func (a *Archive) Restore(
 	defer all.close(&err)
 	open := func(name string) (*sandbox, error) {
 		node := nodes[name]
-		if err := newVolume(node); err != nil {
+		if err := target.CreateVolume(ctx, node); err != nil {
 			return nil, err
 		}
 		s, err := newSandbox(ctx, engines.On(node.Host), c.Image, c.MemoryLimit.Bytes(), name,

@@ -1,0 +1,516 @@
+package deploy
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/moby/moby/client"
+	"github.com/pulumi/pulumi/sdk/v3/go/common/resource"
+
+	"warren/infra/preflight"
+	"warren/internal/datadir"
+	"warren/internal/engine"
+	"warren/internal/project"
+	"warren/topology"
+	"warren/topology/stackconfig"
+)
+
+// RestoreTarget is a stack that is locked for a restore or a recovery. Its methods are the steps that involve
+// Pulumi or the stack's volumes. It implements the interface Target of package operate/backup, which defines
+// the order of the steps.
+type RestoreTarget struct {
+	stack *Stack
+	// lock is the stack's working directory, which is locked with flock.
+	lock *os.File
+
+	// Connect sets these fields.
+	cluster *topology.Cluster
+	engines engine.Group
+
+	// IsFilled sets these fields. resuming reports whether an earlier run left the record.
+	volumes  []nodeVolume
+	record   restoreRecord
+	resuming bool
+
+	// Prepare sets these fields. recovering reports whether the caller named nodes to replace.
+	archiveID  string
+	savedState state
+	secrets    map[string]string
+	recovering bool
+}
+
+// LockForRestore locks the stack against other restores until the result is closed. It fails if a restore or a
+// deployment is running, or if a host is unreachable.
+func (s *Stack) LockForRestore(ctx context.Context) (*RestoreTarget, error) {
+	if err := s.prepareFiles(); err != nil {
+		return nil, err
+	}
+	if err := s.checkContext(); err != nil {
+		return nil, err
+	}
+	if err := s.checkHosts(ctx); err != nil {
+		return nil, err
+	}
+	if err := s.unlock(ctx); err != nil {
+		return nil, err
+	}
+
+	lock, err := os.Open(s.copies)
+	if err != nil {
+		return nil, err
+	}
+	err = syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+	if errors.Is(err, syscall.EWOULDBLOCK) {
+		return nil, errors.Join(fmt.Errorf("another restore or recovery of stack %s is running", s.name),
+			lock.Close())
+	}
+	return &RestoreTarget{stack: s, lock: lock}, nil
+}
+
+// Close releases the lock.
+func (t *RestoreTarget) Close() error { return t.lock.Close() }
+
+// Connect provides the stack's images and connects to its Docker engines. It returns the cluster that the
+// stack's settings describe. The caller must close the engines, but not before Commit or Rollback has returned.
+func (t *RestoreTarget) Connect(ctx context.Context) (*topology.Cluster, engine.Group, error) {
+	s := t.stack
+	if err := s.Images(ctx); err != nil {
+		return nil, nil, err
+	}
+
+	config, problems := stackconfig.Decode(s.settings.own())
+	if s.settings.installed {
+		config = stackconfig.ForProduction(config)
+	}
+	cluster, err := stackconfig.New(s.name, config, problems...)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	dockerSetting := func(name string) string { return s.settings.values["docker:"+name] }
+	engines, err := engine.ConnectAll(cluster, dockerSetting)
+	if err != nil {
+		return nil, nil, err
+	}
+	t.cluster = cluster
+	t.engines = engines
+	return cluster, engines, nil
+}
+
+// IsFilled reports whether an earlier run filled the volumes of these nodes from the same archive, and the
+// volumes can still be deployed.
+func (t *RestoreTarget) IsFilled(ctx context.Context, archiveID string, nodes []string) (bool, error) {
+	var err error
+	t.volumes, err = t.stack.nodeVolumes(ctx, t.engines)
+	if err != nil {
+		return false, err
+	}
+	t.record, t.resuming = t.stack.readRestoreRecord()
+	return t.record.canDeploy(archiveID, nodes, t.volumes, time.Now()), nil
+}
+
+// Prepare loads the files that [Stack.Save] added to the archive. It returns an error if the stack has data that
+// a restore would destroy, other than the data of the nodes in replace. It changes nothing.
+func (t *RestoreTarget) Prepare(
+	ctx context.Context, archiveID string, stackFiles map[string][]byte, replace []string,
+) error {
+	t.archiveID = archiveID
+	t.recovering = len(replace) > 0
+	t.record = restoreRecord{Replace: append(t.record.Replace, replace...)}
+
+	var err error
+	t.savedState, err = parseState(stackFiles[savedState])
+	if err != nil {
+		return err
+	}
+	t.secrets, err = t.stack.savedSecrets(stackFiles)
+	if err != nil {
+		return err
+	}
+	return t.stack.checkEmpty(ctx, t.volumes, t.record.Replace, t.resuming)
+}
+
+// Clear records that a restore has started, and removes the stack's containers and volumes. It changes nothing
+// if the new data directories cannot be created.
+func (t *RestoreTarget) Clear(ctx context.Context) error {
+	if err := checkDirectories(ctx, t.cluster, t.engines); err != nil {
+		return err
+	}
+	if err := t.stack.writeRestoreRecord(t.record); err != nil {
+		return err
+	}
+	if err := t.stack.removeFromEngines(ctx, t.engines, t.cluster.Image); err != nil {
+		return err
+	}
+	// The old volumes are gone, so a later run must not assume that it may delete those of the same nodes.
+	return t.stack.writeRestoreRecord(restoreRecord{})
+}
+
+// CreateVolume creates the empty volume of a node, and its data directory if it has one.
+func (t *RestoreTarget) CreateVolume(ctx context.Context, node topology.Node) error {
+	docker := t.engines.On(node.Host)
+	owner := t.savedState.last().Owner
+	volume := t.cluster.VolumeName(node)
+	_, err := docker.VolumeCreate(ctx, client.VolumeCreateOptions{
+		Name: volume,
+		Labels: map[string]string{
+			topology.LabelStack:   t.stack.name,
+			topology.LabelOwner:   owner,
+			topology.LabelRole:    topology.RoleNode,
+			topology.LabelNode:    node.Name,
+			topology.LabelArchive: t.archiveID,
+		},
+	})
+	if err != nil {
+		return err
+	}
+
+	directory := t.cluster.DataDirectoryOf(node)
+	if directory == "" {
+		return nil
+	}
+	host := datadir.Host{Docker: docker, Image: t.cluster.Image, Owner: owner}
+	request := datadir.Request{Volume: volume, Directory: directory}
+	return host.Place(ctx, request, func(text string) { t.stack.printf("%s\n", text) })
+}
+
+// Rollback removes the volumes after filling them has failed. It runs even if ctx is canceled.
+func (t *RestoreTarget) Rollback(ctx context.Context) error {
+	if err := t.stack.removeFromEngines(context.WithoutCancel(ctx), t.engines, t.cluster.Image); err != nil {
+		return err
+	}
+	if t.recovering || t.resuming {
+		return nil
+	}
+	// The stack is now as it was before the restore, so there is nothing to resume.
+	return os.Remove(t.stack.restoreRecordFile())
+}
+
+// Commit imports the archive's secrets and CA into a new Pulumi state, and records that the volumes are filled.
+// If no node has been deployed on them by deployBy, the next run fills them again. checkpoint must be JSON.
+func (t *RestoreTarget) Commit(ctx context.Context, deployBy time.Time, checkpoint []byte) error {
+	if err := t.stack.importIdentity(ctx, t.savedState, t.secrets); err != nil {
+		return err
+	}
+	return t.stack.writeRestoreRecord(
+		restoreRecord{Archive: t.archiveID, DeployBy: deployBy, Checkpoint: checkpoint})
+}
+
+// Deploy deploys the cluster without asking for confirmation, and returns the most recently stored checkpoint.
+func (t *RestoreTarget) Deploy(ctx context.Context) (checkpoint []byte, err error) {
+	t.stack.opts.Yes = true
+	if err := t.stack.up(ctx); err != nil {
+		return nil, err
+	}
+	record, _ := t.stack.readRestoreRecord() // Commit wrote it, in this run or an earlier one.
+	return record.Checkpoint, nil
+}
+
+// SaveCheckpoint replaces the stored checkpoint.
+func (t *RestoreTarget) SaveCheckpoint(checkpoint []byte) error {
+	record, found := t.stack.readRestoreRecord()
+	if !found {
+		return fmt.Errorf("%s was removed during the restore", t.stack.restoreRecordFile())
+	}
+	record.Checkpoint = checkpoint
+	return t.stack.writeRestoreRecord(record)
+}
+
+// Finish records that the restore is complete, so that the stack can be deployed and backed up again.
+func (t *RestoreTarget) Finish() error { return os.Remove(t.stack.restoreRecordFile()) }
+
+// InProgress reports whether a restore has started and is not finished.
+func (t *RestoreTarget) InProgress() bool {
+	_, found := t.stack.readRestoreRecord()
+	return found
+}
+
+// CheckRestored returns an error while a restore of the stack is unfinished.
+func (s *Stack) CheckRestored() error {
+	if _, found := s.readRestoreRecord(); !found {
+		return nil
+	}
+	return fmt.Errorf("a restore of stack %s is not finished: run `warren restore` again with the same archive. "+
+		"To abandon the restore, remove %s", s.name, s.restoreRecordFile())
+}
+
+// restoreRecord is the content of a file in the project that exists until a restore is finished.
+type restoreRecord struct {
+	// Replace lists the nodes whose volumes the restore is deleting.
+	Replace []string `json:"replace,omitempty"`
+	// Archive is the ID of the archive. It and the following fields are set once the volumes are filled.
+	Archive string `json:"archive,omitempty"`
+	// DeployBy is the time after which the volumes are filled again, unless a node has been deployed on them.
+	DeployBy time.Time `json:"deployBy"`
+	// Checkpoint is the state that package operate/backup needs after the deployment.
+	Checkpoint json.RawMessage `json:"progress,omitempty"`
+}
+
+// canDeploy reports whether the volumes of the nodes were filled from the archive and are still usable.
+func (r restoreRecord) canDeploy(archiveID string, nodes []string, volumes []nodeVolume, now time.Time) bool {
+	if r.Archive != archiveID {
+		return false
+	}
+	for _, node := range nodes {
+		isFilled := func(v nodeVolume) bool { return v.node == node && v.archiveID == archiveID }
+		if !slices.ContainsFunc(volumes, isFilled) {
+			return false
+		}
+	}
+	deployed := slices.ContainsFunc(volumes, func(v nodeVolume) bool { return v.deployed })
+	return deployed || now.Before(r.DeployBy)
+}
+
+func (s *Stack) restoreRecordFile() string { return filepath.Join(s.copies, "restore.json") }
+
+func (s *Stack) readRestoreRecord() (record restoreRecord, found bool) {
+	text, err := os.ReadFile(s.restoreRecordFile())
+	if err != nil {
+		return record, false
+	}
+	err = json.Unmarshal(text, &record)
+	return record, err == nil
+}
+
+func (s *Stack) writeRestoreRecord(record restoreRecord) error {
+	text, err := json.Marshal(record)
+	if err != nil {
+		return err
+	}
+	return writeWhole(s.restoreRecordFile(), text)
+}
+
+// checkHosts returns an error unless all hosts in the stack file are reachable.
+func (s *Stack) checkHosts(ctx context.Context) error {
+	_, unreachable, err := s.reachableHosts(ctx)
+	if len(unreachable) > 0 {
+		return fmt.Errorf("host %s does not answer. If it is lost, enter another machine under the same name in "+
+			"warren:hosts in %s", strings.Join(unreachable, " and host "), project.StackFile(s.name))
+	}
+	return err
+}
+
+// nodeVolume describes the volume of a node.
+type nodeVolume struct {
+	node string
+	// engine is the address of the Docker engine that has the volume.
+	engine string
+	// archiveID identifies the archive that the volume was restored from. It is empty otherwise.
+	archiveID string
+	// deployed reports whether the engine has any node containers of the stack.
+	deployed bool
+}
+
+// nodeVolumes lists the volumes of the stack's nodes on the engines.
+func (s *Stack) nodeVolumes(ctx context.Context, engines engine.Group) ([]nodeVolume, error) {
+	var result []nodeVolume
+	filter := engine.Labeled(topology.StackLabel(s.name), topology.RoleLabel(topology.RoleNode))
+	for _, docker := range engines {
+		volumes, err := docker.Volumes(ctx, filter)
+		if err != nil {
+			return nil, errors.New(preflight.UnreachableProblem(docker, err))
+		}
+		containers, err := docker.Containers(ctx, filter)
+		if err != nil {
+			return nil, errors.New(preflight.UnreachableProblem(docker, err))
+		}
+		for _, v := range volumes {
+			result = append(result, nodeVolume{
+				node:      v.Labels[topology.LabelNode],
+				engine:    docker.DaemonHost(),
+				archiveID: v.Labels[topology.LabelArchive],
+				deployed:  len(containers) > 0,
+			})
+		}
+	}
+	return result, nil
+}
+
+// savedSecrets returns the archive's values for the settings that are encrypted in the stack file.
+func (s *Stack) savedSecrets(stackFiles map[string][]byte) (map[string]string, error) {
+	file, err := os.ReadFile(filepath.Join(s.root, project.StackFile(s.name)))
+	if err != nil {
+		return nil, err
+	}
+	var saved map[string]string
+	if err := json.Unmarshal(stackFiles[savedSecrets], &saved); err != nil {
+		return nil, fmt.Errorf("reading the archive's secrets: %w", err)
+	}
+
+	needed := map[string]string{}
+	var problems []error
+	for _, path := range securePaths(file) {
+		key := pathText(path)
+		value, found := saved[key]
+		if !found {
+			problems = append(problems, fmt.Errorf("%s contains the secret %s, which is missing from the archive: "+
+				"remove it, and set it again after the restore", project.StackFile(s.name), key))
+		}
+		needed[key] = value
+	}
+	return needed, errors.Join(problems...)
+}
+
+// checkVolumes returns an error if one of the volumes contains data that must be kept. A volume may be deleted
+// if its node is in replace, or if the restore being resumed created it and has not deployed it.
+func (s *Stack) checkVolumes(volumes []nodeVolume, replace []string, resuming bool) error {
+	for _, v := range volumes {
+		isUnfinished := resuming && v.archiveID != "" && !v.deployed
+		if slices.Contains(replace, v.node) || isUnfinished {
+			continue
+		}
+		if len(replace) > 0 {
+			return fmt.Errorf("%s was considered lost, but has data on the engine at %s. Nothing was changed: check "+
+				"whether the cluster is serving clients again", v.node, v.engine)
+		}
+		return fmt.Errorf("stack %s has data on the engine at %s, and nothing was changed. To restore messages "+
+			"into it, name their queues with --queue. To replace it, delete it first with `warren down`", s.name,
+			v.engine)
+	}
+	return nil
+}
+
+// checkEmpty applies checkVolumes to the volumes and also to those on the hosts of the last deployment, which
+// may no longer be in the stack file. It also refuses if Pulumi's state shows a deployed cluster.
+func (s *Stack) checkEmpty(ctx context.Context, volumes []nodeVolume, replace []string, resuming bool) error {
+	st, err := s.export(ctx)
+	if err != nil && !errors.Is(err, errNoStack) {
+		return err
+	}
+
+	previousHosts := st.last().Hosts
+	unreachable := preflight.Unreachable(ctx, previousHosts)
+	previousHosts = slices.DeleteFunc(previousHosts, func(h topology.Host) bool {
+		return slices.Contains(unreachable, h.Name)
+	})
+	previousEngines, err := engine.ConnectHosts(previousHosts...)
+	if err != nil {
+		return err
+	}
+	defer previousEngines.Close()
+	previousVolumes, err := s.nodeVolumes(ctx, previousEngines)
+	if err != nil {
+		return err
+	}
+	if err := s.checkVolumes(append(volumes, previousVolumes...), replace, resuming); err != nil {
+		return err
+	}
+
+	if st.hasVolumes() && !s.opts.Lost && !resuming {
+		return fmt.Errorf("according to the state in %s, stack %s is deployed, perhaps on another machine. If that "+
+			"cluster is lost, add --lost", s.Backend(), s.name)
+	}
+	return nil
+}
+
+// removeFromEngines removes all of the stack's resources from the engines, including data directories and the
+// temporary nodes of a killed restore. The engines must have the image.
+func (s *Stack) removeFromEngines(ctx context.Context, engines engine.Group, image string) error {
+	var errs []error
+	for _, docker := range engines {
+		volumes, listErr := docker.Volumes(ctx, engine.OfStack(s.name))
+		for _, v := range volumes {
+			// A volume cannot be removed while a container uses it. If this fails, RemoveStack reports the problem.
+			temporaryNodes := engine.Labeled(topology.RoleLabel(topology.RoleTemporaryNode))
+			containers, _ := docker.Containers(ctx, temporaryNodes.Add("volume", v.Name))
+			for _, c := range containers {
+				_ = docker.Remove(ctx, c.ID)
+			}
+			if v.Labels[topology.LabelRole] != topology.RoleNode {
+				continue
+			}
+			host := datadir.Host{Docker: docker, Image: image, Owner: v.Labels[topology.LabelOwner]}
+			if err := deleteDirectoriesOf(ctx, host, v.Name); err != nil {
+				return err // Keep the volume, because it is the only record of the directories.
+			}
+		}
+		errs = append(errs, listErr, docker.RemoveStack(ctx, s.name))
+	}
+	return errors.Join(errs...)
+}
+
+// importIdentity gives the stack a new state that is encrypted with this machine's passphrase. The new state
+// contains only those resources of the saved state that cannot be recreated. It also re-encrypts the secret
+// settings.
+func (s *Stack) importIdentity(ctx context.Context, saved state, secrets map[string]string) error {
+	file := filepath.Join(s.root, project.StackFile(s.name))
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	text, err = withoutSecretsProvider(text)
+	if err != nil {
+		return fmt.Errorf("%s is invalid: %w", project.StackFile(s.name), err)
+	}
+	if err := writeWhole(file, text); err != nil {
+		return err
+	}
+	if err := s.copyFiles(); err != nil {
+		return err
+	}
+	if err := s.unlock(ctx); err != nil {
+		return err
+	}
+
+	_, err = s.pulumi(ctx, s.copies, nil, "stack", "rm", "--force", "--yes", "--preserve-config", "--stack",
+		s.name)
+	if err != nil && !errors.Is(err, errNoStack) {
+		return err
+	}
+	if err := s.Init(ctx); err != nil {
+		return err
+	}
+
+	st, err := s.export(ctx)
+	if err != nil {
+		return err
+	}
+	st.deployment()["resources"] = saved.identityResources()
+	if err := s.replace(ctx, st); err != nil {
+		return err
+	}
+
+	for _, path := range slices.Sorted(maps.Keys(secrets)) {
+		if err := s.SetSecret(ctx, path, secrets[path]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// identityResources returns the resources that store a stack's owner, secrets and CA, together with their
+// parents and their provider. They look as they would after an interrupted first deployment.
+func (st state) identityResources() (kept []any) {
+	for _, r := range st.clone().resources() {
+		urn := resource.URN(r.text("urn"))
+		// Pulumi downloads and runs plugins according to a provider's URN and inputs, so neither is trusted.
+		if !urn.IsValid() || string(urn.Type()) != r.text("type") {
+			continue
+		}
+		switch r.text("type") {
+		case stackType, topology.ClusterType:
+			delete(r, "outputs")
+		case "pulumi:providers:pulumi":
+			delete(r, "inputs")
+			delete(r, "outputs")
+		case stashType:
+			name := urn.Name()
+			if name != topology.OwnerResource && name != "secrets" && name != topology.AuthorityResource {
+				continue
+			}
+		default:
+			continue
+		}
+		kept = append(kept, map[string]any(r))
+	}
+	return kept
+}

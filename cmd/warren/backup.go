@@ -15,6 +15,7 @@ import (
 
 	"warren/infra/deploy"
 	"warren/internal/engine"
+	"warren/internal/progress"
 	"warren/internal/project"
 	"warren/internal/terminal"
 	"warren/operate/backup"
@@ -22,7 +23,7 @@ import (
 	"warren/topology"
 )
 
-// archiveFlags are those of the commands that write or read an archive.
+// archiveFlags contains the flags shared by the commands that write or read an archive.
 type archiveFlags struct {
 	key, image     string
 	recipients     []string
@@ -30,12 +31,12 @@ type archiveFlags struct {
 }
 
 func (f *archiveFlags) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.key, "key", "", "`FILE` with the archive's key, an identity of age "+
-		"(default ~/.warren/backup.key)")
+	cmd.Flags().StringVar(&f.key, "key", "",
+		"`FILE` with the archive's age private key (default ~/.warren/backup.key)")
 }
 
-// read verifies the archive in a file, or on standard input for "-", and then passes it to use.
-func (f *archiveFlags) read(cmd *cobra.Command, name string, use func(*backup.Archive) error) error {
+// withArchive opens and verifies an archive, and passes it to use. The name "-" means standard input.
+func (f *archiveFlags) withArchive(cmd *cobra.Command, name string, use func(*backup.Archive) error) error {
 	identities, err := f.identities()
 	if err != nil {
 		return err
@@ -58,19 +59,20 @@ func (f *archiveFlags) read(cmd *cobra.Command, name string, use func(*backup.Ar
 	return use(archive)
 }
 
-// confirm says something, and returns an error unless the operator agrees, or has done so by --yes.
+// confirm prints text and asks the operator whether to continue. It returns an error unless the operator
+// agrees. If yes is true, it does not ask.
 func confirm(cmd *cobra.Command, yes bool, text string) error {
 	cmd.PrintErrln(text)
 	if yes {
 		return nil
 	}
 	if !terminal.Is(cmd.InOrStdin()) {
-		return errors.New("nothing was changed: run this in a terminal, or agree by --yes")
+		return errors.New("nothing was changed: run this in a terminal, or confirm with --yes")
 	}
-	cmd.PrintErr("Go on? [y/N] ")
+	cmd.PrintErr("Continue? [y/N] ")
 	answer := make(chan string, 1)
 	go func() {
-		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n') // no answer is no
+		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n') // A read error counts as "no".
 		answer <- strings.ToLower(line)
 	}()
 	select {
@@ -95,51 +97,69 @@ func newBackup(opts *options) *cobra.Command {
 	var flags backupFlags
 	cmd := &cobra.Command{
 		Use:   "backup FILE | DIRECTORY",
-		Short: "Save the messages, the definitions and the stack in an encrypted archive",
-		Long: "Save the messages, the definitions and the stack in an encrypted archive, while the cluster is " +
-			"running.\nFILE may be - for a pipe. The archive contains every message that was confirmed before the " +
-			"backup began\nand was not acknowledged when it ended. If a durable queue cannot be saved, the backup " +
-			"fails.\n\nThe first backup creates the key, and the stack remembers its public half. Later backups do " +
-			"not need\nthe key file.\n\nAt least one node restarts. If that affects a queue, you are asked first." +
-			"\n\nIn a DIRECTORY, the archive is named after the stack and the time, and --keep deletes older ones." +
-			"\n\nWith --check, FILE is restored in isolation on this machine's engine, and its messages are " +
-			"counted. That\nneeds no stack, and leaves nothing behind. In a DIRECTORY, the stack's newest archive " +
-			"is checked.",
+		Short: "Save messages, definitions and the stack in an encrypted archive",
+		Long: `Save the messages, the definitions and the stack in an encrypted archive while the cluster is running.
+
+The archive contains every message that was confirmed before the backup started and was still
+unacknowledged when it finished. The backup fails if a durable queue cannot be saved, unless you pass
+--partial. At least one node is restarted. If that affects a durable queue, you are asked to confirm first.
+
+The first backup creates a key, and the cluster stores the public key. Later backups do not need the key
+file, but every restore does, so store it separately from the cluster and the archives.
+
+If FILE is -, the archive is written to standard output. In a DIRECTORY, the archive is named after the
+stack and the time, and --keep deletes older archives.
+
+With --check, no backup is taken. Instead, FILE is restored in isolation on this machine's Docker engine,
+and its messages are counted. This needs no stack and leaves nothing behind. In a DIRECTORY, the stack's
+newest archive is checked.`,
+		Example: `  # Back up the stack prod to a file
+  warren backup prod.warren --stack prod
+
+  # Back up to a directory without prompting, and keep the 14 newest archives
+  warren backup /mnt/backups/ --keep 14 --yes
+
+  # Test that an archive can be restored
+  warren backup --check prod.warren --key backup.key`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			canKeep := flags.keep > 0 && !flags.check && !flags.partial && isDirectory(args[0])
 			if cmd.Flags().Changed("keep") && !canKeep {
-				return errors.New("--keep needs a positive number and a directory, and excludes --check and --partial")
+				return errors.New("--keep needs a positive number and a directory, and cannot be combined with " +
+					"--check or --partial")
 			}
 			if flags.check {
 				return opts.checkBackup(cmd, args[0], flags)
 			}
 			if args[0] == "-" && terminal.Is(cmd.OutOrStdout()) {
-				return errors.New("an archive cannot be written to a terminal: name a file, or add a pipe")
+				return errors.New("an archive cannot be written to a terminal: specify a file, or pipe the output to " +
+					"another command")
 			}
 			return opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
-				return opts.save(cmd, c, args[0], flags)
+				return opts.writeBackup(cmd, c, args[0], flags)
 			})(cmd, args)
 		},
 	}
 	flags.register(cmd)
 	cmd.Flags().StringArrayVar(&flags.recipients, "recipient", nil,
-		"encrypt to a `PUBLIC-KEY` of age instead of --key; can be repeated")
+		"encrypt to this age `PUBLIC-KEY` instead of the key in --key (repeatable)")
 	cmd.Flags().BoolVar(&flags.changeKey, "change-key", false,
-		"replace the stack's backup key with that of --key or --recipient")
+		"replace the stack's backup key with the key from --key or --recipient")
 	cmd.Flags().BoolVar(&flags.partial, "partial", false, "accept an archive that is missing durable queues")
 	cmd.Flags().DurationVar(&flags.alertAfter, "alert-after", 26*time.Hour,
-		"fire an alert if there is no newer backup after this time; 0 for never. With --check, no newer check")
+		"alert if no newer backup (or --check) succeeds within this time; 0 disables the alert")
 	cmd.Flags().IntVar(&flags.keep, "keep", 0,
-		"after a backup into a directory, keep only this `NUMBER` of archives")
-	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask before a restart affects queues")
-	cmd.Flags().BoolVar(&flags.check, "check", false, "rehearse the restore of FILE")
-	cmd.Flags().StringVar(&flags.image, "image", "", "the RabbitMQ image for --check (default: the nodes')")
+		"keep only this `NUMBER` of archives in the directory, and delete older ones")
+	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false,
+		"do not ask for confirmation when a restart affects queues")
+	cmd.Flags().BoolVar(&flags.check, "check", false, "test an existing archive by restoring it in isolation")
+	cmd.Flags().StringVar(&flags.image, "image", "",
+		"RabbitMQ `IMAGE` for --check (default: the image that the nodes ran)")
 	return cmd
 }
 
-// checkBackup checks an archive, or the newest one in a directory. With --alert-after, it records that in the
-// stack.
+// checkBackup checks an archive, or the newest archive in a directory. If --alert-after is given, it
+// records the successful check in the cluster.
 func (o *options) checkBackup(cmd *cobra.Command, name string, flags backupFlags) error {
 	began := time.Now()
 	if isDirectory(name) {
@@ -150,7 +170,7 @@ func (o *options) checkBackup(cmd *cobra.Command, name string, flags backupFlags
 		name = newest
 		cmd.PrintErrf("Checking %s.\n", name)
 	}
-	err := flags.read(cmd, name, func(a *backup.Archive) error { return o.checkArchive(cmd, a, flags) })
+	err := flags.withArchive(cmd, name, func(a *backup.Archive) error { return o.checkArchive(cmd, a, flags) })
 	if err != nil || !cmd.Flags().Changed("alert-after") {
 		return err
 	}
@@ -162,7 +182,7 @@ func (o *options) checkBackup(cmd *cobra.Command, name string, flags backupFlags
 	return c.RecordTask(cmd.Context(), topology.TaskBackupCheck, began, flags.alertAfter)
 }
 
-// checkArchive rehearses a restore, and fails for a partial backup unless that is accepted.
+// checkArchive rehearses a restore. It fails for a partial backup unless --partial is given.
 func (o *options) checkArchive(cmd *cobra.Command, a *backup.Archive, flags backupFlags) error {
 	describeArchive(cmd.ErrOrStderr(), a)
 	if err := o.rehearse(cmd, a, flags.image); err != nil {
@@ -174,11 +194,11 @@ func (o *options) checkArchive(cmd *cobra.Command, a *backup.Archive, flags back
 	return nil
 }
 
-// describeArchive prints where an archive comes from, and what it would run.
+// describeArchive prints where an archive comes from, and the image and plugins that it would run.
 func describeArchive(out io.Writer, a *backup.Archive) {
 	signature := "signed"
 	if !a.Signed {
-		signature = "not signed, so anyone with the public key could have made it"
+		signature = "not signed, so anyone with the public key could have created it"
 	}
 	fmt.Fprintf(out, "The archive is intact, and %s.\n", signature)
 	printField(out, "Stack", a.Stack+", saved "+a.Began.Format(timeLayout))
@@ -196,10 +216,11 @@ func printField(out io.Writer, label string, values ...string) {
 	}
 }
 
-// archiveOptions returns how an archive of the stack is made, except for its key.
+// archiveOptions returns the options for writing an archive of the stack, except for the key.
 func (o *options) archiveOptions(cmd *cobra.Command, yes bool) backup.Options {
 	return backup.Options{
-		Progress: cmd.ErrOrStderr(), Confirm: func(text string) error { return confirm(cmd, yes, text) },
+		Progress: progress.To(cmd.ErrOrStderr()),
+		Confirm:  func(text string) error { return confirm(cmd, yes, text) },
 		Stack: func(ctx context.Context) (map[string][]byte, []string, error) {
 			if root, _ := project.Find("."); o.outputs != "" || project.Read(root).Foreign() {
 				return nil, []string{"The stack's files and Pulumi's state. Only single queues can be restored."}, nil
@@ -213,23 +234,24 @@ func (o *options) archiveOptions(cmd *cobra.Command, yes bool) backup.Options {
 	}
 }
 
-func (o *options) save(cmd *cobra.Command, c *cluster.Cluster, name string, flags backupFlags) error {
+// writeBackup backs up the cluster to a file, to a directory, or to standard output if name is "-".
+func (o *options) writeBackup(cmd *cobra.Command, c *cluster.Cluster, name string, flags backupFlags) error {
 	directory := archiveDirectory{name, o.stack}
 	if isDirectory(name) {
 		if err := directory.claim(c.Outputs().Owner); err != nil {
-			return fmt.Errorf("no archive was made: %w", err)
+			return fmt.Errorf("no archive was created: %w", err)
 		}
 		name = directory.newFile(time.Now())
 		cmd.PrintErrf("Writing %s.\n", name)
 	}
-	how := o.archiveOptions(cmd, flags.yes)
-	how.Partial = flags.partial
-	how.Key = func(current backup.Key) (backup.Key, error) {
+	saveOptions := o.archiveOptions(cmd, flags.yes)
+	saveOptions.Partial = flags.partial
+	saveOptions.Key = func(current backup.Key) (backup.Key, error) {
 		return flags.backupKey(cmd.ErrOrStderr(), current, name)
 	}
 	var m backup.Manifest
 	write := func(to io.Writer) (err error) {
-		m, err = backup.Save(cmd.Context(), c, to, how)
+		m, err = backup.Save(cmd.Context(), c, to, saveOptions)
 		return err
 	}
 	var err error
@@ -241,7 +263,7 @@ func (o *options) save(cmd *cobra.Command, c *cluster.Cluster, name string, flag
 		err = backup.WriteFile(name, write)
 	}
 	if err != nil {
-		return fmt.Errorf("no archive was made: %w", err)
+		return fmt.Errorf("no archive was created: %w", err)
 	}
 	printErr := o.print(out, m, func() error {
 		printManifest(out, m)
@@ -253,13 +275,13 @@ func (o *options) save(cmd *cobra.Command, c *cluster.Cluster, name string, flag
 		}
 	}
 	if err := backup.Conclude(cmd.Context(), c, m, flags.alertAfter); err != nil {
-		return fmt.Errorf("the archive is complete, but: %w", err)
+		return fmt.Errorf("the archive is complete, but a later step failed: %w", err)
 	}
 	return printErr
 }
 
 func printManifest(out io.Writer, m backup.Manifest) {
-	fmt.Fprintf(out, "The archive has %s in %s of stack %s, as of %s: %s from %s.\n",
+	fmt.Fprintf(out, "The archive contains %s in %s of stack %s, as of %s: %s from %s.\n",
 		topology.Plural(m.Messages(), "message"), topology.Plural(len(m.Queues), "queue"), m.Stack,
 		m.Began.Format(timeLayout), units.HumanSizeWithPrecision(float64(m.Bytes), 3),
 		strings.Join(m.Nodes, ", "))
@@ -271,13 +293,14 @@ func printManifest(out io.Writer, m backup.Manifest) {
 	}
 }
 
+// rehearse performs a test restore on this machine's Docker engine, and prints the report.
 func (o *options) rehearse(cmd *cobra.Command, a *backup.Archive, image string) error {
 	docker, err := engine.Connect(topology.Host{})
 	if err != nil {
 		return err
 	}
 	defer docker.Close()
-	report, err := a.Check(cmd.Context(), docker, image, cmd.ErrOrStderr())
+	report, err := a.Check(cmd.Context(), docker, image, progress.To(cmd.ErrOrStderr()))
 	if err != nil {
 		return err
 	}

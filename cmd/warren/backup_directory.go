@@ -14,7 +14,8 @@ import (
 	"warren/operate/backup"
 )
 
-// archiveDirectory is a directory with archives of a stack, which are named after the time of their backups.
+// archiveDirectory is a directory that contains archives of a stack. Each archive is named after the stack
+// and the time of its backup.
 type archiveDirectory struct{ path, stack string }
 
 const (
@@ -22,16 +23,16 @@ const (
 	archiveSuffix     = ".warren"
 )
 
-// isDirectory reports whether a name stands for a directory. With a slash at its end it always does, so that
-// a directory that is missing does not become an archive.
+// isDirectory reports whether name refers to a directory. A name with a trailing slash always does, so that
+// the path of a missing directory is not used as the name of an archive.
 func isDirectory(name string) bool {
 	info, err := os.Stat(name)
 	return strings.HasSuffix(name, "/") || err == nil && info.IsDir() && name != "-"
 }
 
-// claim records that the archives with the stack's name belong to the cluster of an owner, and returns an
-// error if they belong to another cluster. Retention would delete that cluster's archives. A restored cluster
-// has the owner of its archive.
+// claim records that the stack's archives in this directory belong to the cluster with the given owner ID.
+// It returns an error if they belong to another cluster of the same name, whose archives --keep would
+// otherwise delete. A restored cluster has the same owner ID as the cluster that was backed up.
 func (d archiveDirectory) claim(owner string) error {
 	file := filepath.Join(d.path, "."+d.stack+".owner")
 	recorded, err := os.ReadFile(file)
@@ -51,12 +52,12 @@ func (d archiveDirectory) claim(owner string) error {
 	return nil
 }
 
-// newFile returns the path for the archive of a backup that begins at a time.
+// newFile returns the path for the archive of a backup that starts at the given time.
 func (d archiveDirectory) newFile(now time.Time) string {
 	return filepath.Join(d.path, d.stack+"-"+now.UTC().Format(archiveTimeLayout)+archiveSuffix)
 }
 
-// files returns the paths that newFile has returned, followed by a suffix, oldest first.
+// files returns the paths of the stack's archives whose names are followed by suffix, oldest first.
 func (d archiveDirectory) files(suffix string) ([]string, error) {
 	entries, err := os.ReadDir(d.path)
 	if err != nil {
@@ -64,11 +65,10 @@ func (d archiveDirectory) files(suffix string) ([]string, error) {
 	}
 	var files []string
 	for _, entry := range entries {
-		_, err := time.Parse(archiveTimeLayout,
-			strings.TrimSuffix(strings.TrimPrefix(entry.Name(), d.stack+"-"), archiveSuffix+suffix))
-		isOurs := strings.HasPrefix(entry.Name(), d.stack+"-") &&
-			strings.HasSuffix(entry.Name(), archiveSuffix+suffix)
-		if err == nil && isOurs && entry.Type().IsRegular() {
+		timestamp, hasPrefix := strings.CutPrefix(entry.Name(), d.stack+"-")
+		timestamp, hasSuffix := strings.CutSuffix(timestamp, archiveSuffix+suffix)
+		_, err := time.Parse(archiveTimeLayout, timestamp)
+		if hasPrefix && hasSuffix && err == nil && entry.Type().IsRegular() {
 			files = append(files, filepath.Join(d.path, entry.Name()))
 		}
 	}
@@ -87,9 +87,10 @@ func (d archiveDirectory) newest() (string, error) {
 	return files[len(files)-1], nil
 }
 
-// prune deletes the oldest archives until keep are left, and what killed backups have left before the archive
-// that was just written. That archive is kept even if the clock was set back.
-func (d archiveDirectory) prune(written string, keep int, progress io.Writer) error {
+// prune deletes the oldest archives until keep remain. It also deletes the partial files of killed backups
+// that are older than written, the archive that was just created. That archive is always kept, even if the
+// clock was set back.
+func (d archiveDirectory) prune(written string, keep int, out io.Writer) error {
 	archives, err := d.files("")
 	if err != nil {
 		return err
@@ -104,7 +105,7 @@ func (d archiveDirectory) prune(written string, keep int, progress io.Writer) er
 		if err := os.Remove(name); err != nil {
 			return err
 		}
-		fmt.Fprintf(progress, "Deleted %s.\n", name)
+		fmt.Fprintf(out, "Deleted %s.\n", name)
 	}
 	return nil
 }

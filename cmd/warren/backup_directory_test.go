@@ -28,9 +28,9 @@ func TestRetentionDeletesOnlyTheOldestArchivesOfTheStack(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(d.path, name), nil, 0o600))
 	}
 	require.NoError(t, d.prune(filepath.Join(d.path, written), 2, io.Discard))
-	left, err := fs.Glob(os.DirFS(d.path), "*")
+	remaining, err := fs.Glob(os.DirFS(d.path), "*")
 	require.NoError(t, err)
-	assert.ElementsMatch(t, kept, left)
+	assert.ElementsMatch(t, kept, remaining)
 }
 
 func TestADirectoryWithoutArchivesHasNothingToCheck(t *testing.T) {
@@ -38,7 +38,7 @@ func TestADirectoryWithoutArchivesHasNothingToCheck(t *testing.T) {
 	assert.ErrorContains(t, err, "contains no archive of stack prod")
 }
 
-func TestTwoClustersOfOneNameDoNotShareADirectory(t *testing.T) {
+func TestClustersWithTheSameNameCannotShareADirectory(t *testing.T) {
 	d := archiveDirectory{t.TempDir(), "prod"}
 	require.NoError(t, d.claim("first"))
 	require.NoError(t, d.claim("first"))

@@ -30,19 +30,20 @@ func (f *archiveFlags) identities() ([]age.Identity, error) {
 	defer file.Close()
 	identities, err := age.ParseIdentities(file)
 	if err != nil { // The error is not shown, because it may quote a key.
-		return nil, fmt.Errorf("%s is not a key of age: its lines must begin with AGE-SECRET-KEY-1", f.keyFile())
+		return nil, fmt.Errorf("%s is not an age key file: its lines must begin with AGE-SECRET-KEY-1", f.keyFile())
 	}
 	return identities, nil
 }
 
-// givenKey returns the key of --recipient, or else that in the key file. It is empty if there is neither.
+// givenKey returns the key from --recipient, or else the key in the key file. It is empty if there is
+// neither.
 func (f *archiveFlags) givenKey() (backup.Key, error) {
 	if len(f.recipients) > 0 {
 		key := backup.Key{}
 		for _, text := range f.recipients {
 			recipient, err := age.ParseX25519Recipient(strings.TrimSpace(text))
 			if err != nil { // The value is not shown, because it may be a private key.
-				return nil, errors.New("--recipient needs a public key of age, which begins with age1")
+				return nil, errors.New("--recipient needs an age public key, which begins with age1")
 			}
 			key[recipient.String()] = ""
 		}
@@ -58,9 +59,9 @@ func (f *archiveFlags) givenKey() (backup.Key, error) {
 	return backup.KeyOf(identities...), nil
 }
 
-// backupKey returns the key for a backup into a file. current is the stack's key, which only --change-key
-// replaces. A key is created only for a stack's first backup, or with that flag.
-func (f *archiveFlags) backupKey(progress io.Writer, current backup.Key, archive string) (backup.Key, error) {
+// backupKey returns the key for a backup to the file archive. current is the stack's key, which only
+// --change-key replaces. A new key is created only for a stack's first backup, or with that flag.
+func (f *archiveFlags) backupKey(out io.Writer, current backup.Key, archive string) (backup.Key, error) {
 	given, err := f.givenKey()
 	if err != nil {
 		return nil, err
@@ -72,7 +73,7 @@ func (f *archiveFlags) backupKey(progress io.Writer, current backup.Key, archive
 			return nil, err
 		}
 	}
-	if !f.changeKey && holdsArchiveForOtherKey(archive, key) {
+	if !f.changeKey && isArchiveForOtherKey(archive, key) {
 		return nil, fmt.Errorf("%s is encrypted to another key, and was not overwritten. Name another file, use "+
 			"--key to name the key of that archive, or add --change-key", archive)
 	}
@@ -81,14 +82,14 @@ func (f *archiveFlags) backupKey(progress io.Writer, current backup.Key, archive
 		if err != nil {
 			return nil, err
 		}
-		fmt.Fprintf(progress, "Created the key %s. Store it separately from the cluster and the archives: no "+
+		fmt.Fprintf(out, "Created the key %s. Store it separately from the cluster and the archives: no "+
 			"archive can be read without it, and later backups do not need it.\n", f.keyFile())
 	}
-	fmt.Fprintf(progress, "The archive is encrypted to the stack's backup key, %s.\n", key)
+	fmt.Fprintf(out, "The archive is encrypted to the stack's backup key, %s.\n", key)
 	return key, nil
 }
 
-// keepKey returns the stack's current key, or an error if the command line asks for another one.
+// keepKey returns the stack's current key, or an error if the command line specifies a different key.
 func (f *archiveFlags) keepKey(current, given backup.Key) (backup.Key, error) {
 	matching := backup.Key{}
 	for public, secret := range given {
@@ -96,39 +97,39 @@ func (f *archiveFlags) keepKey(current, given backup.Key) (backup.Key, error) {
 			matching[public] = secret
 		}
 	}
-	// A key file may contain old keys too, and the default one may belong to another stack.
+	// A key file may also contain old keys, and the default key file may belong to another stack.
 	differs := f.key != "" && len(given) > 0 && len(matching) == 0
 	if len(f.recipients) > 0 {
 		differs = !slices.Equal(given.PublicKeys(), current.PublicKeys())
 	}
 	if differs {
-		return nil, fmt.Errorf("the stack's backup key is %s, and the command line names %s. Leave out --key and "+
+		return nil, fmt.Errorf("the stack's backup key is %s, but the command line specifies %s. Omit --key and "+
 			"--recipient to use the stack's key, or add --change-key to replace it", current, given)
 	}
 	return current.With(matching), nil
 }
 
-func holdsArchiveForOtherKey(name string, key backup.Key) bool {
+func isArchiveForOtherKey(name string, key backup.Key) bool {
 	info, err := os.Stat(name)
 	if name == "-" || err != nil || !info.Mode().IsRegular() {
 		return false
 	}
 	file, err := os.Open(name)
 	if err != nil {
-		return true // What cannot be read must not be replaced either.
+		return true // A file that cannot be read must not be overwritten.
 	}
 	defer file.Close()
 	return key.IsForOtherKey(file)
 }
 
-// recoveryKey returns the key for the archive of `recover`, which has to read that archive back. If the key
-// file is not here, it creates one for this archive only, and points f at it. The stack's key can read the
-// archive in either case, and remains the key of later backups.
+// recoveryKey returns the key for the archive of `warren recover`, which has to read that archive back. If
+// the key file is not on this machine, recoveryKey creates a key for this archive only, and points f at it.
+// In either case, the stack's key can decrypt the archive and remains the key for later backups.
 func (f *archiveFlags) recoveryKey(
-	progress io.Writer, current backup.Key, archive string,
+	out io.Writer, current backup.Key, archive string,
 ) (backup.Key, error) {
 	if len(current) == 0 {
-		return f.backupKey(progress, current, archive)
+		return f.backupKey(out, current, archive)
 	}
 	given, err := f.givenKey()
 	if err != nil {
@@ -140,8 +141,9 @@ func (f *archiveFlags) recoveryKey(
 		if err != nil {
 			return nil, err
 		}
-		fmt.Fprintf(progress, "The stack's backup key is not here. Created %s, which reads this archive only. "+
-			"Delete it when the cluster is running again: the stack's key can read the archive too.\n", f.key)
+		fmt.Fprintf(out,
+			"The stack's backup key is not on this machine. Created %s, which decrypts this archive only. "+
+				"Delete it when the cluster is running again: the stack's key can read the archive too.\n", f.key)
 	}
 	return current.With(given), nil
 }

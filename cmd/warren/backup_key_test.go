@@ -18,12 +18,13 @@ func TestAStackKeepsItsBackupKey(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	current, err := (&archiveFlags{key: "first"}).backupKey(io.Discard, nil, "archive")
 	require.NoError(t, err)
-	other, err := (&archiveFlags{}).backupKey(io.Discard, nil, "archive") // another stack has the default file
+	// The default key file belongs to another stack.
+	other, err := (&archiveFlags{}).backupKey(io.Discard, nil, "archive")
 	require.NoError(t, err)
 	otherFile := filepath.Join(os.Getenv("HOME"), ".warren", "backup.key")
 
 	for name, flags := range map[string]archiveFlags{
-		"the key is here": {key: "first"}, "the key was moved": {key: "moved"}, "no flag": {},
+		"the key file exists": {key: "first"}, "the key was moved": {key: "moved"}, "no flag": {},
 		"its public key": {recipients: current.PublicKeys()},
 	} {
 		key, err := flags.backupKey(io.Discard, current, "archive")
@@ -43,10 +44,10 @@ func TestAStackKeepsItsBackupKey(t *testing.T) {
 
 	key, err := (&archiveFlags{key: "first"}).backupKey(io.Discard, backup.Key{current.String(): ""}, "archive")
 	require.NoError(t, err)
-	assert.Equal(t, current, key, "a stack that only had the public key learns to sign")
+	assert.Equal(t, current, key, "a stack that only had the public key gains the signing secret")
 
 	flags := archiveFlags{key: "moved"}
-	key, err = flags.recoveryKey(io.Discard, current, "left")
+	key, err = flags.recoveryKey(io.Discard, current, "survivors")
 	require.NoError(t, err)
 	assert.Len(t, key, 2)
 	assert.Contains(t, key, current.String())

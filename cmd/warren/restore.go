@@ -14,6 +14,7 @@ import (
 	"warren/definitions/live"
 	"warren/infra/deploy"
 	"warren/internal/plan"
+	"warren/internal/progress"
 	"warren/internal/terminal"
 	"warren/operate/backup"
 	"warren/operate/cluster"
@@ -32,22 +33,39 @@ func newRestore(opts *options) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore FILE...",
 		Short: "Restore a stack, individual queues or definitions from a backup",
-		Long: "Restore a stack, with its messages and passwords, from an archive of `warren backup`. FILE " +
-			"may be -\nfor a pipe. Run this in an empty directory or in the project's directory, whose files " +
-			"are kept. It\nrefuses if the stack has data. If it was interrupted, run it again.\n\nWith " +
-			"--queue, the messages of some queues are added to the running cluster instead. A missing " +
-			"queue\nis declared, with its bindings.\n\nMessages that have expired since the backup are " +
-			"dead-lettered as their queue would have done. The\nreport accounts for every message, and the " +
-			"exit status is not 0 if it cannot.\n\nFiles of `warren export` are declared in a running " +
-			"cluster that has no queues or users of its own.\nUsers get the stack's passwords, or else " +
-			"random ones.",
-		Example: "  warren restore prod.warren --key backup.key\n  warren restore prod.warren --queue orders",
-		Args:    cobra.MinimumNArgs(1),
+		Long: `Restore a stack, with its messages and passwords, from an archive created by "warren backup". If FILE is -,
+the archive is read from standard input.
+
+Run this command in an empty directory or in the project directory. Existing files are kept. The restore
+is refused if the stack has data. If it is interrupted, run the same command again.
+
+With --queue, the messages of the named queues are added to the running cluster instead. A queue that
+does not exist is declared, together with its bindings.
+
+Messages that have expired since the backup are dead-lettered, as their queue would have done. The report
+accounts for every message. If any message is unaccounted for, the exit status is not 0.
+
+FILE can also be one or more definitions files from "warren export". They are declared in a running
+cluster that has no queues or users of its own. Users get the passwords that the stack has for them, or
+else random passwords.`,
+		Example: `  # Recreate a stack from an archive, in an empty directory
+  warren restore prod.warren --key backup.key
+
+  # Recreate a stack whose three hosts are lost, on new machines
+  warren restore prod.warren --lost --host root@192.0.2.1 --host root@192.0.2.2 --host root@192.0.2.3
+
+  # Add the saved messages of one queue to the running cluster
+  warren restore prod.warren --queue orders
+
+  # Declare exported definitions in an empty cluster
+  warren restore definitions.yaml`,
+		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, files []string) error {
-			if len(files) > 1 || len(flags.queues) == 0 && !isArchive(files[0]) {
+			isDefinitions := len(files) > 1 || len(flags.queues) == 0 && !isArchive(files[0])
+			if isDefinitions {
 				return opts.withCluster(opts.restoreDefinitions)(cmd, files)
 			}
-			return flags.read(cmd, files[0], func(a *backup.Archive) error {
+			return flags.withArchive(cmd, files[0], func(a *backup.Archive) error {
 				describeArchive(cmd.ErrOrStderr(), a)
 				if len(flags.queues) > 0 {
 					return opts.restoreQueues(cmd, a, flags)
@@ -58,23 +76,25 @@ func newRestore(opts *options) *cobra.Command {
 	}
 	flags.register(cmd)
 	cmd.Flags().StringArrayVar(&flags.hosts, "host", nil,
-		"another `HOST` for each of the stack's, in their order, as for init")
+		"replacement `HOST`, written as for warren init; repeat it for each host, in order")
 	cmd.Flags().BoolVar(&flags.lost, "lost", false, "confirm that the cluster in Pulumi's state is lost")
 	cmd.Flags().BoolVar(&flags.trust, "trust", false,
 		"accept the settings, plugins and messages of an archive that is not signed")
 	cmd.Flags().StringArrayVar(&flags.queues, "queue", nil,
-		"add the messages of the queue `NAME` to the running cluster; may be given many times")
-	cmd.Flags().StringVar(&flags.vhost, "vhost", topology.DefaultVirtualHost, "virtual host of the queues")
-	cmd.Flags().StringVar(&flags.image, "image", "", "RabbitMQ's image for --queue (default: the nodes')")
+		"add the saved messages of the queue `NAME` to the running cluster (repeatable)")
+	cmd.Flags().StringVar(&flags.vhost, "vhost", topology.DefaultVirtualHost,
+		"virtual host of the queues named by --queue")
+	cmd.Flags().StringVar(&flags.image, "image", "",
+		"RabbitMQ `IMAGE` for --queue (default: the image that the nodes ran)")
 	return cmd
 }
 
-// askForTrust returns an error unless the operator accepts some risks of an archive.
+// askForTrust lists the risks of an archive, and returns an error unless the operator accepts them.
 func (f restoreFlags) askForTrust(cmd *cobra.Command, risks ...string) error {
 	if f.trust {
 		return nil
 	}
-	question := "The archive needs your trust:\n  " + strings.Join(risks, "\n  ")
+	question := "Restore this archive only if you trust it:\n  " + strings.Join(risks, "\n  ")
 	if !terminal.Is(cmd.InOrStdin()) {
 		return fmt.Errorf("nothing was changed. %s\nIf you know where it comes from, add --trust", question)
 	}
@@ -83,46 +103,54 @@ func (f restoreFlags) askForTrust(cmd *cobra.Command, risks ...string) error {
 
 // unpackProject shows what an archive adds to the project, and writes the files that are missing.
 func unpackProject(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) error {
-	unpacking, err := deploy.PlanUnpack(cmd.Context(), ".", a.Stack, a.StackFiles(), flags.hosts)
+	unpackPlan, err := deploy.PlanUnpack(cmd.Context(), ".", a.Stack, a.StackFiles(), flags.hosts)
 	if err != nil {
 		return err
 	}
 	var engines []string
-	for _, host := range unpacking.Hosts {
+	for _, host := range unpackPlan.Hosts {
 		engines = append(engines, host.Engine)
 	}
-	printField(cmd.ErrOrStderr(), "Images", unpacking.Images...)
+	printField(cmd.ErrOrStderr(), "Images", unpackPlan.Images...)
 	printField(cmd.ErrOrStderr(), "Hosts", engines...)
-	printField(cmd.ErrOrStderr(), "Files", unpacking.Files...)
-	if len(unpacking.Risks) > 0 && !a.Signed || unpacking.RunsCommands {
-		if err := flags.askForTrust(cmd, unpacking.Risks...); err != nil {
+	printField(cmd.ErrOrStderr(), "Files", unpackPlan.Files...)
+
+	hasUnsignedRisks := len(unpackPlan.Risks) > 0 && !a.Signed
+	if hasUnsignedRisks || unpackPlan.RunsCommands {
+		if err := flags.askForTrust(cmd, unpackPlan.Risks...); err != nil {
 			return err
 		}
 	}
-	if err := unpacking.Write(); err != nil {
+	if err := unpackPlan.Write(); err != nil {
 		return err
 	}
-	if len(unpacking.Files) > 0 {
-		cmd.PrintErrf("Wrote %s.\n", strings.Join(unpacking.Files, ", "))
+	if len(unpackPlan.Files) > 0 {
+		cmd.PrintErrf("Wrote %s.\n", strings.Join(unpackPlan.Files, ", "))
 	}
 	return nil
 }
 
+// isArchive reports whether the named file is an archive rather than a definitions file.
 func isArchive(name string) bool {
-	if info, err := os.Stat(name); err != nil || !info.Mode().IsRegular() {
-		return name == "-" || err == nil // a pipe can't be read twice
+	info, err := os.Stat(name)
+	if err != nil {
+		return name == "-"
+	}
+	if !info.Mode().IsRegular() {
+		return true // A pipe cannot be read twice, so it is assumed to be an archive.
 	}
 	file, err := os.Open(name)
 	if err != nil {
 		return false
 	}
 	defer file.Close()
-	beginning, _ := io.ReadAll(io.LimitReader(file, 4096)) // whoever reads it says what is wrong
+	// A read error is reported later, when the whole file is read.
+	beginning, _ := io.ReadAll(io.LimitReader(file, 4096))
 	return backup.IsArchive(beginning)
 }
 
-// openForRestore opens a stack of the project in the working directory. Pulumi's output goes to standard error,
-// because standard output is reserved for the report.
+// openForRestore opens a stack of the project in the working directory. Pulumi's output goes to standard
+// error, because standard output is reserved for the report.
 func openForRestore(cmd *cobra.Command, stack string, lost bool) (*deploy.Stack, error) {
 	stderr := cmd.ErrOrStderr()
 	return deploy.Open(cmd.Context(), ".", stack, deploy.Options{Lost: lost, Stdout: stderr, Stderr: stderr})
@@ -153,7 +181,7 @@ func (o *options) restoreOptions(cmd *cobra.Command) backup.RestoreOptions {
 	return backup.RestoreOptions{
 		Component: o.cluster,
 		Printer:   restorePrinter{cmd: cmd, opts: o},
-		Progress:  cmd.ErrOrStderr(),
+		Progress:  progress.To(cmd.ErrOrStderr()),
 	}
 }
 
@@ -173,6 +201,7 @@ func (p restorePrinter) PrintAddresses(stack string, outputs topology.Outputs) e
 	return printAddresses(p.cmd.ErrOrStderr(), outputs, stack)
 }
 
+// restoreQueues adds the saved messages of the queues named by --queue to the running cluster.
 func (o *options) restoreQueues(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) error {
 	if !a.Signed {
 		risk := "It is not signed, and its queues and messages would be added to the running cluster."
@@ -189,7 +218,7 @@ func (o *options) restoreQueues(cmd *cobra.Command, a *backup.Archive, flags res
 	for _, name := range flags.queues {
 		ids = append(ids, plan.QueueID{VHost: flags.vhost, Name: name})
 	}
-	report, err := a.RestoreQueues(cmd.Context(), c, ids, flags.image, func() error {
+	declare := func() error {
 		state, err := live.ReadDefinitions(cmd.Context(), c)
 		if err != nil {
 			return err
@@ -199,13 +228,15 @@ func (o *options) restoreQueues(cmd *cobra.Command, a *backup.Archive, flags res
 			cmd.PrintErrf("Declared %s.\n", id)
 		}
 		return err
-	}, cmd.ErrOrStderr())
+	}
+	report, err := a.RestoreQueues(cmd.Context(), c, ids, flags.image, declare, progress.To(cmd.ErrOrStderr()))
 	if err != nil {
 		return err
 	}
 	return o.printReport(cmd.OutOrStdout(), report)
 }
 
+// restoreDefinitions declares the contents of definitions files in an empty cluster.
 func (o *options) restoreDefinitions(cmd *cobra.Command, c *cluster.Cluster, files []string) error {
 	state, err := live.Read(cmd.Context(), c)
 	if err != nil {
@@ -215,9 +246,9 @@ func (o *options) restoreDefinitions(cmd *cobra.Command, c *cluster.Cluster, fil
 	if err != nil {
 		return err
 	}
-	if there := state.Foreign(desired); len(there) > 0 {
-		return fmt.Errorf("the cluster is not empty: it has %s; use `warren declare` to add to it",
-			strings.Join(there, ", "))
+	if existing := state.Foreign(desired); len(existing) > 0 {
+		return fmt.Errorf("the cluster is not empty: it contains %s; use `warren declare` to add to it",
+			strings.Join(existing, ", "))
 	}
 	results, err := state.Apply(cmd.Context(), desired, live.Options{
 		Passwords: state.WithRandomPasswords(live.Passwords(c.Outputs()), desired), Trial: trialOf(cmd, c),
@@ -230,18 +261,25 @@ func newRecover(opts *options) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover [FILE]",
 		Short: "Rebuild a cluster that has permanently lost half of its nodes or more",
-		Long: "Rebuild a cluster that has permanently lost half of its nodes or more. The surviving nodes " +
-			"are stopped\nand saved in the archive FILE, using the most up-to-date replica of each queue. " +
-			"The command reports what\nmay be lost, and asks for confirmation. Then it restores the stack " +
-			"from the archive.\n\nOn several hosts, first enter new machines in warren:hosts, under the " +
-			"names of the lost ones.",
+		Long: `Rebuild a cluster that has permanently lost half of its nodes or more.
+
+The surviving nodes are stopped and saved in the archive FILE, using the most up-to-date replica of each
+queue. By default, FILE is named after the stack and the time. The command reports what may be lost and
+asks for confirmation. It then restores the stack from the archive.
+
+If the stack runs on several hosts, first replace the lost machines in warren:hosts, and keep their names.`,
+		Example: `  # Rebuild the stack prod from its surviving nodes
+  warren recover --stack prod
+
+  # Choose the archive and the key, and do not ask for confirmation
+  warren recover survivors.warren --key backup.key --yes`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return opts.recoverStack(cmd, args, &flags)
 		},
 	}
 	flags.register(cmd)
-	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask")
+	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
 	return cmd
 }
 
@@ -290,8 +328,8 @@ func (o *options) recoverStack(cmd *cobra.Command, args []string, flags *archive
 	})
 }
 
-// recoveryKeyFile implements [backup.KeyFile]. It reads the flags on each call, because recoveryKey may point them
-// at a new key file.
+// recoveryKeyFile implements [backup.KeyFile]. It reads the flags on each call, because recoveryKey may
+// point them at a new key file.
 type recoveryKeyFile struct{ flags *archiveFlags }
 
 func (k recoveryKeyFile) Path() string { return k.flags.keyFile() }

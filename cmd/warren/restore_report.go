@@ -33,19 +33,19 @@ func (o *options) printReport(out io.Writer, r backup.Report) error {
 	return r.Err()
 }
 
-// printCounts prints a table of the queues that have messages, followed by what there is to say about them.
-// Of the queues that were simply restored in full, it lists only the first ones.
+// printCounts prints a table of the queues that have messages, followed by their notes and problems. Once
+// the table has maxRows rows, it omits queues that were restored in full and have no remarks.
 func printCounts(out io.Writer, counts []backup.Count) error {
 	const maxRows = 50
 	var rows, remarks []string
-	empty, omitted := 0, 0
+	var empty, omitted int
 	for _, c := range counts {
-		plain := c.Restored == c.Saved && len(c.Notes)+len(c.Problems) == 0
-		if plain && c.Saved == 0 {
+		uneventful := c.Restored == c.Saved && len(c.Notes)+len(c.Problems) == 0
+		if uneventful && c.Saved == 0 {
 			empty++
 			continue
 		}
-		if plain && len(rows) >= maxRows {
+		if uneventful && len(rows) >= maxRows {
 			omitted++
 			continue
 		}
@@ -75,7 +75,7 @@ func printCounts(out io.Writer, counts []backup.Count) error {
 		}
 	}
 	if omitted > 0 {
-		fmt.Fprintf(out, "Restored in full and not listed: %s. --json lists all.\n",
+		fmt.Fprintf(out, "Restored in full and not listed: %s. Use --json to list all queues.\n",
 			topology.Plural(omitted, "queue"))
 	}
 	if empty > 0 {

@@ -17,7 +17,7 @@ func TestAReportHasNoTableWithoutRows(t *testing.T) {
 	assert.Equal(t, "Saved without messages: 2 queues.\n", out.String())
 }
 
-func TestAReportShowsEveryQueueThatWasNotSimplyRestored(t *testing.T) {
+func TestReportListsEveryQueueThatWasNotRestoredInFull(t *testing.T) {
 	var counts []backup.Count
 	for range 60 {
 		counts = append(counts, backup.Count{Saved: 1, Restored: 1})

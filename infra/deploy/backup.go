@@ -18,59 +18,66 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// What a backup has of a stack. Secrets are in plain text, because the archive is encrypted, and the
-// passphrase may be lost with the machine.
+// These are the names under which a backup stores the stack. Secrets are stored in plain text, because the
+// archive is encrypted and the Pulumi passphrase may be lost together with the machine.
 const (
-	// savedProject is the folder with the project's files.
-	savedProject = "project/"
-	// savedState is Pulumi's state, and savedSecrets the secret settings by their paths.
-	savedState, savedSecrets = "state.json", "secrets.json"
+	// savedProjectDir is the directory that contains the project's files.
+	savedProjectDir = "project/"
+	// savedStateFile contains Pulumi's state.
+	savedStateFile = "state.json"
+	// savedSecretsFile contains the values of the secret settings, keyed by their paths.
+	savedSecretsFile = "secrets.json"
 )
 
-// Save returns what [PlanUnpack] and [Stack.Restore] need to make the stack again, by relative paths, and
-// says what that lacks.
-func (s *Stack) Save(ctx context.Context) (files map[string][]byte, lacks []string, err error) {
+// Save returns the files that [PlanUnpack] and [RestoreTarget] need to recreate the stack, keyed by
+// relative path. It also returns a description of everything that these files omit.
+func (s *Stack) Save(ctx context.Context) (files map[string][]byte, omissions []string, err error) {
 	if err := s.CheckRestored(); err != nil { // Some messages may not be in their queues yet.
 		return nil, nil, err
 	}
+
 	files = map[string][]byte{}
-	config, _ := stackconfig.Decode(s.settings.own()) // the program says what is wrong with it
+	config, _ := stackconfig.Decode(s.settings.warrenSettings()) // The Pulumi program reports invalid settings.
 	names := slices.Concat([]string{"Pulumi.yaml", project.StackFile(s.name), ".gitignore"}, config.PluginFiles,
 		config.Monitoring.RuleFiles)
-	if files[savedState], err = s.pulumi(ctx, s.root, nil, "stack", "export", "--show-secrets", "--stack",
-		s.name); err != nil {
+	files[savedStateFile],
+		err = s.pulumi(ctx, s.root, nil, "stack", "export", "--show-secrets", "--stack", s.name)
+	if err != nil {
 		return nil, nil, fmt.Errorf("the state of stack %s cannot be read: %w", s.name, err)
 	}
-	st, err := parseState(files[savedState])
+	st, err := parseState(files[savedStateFile])
 	if err != nil {
 		return nil, nil, err
 	}
+
 	names = append(names, st.applicationFiles()...)
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		name = filepath.ToSlash(filepath.Clean(name))
 		if !isRestorable(name, s.name) {
-			lacks = append(lacks, fmt.Sprintf("The file %s, because a restore only writes %s.", name, restorableFiles))
+			omissions = append(omissions,
+				fmt.Sprintf("The file %s, because a restore only writes %s.", name, restorableFiles))
 			continue
 		}
 		text, readErr := os.ReadFile(filepath.Join(s.root, name))
 		if readErr == nil {
-			files[savedProject+name] = text
+			files[savedProjectDir+name] = text
 		} else if name != ".gitignore" {
-			lacks = append(lacks, fmt.Sprintf("The file %s, which cannot be read.", name))
+			omissions = append(omissions, fmt.Sprintf("The file %s, which cannot be read.", name))
 		}
 	}
 	if len(config.Hosts) > 0 {
-		lacks = append(lacks, "The keys by which you reach the hosts.")
+		omissions = append(omissions, "The keys that you use to connect to the hosts.")
 	}
-	secrets, err := s.secrets(ctx, files[savedProject+project.StackFile(s.name)])
+
+	secrets, err := s.decryptSecrets(ctx, files[savedProjectDir+project.StackFile(s.name)])
 	if err != nil {
 		return nil, nil, err
 	}
-	files[savedSecrets], err = json.Marshal(secrets)
-	return files, lacks, err
+	files[savedSecretsFile], err = json.Marshal(secrets)
+	return files, omissions, err
 }
 
-// applicationFiles returns the paths of the application's files that the stack was last deployed with.
+// applicationFiles returns the paths of the definitions files that the stack was last deployed with.
 func (st state) applicationFiles() []string {
 	var names []string
 	for _, outputs := range st.outputs() {
@@ -82,17 +89,23 @@ func (st state) applicationFiles() []string {
 	return names
 }
 
-// secrets returns the values that are encrypted in the text of the stack's file, by their paths.
-func (s *Stack) secrets(ctx context.Context, file []byte) (map[string]string, error) {
-	found, paths := map[string]string{}, securePaths(file)
+// decryptSecrets returns the plain text of the encrypted values in a stack file, keyed by their paths.
+func (s *Stack) decryptSecrets(ctx context.Context, file []byte) (map[string]string, error) {
+	secrets := map[string]string{}
+	paths := securePaths(file)
 	if len(paths) == 0 {
-		return found, nil
+		return secrets, nil
 	}
+
 	var values map[string]struct{ Value, ObjectValue any }
 	text, err := s.pulumi(ctx, s.root, nil, "config", "--show-secrets", "--json", "--stack", s.name)
-	if err == nil {
-		err = json.Unmarshal(text, &values)
+	if err != nil {
+		return nil, err
 	}
+	if err := json.Unmarshal(text, &values); err != nil {
+		return nil, err
+	}
+
 	for _, path := range paths {
 		key := path[0].(string)
 		if !strings.Contains(key, ":") {
@@ -109,12 +122,13 @@ func (s *Stack) secrets(ctx context.Context, file []byte) (map[string]string, er
 				value = inner[step.(string)]
 			}
 		}
-		found[pathText(path)] = fmt.Sprint(value)
+		secrets[formatConfigPath(path)] = fmt.Sprint(value)
 	}
-	return found, err
+	return secrets, nil
 }
 
-// securePaths returns the keys and indexes that lead to the encrypted values in the text of a stack's file.
+// securePaths returns the path of each encrypted value in a stack file. A path consists of map keys and
+// list indexes.
 func securePaths(file []byte) (paths [][]any) {
 	var walk func(value any, path []any)
 	walk = func(value any, path []any) {
@@ -133,13 +147,13 @@ func securePaths(file []byte) (paths [][]any) {
 		}
 	}
 	var parsed struct{ Config map[string]any }
-	_ = yaml.Unmarshal(file, &parsed) // Pulumi says what is wrong with it
+	_ = yaml.Unmarshal(file, &parsed) // Pulumi reports an invalid file.
 	walk(parsed.Config, nil)
 	return paths
 }
 
-// pathText writes a path as `pulumi config set --path` takes it.
-func pathText(path []any) string {
+// formatConfigPath formats a path for `pulumi config set --path`.
+func formatConfigPath(path []any) string {
 	text := fmt.Sprint(path[0])
 	for _, step := range path[1:] {
 		if key, ok := step.(string); ok {
@@ -150,8 +164,8 @@ func pathText(path []any) string {
 	return text
 }
 
-// writeWhole writes a file in one step.
-func writeWhole(file string, content []byte) error {
+// writeFileAtomic replaces a file by writing a temporary file and renaming it.
+func writeFileAtomic(file string, content []byte) error {
 	if err := os.WriteFile(file+".new", content, 0o644); err != nil {
 		return errors.Join(err, os.RemoveAll(file+".new"))
 	}

@@ -14,7 +14,7 @@ func TestSecretsAreFoundByTheirPaths(t *testing.T) {
   warren:nodes: 3
   warren:userPasswords: {"a.b": {secure: b}}
   warren:x: [plain, {secure: c}]`)) {
-		paths = append(paths, pathText(path))
+		paths = append(paths, formatConfigPath(path))
 	}
 	assert.Equal(t, []string{"warren:adminPassword", `warren:userPasswords["a.b"]`, "warren:x[1]"}, paths)
 }
@@ -31,21 +31,24 @@ func TestARestoredStateCannotNameAPlugin(t *testing.T) {
 	}}, st.identityResources())
 }
 
-func TestARestoreDeletesOnlyWhatItMay(t *testing.T) {
+func TestRestoreDeletesOnlyReplaceableVolumes(t *testing.T) {
 	for name, test := range map[string]struct {
-		volume          nodeVolume
-		replace         []string
-		resumes, delete bool
+		volume              nodeVolume
+		replace             []string
+		resuming, deletable bool
 	}{
-		"a cluster's":                {volume: nodeVolume{node: "a"}, resumes: true},
-		"that of a killed restore":   {volume: nodeVolume{node: "a", archiveID: "x"}, resumes: true, delete: true},
-		"that of an earlier restore": {volume: nodeVolume{node: "a", archiveID: "x"}},
-		"a restored cluster elsewhere": {volume: nodeVolume{node: "a", archiveID: "x", deployed: true},
-			resumes: true},
-		"one that was saved":     {volume: nodeVolume{node: "a"}, replace: []string{"a"}, delete: true},
-		"one that has come back": {volume: nodeVolume{node: "b"}, replace: []string{"a"}},
+		"volume of a running cluster": {volume: nodeVolume{node: "a"}, resuming: true},
+		"volume of a killed restore": {volume: nodeVolume{node: "a", archiveID: "x"}, resuming: true,
+			deletable: true},
+		"volume of an earlier restore": {volume: nodeVolume{node: "a", archiveID: "x"}},
+		"volume of a restored cluster that is deployed": {volume: nodeVolume{node: "a", archiveID: "x",
+			deployed: true},
+			resuming: true},
+		"volume that a recovery has saved": {volume: nodeVolume{node: "a"}, replace: []string{"a"},
+			deletable: true},
+		"volume of a lost node that has come back": {volume: nodeVolume{node: "b"}, replace: []string{"a"}},
 	} {
-		err := new(Stack).checkVolumes([]nodeVolume{test.volume}, test.replace, test.resumes)
-		assert.Equal(t, test.delete, err == nil, name)
+		err := new(Stack).checkVolumes([]nodeVolume{test.volume}, test.replace, test.resuming)
+		assert.Equal(t, test.deletable, err == nil, name)
 	}
 }

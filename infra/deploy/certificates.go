@@ -18,7 +18,7 @@ import (
 // Authority returns the stack's own CA from its state, or nil if it has none. It fails while the stack is
 // being deployed.
 func (s *Stack) Authority(ctx context.Context) (*certificate.Authority, error) {
-	if err := s.unlock(ctx); err != nil {
+	if err := s.removeStaleLocks(ctx); err != nil {
 		return nil, err
 	}
 	text, err := s.pulumi(ctx, s.root, nil, "stack", "export", "--show-secrets", "--stack", s.name)
@@ -33,24 +33,24 @@ func (s *Stack) Authority(ctx context.Context) (*certificate.Authority, error) {
 		if !strings.HasSuffix(stash.text("urn"), "::"+topology.AuthorityResource) {
 			continue
 		}
-		var kept struct{ Certificate, Key string }
+		var stored struct{ Certificate, Key string }
 		plaintext := stash.object("outputs").object("output").text("plaintext")
-		if err := json.Unmarshal([]byte(plaintext), &kept); err != nil { // The error may quote the key.
+		if err := json.Unmarshal([]byte(plaintext), &stored); err != nil { // The error may quote the key.
 			return nil, fmt.Errorf("the CA in the state of stack %s cannot be read", s.name)
 		}
-		return certificate.ReadAuthority(certificate.Pair{Chain: kept.Certificate, Key: kept.Key})
+		return certificate.ReadAuthority(certificate.Pair{Chain: stored.Certificate, Key: stored.Key})
 	}
 	return nil, nil
 }
 
-// OwnCertificate returns the operator's certificate and key from the stack's file. They are empty if it has
-// none.
+// OwnCertificate returns the operator's certificate and key from the stack file. They are empty if the file
+// contains none.
 func (s *Stack) OwnCertificate(ctx context.Context) (certificate.Pair, error) {
 	file, err := os.ReadFile(filepath.Join(s.root, project.StackFile(s.name)))
 	if err != nil {
 		return certificate.Pair{}, err
 	}
-	secrets, err := s.secrets(ctx, file)
+	secrets, err := s.decryptSecrets(ctx, file)
 	if err != nil {
 		return certificate.Pair{}, err
 	}
@@ -61,7 +61,7 @@ func (s *Stack) OwnCertificate(ctx context.Context) (certificate.Pair, error) {
 	return certificate.Pair{Chain: value(certificate.CertificateKey), Key: value(certificate.KeyKey)}, nil
 }
 
-// SetOwnCertificate stores the operator's certificate and key in the stack's file, encrypted, so that the
+// SetOwnCertificate stores the operator's certificate and key in the stack file, encrypted, so that the
 // next deployment keeps them.
 func (s *Stack) SetOwnCertificate(ctx context.Context, pair certificate.Pair) error {
 	if err := s.SetSecret(ctx, stackconfig.Namespace+certificate.KeyKey, pair.Key); err != nil {

@@ -12,8 +12,8 @@ import (
 	"warren/test/livestack"
 )
 
-// TestUpAfterAKilledUp brings up a stack although the lock, pending operations and half-made containers of a
-// Pulumi that was killed are in the way.
+// TestUpAfterAKilledUp checks that `warren up` succeeds even though a killed Pulumi process has left a
+// lock, pending operations and partly created containers.
 func TestUpAfterAKilledUp(t *testing.T) {
 	s := livestack.New(t, nil)
 	s.InterruptedUp(1, os.Kill)

@@ -30,41 +30,46 @@ import (
 //go:embed template
 var templates embed.FS
 
-// Choices are what a new stack is. The zero value is three nodes from the official images on one machine.
+// Choices describes a new stack. The zero value is three nodes on one machine, using the official images.
 type Choices struct {
 	Image, HAProxyImage string
-	// Hosts are engines such as ssh://root@192.0.2.1, one for each node. "=ADDRESS" follows if clients and other
-	// hosts reach it at another address than that of the engine.
+	// Hosts lists one Docker engine for each node, such as ssh://root@192.0.2.1. An engine is followed by
+	// "=ADDRESS" if clients and other hosts reach the host at a different address.
 	Hosts []string
 	// TLS is required by default on several hosts, and off on one machine.
 	TLS        topology.TLS
 	Monitoring bool
-	// Backend is where Pulumi keeps the state. The default is PULUMI_BACKEND_URL, or a folder in the user's
-	// home.
+	// Backend is where Pulumi stores the state. The default is PULUMI_BACKEND_URL, or else a directory below
+	// the user's home directory.
 	Backend string
 }
 
-// CheckFolder returns an error unless a folder is empty, or a project to which [Create] can add a stack.
+// CheckDirectory returns an error unless dir is empty or contains a project to which [Create] can add a
+// stack.
 func CheckFolder(dir string) error {
 	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
 	var names []string
 	for _, entry := range entries {
-		// A new repository may be there, and the command itself.
+		// The directory may already contain a new Git repository and the warren binary.
 		if !slices.Contains([]string{".git", ".DS_Store", "warren"}, entry.Name()) {
 			names = append(names, entry.Name())
 		}
 	}
-	if err != nil || len(names) == 0 || project.Read(dir).Installed() {
-		return err
+	if len(names) == 0 || project.Read(dir).Installed() {
+		return nil
 	}
-	return fmt.Errorf("this folder is not empty: it has %s. Nothing was changed: run this in a new folder",
+	return fmt.Errorf("this directory is not empty: it contains %s. Nothing was changed: run this in a new "+
+		"directory",
 		strings.Join(names[:min(3, len(names))], ", "))
 }
 
-// Create writes the file of a new stack into a folder, and a project around it if that is empty. It returns
-// the names of the files, or an error with all mistakes and nothing written. It gets Pulumi first, which it
-// says on progress.
-func Create(ctx context.Context, dir, stack string, choices Choices, progress io.Writer) ([]string, error) {
+// Create writes the file of a new stack into dir. If dir is empty, it also writes the other files of a
+// project. It returns the names of the files that it created. If the choices are invalid, it writes nothing
+// and returns an error that lists all problems. It downloads Pulumi if necessary, and reports that to out.
+func Create(ctx context.Context, dir, stack string, choices Choices, out io.Writer) ([]string, error) {
 	if err := CheckFolder(dir); err != nil {
 		return nil, err
 	}
@@ -72,7 +77,7 @@ func Create(ctx context.Context, dir, stack string, choices Choices, progress io
 	if err != nil {
 		return nil, err
 	}
-	if err := project.GetPulumi(ctx, progress); err != nil {
+	if err := project.GetPulumi(ctx, out); err != nil {
 		return nil, err
 	}
 	maps.DeleteFunc(files, func(name string, _ []byte) bool {
@@ -87,50 +92,68 @@ func Create(ctx context.Context, dir, stack string, choices Choices, progress io
 	return slices.Sorted(maps.Keys(files)), nil
 }
 
-// notInName matches what the name of a Pulumi project can't have.
-var notInName = regexp.MustCompile(`[^A-Za-z0-9_.-]+`)
+// invalidNameChars matches the characters that are not allowed in the name of a Pulumi project.
+var invalidNameChars = regexp.MustCompile(`[^A-Za-z0-9_.-]+`)
 
-// render returns the files of a project in a folder, by their names.
+// render returns the files of a new project in dir, keyed by file name.
 func (c Choices) render(ctx context.Context, dir, stack string) (map[string][]byte, error) {
 	config := topology.Config{Image: c.Image, HAProxyImage: c.HAProxyImage, TLS: c.TLS}
 	var problems []error
-	for i, written := range c.Hosts {
-		host, err := parseHost(ctx, written)
+	for i, spec := range c.Hosts {
+		host, err := parseHost(ctx, spec)
+		if err != nil {
+			problems = append(problems, err)
+		}
 		host.Name = fmt.Sprintf("h%d", i+1)
-		config.Hosts, problems = append(config.Hosts, host), append(problems, err)
-		config.TLS, config.Nodes.Count = cmp.Or(c.TLS, topology.TLSRequired), len(c.Hosts)
+		config.Hosts = append(config.Hosts, host)
+	}
+	if len(problems) > 0 {
+		return nil, errors.Join(problems...)
+	}
+	if len(c.Hosts) > 0 {
+		config.TLS = cmp.Or(c.TLS, topology.TLSRequired)
+		config.Nodes.Count = len(c.Hosts)
 	}
 	dir, err := filepath.Abs(dir)
-	if err := errors.Join(append(problems, err)...); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	cluster, err := stackconfig.New(stack, stackconfig.ForProduction(config))
 	if err != nil {
 		return nil, err
 	}
-	name := notInName.ReplaceAllString(filepath.Base(dir), "-")
-	// Another folder of the same name must not share the state.
+
+	name := invalidNameChars.ReplaceAllString(filepath.Base(dir), "-")
+	// The random suffix keeps two directories with the same name from sharing a state.
 	unique := name + "-" + strings.ToLower(rand.Text()[:6])
-	own := url.URL{Scheme: "file", Path: filepath.Join(project.Home(), unique)}
+	defaultBackend := url.URL{Scheme: "file", Path: filepath.Join(project.Home(), unique)}
+	backend := cmp.Or(c.Backend, os.Getenv("PULUMI_BACKEND_URL"), defaultBackend.String())
 	values := map[string]any{
-		"Project": name, "Backend": withoutPassword(cmp.Or(c.Backend, os.Getenv("PULUMI_BACKEND_URL"),
-			own.String())),
-		"Image": cluster.Image, "HAProxyImage": cluster.HAProxyImage, "Nodes": len(cluster.Nodes),
-		"Hosts": cluster.Hosts, "TLS": string(cluster.TLS), "Monitoring": c.Monitoring,
+		"Project":      name,
+		"Backend":      withoutPassword(backend),
+		"Image":        cluster.Image,
+		"HAProxyImage": cluster.HAProxyImage,
+		"Nodes":        len(cluster.Nodes),
+		"Hosts":        cluster.Hosts,
+		"TLS":          string(cluster.TLS),
+		"Monitoring":   c.Monitoring,
 	}
-	if c.Monitoring && strings.HasPrefix(cluster.Image, topology.ImagePrefix) { // so there may be no registry
+	// A user of Warren's own RabbitMQ image may not have access to a registry, so use Warren's monitoring
+	// images too.
+	if c.Monitoring && strings.HasPrefix(cluster.Image, topology.ImagePrefix) {
 		values["Monitoring"] = fmt.Sprintf("{prometheusImage: %q, alertmanagerImage: %q}",
 			topology.DefaultPrometheusImage, topology.DefaultAlertmanagerImage)
 	}
-	all := template.Must(template.New("").Funcs(template.FuncMap{"quote": strconv.Quote}).
+
+	parsed := template.Must(template.New("").Funcs(template.FuncMap{"quote": strconv.Quote}).
 		ParseFS(templates, "template/*"))
 	files := map[string][]byte{}
-	for file, from := range map[string]string{
+	for file, templateName := range map[string]string{
 		"Pulumi.yaml": "Pulumi.yaml", project.StackFile(stack): "stack.yaml", "app.yaml": "app.yaml",
 		".gitignore": "gitignore",
 	} {
 		var text bytes.Buffer
-		if err := all.ExecuteTemplate(&text, from, values); err != nil {
+		if err := parsed.ExecuteTemplate(&text, templateName, values); err != nil {
 			return nil, err
 		}
 		files[file] = text.Bytes()
@@ -138,7 +161,7 @@ func (c Choices) render(ctx context.Context, dir, stack string) (map[string][]by
 	return files, nil
 }
 
-// withoutPassword returns the URL of a backend as it may be shown and committed.
+// withoutPassword removes the password from a backend URL, so that the URL can be printed and committed.
 func withoutPassword(backend string) string {
 	u, err := url.Parse(backend)
 	if err != nil || u.User == nil {
@@ -148,45 +171,60 @@ func withoutPassword(backend string) string {
 	return u.String()
 }
 
-// parseHost reads "ENGINE" or "ENGINE=ADDRESS". An engine without a scheme is reached by SSH.
-func parseHost(ctx context.Context, written string) (host topology.Host, err error) {
-	host.Engine, host.Address, _ = strings.Cut(written, "=")
+// parseHost parses "ENGINE" or "ENGINE=ADDRESS". An engine without a scheme is reached over SSH.
+func parseHost(ctx context.Context, spec string) (host topology.Host, err error) {
+	host.Engine, host.Address, _ = strings.Cut(spec, "=")
 	if !strings.Contains(host.Engine, "://") {
 		host.Engine = "ssh://" + host.Engine
 	}
 	if engine, err := url.Parse(host.Engine); err == nil && host.Address == "" {
-		if found, _ := net.DefaultResolver.LookupIP(ctx, "ip4", engine.Hostname()); len(found) > 0 {
-			host.Address = found[0].String()
+		if addresses, _ := net.DefaultResolver.LookupIP(ctx, "ip4", engine.Hostname()); len(addresses) > 0 {
+			host.Address = addresses[0].String()
 		}
 	}
 	if host.Address == "" {
-		return host, fmt.Errorf("the IP address of host %s is not known: write it as %[1]s=ADDRESS", written)
+		return host, fmt.Errorf("cannot determine the IP address of host %s: write it as %[1]s=ADDRESS", spec)
 	}
 	return host, nil
 }
 
-// languagePlugin is what Pulumi runs for `runtime: warren`.
+// languagePlugin is the script that Pulumi runs for `runtime: warren`.
 const languagePlugin = `#!/bin/sh
 # Pulumi runs this for "runtime: warren".
 exec "${` + project.ProgramVariable + `:-warren}" pulumi-language "$@"
 `
 
-// writeSupport writes the language plugin and the schemas of this version into a project, where they differ.
-func writeSupport(root string) error {
-	folder := filepath.Join(root, ".warren")
-	errs := []error{os.MkdirAll(folder, 0o755)}
-	write := func(name string, text []byte, mode os.FileMode) {
-		if there, _ := os.ReadFile(filepath.Join(folder, name)); !bytes.Equal(there, text) {
-			errs = append(errs, os.WriteFile(filepath.Join(folder, name), text, mode))
+// writeSupportFiles writes the language plugin and this version's JSON schemas into a project.
+func writeSupportFiles(root string) error {
+	dir := filepath.Join(root, ".warren")
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	plugin := filepath.Join(dir, "pulumi-language-"+project.Runtime)
+	if err := writeIfChanged(plugin, []byte(languagePlugin), 0o755); err != nil {
+		return err
+	}
+
+	schemas := map[string]*topology.Schema{
+		"stack.schema.json": stackconfig.FileSchema(),
+		"app.schema.json":   definitions.FileSchema(),
+	}
+	for name, schema := range schemas {
+		text, err := json.MarshalIndent(schema, "", "  ")
+		if err != nil {
+			return err
+		}
+		if err := writeIfChanged(filepath.Join(dir, name), text, 0o644); err != nil {
+			return err
 		}
 	}
-	write("pulumi-language-"+project.Runtime, []byte(languagePlugin), 0o755)
-	for name, schema := range map[string]*topology.Schema{
-		"stack.schema.json": stackconfig.FileSchema(), "app.schema.json": definitions.FileSchema(),
-	} {
-		text, err := json.MarshalIndent(schema, "", "  ")
-		errs = append(errs, err)
-		write(name, text, 0o644)
+	return nil
+}
+
+// writeIfChanged writes a file unless it already has the content.
+func writeIfChanged(file string, content []byte, mode os.FileMode) error {
+	if existing, err := os.ReadFile(file); err == nil && bytes.Equal(existing, content) {
+		return nil
 	}
-	return errors.Join(errs...)
+	return os.WriteFile(file, content, mode)
 }

@@ -20,10 +20,12 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// emptyFolder is one of a user who has Pulumi. Its name is no text in YAML.
-func emptyFolder(t *testing.T) string {
+// newEmptyDir returns an empty directory, and puts a fake pulumi on PATH. The directory is named "007",
+// which YAML parses as a number unless it is quoted.
+func newEmptyDir(t *testing.T) string {
 	t.Helper()
-	bin, dir := t.TempDir(), filepath.Join(t.TempDir(), "007")
+	bin := t.TempDir()
+	dir := filepath.Join(t.TempDir(), "007")
 	require.NoError(t, os.WriteFile(filepath.Join(bin, "pulumi"), []byte("#!/bin/sh\n"), 0o700))
 	require.NoError(t, os.Mkdir(dir, 0o700))
 	t.Setenv("PATH", bin)
@@ -32,8 +34,8 @@ func emptyFolder(t *testing.T) string {
 	return dir
 }
 
-// created returns the cluster of the stack that Create writes.
-func created(t *testing.T, dir, stack string, choices Choices) *topology.Cluster {
+// createStack calls Create, and returns the cluster that the new stack file describes.
+func createStack(t *testing.T, dir, stack string, choices Choices) *topology.Cluster {
 	t.Helper()
 	_, err := Create(t.Context(), dir, stack, choices, io.Discard)
 	require.NoError(t, err)
@@ -49,9 +51,9 @@ func created(t *testing.T, dir, stack string, choices Choices) *topology.Cluster
 	return cluster
 }
 
-func TestANewProjectHasTheDefaultsOfProduction(t *testing.T) {
-	dir := emptyFolder(t)
-	c := created(t, dir, "prod", Choices{})
+func TestNewProjectUsesProductionDefaults(t *testing.T) {
+	dir := newEmptyDir(t)
+	c := createStack(t, dir, "prod", Choices{})
 	assert.True(t, c.Protected)
 	assert.Equal(t, []string{topology.OfficialImage, topology.OfficialHAProxyImage}, c.Images())
 	assert.Equal(t, "amqp://admin:@127.0.0.1:5672/%2F", c.Outputs(topology.Secrets{}).AMQPURL)
@@ -66,12 +68,12 @@ func TestANewProjectHasTheDefaultsOfProduction(t *testing.T) {
 	}
 
 	backend := project.Backend(dir)
-	c = created(t, dir, "secure", Choices{TLS: topology.TLSOptional, Monitoring: true})
+	c = createStack(t, dir, "secure", Choices{TLS: topology.TLSOptional, Monitoring: true})
 	assert.Equal(t, backend, project.Backend(dir), "a second stack changes no other file")
 	assert.Equal(t, "https://127.0.0.1:15671", c.Outputs(topology.Secrets{}).ManagementURL)
 	assert.Contains(t, c.Images(), topology.OfficialPrometheusImage)
 
-	c = created(t, dir, "spread", Choices{Hosts: []string{
+	c = createStack(t, dir, "spread", Choices{Hosts: []string{
 		"root@192.0.2.1", "tcp://192.0.2.2:2375", "unix:///run/engine=192.0.2.3",
 	}})
 	assert.Equal(t, topology.Host{Name: "h1", Engine: "ssh://root@192.0.2.1", Address: "192.0.2.1"}, c.Hosts[0])
@@ -79,14 +81,14 @@ func TestANewProjectHasTheDefaultsOfProduction(t *testing.T) {
 }
 
 func TestTheBackendsPasswordIsNotWritten(t *testing.T) {
-	dir := emptyFolder(t)
+	dir := newEmptyDir(t)
 	t.Setenv("PULUMI_BACKEND_URL", "postgres://me:s3cret@db/states")
-	created(t, dir, "prod", Choices{})
+	createStack(t, dir, "prod", Choices{})
 	assert.Equal(t, "postgres://me@db/states", project.Read(dir).Backend.URL)
 }
 
-func TestWhatIsRefusedWritesNothing(t *testing.T) {
-	for says, test := range map[string]struct {
+func TestCreateWritesNothingOnError(t *testing.T) {
+	for wantErr, test := range map[string]struct {
 		stack   string
 		choices Choices
 		prepare func(t *testing.T, dir string)
@@ -95,10 +97,10 @@ func TestWhatIsRefusedWritesNothing(t *testing.T) {
 		"warren:nodes":      {stack: "prod", choices: Choices{Hosts: []string{"192.0.2.1"}}},
 		"unix:///a=ADDRESS": {stack: "prod", choices: Choices{Hosts: []string{"unix:///a"}}},
 		"warren:stack":      {stack: "../prod"},
-		"it has notes.txt": {stack: "prod", prepare: func(t *testing.T, dir string) {
+		"it contains notes.txt": {stack: "prod", prepare: func(t *testing.T, dir string) {
 			touch(t, dir, "notes.txt")
 		}},
-		"it has Pulumi.yaml": {stack: "prod", prepare: func(t *testing.T, dir string) {
+		"it contains Pulumi.yaml": {stack: "prod", prepare: func(t *testing.T, dir string) {
 			touch(t, dir, "Pulumi.yaml")
 		}},
 		"there is no pulumi": {stack: "prod", prepare: func(t *testing.T, _ string) {
@@ -106,13 +108,13 @@ func TestWhatIsRefusedWritesNothing(t *testing.T) {
 			t.Setenv("PULUMI_RELEASES", "http://127.0.0.1:1")
 		}},
 	} {
-		t.Run(says, func(t *testing.T) {
-			dir := emptyFolder(t)
+		t.Run(wantErr, func(t *testing.T) {
+			dir := newEmptyDir(t)
 			if test.prepare != nil {
 				test.prepare(t, dir)
 			}
 			_, err := Create(t.Context(), dir, test.stack, test.choices, io.Discard)
-			require.ErrorContains(t, err, says)
+			require.ErrorContains(t, err, wantErr)
 			assert.NoFileExists(t, filepath.Join(dir, "app.yaml"))
 			assert.NoDirExists(t, project.Home())
 		})
@@ -123,10 +125,10 @@ func touch(t *testing.T, dir, name string) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 }
 
-func TestSchemasFitTheFiles(t *testing.T) {
-	dir := emptyFolder(t)
-	created(t, dir, "prod", Choices{Hosts: []string{"192.0.2.1", "192.0.2.2", "192.0.2.3"}})
-	require.NoError(t, writeSupport(dir))
+func TestSchemasAcceptTheProjectFiles(t *testing.T) {
+	dir := newEmptyDir(t)
+	createStack(t, dir, "prod", Choices{Hosts: []string{"192.0.2.1", "192.0.2.2", "192.0.2.3"}})
+	require.NoError(t, writeSupportFiles(dir))
 	validate := func(schema string, text []byte) error {
 		var value any
 		require.NoError(t, yaml.Unmarshal(text, &value))
@@ -152,8 +154,8 @@ func TestSchemasFitTheFiles(t *testing.T) {
 		[]byte(`config: {"warren:nodes": "3", "warren:rabbitmqConf": {secure: x}, "docker:host": a}`)))
 }
 
-func TestSomebodysOwnProgramIsLeftToPulumi(t *testing.T) {
-	dir := emptyFolder(t)
+func TestOpenRefusesACustomPulumiProgram(t *testing.T) {
+	dir := newEmptyDir(t)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "Pulumi.yaml"), []byte("name: shop\nruntime: go\n"),
 		0o600))
 	_, err := Open(t.Context(), dir, "dev", Options{})

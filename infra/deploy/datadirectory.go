@@ -19,59 +19,60 @@ import (
 	"warren/topology"
 )
 
-// directoryNote lists the data directories of a stack that is being destroyed. Pulumi does not delete them,
-// and forgets them, so a file keeps the list until they are gone.
-type directoryNote struct {
+// directoryRecord lists the data directories of a stack that is being destroyed. Pulumi removes them from
+// its state without deleting them, so a file keeps the list until they are deleted.
+type directoryRecord struct {
 	Owner       string          `json:"owner"`
 	Directories []nodeDirectory `json:"directories"`
 }
 
-// nodeDirectory is the data directory of a node, with an image that its host has.
+// nodeDirectory is the data directory of a node. Image is an image on the same host, which is used to
+// delete the directory.
 type nodeDirectory struct {
 	Host  topology.Host `json:"host"`
 	Path  string        `json:"path"`
 	Image string        `json:"image"`
 }
 
-func (s *Stack) directoryNoteFile() string { return filepath.Join(s.copies, "directories.json") }
+func (s *Stack) directoryRecordFile() string { return filepath.Join(s.workDir, "directories.json") }
 
-// noteDirectories records the data directories in a state before it is destroyed, and returns them together
-// with those that an interrupted destroy has recorded.
-func (s *Stack) noteDirectories(st state) (directoryNote, error) {
-	var note directoryNote
-	text, err := os.ReadFile(s.directoryNoteFile())
+// recordDirectories records the data directories in a state before the stack is destroyed. It returns them
+// together with any that an interrupted destroy recorded.
+func (s *Stack) recordDirectories(st state) (directoryRecord, error) {
+	var record directoryRecord
+	text, err := os.ReadFile(s.directoryRecordFile())
 	if err == nil {
-		err = json.Unmarshal(text, &note)
+		err = json.Unmarshal(text, &record)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return note, fmt.Errorf("read %s: %w", s.directoryNoteFile(), err)
+		return record, fmt.Errorf("reading %s: %w", s.directoryRecordFile(), err)
 	}
-	if owner := st.last().Owner; owner != "" && owner != note.Owner {
-		note = directoryNote{Owner: owner}
+	if owner := st.lastDeployment().Owner; owner != "" && owner != record.Owner {
+		record = directoryRecord{Owner: owner}
 	}
 	for _, directory := range s.directoriesIn(st) {
 		known := func(d nodeDirectory) bool {
 			return d.Host.Name == directory.Host.Name && d.Path == directory.Path
 		}
-		if !slices.ContainsFunc(note.Directories, known) {
-			note.Directories = append(note.Directories, directory)
+		if !slices.ContainsFunc(record.Directories, known) {
+			record.Directories = append(record.Directories, directory)
 		}
 	}
-	if len(note.Directories) == 0 {
-		return note, nil
+	if len(record.Directories) == 0 {
+		return record, nil
 	}
-	text, err = json.Marshal(note)
+	text, err = json.Marshal(record)
 	if err != nil {
-		return note, err
+		return record, err
 	}
-	return note, writeWhole(s.directoryNoteFile(), text)
+	return record, writeFileAtomic(s.directoryRecordFile(), text)
 }
 
-// directoriesIn returns the data directories of the containers and of the outputs in a state. These differ
-// after a deployment that was interrupted.
+// directoriesIn returns the data directories that the containers and the stack outputs in a state refer to.
+// The two can differ after an interrupted deployment.
 func (s *Stack) directoriesIn(st state) []nodeDirectory {
 	var directories []nodeDirectory
-	hosts := st.last().Hosts
+	hosts := st.lastDeployment().Hosts
 	add := func(hostName, directory, image string) {
 		host := topology.Host{Engine: s.settings.values[engineKey]}
 		if i := slices.IndexFunc(hosts, func(h topology.Host) bool { return h.Name == hostName }); i >= 0 {
@@ -98,46 +99,50 @@ func (s *Stack) directoriesIn(st state) []nodeDirectory {
 }
 
 // deleteDirectories deletes the data directories of a stack that Pulumi has destroyed, including those of
-// nodes that have left earlier. It prints those that it cannot reach.
-func (s *Stack) deleteDirectories(ctx context.Context, note directoryNote) error {
-	if len(note.Directories) == 0 {
+// nodes that were removed earlier. It reports the directories that it cannot reach.
+func (s *Stack) deleteDirectories(ctx context.Context, record directoryRecord) error {
+	if len(record.Directories) == 0 {
 		return nil
 	}
 	st, err := s.export(ctx)
 	if err != nil {
 		return err
 	}
-	if len(st.ofType(volumeType)) > 0 { // Flags for Pulumi have limited the destroy.
+	// Volumes remain if extra Pulumi flags limited the destroy to some resources.
+	if len(st.ofType(volumeType)) > 0 {
 		return nil
 	}
 	var deleted []preflight.Place
-	for _, d := range note.Directories {
+	for _, d := range record.Directories {
 		if slices.Contains(deleted, preflight.Place{Host: d.Host.Name, Name: d.Path}) {
 			continue
 		}
 		if len(preflight.Unreachable(ctx, []topology.Host{d.Host})) > 0 {
-			s.printf("The directory %s%s was not deleted, because its engine does not answer.\n", d.Path,
+			s.progress.Printf("The directory %s%s was not deleted, because its engine does not answer.", d.Path,
 				preflight.OnHost(d.Host.Name))
 			continue
 		}
-		paths, err := deleteAll(ctx, d, note.Owner)
+		paths, err := deleteOwnedDirectories(ctx, d, record.Owner)
 		if err != nil {
-			return fmt.Errorf("delete %s%s: %w. Run the same command again",
+			return fmt.Errorf("deleting %s%s: %w. Run the same command again",
 				d.Path, preflight.OnHost(d.Host.Name), err)
 		}
 		for _, path := range paths {
-			s.printf("Deleted %s%s.\n", path, preflight.OnHost(d.Host.Name))
+			s.progress.Printf("Deleted %s%s.", path, preflight.OnHost(d.Host.Name))
 			deleted = append(deleted, preflight.Place{Host: d.Host.Name, Name: path})
 		}
 		if !slices.Contains(paths, d.Path) {
-			s.printf("Found no data in %s%s. If its disk is not mounted, delete that directory later.\n", d.Path,
+			s.progress.Printf("Found no data in %s%s. If its disk is not mounted, delete that directory later.",
+				d.Path,
 				preflight.OnHost(d.Host.Name))
 		}
 	}
 	return nil
 }
 
-func deleteAll(ctx context.Context, d nodeDirectory, owner string) ([]string, error) {
+// deleteOwnedDirectories deletes all of the owner's data directories that have the same parent as d, and
+// returns their paths.
+func deleteOwnedDirectories(ctx context.Context, d nodeDirectory, owner string) ([]string, error) {
 	docker, err := engine.Connect(d.Host)
 	if err != nil {
 		return nil, err
@@ -170,7 +175,7 @@ func checkDirectories(ctx context.Context, c *topology.Cluster, engines engine.G
 		return nil
 	}
 	return fmt.Errorf("%w\nNothing was changed. If the stack's own data directories are intact, `warren up` "+
-		"starts the nodes with these data, and no restore is needed", errors.Join(problems...))
+		"starts the nodes with that data, and no restore is needed", errors.Join(problems...))
 }
 
 // deleteDirectoriesOf removes the containers that use the volume of a node, and deletes the directories that
@@ -180,18 +185,18 @@ func deleteDirectoriesOf(ctx context.Context, host datadir.Host, volume string) 
 	if err != nil || len(directories) == 0 {
 		return err
 	}
-	users, err := host.Docker.Containers(ctx, client.Filters{}.Add("volume", volume))
+	containers, err := host.Docker.Containers(ctx, client.Filters{}.Add("volume", volume))
 	if err != nil {
 		return err
 	}
-	for _, user := range users {
-		if err := host.Docker.Remove(ctx, user.ID); err != nil {
+	for _, c := range containers {
+		if err := host.Docker.Remove(ctx, c.ID); err != nil {
 			return err
 		}
 	}
 	for _, directory := range directories {
 		if err := host.Delete(ctx, directory); err != nil {
-			return fmt.Errorf("delete %s: %w", directory, err)
+			return fmt.Errorf("deleting %s: %w", directory, err)
 		}
 	}
 	return nil

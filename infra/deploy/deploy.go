@@ -1,12 +1,12 @@
-// Package deploy previews, deploys and destroys stacks with Pulumi. Every step can be repeated safely.
+// Package deploy previews, deploys and destroys stacks with Pulumi. Every step can safely be repeated.
 //
-// It adds what Pulumi's program can't do by itself: it provides the images, repairs what a killed run has
-// left, and lets the state forget hosts that are lost. What it checks before, it checks by package preflight,
-// as the program does.
+// It does the work that the Pulumi program cannot do by itself: it provides the images, cleans up after a
+// killed run, and removes lost hosts from the state. For its checks it uses package preflight, as the
+// program does.
 //
-// It also keeps the checkout clean. Pulumi writes the salt of a stack's secrets into Pulumi.<stack>.yaml,
-// which is in git. The stack's state has the salt as well, so here Pulumi gets copies of the files to write
-// to.
+// It also keeps the working tree clean. Pulumi writes the salt for a stack's secrets into
+// Pulumi.<stack>.yaml, which is under version control. Because the stack's state contains the salt as well,
+// this package lets Pulumi write to copies of the files.
 package deploy
 
 import (
@@ -22,58 +22,75 @@ import (
 	"strings"
 	"sync"
 
+	"warren/internal/progress"
 	"warren/internal/project"
 	"warren/internal/release"
 	"warren/internal/terminal"
 )
 
-// Options say how to work on a stack. The zero value deploys what its file says, on the terminal.
+// Options configures the operations on a stack. The zero value deploys the settings in the stack file, and
+// prints to the terminal.
 type Options struct {
-	// Config are settings for this run only, such as "warren:nodes=5".
+	// Config contains settings for this run only, such as "warren:nodes=5".
 	Config []string
-	// Yes agrees to the deployment of a protected stack, also if it restarts nodes or deletes their data.
+	// Yes confirms the deployment of a protected stack, even if it restarts nodes or deletes their data.
 	Yes bool
-	// Lost confirms that all containers and volumes of the stack are lost: Up makes a new cluster, and Down
-	// forgets the stack.
+	// Lost confirms that all containers and volumes of the stack are lost. Up then creates a new cluster, and
+	// Down removes the stack from Pulumi.
 	Lost bool
-	// Upgrade deploys the images that have the stack's tags now, in place of those that its state has.
+	// Upgrade deploys the images that the stack's tags point to now, instead of the images recorded in its
+	// state.
 	Upgrade bool
-	// Prune removes what the application's files no longer have, unless it has messages or consumers.
+	// Prune removes objects that are no longer in the definitions files, unless they have messages or
+	// consumers.
 	Prune bool
-	// PulumiFlags are further flags of `pulumi preview`, `up` or `destroy`.
+	// PulumiFlags contains extra flags for `pulumi preview`, `up` or `destroy`.
 	PulumiFlags []string
-	// Stdout and Stderr get what Pulumi and this package say. They default to those of the process.
+	// Stdout and Stderr receive the output of Pulumi and of this package. They default to os.Stdout and
+	// os.Stderr.
 	Stdout, Stderr io.Writer
 }
 
-// Stack is a stack of the project, which may exist or not.
+// Stack is a stack of the project. It does not have to exist in Pulumi's backend yet.
 type Stack struct {
 	name string
 	opts Options
-	// root is the project's folder, copies the one with copies of its Pulumi.yaml and Pulumi.<stack>.yaml.
-	root, copies string
-	backend      string
-	settings     settings
+	// root is the project directory.
+	root string
+	// workDir contains the copies of Pulumi.yaml and Pulumi.<stack>.yaml that Pulumi may write to.
+	workDir  string
+	backend  string
+	settings settings
+	// progress prints to opts.Stderr.
+	progress progress.Func
 }
 
-// Activate makes Pulumi work on the project in dir or above it, in this process: see [project.Activate]. For
-// a project of [Create], it gets Pulumi first, which it says on progress. It returns the project's folder.
+// Activate sets up this process to run Pulumi on the project in dir or in a parent of dir; see
+// [project.Activate]. For a project written by [Create], it first downloads Pulumi if necessary, and
+// reports that to out. It returns the project directory and the environment variables that Pulumi needs.
 func Activate(
-	ctx context.Context, dir string, progress io.Writer,
+	ctx context.Context, dir string, out io.Writer,
 ) (root string, env map[string]string, err error) {
-	if root, err = project.Find(dir); err == nil && project.Read(root).Installed() {
-		err = cmp.Or(project.GetPulumi(ctx, progress), writeSupport(root))
+	root, err = project.Find(dir)
+	if err != nil {
+		return root, nil, err
 	}
-	if err == nil {
-		env, err = project.Activate(ctx, root)
+	if project.Read(root).Installed() {
+		if err := project.GetPulumi(ctx, out); err != nil {
+			return root, nil, err
+		}
+		if err := writeSupportFiles(root); err != nil {
+			return root, nil, err
+		}
 	}
+	env, err = project.Activate(ctx, root)
 	return root, env, err
 }
 
-// Open prepares to work on a stack of the project in dir or above it, which it activates.
+// Open activates the project in dir or in a parent of dir, and returns the named stack.
 func Open(ctx context.Context, dir, name string, opts Options) (*Stack, error) {
 	if name == "" || strings.ContainsAny(name, "/ ") {
-		return nil, fmt.Errorf("%q is not the name of a stack", name)
+		return nil, fmt.Errorf("%q is not a valid stack name", name)
 	}
 	if err := checkFlags(opts.PulumiFlags); err != nil {
 		return nil, err
@@ -81,26 +98,30 @@ func Open(ctx context.Context, dir, name string, opts Options) (*Stack, error) {
 	opts.Stdout = cmp.Or[io.Writer](opts.Stdout, os.Stdout)
 	opts.Stderr = cmp.Or[io.Writer](opts.Stderr, os.Stderr)
 	if root, err := project.Find(dir); err == nil && project.Read(root).Foreign() {
-		return nil, fmt.Errorf("%s has a Pulumi program of your own: deploy and destroy it with pulumi", root)
+		return nil, fmt.Errorf("%s contains a Pulumi program of your own: deploy and destroy it with pulumi", root)
 	}
 	root, _, err := Activate(ctx, dir, opts.Stderr)
 	if err != nil {
 		return nil, err
 	}
 	s := &Stack{
-		name: name, opts: opts, root: root, copies: filepath.Join(root, ".warren", "stacks", name),
-		backend: project.Backend(root),
+		name:     name,
+		opts:     opts,
+		root:     root,
+		workDir:  filepath.Join(root, ".warren", "stacks", name),
+		backend:  project.Backend(root),
+		progress: progress.To(opts.Stderr),
 	}
 	s.settings, err = readSettings(root, name, opts.Config)
 	return s, err
 }
 
-// Backend says where the stack's state is.
+// Backend describes where the stack's state is stored, for use in messages.
 func (s *Stack) Backend() string {
 	return cmp.Or(withoutPassword(s.backend), "the backend that Pulumi is logged in to")
 }
 
-// Init makes the stack the selected one, and creates it, empty, unless it exists.
+// Init selects the stack in Pulumi. If the stack does not exist, Init creates it without resources.
 func (s *Stack) Init(ctx context.Context) error {
 	if err := s.prepareFiles(); err != nil {
 		return err
@@ -109,32 +130,33 @@ func (s *Stack) Init(ctx context.Context) error {
 	return err
 }
 
-// SetSecret writes an encrypted setting into the stack's file. path is such as `warren:userPasswords["app"]`.
+// SetSecret writes an encrypted setting to the stack file. An example of a path is
+// `warren:userPasswords["app"]`.
 func (s *Stack) SetSecret(ctx context.Context, path, value string) error {
 	_, err := s.pulumi(ctx, s.root, strings.NewReader(value), "config", "set", "--secret", "--path", path,
 		"--stack", s.name)
 	return err
 }
 
-// Preview shows what Up would change, or why it would be refused. It changes nothing, but that it creates the
-// stack, empty, unless it exists.
+// Preview shows what Up would change, or why it would be refused. Its only side effect is to create the
+// stack, without resources, if it does not exist.
 func (s *Stack) Preview(ctx context.Context) error {
 	if err := s.prepareFiles(); err != nil {
 		return err
 	}
 	_, err := s.export(ctx)
 	if errors.Is(err, errNoStack) {
-		_, err = s.pulumi(ctx, s.copies, nil, "stack", "init", s.name)
+		_, err = s.pulumi(ctx, s.workDir, nil, "stack", "init", s.name)
 	}
 	if err != nil {
 		return err
 	}
-	return s.operate(ctx, "preview")
+	return s.runOperation(ctx, "preview")
 }
 
-// Up creates or updates the stack, and makes it the selected one. The images must be there, see
-// [Stack.Images]. The deployment of a protected stack is shown and asked for first. Where nobody can be
-// asked, one that disrupts it is refused.
+// Up creates or updates the stack, and selects it in Pulumi. [Stack.EnsureImages] must be called first. For
+// a protected stack, Up shows the changes and asks for confirmation. Without a terminal, it refuses a
+// deployment that would disrupt a protected stack.
 func (s *Stack) Up(ctx context.Context) error {
 	if err := s.CheckRestored(); err != nil {
 		return err
@@ -142,26 +164,35 @@ func (s *Stack) Up(ctx context.Context) error {
 	return s.up(ctx)
 }
 
-// up is [Stack.Up] for a restore, which may deploy the stack before it is finished.
-func (s *Stack) up(ctx context.Context) (err error) {
-	if err := errors.Join(s.prepareFiles(), s.checkContext()); err != nil {
+// up is [Stack.Up] without the check for an unfinished restore, so that a restore can deploy the stack.
+func (s *Stack) up(ctx context.Context) error {
+	if err := s.prepareFiles(); err != nil {
 		return err
 	}
-	if err := s.unlock(ctx); err != nil {
+	if err := s.checkDockerContext(); err != nil {
 		return err
 	}
-	// To start Pulumi takes longer than what it does here, so that both questions are asked at once.
+	if err := s.removeStaleLocks(ctx); err != nil {
+		return err
+	}
+
+	// Pulumi's startup time dominates both commands, so they run concurrently.
 	var st state
-	var unreadable error
-	var exported sync.WaitGroup
-	exported.Go(func() { st, unreadable = s.export(ctx) })
+	var exportErr error
+	var export sync.WaitGroup
+	export.Go(func() { st, exportErr = s.export(ctx) })
 	created, err := s.selectOrCreate(ctx)
-	exported.Wait()
+	export.Wait()
 	if err != nil {
 		return err
 	}
-	if !created { // else no run has left anything
-		if err := cmp.Or(unreadable, release.Check(s.name, st.last().Version)); err != nil {
+
+	// A stack that was just created has nothing to check or repair.
+	if !created {
+		if exportErr != nil {
+			return exportErr
+		}
+		if err := release.Check(s.name, st.lastDeployment().Version); err != nil {
 			return err
 		}
 		if err := s.checkMachine(ctx, st, "up"); err != nil {
@@ -174,46 +205,57 @@ func (s *Stack) up(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	switch {
 	case s.opts.Yes || !s.settings.protected():
+		// No confirmation is needed.
 	case terminal.Is(os.Stdin) && terminal.Is(s.opts.Stdout):
-		return s.operate(ctx, "up")
+		return s.runOperation(ctx, "up") // Pulumi shows a preview and asks for confirmation.
 	case len(st.ofType(containerType)) > 0:
 		if err := s.refuseDisruptions(ctx); err != nil {
 			return err
 		}
 	}
-	return s.operate(ctx, "up", unasked...)
+	return s.runOperation(ctx, "up", noPromptFlags...)
 }
 
-// Down destroys a stack that is not protected, and removes it from Pulumi, but keeps its file. It leaves what
-// is on hosts that do not answer, and says how to remove it.
+// Down destroys an unprotected stack and removes it from Pulumi, but keeps the stack file. Resources on
+// unreachable hosts are left in place, and Down prints the commands that remove them.
 func (s *Stack) Down(ctx context.Context) error {
 	_, err := s.pulumi(ctx, s.root, nil, "stack", "select", "--stack", s.name)
 	if errors.Is(err, errNoStack) {
-		s.printf("There is no stack %s in %s.\n", s.name, s.backend)
+		s.progress.Printf("There is no stack %s in %s.", s.name, s.backend)
 		return nil
 	}
-	if err := errors.Join(err, s.checkContext()); err != nil {
+	if err != nil {
 		return err
 	}
-	if err := errors.Join(s.copyFiles(), s.unlock(ctx)); err != nil {
+	if err := s.checkDockerContext(); err != nil {
 		return err
 	}
+	if err := s.copyFiles(); err != nil {
+		return err
+	}
+	if err := s.removeStaleLocks(ctx); err != nil {
+		return err
+	}
+
 	st, err := s.export(ctx)
 	if err != nil {
 		return err
 	}
-	if err := release.Check(s.name, st.last().Version); err != nil {
+	if err := release.Check(s.name, st.lastDeployment().Version); err != nil {
 		return err
 	}
 	if err := s.checkMachine(ctx, st, "down"); err != nil {
 		return err
 	}
-	if st, err = s.unprotect(ctx, st); err != nil {
+
+	st, err = s.unprotect(ctx, st)
+	if err != nil {
 		return err
 	}
-	directories, err := s.noteDirectories(st)
+	directories, err := s.recordDirectories(st)
 	if err != nil {
 		return err
 	}
@@ -221,29 +263,31 @@ func (s *Stack) Down(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer s.printf("%s", advice) // after all that Pulumi says
+	defer fmt.Fprint(s.opts.Stderr, advice) // Print the advice last, after Pulumi's output.
 	if err := s.repair(ctx, st); err != nil {
 		return err
 	}
-	flags := unasked
+
+	flags := noPromptFlags
 	if len(s.opts.PulumiFlags) == 0 {
-		// This selects every resource. Without it, Pulumi ends with the advice to remove the stack.
+		// This target selects every resource. Without a target, Pulumi would finish by advising the user to
+		// remove the stack, which Down does itself.
 		flags = append(slices.Clip(flags), "--target", "**")
 	}
-	if err := s.operate(ctx, "destroy", flags...); err != nil {
+	if err := s.runOperation(ctx, "destroy", flags...); err != nil {
 		return err
 	}
 	if err := s.deleteDirectories(ctx, directories); err != nil {
 		return err
 	}
-	if _, err := s.pulumi(ctx, s.copies, nil, "stack", "rm", "--yes", s.name); err != nil {
+	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "rm", "--yes", s.name); err != nil {
 		return err
 	}
-	s.printf("Stack %s is deleted. Its file %s was kept.\n", s.name, project.StackFile(s.name))
-	return os.RemoveAll(s.copies)
+	s.progress.Printf("Stack %s is deleted. Its file %s was kept.", s.name, project.StackFile(s.name))
+	return os.RemoveAll(s.workDir)
 }
 
-// selectOrCreate makes the stack the selected one, and reports whether it has created it.
+// selectOrCreate selects the stack in Pulumi, and reports whether it had to create the stack.
 func (s *Stack) selectOrCreate(ctx context.Context) (created bool, err error) {
 	selectStack := func() error {
 		_, err := s.pulumi(ctx, s.root, nil, "stack", "select", "--stack", s.name)
@@ -252,7 +296,7 @@ func (s *Stack) selectOrCreate(ctx context.Context) (created bool, err error) {
 	if err := selectStack(); !errors.Is(err, errNoStack) {
 		return false, err
 	}
-	if _, err := s.pulumi(ctx, s.copies, nil, "stack", "init", s.name); err != nil {
+	if _, err := s.pulumi(ctx, s.workDir, nil, "stack", "init", s.name); err != nil {
 		return false, err
 	}
 	return true, selectStack()
@@ -268,7 +312,7 @@ func (s *Stack) checkFile() error {
 	return err
 }
 
-// prepareFiles is copyFiles for a stack that must have a file.
+// prepareFiles checks that the stack file exists, and then calls copyFiles.
 func (s *Stack) prepareFiles() error {
 	if err := s.checkFile(); err != nil {
 		return err
@@ -276,9 +320,10 @@ func (s *Stack) prepareFiles() error {
 	return s.copyFiles()
 }
 
-// copyFiles copies the project's file and the stack's, if there is one, for Pulumi to work with.
+// copyFiles copies Pulumi.yaml and the stack file into the working directory. A missing file is copied as
+// an empty file.
 func (s *Stack) copyFiles() error {
-	if err := os.MkdirAll(s.copies, 0o700); err != nil {
+	if err := os.MkdirAll(s.workDir, 0o700); err != nil {
 		return err
 	}
 	for _, name := range []string{"Pulumi.yaml", project.StackFile(s.name)} {
@@ -286,11 +331,9 @@ func (s *Stack) copyFiles() error {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		if err := os.WriteFile(filepath.Join(s.copies, name), text, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(s.workDir, name), text, 0o600); err != nil {
 			return err
 		}
 	}
 	return nil
 }
-
-func (s *Stack) printf(format string, args ...any) { fmt.Fprintf(s.opts.Stderr, format, args...) }

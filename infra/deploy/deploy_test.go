@@ -17,13 +17,14 @@ import (
 	"warren/internal/wait"
 )
 
-// testProject is a project of a test's own, with stand-ins for the programs that are called.
+// testProject is a temporary project, with fakes for the programs that the package runs.
 type testProject struct {
 	t         *testing.T
 	dir, path string
 }
 
-// newProject makes a project whose backend holds the stack dev, of which state is what Pulumi exports.
+// newProject creates a project whose backend contains the stack dev. The fake pulumi exports state as that
+// stack's state.
 func newProject(t *testing.T, state string) *testProject {
 	t.Helper()
 	p := &testProject{t: t, dir: filepath.Join(t.TempDir(), "a project"), path: t.TempDir()}
@@ -36,13 +37,13 @@ func newProject(t *testing.T, state string) *testProject {
 	t.Setenv("PULUMI_BACKEND_URL", "file://"+p.file(".warren/state"))
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "")
 	t.Setenv("PATH", p.path+":"+os.Getenv("PATH"))
-	p.pulumi("")
+	p.fakePulumi("")
 	return p
 }
 
-// pulumi makes a stand-in that knows the stacks in backend/stacks. The script handles what is special to a
-// test, given the command line in $*.
-func (p *testProject) pulumi(script string) {
+// fakePulumi installs a fake pulumi that knows the stacks in backend/stacks. script runs first and adds
+// behavior for a specific test. It finds the command line in $*.
+func (p *testProject) fakePulumi(script string) {
 	p.t.Helper()
 	script = `#!/usr/bin/env bash
 project='` + p.dir + `'
@@ -81,7 +82,7 @@ func (p *testProject) calls() string {
 	return string(content)
 }
 
-// open opens a stack; what it prints goes to the returned buffer.
+// open opens a stack, and returns it with a buffer that collects its output.
 func (p *testProject) open(name string) (*Stack, *bytes.Buffer) {
 	p.t.Helper()
 	return p.openWith(name, Options{})
@@ -89,11 +90,12 @@ func (p *testProject) open(name string) (*Stack, *bytes.Buffer) {
 
 func (p *testProject) openWith(name string, opts Options) (*Stack, *bytes.Buffer) {
 	p.t.Helper()
-	var printed bytes.Buffer
-	opts.Stdout, opts.Stderr = &printed, &printed
+	var output bytes.Buffer
+	opts.Stdout = &output
+	opts.Stderr = &output
 	s, err := Open(p.t.Context(), p.dir, name, opts)
 	require.NoError(p.t, err)
-	return s, &printed
+	return s, &output
 }
 
 // state exports the state of a stack.
@@ -105,42 +107,45 @@ func (p *testProject) state(s *Stack) state {
 	return st
 }
 
-// await waits until a stand-in has made a file.
-func (p *testProject) await(name string) {
+// waitForFile waits until a fake program has created a file.
+func (p *testProject) waitForFile(name string) {
 	p.t.Helper()
 	require.NoError(p.t, wait.Within(p.t.Context(), time.Minute, 10*time.Millisecond, "the file "+name,
-		func(context.Context) error { _, err := os.Stat(p.file(name)); return err }))
+		func(context.Context) error {
+			_, err := os.Stat(p.file(name))
+			return err
+		}))
 }
 
-// up deploys the stack dev, and returns what that printed, with its error.
+// up deploys the stack dev. It returns the output followed by the error text, and the error itself.
 func (p *testProject) up(opts Options) (string, error) {
 	p.t.Helper()
-	s, printed := p.openWith("dev", opts)
+	s, output := p.openWith("dev", opts)
 	err := s.Up(p.t.Context())
-	return fmt.Sprint(printed, err), err
+	return fmt.Sprint(output, err), err
 }
 
-const empty = `{"version": 3, "deployment": {"resources": []}}`
+const emptyState = `{"version": 3, "deployment": {"resources": []}}`
 
 func TestPulumiIsNeeded(t *testing.T) {
-	p := newProject(t, empty)
+	p := newProject(t, emptyState)
 	t.Setenv("PATH", t.TempDir())
 	_, err := p.up(Options{})
 	assert.ErrorContains(t, err, "there is no pulumi on PATH")
 }
 
 func TestPreviewChangesNothing(t *testing.T) {
-	p := newProject(t, interrupted)
-	p.write(lockOfDev, `{"pid": 1, "hostname": "elsewhere"}`)
-	s, printed := p.openWith("dev", Options{Config: []string{"nodes=5"}})
-	require.NoError(t, s.Preview(t.Context()), printed)
+	p := newProject(t, interruptedState)
+	p.write(devLockFile, `{"pid": 1, "hostname": "elsewhere"}`)
+	s, output := p.openWith("dev", Options{Config: []string{"nodes=5"}})
+	require.NoError(t, s.Preview(t.Context()), output)
 	assert.Regexp(t, `^pulumi stack export --stack dev\npulumi preview --stack dev .* --config nodes=5 --suppress-outputs\n$`,
 		p.calls())
 }
 
-func TestTheProgramLearnsOfALossAndAnUpgrade(t *testing.T) {
-	p := newProject(t, empty)
-	p.pulumi(`[[ $* != "up "* ]] || echo "lost=$WARREN_LOST upgrade=$WARREN_UPGRADE."`)
+func TestLostAndUpgradeArePassedToTheProgram(t *testing.T) {
+	p := newProject(t, emptyState)
+	p.fakePulumi(`[[ $* != "up "* ]] || echo "lost=$WARREN_LOST upgrade=$WARREN_UPGRADE."`)
 	for opts, want := range map[*Options]string{
 		{}: "lost= upgrade=.", {Lost: true}: "lost=1 upgrade=.", {Upgrade: true}: "lost= upgrade=1.",
 	} {
@@ -151,7 +156,7 @@ func TestTheProgramLearnsOfALossAndAnUpgrade(t *testing.T) {
 }
 
 func TestInitNeedsTheStacksFile(t *testing.T) {
-	p := newProject(t, empty)
+	p := newProject(t, emptyState)
 	s, _ := p.open("prod")
 	require.EqualError(t, s.Init(t.Context()),
 		"there is no Pulumi.prod.yaml: choose one of dev, staging, or run `warren init prod`")
@@ -159,7 +164,7 @@ func TestInitNeedsTheStacksFile(t *testing.T) {
 }
 
 func TestInitSelectsAStackThatExists(t *testing.T) {
-	p := newProject(t, empty)
+	p := newProject(t, emptyState)
 	s, _ := p.open("dev")
 	require.NoError(t, s.Init(t.Context()))
 	assert.Contains(t, p.calls(), "pulumi stack select --stack dev\n")
@@ -167,7 +172,7 @@ func TestInitSelectsAStackThatExists(t *testing.T) {
 }
 
 func TestInitCreatesAStackAndKeepsTheCheckoutClean(t *testing.T) {
-	p := newProject(t, empty)
+	p := newProject(t, emptyState)
 	s, _ := p.open("staging")
 	require.NoError(t, s.Init(t.Context()))
 	assert.FileExists(t, p.file("backend/stacks/staging"))
@@ -175,32 +180,32 @@ func TestInitCreatesAStackAndKeepsTheCheckoutClean(t *testing.T) {
 	assert.Contains(t, p.read(".warren/stacks/staging/Pulumi.staging.yaml"), "encryptionsalt")
 }
 
-func TestInitDoesNotTakeAFailureForAMissingStack(t *testing.T) {
-	p := newProject(t, empty)
-	p.pulumi(`[[ $* != "stack select"* ]] || { echo "error: no credentials" >&2; exit 255; }`)
+func TestInitDoesNotMistakeAFailureForAMissingStack(t *testing.T) {
+	p := newProject(t, emptyState)
+	p.fakePulumi(`[[ $* != "stack select"* ]] || { echo "error: no credentials" >&2; exit 255; }`)
 	s, _ := p.open("dev")
 	require.ErrorContains(t, s.Init(t.Context()), "no credentials")
 	assert.NotContains(t, p.calls(), "stack init")
 }
 
 func TestUpGivesPulumiACopyOfTheStacksFile(t *testing.T) {
-	p := newProject(t, empty)
-	p.pulumi(`[[ $* != "up "* ]] || { echo "in $PWD"; exit 3; }`)
+	p := newProject(t, emptyState)
+	p.fakePulumi(`[[ $* != "up "* ]] || { echo "in $PWD"; exit 3; }`)
 	output, err := p.up(Options{PulumiFlags: []string{"--diff"}})
 	var exit *exec.ExitError
 	require.ErrorAs(t, err, &exit, output)
-	assert.Equal(t, 3, exit.ExitCode(), "the status is Pulumi's")
+	assert.Equal(t, 3, exit.ExitCode(), "Pulumi's exit status is passed on")
 	assert.Contains(t, output, "in "+p.dir)
 	copied := p.file(".warren/stacks/dev/Pulumi.dev.yaml")
 	assert.Contains(t, p.calls(),
 		"pulumi up --stack dev --config-file "+copied+" --diff --yes --skip-preview --suppress-outputs\n")
 	assert.FileExists(t, copied)
-	assert.NotContains(t, p.calls(), "refresh", "no run was killed")
+	assert.NotContains(t, p.calls(), "refresh", "a refresh is only needed after a killed run")
 }
 
 func TestUpDoesNotStartOnAStackThatIsLocked(t *testing.T) {
-	p := newProject(t, empty)
-	p.write(lockOfDev, `{"pid": 1, "hostname": "elsewhere"}`)
+	p := newProject(t, emptyState)
+	p.write(devLockFile, `{"pid": 1, "hostname": "elsewhere"}`)
 	output, err := p.up(Options{})
 	require.Error(t, err)
 	assert.Contains(t, output, "stack dev is locked by pid 1 on elsewhere")
@@ -226,10 +231,10 @@ func TestUpStopsAtAStateItCannotRead(t *testing.T) {
 	assert.NotContains(t, p.calls(), "pulumi up")
 }
 
-func TestDownForgetsTheStackAndKeepsItsFile(t *testing.T) {
-	p := newProject(t, empty)
-	s, printed := p.openWith("dev", Options{PulumiFlags: []string{"--diff"}})
-	require.NoError(t, s.Down(t.Context()), printed)
+func TestDownRemovesTheStackAndKeepsItsFile(t *testing.T) {
+	p := newProject(t, emptyState)
+	s, output := p.openWith("dev", Options{PulumiFlags: []string{"--diff"}})
+	require.NoError(t, s.Down(t.Context()), output)
 	assert.Regexp(t,
 		`pulumi destroy --stack dev --config-file \S+ project/\S+ --diff --yes --skip-preview --suppress-outputs\n`, p.calls())
 	assert.NoFileExists(t, p.file("backend/stacks/dev"))
@@ -238,8 +243,8 @@ func TestDownForgetsTheStackAndKeepsItsFile(t *testing.T) {
 }
 
 func TestDownKeepsAStackThatIsNotDestroyed(t *testing.T) {
-	p := newProject(t, empty)
-	p.pulumi(`[[ $* != destroy* ]] || exit 4`)
+	p := newProject(t, emptyState)
+	p.fakePulumi(`[[ $* != destroy* ]] || exit 4`)
 	s, _ := p.open("dev")
 	var exit *exec.ExitError
 	require.ErrorAs(t, s.Down(t.Context()), &exit)
@@ -247,51 +252,51 @@ func TestDownKeepsAStackThatIsNotDestroyed(t *testing.T) {
 	assert.FileExists(t, p.file("backend/stacks/dev"))
 }
 
-func TestDownOfNoStackIsDone(t *testing.T) {
-	p := newProject(t, empty)
-	s, printed := p.open("gone")
+func TestDownOfAMissingStackSucceeds(t *testing.T) {
+	p := newProject(t, emptyState)
+	s, output := p.open("gone")
 	require.NoError(t, s.Down(t.Context()))
-	assert.Equal(t, "There is no stack gone in file://"+p.file(".warren/state")+".\n", printed.String())
+	assert.Equal(t, "There is no stack gone in file://"+p.file(".warren/state")+".\n", output.String())
 	assert.NoDirExists(t, p.file(".warren/stacks/gone"))
 }
 
 func TestDownKeepsAStackWhoseDestroyWasInterrupted(t *testing.T) {
-	p := newProject(t, empty)
-	p.pulumi(`if [[ $* == destroy* ]]; then
+	p := newProject(t, emptyState)
+	p.fakePulumi(`if [[ $* == destroy* ]]; then
 	touch "$project/ready"
 	until [ -e "$project/interrupted" ]; do sleep 0.05; done
 fi`)
 	s, _ := p.open("dev")
 	ctx, interrupt := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- s.Down(ctx) }()
-	p.await("ready")
+	result := make(chan error, 1)
+	go func() { result <- s.Down(ctx) }()
+	p.waitForFile("ready")
 	interrupt()
 	p.write("interrupted", "")
-	require.ErrorContains(t, <-ended,
+	require.ErrorContains(t, <-result,
 		"`pulumi destroy` of stack dev may be incomplete: run the same command again")
 	assert.FileExists(t, p.file("backend/stacks/dev"))
 }
 
-// Ctrl-C goes to all processes of the terminal; one that is sent to this process alone must not reach
-// Pulumi twice.
-func TestDownPassesOnSIGTERMOnly(t *testing.T) {
-	p := newProject(t, empty)
-	p.pulumi(`if [[ $* == destroy* ]]; then
+// The terminal sends Ctrl-C to all of its foreground processes, including Pulumi. Forwarding SIGINT would
+// therefore deliver it to Pulumi twice.
+func TestDownForwardsOnlySIGTERM(t *testing.T) {
+	p := newProject(t, emptyState)
+	p.fakePulumi(`if [[ $* == destroy* ]]; then
 	trap 'echo interrupted >>"$project/signals"' INT
 	trap 'echo terminated >>"$project/signals"; exit 5' TERM
 	touch "$project/ready"
 	while :; do sleep 0.05; done
 fi`)
 	s, _ := p.open("dev")
-	ended := make(chan error, 1)
-	go func() { ended <- s.Down(context.WithoutCancel(t.Context())) }()
-	p.await("ready")
+	result := make(chan error, 1)
+	go func() { result <- s.Down(context.WithoutCancel(t.Context())) }()
+	p.waitForFile("ready")
 	self, err := os.FindProcess(os.Getpid())
 	require.NoError(t, err)
 	require.NoError(t, self.Signal(os.Interrupt))
 	require.NoError(t, self.Signal(syscall.SIGTERM))
 	var exit *exec.ExitError
-	require.ErrorAs(t, <-ended, &exit)
+	require.ErrorAs(t, <-result, &exit)
 	assert.Equal(t, "terminated\n", p.read("signals"))
 }

@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 
 	cerrdefs "github.com/containerd/errdefs"
 
@@ -20,26 +18,28 @@ import (
 	"warren/infra/preflight"
 	"warren/internal/engine"
 	"warren/internal/parallel"
+	"warren/internal/progress"
 	"warren/topology"
 )
 
-// Images provides the images that the stack needs: images/build pulls or builds Warren's own, and all
-// are copied from this machine's engine to the stack's hosts, which may be able to pull them from nowhere.
+// EnsureImages provides the images that the stack needs. The script images/build pulls or builds Warren's
+// own images. All images are then copied from this machine's engine to the stack's hosts, which may not
+// have access to a registry.
 func (s *Stack) Images(ctx context.Context) error {
 	if err := s.checkFile(); err != nil {
 		return err
 	}
-	return s.provide(ctx, s.settings.images()...)
+	return s.ensureImages(ctx, s.settings.images()...)
 }
 
-// FaultTools is Images for the images to inject faults with.
+// EnsureFaultImages is like [Stack.EnsureImages] for the images that inject faults.
 func (s *Stack) FaultTools(ctx context.Context) error {
-	return s.provide(ctx, topology.NetworkToolsImage, topology.DiskToolsImage, topology.ClockToolsImage)
+	return s.ensureImages(ctx, topology.NetworkToolsImage, topology.DiskToolsImage, topology.ClockToolsImage)
 }
 
-func (s *Stack) provide(ctx context.Context, images ...string) error {
-	hosts, _ := s.settings.hosts() // the program says what is wrong with them
-	own := slices.DeleteFunc(slices.Clone(images), func(image string) bool {
+func (s *Stack) ensureImages(ctx context.Context, images ...string) error {
+	hosts, _ := s.settings.hosts() // The Pulumi program reports invalid hosts.
+	warrenImages := slices.DeleteFunc(slices.Clone(images), func(image string) bool {
 		return !strings.HasPrefix(image, topology.ImagePrefix)
 	})
 	docker, err := engine.Connect(topology.Host{})
@@ -48,39 +48,51 @@ func (s *Stack) provide(ctx context.Context, images ...string) error {
 	}
 	defer docker.Close()
 	if err := docker.Ping(ctx); err != nil {
-		if len(own) == 0 && (len(hosts) > 0 || s.settings.values[engineKey] != "" || s.settings.engineHidden) {
-			return nil // the stack runs elsewhere, and its images are pulled there
+		runsElsewhere := len(hosts) > 0 || s.settings.values[engineKey] != "" || s.settings.engineHidden
+		if len(warrenImages) == 0 && runsElsewhere {
+			return nil // The remote engines pull the images themselves.
 		}
 		return errors.New(preflight.UnreachableProblem(docker, err))
 	}
-	missing := slices.DeleteFunc(own, func(image string) bool {
+	missing := slices.DeleteFunc(warrenImages, func(image string) bool {
 		_, err := docker.ImageInspect(ctx, image)
 		return err == nil && os.Getenv("FORCE") != "1"
 	})
 	if len(missing) > 0 {
-		if err := s.build(ctx, docker, missing); err != nil {
-			return fmt.Errorf("get the images: %w", cmp.Or(context.Cause(ctx), err))
+		if err := s.buildImages(ctx, docker, missing); err != nil {
+			if ctx.Err() != nil {
+				err = context.Cause(ctx)
+			}
+			return fmt.Errorf("getting the images: %w", err)
 		}
 	}
 	return s.copyImages(ctx, docker, images)
 }
 
-// build runs images/build for some of Warren's own images. Without a clone, it is unpacked first.
-func (s *Stack) build(ctx context.Context, docker *engine.Client, references []string) error {
-	folder, args := filepath.Join(s.root, "images"), []string{"build"}
+// buildImages runs images/build for some of Warren's own images. In a project created by `warren init`, it
+// first extracts the embedded images directory.
+func (s *Stack) buildImages(ctx context.Context, docker *engine.Client, references []string) error {
+	dir := filepath.Join(s.root, "images")
+	args := []string{"build"}
 	for _, reference := range references {
 		args = append(args, strings.TrimPrefix(reference, topology.ImagePrefix))
 	}
 	if s.settings.installed {
-		folder = filepath.Join(s.root, ".warren", "build", "images")
+		dir = filepath.Join(s.root, ".warren", "build", "images")
 		info, err := docker.Info(ctx)
-		if err := cmp.Or(err, os.RemoveAll(folder), os.CopyFS(folder, images.Files)); err != nil {
+		if err != nil {
+			return err
+		}
+		if err := os.RemoveAll(dir); err != nil {
+			return err
+		}
+		if err := os.CopyFS(dir, images.Files); err != nil {
 			return err
 		}
 		for _, name := range args[1:] {
 			image, _, _ := strings.Cut(name, ":")
 			if program, needed := agentbinary.FaultTools[image]; needed {
-				file := filepath.Join(folder, image, path.Base(program))
+				file := filepath.Join(dir, image, path.Base(program))
 				if err := agentbinary.Write(ctx, program, info.Architecture, file); err != nil {
 					return err
 				}
@@ -88,11 +100,13 @@ func (s *Stack) build(ctx context.Context, docker *engine.Client, references []s
 		}
 	}
 	build := exec.CommandContext(ctx, "bash", args...)
-	build.Dir, build.Stdout, build.Stderr = folder, s.opts.Stdout, s.opts.Stderr
+	build.Dir = dir
+	build.Stdout = s.opts.Stdout
+	build.Stderr = s.opts.Stderr
 	return build.Run()
 }
 
-// reachableHosts returns the stack's hosts whose engines answer, and the names of the others.
+// reachableHosts returns the stack's hosts whose engines respond, and the names of the other hosts.
 func (s *Stack) reachableHosts(ctx context.Context) (hosts []topology.Host, unreachable []string, err error) {
 	hosts, err = s.settings.hosts()
 	unreachable = preflight.Unreachable(ctx, hosts)
@@ -100,39 +114,37 @@ func (s *Stack) reachableHosts(ctx context.Context) (hosts []topology.Host, unre
 	return hosts, unreachable, err
 }
 
-// copyImages copies images to the stack's hosts. Images of others that are not here are left to the hosts. A
-// host that is unreachable is left out: the program says what can be deployed without it.
-func (s *Stack) copyImages(ctx context.Context, own *engine.Client, images []string) error {
-	out := s.opts.Stdout
+// copyImages copies images to the stack's hosts. A third-party image that is not on the local engine is
+// skipped, so that the hosts pull it themselves. An unreachable host is skipped too; the Pulumi program
+// decides what can be deployed without it.
+func (s *Stack) copyImages(ctx context.Context, local *engine.Client, images []string) error {
+	report := progress.To(s.opts.Stdout)
 	hosts, unreachable, err := s.reachableHosts(ctx)
 	for _, name := range unreachable {
-		fmt.Fprintf(out, "Host %s does not answer. No images are copied to it.\n", name)
+		report.Printf("Host %s does not answer. No images are copied to it.", name)
 	}
 	if err != nil || len(hosts) == 0 {
 		return err
 	}
 	images = slices.DeleteFunc(images, func(image string) bool {
-		_, err := own.ImageInspect(ctx, image)
+		_, err := local.ImageInspect(ctx, image)
 		return cerrdefs.IsNotFound(err) && !strings.HasPrefix(image, topology.ImagePrefix)
 	})
-	var mu sync.Mutex // guards out
 	return parallel.Each(hosts, func(h topology.Host) error {
 		docker, err := engine.Connect(h)
 		if err != nil {
 			return err
 		}
 		defer docker.Close()
-		copied, kept, err := own.CopyImages(ctx, docker, images...)
+		copied, kept, err := local.CopyImages(ctx, docker, images...)
 		if err != nil {
-			return fmt.Errorf("copy images to host %s: %w", h.Name, err)
+			return fmt.Errorf("copying images to host %s: %w", h.Name, err)
 		}
-		mu.Lock()
-		defer mu.Unlock()
 		if len(copied) > 0 {
-			fmt.Fprintf(out, "Copied to host %s: %s\n", h.Name, strings.Join(copied, ", "))
+			report.Printf("Copied to host %s: %s", h.Name, strings.Join(copied, ", "))
 		}
 		if len(kept) > 0 {
-			fmt.Fprintf(out, "Host %s keeps its own %s, which is newer than this machine's.\n", h.Name,
+			report.Printf("Host %s keeps its own %s, which is newer than this machine's.", h.Name,
 				strings.Join(kept, ", "))
 		}
 		return nil

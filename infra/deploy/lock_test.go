@@ -15,18 +15,18 @@ import (
 	"warren/internal/project"
 )
 
-// lockOfDev is a lock on the stack dev, where Pulumi's backend for files has it.
-const lockOfDev = ".warren/state/.pulumi/locks/organization/warren/dev/1.json"
+// devLockFile is the path of a lock on the stack dev in Pulumi's file backend.
+const devLockFile = ".warren/state/.pulumi/locks/organization/warren/dev/1.json"
 
 func (p *testProject) lock(pid int, host string) {
 	p.t.Helper()
-	p.write(lockOfDev,
+	p.write(devLockFile,
 		fmt.Sprintf(`{"pid":%d,"username":"me","hostname":%q,"timestamp":"2026-01-02T03:04:05Z"}`, pid, host))
-	p.write(lockOfDev+".attrs", "{}")
+	p.write(devLockFile+".attrs", "{}")
 }
 
-// process starts a process of the given name that lives until the test ends.
-func process(t *testing.T, name string) int {
+// startProcess starts a process with the given name that runs until the test ends, and returns its PID.
+func startProcess(t *testing.T, name string) int {
 	t.Helper()
 	sleep, err := exec.LookPath("sleep")
 	require.NoError(t, err)
@@ -43,76 +43,78 @@ func process(t *testing.T, name string) int {
 	return command.Process.Pid
 }
 
-func TestUnlockRemovesALockWhoseProcessIsGone(t *testing.T) {
+func TestStaleLockIsRemoved(t *testing.T) {
 	host, err := os.Hostname()
 	require.NoError(t, err)
-	zombie := process(t, "pulumi")
+	zombie := startProcess(t, "pulumi")
 	require.NoError(t, syscall.Kill(zombie, syscall.SIGKILL))
-	require.Eventually(t, func() bool { return !isPulumi(t.Context(), zombie) }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return !isPulumiRunning(t.Context(), zombie) }, time.Minute,
+		time.Millisecond)
 	for name, pid := range map[string]int{
-		"no such process":                        1 << 30,
-		"nobody has reaped it":                   zombie,
-		"its number has gone to another program": process(t, "editor"),
+		"no such process":               1 << 30,
+		"zombie process":                zombie,
+		"PID reused by another program": startProcess(t, "editor"),
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := newProject(t, empty)
+			p := newProject(t, emptyState)
 			p.lock(pid, host)
-			s, printed := p.open("dev")
-			require.NoError(t, s.unlock(t.Context()))
+			s, output := p.open("dev")
+			require.NoError(t, s.removeStaleLocks(t.Context()))
 			assert.Equal(t, fmt.Sprintf("The last run on stack dev (pid %d) died: removing its lock.\n", pid),
-				printed.String())
-			assert.NoFileExists(t, p.file(lockOfDev))
-			assert.NoFileExists(t, p.file(lockOfDev+".attrs"))
+				output.String())
+			assert.NoFileExists(t, p.file(devLockFile))
+			assert.NoFileExists(t, p.file(devLockFile+".attrs"))
 		})
 	}
 }
 
-func TestUnlockRespectsALockThatMayBeHeld(t *testing.T) {
+func TestLockThatMayBeHeldIsKept(t *testing.T) {
 	host, err := os.Hostname()
 	require.NoError(t, err)
 	for name, tc := range map[string]struct {
 		lock func(p *testProject)
 		want string
 	}{
-		"by a process of this host": {
-			func(p *testProject) { p.lock(process(t, "pulumi"), host) },
+		"held by a process on this host": {
+			func(p *testProject) { p.lock(startProcess(t, "pulumi"), host) },
 			", since 2026-01-02T03:04:05Z: wait until that run ends",
 		},
-		"by another host": {func(p *testProject) { p.lock(1<<30, "elsewhere") }, " on elsewhere, since"},
-		"in a form not known": {func(p *testProject) { p.write(lockOfDev, "{}") },
+		"held by another host": {func(p *testProject) { p.lock(1<<30, "elsewhere") }, " on elsewhere, since"},
+		"unknown format": {func(p *testProject) { p.write(devLockFile, "{}") },
 			"`warren pulumi cancel --stack dev`"},
-		"in no form at all": {func(p *testProject) { p.write(lockOfDev, "") }, lockOfDev},
+		"empty file": {func(p *testProject) { p.write(devLockFile, "") }, devLockFile},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := newProject(t, empty)
+			p := newProject(t, emptyState)
 			tc.lock(p)
 			s, _ := p.open("dev")
-			err := s.unlock(t.Context())
+			err := s.removeStaleLocks(t.Context())
 			require.ErrorContains(t, err, "stack dev is locked")
 			require.ErrorContains(t, err, tc.want)
-			assert.FileExists(t, p.file(lockOfDev))
+			assert.FileExists(t, p.file(devLockFile))
 		})
 	}
 }
 
-// A deployment that runs has unfinished operations as well, and what it makes must not be removed.
+// A running deployment also has pending operations, and the resources that it is creating must not be
+// removed.
 func TestOnlyAnIdleStackIsRepaired(t *testing.T) {
 	const pending = `{"version": 3, "deployment": {"resources": [{"type": "pulumi:pulumi:Stack",
 		"urn": "urn:stack"}], "pending_operations": [{"type": "updating", "resource": {}}]}}`
-	for name, c := range map[string]struct{ script, fails string }{
+	for name, c := range map[string]struct{ script, wantErr string }{
 		"another run has the lock": {`[[ $* != "refresh "* ]] || { echo "error: locked by 1 lock(s)" >&2; exit 255; }`,
 			"locked by 1 lock(s)"},
-		"the other run has died": {`[[ $* != "refresh "* ]] || echo '` + empty + `' >"$project/state.json"`, ""},
+		"the other run has died": {`[[ $* != "refresh "* ]] || echo '` + emptyState + `' >"$project/state.json"`, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newProject(t, pending)
-			p.pulumi(c.script)
+			p.fakePulumi(c.script)
 			s, _ := p.open("dev")
 			s.backend = "s3://states"
 			before := p.state(s)
 			err := s.repair(t.Context(), before)
-			if c.fails != "" {
-				require.ErrorContains(t, err, c.fails)
+			if c.wantErr != "" {
+				require.ErrorContains(t, err, c.wantErr)
 			} else {
 				require.NoError(t, err)
 			}
@@ -123,16 +125,16 @@ func TestOnlyAnIdleStackIsRepaired(t *testing.T) {
 	}
 }
 
-func TestUnlockLeavesTheLocksOfOthersAlone(t *testing.T) {
-	p := newProject(t, empty)
+func TestLocksOfOtherProjectsAreKept(t *testing.T) {
+	p := newProject(t, emptyState)
 	other := ".warren/state/.pulumi/locks/organization/other/dev/1.json"
 	p.write(other, `{"pid":1073741824}`)
 	s, _ := p.open("dev")
-	require.NoError(t, s.unlock(t.Context()))
+	require.NoError(t, s.removeStaleLocks(t.Context()))
 	assert.FileExists(t, p.file(other))
 }
 
-func TestFoldersOfBackends(t *testing.T) {
+func TestBackendDirectory(t *testing.T) {
 	t.Setenv("HOME", "/home/me")
 	for backend, want := range map[string]string{
 		"file:///srv/state":                 "/srv/state",
@@ -144,10 +146,10 @@ func TestFoldersOfBackends(t *testing.T) {
 		"https://api.pulumi.com":            "",
 		"":                                  "",
 	} {
-		folder, ok := project.BackendFolder(backend)
+		dir, ok := project.BackendFolder(backend)
 		assert.Equal(t, want != "", ok, backend)
 		if ok {
-			assert.Equal(t, want, filepath.Clean(folder), backend)
+			assert.Equal(t, want, filepath.Clean(dir), backend)
 		}
 	}
 }

@@ -11,19 +11,20 @@ import (
 	"warren/topology"
 )
 
-// The program makes these checks too, but it runs neither in a refresh nor in a destroy.
+// The Pulumi program makes the checks in this file too, but it does not run during a refresh or a destroy.
 
-// checkContext refuses a Docker context, which Pulumi would follow.
-func (s *Stack) checkContext() error {
-	hosts, _ := s.settings.hosts() // the program says what is wrong with them
+// checkDockerContext returns an error if a Docker context is selected, because Pulumi's Docker provider
+// would use it.
+func (s *Stack) checkDockerContext() error {
+	hosts, _ := s.settings.hosts() // The Pulumi program reports invalid hosts.
 	values := s.settings.values
 	return engine.RefuseContext(values["docker:context"], values[engineKey], len(hosts) > 0)
 }
 
-// checkMachine returns an error if the state has volumes on the only engine, and that is not the stack's.
-// verb is "up" or "down".
+// checkMachine applies to a single-engine stack whose state contains volumes. It returns an error if the
+// current engine is not the one that the stack was deployed to. verb is "up" or "down".
 func (s *Stack) checkMachine(ctx context.Context, st state, verb string) error {
-	last := st.last()
+	last := st.lastDeployment()
 	if len(last.Hosts) > 0 || !st.hasVolumes() {
 		return nil
 	}
@@ -34,7 +35,7 @@ func (s *Stack) checkMachine(ctx context.Context, st state, verb string) error {
 			err = json.Unmarshal(text, &host)
 		}
 		if err != nil && !strings.Contains(err.Error(), "not found") {
-			return nil // it most likely names the same engine from every machine
+			return nil // An unreadable docker:host most likely names the same engine on every machine.
 		}
 	}
 	docker, err := engine.Connect(topology.Host{Engine: host.Value})

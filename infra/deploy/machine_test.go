@@ -13,14 +13,15 @@ import (
 	"warren/topology"
 )
 
-// stateOfOne is the state of a stack on one engine.
-const stateOfOne = `{"version": 3, "deployment": {"manifest": {}, "resources": [
+// singleEngineState is the state of a stack on one engine.
+const singleEngineState = `{"version": 3, "deployment": {"manifest": {}, "resources": [
 	{"urn": "urn:pulumi:dev::warren::pulumi:index:Stash::owner", "type": "pulumi:index:Stash",
 		"outputs": {"output": "0123"}},
 	{"urn": "urn:pulumi:dev::warren::N$c::data", "type": "docker:index/volume:Volume", "outputs": {"name": "data1"}}]}}`
 
-// engineWith is the address of an engine that has these volumes and no containers.
-func engineWith(t *testing.T, volumes string) string {
+// startEngineWithVolumes starts a fake Docker engine that has the volumes and no containers, and returns
+// its address.
+func startEngineWithVolumes(t *testing.T, volumes string) string {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -34,61 +35,61 @@ func engineWith(t *testing.T, volumes string) string {
 	return strings.Replace(server.URL, "http://", "tcp://", 1)
 }
 
-// A second, empty cluster would be made, or the state would forget a cluster that runs. Another clone's stack
-// of the same name would lose its volumes.
+// On the wrong machine, up would create a second, empty cluster, and down would remove a running cluster
+// from the state. A stack with the same name from another clone would lose its volumes.
 func TestAStackOnAnotherMachineIsLeftAlone(t *testing.T) {
 	const volume = `{"Name": "warren-dev-rabbit1-data", "Labels": {"warren.owner": "%s"}}`
 	for name, c := range map[string]struct {
 		volumes string
 		lost    bool
-		refused string
+		wantErr string
 	}{
-		"nothing is here":                        {refused: "`warren down --stack dev --lost`"},
-		"its volumes are here":                   {volumes: fmt.Sprintf(volume, "0123")},
-		"its volumes are here, without an owner": {volumes: `{"Name": "warren-dev-rabbit1-data"}`},
-		"all is lost":                            {lost: true},
-		"another clone's are here": {volumes: fmt.Sprintf(volume, "4567"),
-			refused: "`warren pulumi stack rm dev --force --preserve-config`"},
-		"another clone's are here, some without an owner": {
+		"no volumes":               {wantErr: "`warren down --stack dev --lost`"},
+		"own volumes":              {volumes: fmt.Sprintf(volume, "0123")},
+		"volumes without an owner": {volumes: `{"Name": "warren-dev-rabbit1-data"}`},
+		"declared lost":            {lost: true},
+		"volumes of another clone": {volumes: fmt.Sprintf(volume, "4567"),
+			wantErr: "`warren pulumi stack rm dev --force --preserve-config`"},
+		"volumes of another clone and volumes without an owner": {
 			volumes: `{"Name": "warren-dev-rabbit1-data"},` + fmt.Sprintf(volume, "4567"),
-			refused: "from another state"},
-		"all is lost, and another clone's are here": {volumes: fmt.Sprintf(volume, "4567"),
-			lost: true, refused: "from another state"},
+			wantErr: "from another state"},
+		"declared lost, with volumes of another clone": {volumes: fmt.Sprintf(volume, "4567"),
+			lost: true, wantErr: "from another state"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv(topology.LostVariable, "")
-			t.Setenv("DOCKER_HOST", engineWith(t, c.volumes))
-			p := newProject(t, stateOfOne)
-			s, printed := p.openWith("dev", Options{Lost: c.lost})
+			t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, c.volumes))
+			p := newProject(t, singleEngineState)
+			s, output := p.openWith("dev", Options{Lost: c.lost})
 			err := s.Down(t.Context())
-			if c.refused != "" {
-				require.ErrorContains(t, err, c.refused)
+			if c.wantErr != "" {
+				require.ErrorContains(t, err, c.wantErr)
 				assert.NotContains(t, p.calls(), "pulumi destroy")
 				output, err := p.up(Options{Lost: c.lost})
 				require.Error(t, err)
-				assert.Contains(t, output, strings.Replace(c.refused, "warren down", "warren up", 1))
+				assert.Contains(t, output, strings.Replace(c.wantErr, "warren down", "warren up", 1))
 				return
 			}
-			require.NoError(t, err, printed)
+			require.NoError(t, err, output)
 			assert.Contains(t, p.calls(), "pulumi destroy")
 			assert.NotContains(t, p.calls(), "--lost")
 		})
 	}
 }
 
-// The last volume may be gone, and the state may not say so yet.
-func TestAKilledDownGoesOn(t *testing.T) {
+// A killed destroy may have deleted the last volume without recording that in the state.
+func TestDownResumesAfterBeingKilled(t *testing.T) {
 	t.Setenv(topology.LostVariable, "")
-	t.Setenv("DOCKER_HOST", engineWith(t, ""))
-	p := newProject(t, strings.Replace(stateOfOne, `"resources": [`, `"pending_operations": [{"type": "deleting",
+	t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, ""))
+	p := newProject(t, strings.Replace(singleEngineState, `"resources": [`, `"pending_operations": [{"type": "deleting",
 		"resource": {"urn": "urn:pulumi:dev::warren::N$c::data"}}], "resources": [`, 1))
-	s, printed := p.open("dev")
-	require.NoError(t, s.Down(t.Context()), printed)
+	s, output := p.open("dev")
+	require.NoError(t, s.Down(t.Context()), output)
 }
 
-// The address of the engine may be encrypted, or in an environment of Pulumi's. Then this machine's engine
-// tells nothing.
-func TestAnEngineWhoseAddressCanNotBeReadIsNotLookedFor(t *testing.T) {
+// The engine's address may be encrypted, or set in a Pulumi environment. In that case, the volumes on this
+// machine's engine are irrelevant.
+func TestMachineCheckIsSkippedIfTheEngineAddressIsUnreadable(t *testing.T) {
 	for file, refused := range map[string]bool{
 		"config: {warren:protect: false, docker:host: {secure: v1:abc}}": false,
 		"{config: {warren:protect: false}, environment: [prod]}":         false,
@@ -96,8 +97,8 @@ func TestAnEngineWhoseAddressCanNotBeReadIsNotLookedFor(t *testing.T) {
 	} {
 		t.Run(file, func(t *testing.T) {
 			t.Setenv(topology.LostVariable, "")
-			t.Setenv("DOCKER_HOST", engineWith(t, ""))
-			p := newProject(t, stateOfOne)
+			t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, ""))
+			p := newProject(t, singleEngineState)
 			p.write("Pulumi.dev.yaml", file)
 			s, _ := p.open("dev")
 			assert.Equal(t, refused, s.Down(t.Context()) != nil)
@@ -105,15 +106,15 @@ func TestAnEngineWhoseAddressCanNotBeReadIsNotLookedFor(t *testing.T) {
 	}
 }
 
-// The program refuses a context too, but it does not run in a refresh and in `pulumi destroy`.
-func TestAContextIsRefusedBeforePulumiFollowsIt(t *testing.T) {
+// The Pulumi program also refuses a Docker context, but it does not run during a refresh or a destroy.
+func TestDockerContextIsRefusedBeforePulumiUsesIt(t *testing.T) {
 	for name, c := range map[string]struct{ file, variable, remedy string }{
-		"of the stack":       {"config: {docker:context: prod}", "", "run `pulumi config rm docker:context`"},
-		"of the environment": {"config: {}", "prod", "run `unset DOCKER_CONTEXT`"},
+		"set in the stack file":  {"config: {docker:context: prod}", "", "run `pulumi config rm docker:context`"},
+		"set in the environment": {"config: {}", "prod", "run `unset DOCKER_CONTEXT`"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("DOCKER_CONTEXT", c.variable)
-			p := newProject(t, interrupted)
+			p := newProject(t, interruptedState)
 			p.write("Pulumi.dev.yaml", c.file)
 			s, _ := p.open("dev")
 			require.ErrorContains(t, s.Down(t.Context()), c.remedy)

@@ -11,10 +11,11 @@ import (
 	"warren/topology"
 )
 
-// ProtectedError is the refusal to destroy a protected stack.
+// ProtectedError is returned by an attempt to destroy a protected stack.
 type ProtectedError struct {
 	Stack string
-	// AtStake says what would be lost. A caller that can count the messages may say it better.
+	// AtStake describes what would be lost. A caller that can count the messages may replace it with a more
+	// precise description.
 	AtStake string
 }
 
@@ -23,8 +24,8 @@ func (e *ProtectedError) Error() string {
 		"`warren:protect: false` into Pulumi.%[1]s.yaml, and run the same command again", e.Stack, e.AtStake)
 }
 
-// unprotect refuses to destroy a protected stack that has volumes. Of any other, it takes Pulumi's protection
-// off, which the last deployment may have put on, and returns the new state.
+// unprotect returns a [ProtectedError] if the stack is protected and has volumes. Otherwise it removes the
+// protection that the last deployment may have set in Pulumi, and returns the new state.
 func (s *Stack) unprotect(ctx context.Context, st state) (state, error) {
 	if s.settings.protected() && len(st.ofType(volumeType)) > 0 {
 		return nil, &ProtectedError{s.name, "all its messages"}
@@ -35,47 +36,50 @@ func (s *Stack) unprotect(ctx context.Context, st state) (state, error) {
 		return st, nil
 	}
 	urn := resources[i].text("urn")
-	_, err := s.pulumi(ctx, s.copies, nil, "state", "unprotect", "--yes", "--stack", s.name, urn)
+	_, err := s.pulumi(ctx, s.workDir, nil, "state", "unprotect", "--yes", "--stack", s.name, urn)
 	if err != nil {
-		return nil, fmt.Errorf("take the protection off stack %s: %w", s.name, err)
+		return nil, fmt.Errorf("removing the protection from stack %s: %w", s.name, err)
 	}
 	return s.export(ctx)
 }
 
-// plan is what `pulumi preview --json` prints.
-type plan object
+// previewResult is the output of `pulumi preview --json`.
+type previewResult object
 
-// plan previews the deployment without showing it. It fails if the stack can't be deployed.
-func (s *Stack) plan(ctx context.Context) (p plan, err error) {
-	args := append([]string{"preview", "--json", "--color", "never"}, s.flags()...)
+// previewSilently previews the deployment without printing anything. It fails if the stack cannot be
+// deployed.
+func (s *Stack) previewSilently(ctx context.Context) (p previewResult, err error) {
+	args := append([]string{"preview", "--json", "--color", "never"}, s.operationFlags()...)
 	output, err := s.pulumi(ctx, s.root, nil, args...)
-	if unreadable := json.Unmarshal(output, &p); err == nil {
-		return p, unreadable
+	parseErr := json.Unmarshal(output, &p) // A failed preview also prints JSON, with the diagnostics.
+	if err != nil {
+		reason := cmp.Or(strings.TrimSpace(p.diagnostics()), err.Error())
+		return p, fmt.Errorf("stack %s cannot be deployed, and nothing was changed:\n%s", s.name, reason)
 	}
-	return p, fmt.Errorf("stack %s can't be deployed, and nothing was changed:\n%s", s.name,
-		cmp.Or(strings.TrimSpace(p.diagnostics()), err.Error()))
+	return p, parseErr
 }
 
-// diagnostics returns the warnings and errors of the program.
-func (p plan) diagnostics() (text string) {
+// diagnostics returns the warnings and errors of the Pulumi program.
+func (p previewResult) diagnostics() (text string) {
 	for _, d := range object(p).list("diagnostics") {
 		text += strings.TrimSpace(d.text("message")) + "\n"
 	}
 	return text
 }
 
-// disruptions returns the steps that take a node or a load balancer from its clients, or delete a node's
-// data.
-func (p plan) disruptions() (steps []string) {
+// disruptions describes the steps that disconnect the clients of a node or a load balancer, or delete a
+// node's data.
+func (p previewResult) disruptions() (steps []string) {
 	kinds := map[string]string{containerType: "container", volumeType: "volume"}
 	for _, step := range object(p).list("steps") {
-		op, old := step.text("op"), step.object("oldState")
-		serves := slices.ContainsFunc(old.object("inputs").list("labels"), func(label object) bool {
+		op := step.text("op")
+		old := step.object("oldState")
+		servesClients := slices.ContainsFunc(old.object("inputs").list("labels"), func(label object) bool {
 			role := label.text("value")
 			return label.text("label") == topology.LabelRole &&
 				(role == topology.RoleNode || role == topology.RoleLoadBalancer)
 		})
-		if serves && (op == "replace" || op == "delete") {
+		if servesClients && (op == "replace" || op == "delete") {
 			name := old.object("inputs").text("name")
 			steps = append(steps, fmt.Sprintf("%s the %s %s", op, kinds[old.text("type")], name))
 		}
@@ -83,14 +87,18 @@ func (p plan) disruptions() (steps []string) {
 	return steps
 }
 
-// refuseDisruptions returns an error if the deployment disrupts the stack, to which nobody has agreed.
+// refuseDisruptions returns an error if the deployment would disrupt the stack. It is used when the
+// operator cannot be asked for confirmation.
 func (s *Stack) refuseDisruptions(ctx context.Context) error {
-	p, err := s.plan(ctx)
-	steps := p.disruptions()
-	if err != nil || len(steps) == 0 {
+	p, err := s.previewSilently(ctx)
+	if err != nil {
 		return err
 	}
+	steps := p.disruptions()
+	if len(steps) == 0 {
+		return nil
+	}
 	return fmt.Errorf("stack %s is protected (warren:protect), and this deployment would\n  %s\n%sNothing was "+
-		"changed. Run this in a terminal, or agree by `warren up --stack %[1]s --yes`", s.name,
+		"changed. Run this in a terminal, or confirm with `warren up --stack %[1]s --yes`", s.name,
 		strings.Join(steps, "\n  "), p.diagnostics())
 }

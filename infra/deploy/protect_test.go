@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// protectedState is that of a protected stack with a volume.
+// protectedState is the state of a protected stack with a volume.
 const protectedState = `{"version": 3, "deployment": {"resources": [
 	{"type": "docker:index/volume:Volume", "urn": "data"},
 	{"type": "pulumi:index:Stash", "urn": "guard", "protect": true}]}}`
@@ -19,7 +19,7 @@ func TestAFlagDoesNotLiftTheProtection(t *testing.T) {
 	}
 }
 
-func TestOnlyAFileThatSaysSoLetsAStackBeDestroyed(t *testing.T) {
+func TestDestroyNeedsProtectFalseInTheStackFile(t *testing.T) {
 	for file, refused := range map[string]bool{
 		"config: {}": true, "config: {warren:protect: true}": true, "config: {warren:protect: flase}": true,
 		"config: {warren:protect: false}": false, "config: {protect: false}": false,
@@ -28,7 +28,8 @@ func TestOnlyAFileThatSaysSoLetsAStackBeDestroyed(t *testing.T) {
 		p.write("Pulumi.dev.yaml", file)
 		s, _ := p.open("dev")
 		state := p.state(s)
-		if _, err := s.unprotect(t.Context(), state); refused {
+		_, err := s.unprotect(t.Context(), state)
+		if refused {
 			assert.ErrorContains(t, err, "write `warren:protect: false` into Pulumi.dev.yaml", file)
 			assert.NotContains(t, p.calls(), "unprotect", file)
 		} else {
@@ -38,11 +39,11 @@ func TestOnlyAFileThatSaysSoLetsAStackBeDestroyed(t *testing.T) {
 	}
 }
 
-func TestWithoutATerminalNodesOfAProtectedStackRestartOnlyWithYes(t *testing.T) {
+func TestDisruptingAProtectedStackNeedsYesWithoutATerminal(t *testing.T) {
 	up := func(op, role string, yes bool) (output, calls string) {
 		p := newProject(t, `{"deployment": {"resources": [{"type": "`+containerType+`"}]}}`)
 		p.write("Pulumi.dev.yaml", "config: {}")
-		p.pulumi(`[[ $* != "preview "* ]] || { echo '{"steps": [{"op": "` + op + `", "oldState": {"type": "` +
+		p.fakePulumi(`[[ $* != "preview "* ]] || { echo '{"steps": [{"op": "` + op + `", "oldState": {"type": "` +
 			containerType + `", "inputs": {"name": "c", "labels": [{"label": "warren.role", "value": "` + role +
 			`"}]}}}]}'; exit; }`)
 		output, _ = p.up(Options{Yes: yes})
@@ -56,5 +57,5 @@ func TestWithoutATerminalNodesOfAProtectedStackRestartOnlyWithYes(t *testing.T) 
 	_, calls := up("replace", "node", true)
 	assert.Contains(t, calls, "pulumi up")
 	_, calls = up("replace", "join", false)
-	assert.Contains(t, calls, "pulumi up", "no client notices that")
+	assert.Contains(t, calls, "pulumi up", "replacing a job does not affect clients")
 }

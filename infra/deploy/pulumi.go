@@ -2,7 +2,6 @@ package deploy
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,38 +20,40 @@ import (
 	"warren/topology"
 )
 
-// Pulumi's commands run as they are. Its Automation API would hide the live display, decrypt the secrets of a
-// state that it exports, and kill a run ten seconds after an interrupt, when a container may still be
-// starting.
+// This package runs the pulumi command directly. The Automation API would hide the live display, decrypt
+// the secrets in an exported state, and kill a run ten seconds after an interrupt, when a container may
+// still be starting.
 
-// errNoStack says that Pulumi's backend has no stack of that name.
+// errNoStack means that the stack does not exist in Pulumi's backend.
 var errNoStack = errors.New("no such stack")
 
-// unasked are the flags with which Pulumi begins at once.
-var unasked = []string{"--yes", "--skip-preview"}
+// noPromptFlags make Pulumi start without a preview or a confirmation.
+var noPromptFlags = []string{"--yes", "--skip-preview"}
 
-// chooses matches Pulumi's flags that choose a stack or its settings.
-var chooses = regexp.MustCompile(`^(-[a-zA-Z]*[sCc]|--(stack|cwd|config|config-file|config-path)(=|$))`)
+// stackSelectionFlag matches the Pulumi flags that select a stack or its settings.
+var stackSelectionFlag = regexp.MustCompile(`^(-[a-zA-Z]*[sCc]|--(stack|cwd|config|config-file|config-path)(=|$))`)
 
-// checkFlags refuses flags with which Pulumi would work on something else than what was checked.
+// checkFlags rejects flags that would make Pulumi use a stack or settings other than those that were
+// checked.
 func checkFlags(flags []string) error {
 	if len(flags) > 0 && !strings.HasPrefix(flags[0], "-") {
-		return fmt.Errorf("%s is no flag of Pulumi's: a stack is named by --stack", flags[0])
+		return fmt.Errorf("%s is not a Pulumi flag: select a stack with --stack", flags[0])
 	}
-	if i := slices.IndexFunc(flags, chooses.MatchString); i >= 0 {
-		return fmt.Errorf("%s can't be passed on to Pulumi: give --stack and --config before the --", flags[i])
+	if i := slices.IndexFunc(flags, stackSelectionFlag.MatchString); i >= 0 {
+		return fmt.Errorf("%s cannot be passed to Pulumi: put --stack and --config before the --", flags[i])
 	}
 	return nil
 }
 
-// target returns the flags that give an operation the stack and the copy of its file.
-func (s *Stack) target() []string {
-	return []string{"--stack", s.name, "--config-file", filepath.Join(s.copies, project.StackFile(s.name))}
+// stackFlags returns the flags that select the stack and the copy of its file.
+func (s *Stack) stackFlags() []string {
+	return []string{"--stack", s.name, "--config-file", filepath.Join(s.workDir, project.StackFile(s.name))}
 }
 
-func (s *Stack) addressesFile() string { return filepath.Join(s.copies, "addresses.json") }
+func (s *Stack) addressesFile() string { return filepath.Join(s.workDir, "addresses.json") }
 
-// Addresses returns the outputs after [Stack.Up] has succeeded, without their secrets.
+// Addresses returns the stack outputs without their secrets. It can be called after [Stack.Up] has
+// succeeded.
 func (s *Stack) Addresses() (outputs topology.Outputs, err error) {
 	text, err := os.ReadFile(s.addressesFile())
 	if err != nil {
@@ -62,23 +63,26 @@ func (s *Stack) Addresses() (outputs topology.Outputs, err error) {
 	return outputs, err
 }
 
-// flags returns the flags of `pulumi preview`, `up` and `destroy`.
-func (s *Stack) flags() []string {
-	flags := s.target()
+// operationFlags returns the flags for `pulumi preview`, `up` and `destroy`.
+func (s *Stack) operationFlags() []string {
+	flags := s.stackFlags()
 	for _, setting := range s.opts.Config {
 		flags = append(flags, "--config", setting)
 	}
 	return append(flags, s.opts.PulumiFlags...)
 }
 
-// operate runs `pulumi preview`, `up` or `destroy` for the user to see.
-func (s *Stack) operate(ctx context.Context, verb string, flags ...string) error {
-	flags = append(slices.Clip(flags), "--suppress-outputs") // they are a screenful
-	command := s.command(ctx, s.root, slices.Concat([]string{verb}, s.flags(), flags))
-	var said strings.Builder
-	command.Stdin, command.Stdout, command.Stderr = os.Stdin, s.opts.Stdout, io.MultiWriter(s.opts.Stderr, &said)
-	err := run(command)
-	if ctx.Err() != nil { // Pulumi ends an interrupted destroy as if all of it was done
+// runOperation runs `pulumi preview`, `up` or `destroy`, and shows its output to the user.
+func (s *Stack) runOperation(ctx context.Context, verb string, flags ...string) error {
+	flags = append(slices.Clip(flags), "--suppress-outputs") // The outputs would fill the screen.
+	command := s.command(ctx, s.root, slices.Concat([]string{verb}, s.operationFlags(), flags))
+	var stderr strings.Builder
+	command.Stdin = os.Stdin
+	command.Stdout = s.opts.Stdout
+	command.Stderr = io.MultiWriter(s.opts.Stderr, &stderr)
+	err := runToCompletion(command)
+	// Pulumi exits successfully from an interrupted destroy, so the context is checked first.
+	if ctx.Err() != nil {
 		remedy := "run the same command again"
 		if verb == "destroy" {
 			remedy += ", or `warren up` to keep what is left"
@@ -87,30 +91,46 @@ func (s *Stack) operate(ctx context.Context, verb string, flags ...string) error
 			remedy)
 	}
 	if err != nil {
-		return cmp.Or(project.PassphraseError(s.name, said.String()), fmt.Errorf("pulumi %s: %w", verb, err))
+		if passphraseErr := project.PassphraseError(s.name, stderr.String()); passphraseErr != nil {
+			return passphraseErr
+		}
+		return fmt.Errorf("pulumi %s: %w", verb, err)
 	}
 	return nil
 }
 
-// pulumi runs a command in a folder and returns its output, also if it fails. The error has what it said.
+// pulumi runs a non-interactive Pulumi command in dir. It returns the standard output even if the command
+// fails. The error includes the command's standard error.
 func (s *Stack) pulumi(ctx context.Context, dir string, stdin io.Reader, args ...string) ([]byte, error) {
 	command := s.command(ctx, dir, append([]string{"--non-interactive"}, args...))
 	var stdout, stderr bytes.Buffer
-	command.Stdin, command.Stdout, command.Stderr = stdin, &stdout, &stderr
-	err := run(command)
-	switch said := strings.TrimSpace(stderr.String()); {
-	case err == nil:
-	case ctx.Err() != nil:
-		err = context.Cause(ctx)
-	case strings.Contains(said, "no stack named"):
-		err = errNoStack
-	case said != "":
-		err = cmp.Or(project.PassphraseError(s.name, said), fmt.Errorf("pulumi %s: %w: %s", args[0], err, said))
+	command.Stdin = stdin
+	command.Stdout = &stdout
+	command.Stderr = &stderr
+	if err := runToCompletion(command); err != nil {
+		return stdout.Bytes(), s.pulumiError(ctx, args[0], err, strings.TrimSpace(stderr.String()))
 	}
-	return stdout.Bytes(), err
+	return stdout.Bytes(), nil
 }
 
-// command returns a command of Pulumi's. A deadline of ctx kills it. That ctx is canceled does not, see run.
+// pulumiError returns the error to report for a Pulumi command that failed with err and printed stderr.
+func (s *Stack) pulumiError(ctx context.Context, verb string, err error, stderr string) error {
+	switch {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case strings.Contains(stderr, "no stack named"):
+		return errNoStack
+	case stderr == "":
+		return err
+	}
+	if passphraseErr := project.PassphraseError(s.name, stderr); passphraseErr != nil {
+		return passphraseErr
+	}
+	return fmt.Errorf("pulumi %s: %w: %s", verb, err, stderr)
+}
+
+// command returns a Pulumi command. The command is killed when the deadline of ctx expires, but not when
+// ctx is canceled; see runToCompletion.
 func (s *Stack) command(ctx context.Context, dir string, args []string) *exec.Cmd {
 	command := exec.CommandContext(ctx, "pulumi", args...)
 	command.Dir = dir
@@ -132,27 +152,30 @@ func (s *Stack) command(ctx context.Context, dir string, args []string) *exec.Cm
 	return command
 }
 
-// run runs a command of Pulumi's to its end. The terminal sends Ctrl-C to Pulumi itself: the first asks it to
-// finish what it has begun, the second to stop at once. So an interrupt must not reach it twice, and only
-// SIGTERM is passed on.
-func run(command *exec.Cmd) error {
+// runToCompletion runs a Pulumi command until it exits. The terminal sends Ctrl-C to Pulumi directly. The
+// first interrupt makes Pulumi finish its current operations, and the second stops it immediately.
+// Forwarding SIGINT would count as a second interrupt, so only SIGTERM is forwarded.
+func runToCompletion(command *exec.Cmd) error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
-	if err := command.Start(); errors.Is(err, exec.ErrNotFound) {
+	err := command.Start()
+	if errors.Is(err, exec.ErrNotFound) {
 		return project.ErrNoPulumi
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- command.Wait() }()
+
+	exited := make(chan error, 1)
+	go func() { exited <- command.Wait() }()
 	for {
 		select {
-		case err := <-ended:
+		case err := <-exited:
 			return err
 		case received := <-signals:
 			if received == syscall.SIGTERM {
-				_ = command.Process.Signal(received) // an error says that it has just ended
+				_ = command.Process.Signal(received) // An error means that the process has just exited.
 			}
 		}
 	}

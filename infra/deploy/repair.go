@@ -13,13 +13,14 @@ import (
 	"warren/topology"
 )
 
-// repair removes what a killed run has left behind and the next one would stumble over.
+// repair cleans up the leftovers of a killed run, which would otherwise make the next run fail.
 func (s *Stack) repair(ctx context.Context, st state) (err error) {
-	// The addresses are only restored in a state without pending operations, because an import drops these.
+	// The engine addresses are only restored in a state without pending operations, because an import would
+	// drop those operations.
 	if len(st.pending()) == 0 {
 		return s.restoreEngineAddresses(ctx, st)
 	}
-	st, err = s.whenIdle(ctx, st)
+	st, err = s.exportIfIdle(ctx, st)
 	if err != nil || len(st.pending()) == 0 {
 		return err
 	}
@@ -27,21 +28,26 @@ func (s *Stack) repair(ctx context.Context, st state) (err error) {
 	if err != nil {
 		return err
 	}
-	if len(unreachable) > 0 { // a refresh needs every engine; the program finds what is missing
+	// A refresh needs every engine, so just drop the pending operations. The Pulumi program detects missing
+	// resources.
+	if len(unreachable) > 0 {
 		delete(st.deployment(), pendingOperations)
-		return s.replace(ctx, st)
+		return s.importState(ctx, st)
 	}
-	refresh := append([]string{"refresh", "--yes", "--skip-preview", "--clear-pending-creates"}, s.target()...)
+	refresh := append([]string{"refresh", "--yes", "--skip-preview", "--clear-pending-creates"},
+		s.stackFlags()...)
 	output, err := s.pulumi(ctx, s.root, nil, refresh...)
-	s.printf("%s", output)
+	_, _ = s.opts.Stderr.Write(output)
 	return err
 }
 
-// restoreEngineAddresses gives the providers in the state their real addresses back, if their hosts were
-// unreachable during the last deployment and answer now: see [topology.UnreachableEngine]. The program does
-// that too, but it does not run for a destroy, and it no longer declares a host that is being removed.
+// restoreEngineAddresses restores the real addresses of the Docker providers whose hosts were unreachable
+// during the last deployment and are reachable now; see [topology.UnreachableEngine]. The Pulumi program
+// does that too, but it does not run during a destroy, and it no longer declares a host that is being
+// removed.
 func (s *Stack) restoreEngineAddresses(ctx context.Context, st state) error {
-	hosts, changed := st.last().Hosts, false
+	hosts := st.lastDeployment().Hosts
+	changed := false
 	for _, provider := range st.ofType(providerType) {
 		i := slices.IndexFunc(hosts, func(h topology.Host) bool { return h.Name == provider.host() })
 		if i < 0 || provider.object("inputs").text("host") != topology.UnreachableEngine {
@@ -64,11 +70,11 @@ func (s *Stack) restoreEngineAddresses(ctx context.Context, st state) error {
 	if !changed {
 		return nil
 	}
-	return s.replace(ctx, st)
+	return s.importState(ctx, st)
 }
 
-// creating returns the names of the resources of a type whose creation was begun and not ended.
-func (st state) creating(resourceType string) (names []string) {
+// pendingCreates returns the names of the resources of a type whose creation was started but not finished.
+func (st state) pendingCreates(resourceType string) (names []string) {
 	for _, operation := range st.pending() {
 		resource := operation.object("resource")
 		name := resource.object("inputs").text("name")
@@ -79,15 +85,15 @@ func (st state) creating(resourceType string) (names []string) {
 	return names
 }
 
-// isOrphan reports whether the state has made something on an engine, and does not know its ID.
+// isOrphan reports whether a Docker object belongs to this state, but its ID is not recorded in the state.
 func (st state) isOrphan(id string, labels map[string]string) bool {
 	known := slices.ContainsFunc(st.resources(), func(r object) bool { return r.text("id") == id })
-	return !known && !preflight.Foreign(labels, st.last().Owner)
+	return !known && !preflight.Foreign(labels, st.lastDeployment().Owner)
 }
 
-// removeOrphans removes the containers and networks that a killed run had begun to create. Nothing in them is
-// lost. Volumes stay: they hold data, and creating one that exists succeeds. It returns the hosts that are
-// unreachable.
+// removeOrphans removes the containers and networks that a killed run had started to create. That loses no
+// data. Volumes are kept, because they contain data and because creating an existing volume succeeds. It
+// returns the names of the unreachable hosts.
 func (s *Stack) removeOrphans(ctx context.Context, st state) (unreachable []string, err error) {
 	hosts, unreachable, err := s.reachableHosts(ctx)
 	if err != nil {
@@ -102,24 +108,25 @@ func (s *Stack) removeOrphans(ctx context.Context, st state) (unreachable []stri
 			return err
 		}
 		defer docker.Close()
-		return s.removeFrom(ctx, docker, st)
+		return s.removeOrphansFrom(ctx, docker, st)
 	})
 }
 
-// removeFrom removes the orphans on one engine.
-func (s *Stack) removeFrom(ctx context.Context, docker *engine.Client, st state) error {
-	for _, name := range st.creating(containerType) {
-		found, err := docker.Containers(ctx, s.named(name))
+// removeOrphansFrom removes the orphans on one engine.
+func (s *Stack) removeOrphansFrom(ctx context.Context, docker *engine.Client, st state) error {
+	for _, name := range st.pendingCreates(containerType) {
+		matches, err := docker.Containers(ctx, s.nameFilter(name))
 		if err != nil {
 			return err
 		}
-		for _, c := range found {
+		for _, c := range matches {
 			if !st.isOrphan(c.ID, c.Labels) {
 				continue
 			}
-			s.announce("container", name)
-			serves := strings.Contains(c.Status, "(healthy)")
-			if serves && c.Labels[topology.LabelRole] == topology.RoleNode { // it hands over first
+			s.reportOrphan("container", name)
+			// A healthy node is stopped gracefully, so that it transfers leadership of its queues first.
+			isHealthy := strings.Contains(c.Status, "(healthy)")
+			if isHealthy && c.Labels[topology.LabelRole] == topology.RoleNode {
 				if err := docker.Stop(ctx, c.ID); err != nil {
 					return err
 				}
@@ -129,16 +136,16 @@ func (s *Stack) removeFrom(ctx context.Context, docker *engine.Client, st state)
 			}
 		}
 	}
-	for _, name := range st.creating(networkType) {
-		found, err := docker.Networks(ctx, s.named(name))
+	for _, name := range st.pendingCreates(networkType) {
+		matches, err := docker.Networks(ctx, s.nameFilter(name))
 		if err != nil {
 			return err
 		}
-		for _, n := range found {
+		for _, n := range matches {
 			if !st.isOrphan(n.ID, n.Labels) {
 				continue
 			}
-			s.announce("network", name)
+			s.reportOrphan("network", name)
 			if err := docker.RemoveNetwork(ctx, n.ID); err != nil {
 				return err
 			}
@@ -147,11 +154,11 @@ func (s *Stack) removeFrom(ctx context.Context, docker *engine.Client, st state)
 	return nil
 }
 
-// named selects what has a name and the stack's label.
-func (s *Stack) named(name string) client.Filters {
+// nameFilter selects the Docker objects that have the name and the stack's label.
+func (s *Stack) nameFilter(name string) client.Filters {
 	return engine.OfStack(s.name).Add("name", "^/?"+name+"$")
 }
 
-func (s *Stack) announce(kind, name string) {
-	s.printf("The last run on stack %s did not finish creating %s %s: removing it.\n", s.name, kind, name)
+func (s *Stack) reportOrphan(kind, name string) {
+	s.progress.Printf("The last run on stack %s did not finish creating %s %s: removing it.", s.name, kind, name)
 }

@@ -13,9 +13,9 @@ import (
 	"warren/test/enginetest"
 )
 
-// interrupted is a state in which a network is known, the creation of two containers and a volume was
-// begun, and so was the replacement of a third container.
-const interrupted = `{"version": 3, "deployment": {
+// interruptedState is the state after a killed run. It records one network. The creation of a container, a
+// network and a volume is pending, and so is the deletion of another container.
+const interruptedState = `{"version": 3, "deployment": {
 	"resources": [
 		{"type": "pulumi:index:Stash", "id": "stash", "urn": "urn:pulumi:dev::warren::pulumi:index:Stash::owner",
 			"outputs": {"output": "0123"}},
@@ -39,20 +39,23 @@ func parse(t *testing.T, text string) state {
 	return st
 }
 
-func TestWhatAKilledRunHasLeft(t *testing.T) {
-	st := parse(t, interrupted)
-	assert.Equal(t, []string{"warren-dev-rabbit1"}, st.creating(containerType))
-	assert.Equal(t, []string{"warren-dev"}, st.creating(networkType))
-	assert.Equal(t, "0123", st.last().Owner)
-	assert.Empty(t, parse(t, empty).pending())
+func TestPendingOperationsOfAKilledRun(t *testing.T) {
+	st := parse(t, interruptedState)
+	assert.Equal(t, []string{"warren-dev-rabbit1"}, st.pendingCreates(containerType))
+	assert.Equal(t, []string{"warren-dev"}, st.pendingCreates(networkType))
+	assert.Equal(t, "0123", st.lastDeployment().Owner)
+	assert.Empty(t, parse(t, emptyState).pending())
 }
 
-// fakeEngine has a container and a network of each name that is asked for, by ids.
+// fakeEngine is a Docker engine that records what is stopped and removed.
 type fakeEngine struct {
+	// containers and networks map name filters to IDs.
 	containers, networks map[string]string
-	owner                string // in the labels of all
-	status               string // of all containers
-	removed              []string
+	// owner is the owner label of all objects.
+	owner string
+	// status is the status of all containers.
+	status  string
+	removed []string
 }
 
 func (e *fakeEngine) client(t *testing.T) *engine.Client {
@@ -61,78 +64,78 @@ func (e *fakeEngine) client(t *testing.T) *engine.Client {
 			var filters client.Filters
 			assert.NoError(t, json.Unmarshal([]byte(r.FormValue("filters")), &filters))
 			assert.Contains(t, filters["label"], "warren.stack=dev")
-			var found []map[string]any
+			var matches []map[string]any
 			for name, id := range ids {
 				if filters["name"][name] {
-					found = append(found, map[string]any{"Id": id, "Status": e.status,
+					matches = append(matches, map[string]any{"Id": id, "Status": e.status,
 						"Labels": map[string]string{"warren.owner": e.owner, "warren.role": "node"}})
 				}
 			}
-			assert.NoError(t, json.NewEncoder(w).Encode(found))
+			assert.NoError(t, json.NewEncoder(w).Encode(matches))
 		}
 	}
-	note := func(what string) http.HandlerFunc {
+	record := func(prefix string) http.HandlerFunc {
 		return func(_ http.ResponseWriter, r *http.Request) {
-			e.removed = append(e.removed, what+r.PathValue("name"))
+			e.removed = append(e.removed, prefix+r.PathValue("name"))
 		}
 	}
 	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"GET /containers/json":         list(e.containers),
 		"GET /networks":                list(e.networks),
-		"POST /containers/{name}/stop": note("stopped "),
-		"DELETE /containers/{name}":    note("container "),
-		"DELETE /networks/{name}":      note("network "),
+		"POST /containers/{name}/stop": record("stopped "),
+		"DELETE /containers/{name}":    record("container "),
+		"DELETE /networks/{name}":      record("network "),
 	}}
 	return fake.Client()
 }
 
-func TestOnlyWhatTheStateDoesNotKnowIsRemoved(t *testing.T) {
-	s, printed := newProject(t, empty).open("dev")
+func TestOnlyResourcesMissingFromTheStateAreRemoved(t *testing.T) {
+	s, output := newProject(t, emptyState).open("dev")
 	docker := &fakeEngine{
 		containers: map[string]string{"^/?warren-dev-rabbit1$": "orphan", "^/?warren-dev-rabbit2$": "old"},
 		networks:   map[string]string{"^/?warren-dev$": "known"},
 	}
-	require.NoError(t, s.removeFrom(t.Context(), docker.client(t), parse(t, interrupted)))
+	require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), parse(t, interruptedState)))
 	assert.Equal(t, []string{"container orphan"}, docker.removed)
 	assert.Equal(t,
 		"The last run on stack dev did not finish creating container warren-dev-rabbit1: removing it.\n",
-		printed.String())
+		output.String())
 }
 
-// A node may have joined and serve by the time somebody runs Pulumi again.
+// The node may have joined the cluster and be serving clients by the time Pulumi runs again.
 func TestANodeThatServesIsStoppedBeforeItIsRemoved(t *testing.T) {
-	s, _ := newProject(t, empty).open("dev")
+	s, _ := newProject(t, emptyState).open("dev")
 	docker := &fakeEngine{
 		containers: map[string]string{"^/?warren-dev-rabbit1$": "c"}, status: "Up 2 minutes (healthy)",
 	}
-	require.NoError(t, s.removeFrom(t.Context(), docker.client(t), parse(t, interrupted)))
+	require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), parse(t, interruptedState)))
 	assert.Equal(t, []string{"stopped c", "container c"}, docker.removed)
 }
 
-// D16: another clone's containers have the same names.
-func TestWhatAnotherStateMadeIsNotRemoved(t *testing.T) {
+// The containers of another clone have the same names.
+func TestResourcesOfAnotherStateAreNotRemoved(t *testing.T) {
 	for owner, removed := range map[string][]string{"0123": {"container c", "network n"}, "4567": nil,
 		"": {"container c", "network n"}} {
-		s, _ := newProject(t, empty).open("dev")
+		s, _ := newProject(t, emptyState).open("dev")
 		docker := &fakeEngine{
 			containers: map[string]string{"^/?warren-dev-rabbit1$": "c"},
 			networks:   map[string]string{"^/?warren-dev$": "n"}, owner: owner,
 		}
-		require.NoError(t, s.removeFrom(t.Context(), docker.client(t), parse(t, interrupted)))
+		require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), parse(t, interruptedState)))
 		assert.Equal(t, removed, docker.removed, owner)
 	}
 }
 
-func TestAHalfMadeNetworkIsRemoved(t *testing.T) {
-	s, _ := newProject(t, empty).open("dev")
+func TestAPartlyCreatedNetworkIsRemoved(t *testing.T) {
+	s, _ := newProject(t, emptyState).open("dev")
 	docker := &fakeEngine{networks: map[string]string{"^/?warren-dev$": "orphan"}}
-	require.NoError(t, s.removeFrom(t.Context(), docker.client(t), parse(t, interrupted)))
+	require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), parse(t, interruptedState)))
 	assert.Equal(t, []string{"network orphan"}, docker.removed)
 }
 
-func TestNothingIsThereThatWasNotCreatedYet(t *testing.T) {
-	s, _ := newProject(t, empty).open("dev")
+func TestNothingIsRemovedIfNothingWasCreated(t *testing.T) {
+	s, _ := newProject(t, emptyState).open("dev")
 	docker := &fakeEngine{}
-	require.NoError(t, s.removeFrom(t.Context(), docker.client(t), parse(t, interrupted)))
+	require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), parse(t, interruptedState)))
 	assert.Empty(t, docker.removed)
 }

@@ -48,23 +48,23 @@ type RestoreTarget struct {
 	recovering bool
 }
 
-// LockForRestore locks the stack against other restores until the result is closed. It fails if a restore or a
-// deployment is running, or if a host is unreachable.
+// LockForRestore locks the stack against other restores until the result is closed. It fails if a restore
+// or a deployment is running, or if a host is unreachable.
 func (s *Stack) LockForRestore(ctx context.Context) (*RestoreTarget, error) {
 	if err := s.prepareFiles(); err != nil {
 		return nil, err
 	}
-	if err := s.checkContext(); err != nil {
+	if err := s.checkDockerContext(); err != nil {
 		return nil, err
 	}
 	if err := s.checkHosts(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.unlock(ctx); err != nil {
+	if err := s.removeStaleLocks(ctx); err != nil {
 		return nil, err
 	}
 
-	lock, err := os.Open(s.copies)
+	lock, err := os.Open(s.workDir)
 	if err != nil {
 		return nil, err
 	}
@@ -80,14 +80,15 @@ func (s *Stack) LockForRestore(ctx context.Context) (*RestoreTarget, error) {
 func (t *RestoreTarget) Close() error { return t.lock.Close() }
 
 // Connect provides the stack's images and connects to its Docker engines. It returns the cluster that the
-// stack's settings describe. The caller must close the engines, but not before Commit or Rollback has returned.
+// stack's settings describe. The caller must close the engines, but not before Commit or Rollback has
+// returned.
 func (t *RestoreTarget) Connect(ctx context.Context) (*topology.Cluster, engine.Group, error) {
 	s := t.stack
 	if err := s.Images(ctx); err != nil {
 		return nil, nil, err
 	}
 
-	config, problems := stackconfig.Decode(s.settings.own())
+	config, problems := stackconfig.Decode(s.settings.warrenSettings())
 	if s.settings.installed {
 		config = stackconfig.ForProduction(config)
 	}
@@ -118,8 +119,8 @@ func (t *RestoreTarget) IsFilled(ctx context.Context, archiveID string, nodes []
 	return t.record.canDeploy(archiveID, nodes, t.volumes, time.Now()), nil
 }
 
-// Prepare loads the files that [Stack.Save] added to the archive. It returns an error if the stack has data that
-// a restore would destroy, other than the data of the nodes in replace. It changes nothing.
+// Prepare loads the files that [Stack.Save] added to the archive. It returns an error if the stack has data
+// that a restore would destroy, other than the data of the nodes in replace. It changes nothing.
 func (t *RestoreTarget) Prepare(
 	ctx context.Context, archiveID string, stackFiles map[string][]byte, replace []string,
 ) error {
@@ -128,7 +129,7 @@ func (t *RestoreTarget) Prepare(
 	t.record = restoreRecord{Replace: append(t.record.Replace, replace...)}
 
 	var err error
-	t.savedState, err = parseState(stackFiles[savedState])
+	t.savedState, err = parseState(stackFiles[savedStateFile])
 	if err != nil {
 		return err
 	}
@@ -139,8 +140,8 @@ func (t *RestoreTarget) Prepare(
 	return t.stack.checkEmpty(ctx, t.volumes, t.record.Replace, t.resuming)
 }
 
-// Clear records that a restore has started, and removes the stack's containers and volumes. It changes nothing
-// if the new data directories cannot be created.
+// Clear records that a restore has started, and removes the stack's containers and volumes. It changes
+// nothing if the new data directories cannot be created.
 func (t *RestoreTarget) Clear(ctx context.Context) error {
 	if err := checkDirectories(ctx, t.cluster, t.engines); err != nil {
 		return err
@@ -158,7 +159,7 @@ func (t *RestoreTarget) Clear(ctx context.Context) error {
 // CreateVolume creates the empty volume of a node, and its data directory if it has one.
 func (t *RestoreTarget) CreateVolume(ctx context.Context, node topology.Node) error {
 	docker := t.engines.On(node.Host)
-	owner := t.savedState.last().Owner
+	owner := t.savedState.lastDeployment().Owner
 	volume := t.cluster.VolumeName(node)
 	_, err := docker.VolumeCreate(ctx, client.VolumeCreateOptions{
 		Name: volume,
@@ -180,7 +181,7 @@ func (t *RestoreTarget) CreateVolume(ctx context.Context, node topology.Node) er
 	}
 	host := datadir.Host{Docker: docker, Image: t.cluster.Image, Owner: owner}
 	request := datadir.Request{Volume: volume, Directory: directory}
-	return host.Place(ctx, request, func(text string) { t.stack.printf("%s\n", text) })
+	return host.Place(ctx, request, t.stack.progress)
 }
 
 // Rollback removes the volumes after filling them has failed. It runs even if ctx is canceled.
@@ -195,8 +196,9 @@ func (t *RestoreTarget) Rollback(ctx context.Context) error {
 	return os.Remove(t.stack.restoreRecordFile())
 }
 
-// Commit imports the archive's secrets and CA into a new Pulumi state, and records that the volumes are filled.
-// If no node has been deployed on them by deployBy, the next run fills them again. checkpoint must be JSON.
+// Commit imports the archive's secrets and CA into a new Pulumi state, and records that the volumes are
+// filled. If no node has been deployed on them by deployBy, the next run fills them again. checkpoint must
+// be JSON.
 func (t *RestoreTarget) Commit(ctx context.Context, deployBy time.Time, checkpoint []byte) error {
 	if err := t.stack.importIdentity(ctx, t.savedState, t.secrets); err != nil {
 		return err
@@ -205,7 +207,8 @@ func (t *RestoreTarget) Commit(ctx context.Context, deployBy time.Time, checkpoi
 		restoreRecord{Archive: t.archiveID, DeployBy: deployBy, Checkpoint: checkpoint})
 }
 
-// Deploy deploys the cluster without asking for confirmation, and returns the most recently stored checkpoint.
+// Deploy deploys the cluster without asking for confirmation, and returns the most recently stored
+// checkpoint.
 func (t *RestoreTarget) Deploy(ctx context.Context) (checkpoint []byte, err error) {
 	t.stack.opts.Yes = true
 	if err := t.stack.up(ctx); err != nil {
@@ -239,7 +242,8 @@ func (s *Stack) CheckRestored() error {
 	if _, found := s.readRestoreRecord(); !found {
 		return nil
 	}
-	return fmt.Errorf("a restore of stack %s is not finished: run `warren restore` again with the same archive. "+
+	return fmt.Errorf("a restore of stack %s is not finished: run `warren restore` again with the same "+
+		"archive. "+
 		"To abandon the restore, remove %s", s.name, s.restoreRecordFile())
 }
 
@@ -270,7 +274,7 @@ func (r restoreRecord) canDeploy(archiveID string, nodes []string, volumes []nod
 	return deployed || now.Before(r.DeployBy)
 }
 
-func (s *Stack) restoreRecordFile() string { return filepath.Join(s.copies, "restore.json") }
+func (s *Stack) restoreRecordFile() string { return filepath.Join(s.workDir, "restore.json") }
 
 func (s *Stack) readRestoreRecord() (record restoreRecord, found bool) {
 	text, err := os.ReadFile(s.restoreRecordFile())
@@ -286,7 +290,7 @@ func (s *Stack) writeRestoreRecord(record restoreRecord) error {
 	if err != nil {
 		return err
 	}
-	return writeWhole(s.restoreRecordFile(), text)
+	return writeFileAtomic(s.restoreRecordFile(), text)
 }
 
 // checkHosts returns an error unless all hosts in the stack file are reachable.
@@ -335,21 +339,21 @@ func (s *Stack) nodeVolumes(ctx context.Context, engines engine.Group) ([]nodeVo
 	return result, nil
 }
 
-// savedSecrets returns the archive's values for the settings that are encrypted in the stack file.
+// savedSecretsFile returns the archive's values for the settings that are encrypted in the stack file.
 func (s *Stack) savedSecrets(stackFiles map[string][]byte) (map[string]string, error) {
 	file, err := os.ReadFile(filepath.Join(s.root, project.StackFile(s.name)))
 	if err != nil {
 		return nil, err
 	}
 	var saved map[string]string
-	if err := json.Unmarshal(stackFiles[savedSecrets], &saved); err != nil {
+	if err := json.Unmarshal(stackFiles[savedSecretsFile], &saved); err != nil {
 		return nil, fmt.Errorf("reading the archive's secrets: %w", err)
 	}
 
 	needed := map[string]string{}
 	var problems []error
 	for _, path := range securePaths(file) {
-		key := pathText(path)
+		key := formatConfigPath(path)
 		value, found := saved[key]
 		if !found {
 			problems = append(problems, fmt.Errorf("%s contains the secret %s, which is missing from the archive: "+
@@ -360,8 +364,8 @@ func (s *Stack) savedSecrets(stackFiles map[string][]byte) (map[string]string, e
 	return needed, errors.Join(problems...)
 }
 
-// checkVolumes returns an error if one of the volumes contains data that must be kept. A volume may be deleted
-// if its node is in replace, or if the restore being resumed created it and has not deployed it.
+// checkVolumes returns an error if one of the volumes contains data that must be kept. A volume may be
+// deleted if its node is in replace, or if the restore being resumed created it and has not deployed it.
 func (s *Stack) checkVolumes(volumes []nodeVolume, replace []string, resuming bool) error {
 	for _, v := range volumes {
 		isUnfinished := resuming && v.archiveID != "" && !v.deployed
@@ -387,7 +391,7 @@ func (s *Stack) checkEmpty(ctx context.Context, volumes []nodeVolume, replace []
 		return err
 	}
 
-	previousHosts := st.last().Hosts
+	previousHosts := st.lastDeployment().Hosts
 	unreachable := preflight.Unreachable(ctx, previousHosts)
 	previousHosts = slices.DeleteFunc(previousHosts, func(h topology.Host) bool {
 		return slices.Contains(unreachable, h.Name)
@@ -406,7 +410,8 @@ func (s *Stack) checkEmpty(ctx context.Context, volumes []nodeVolume, replace []
 	}
 
 	if st.hasVolumes() && !s.opts.Lost && !resuming {
-		return fmt.Errorf("according to the state in %s, stack %s is deployed, perhaps on another machine. If that "+
+		return fmt.Errorf("according to the state in %s, stack %s is deployed, perhaps on another machine. If "+
+			"that "+
 			"cluster is lost, add --lost", s.Backend(), s.name)
 	}
 	return nil
@@ -451,17 +456,17 @@ func (s *Stack) importIdentity(ctx context.Context, saved state, secrets map[str
 	if err != nil {
 		return fmt.Errorf("%s is invalid: %w", project.StackFile(s.name), err)
 	}
-	if err := writeWhole(file, text); err != nil {
+	if err := writeFileAtomic(file, text); err != nil {
 		return err
 	}
 	if err := s.copyFiles(); err != nil {
 		return err
 	}
-	if err := s.unlock(ctx); err != nil {
+	if err := s.removeStaleLocks(ctx); err != nil {
 		return err
 	}
 
-	_, err = s.pulumi(ctx, s.copies, nil, "stack", "rm", "--force", "--yes", "--preserve-config", "--stack",
+	_, err = s.pulumi(ctx, s.workDir, nil, "stack", "rm", "--force", "--yes", "--preserve-config", "--stack",
 		s.name)
 	if err != nil && !errors.Is(err, errNoStack) {
 		return err
@@ -475,7 +480,7 @@ func (s *Stack) importIdentity(ctx context.Context, saved state, secrets map[str
 		return err
 	}
 	st.deployment()["resources"] = saved.identityResources()
-	if err := s.replace(ctx, st); err != nil {
+	if err := s.importState(ctx, st); err != nil {
 		return err
 	}
 

@@ -16,55 +16,60 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// settings are the few of a stack's settings that count before the program runs. They are read one by one:
-// a stack whose file has mistakes can be destroyed, and the program says what is wrong.
+// settings contains the few stack settings that matter before the Pulumi program runs. They are read
+// individually and are not validated, so that a stack with an invalid file can still be destroyed. The
+// program reports any problems.
 type settings struct {
 	// project is the name of the Pulumi project.
 	project string
-	// installed reports that `warren init` has made it.
+	// installed reports whether the project was created by `warren init`.
 	installed bool
-	// values are what the stack's file says, by full key such as "warren:image", without what is encrypted.
+	// values contains the unencrypted settings of the stack file, by full keys such as "warren:image".
 	values map[string]string
-	// engineHidden reports that docker:host may have a value that is not among these: it is encrypted, in an
-	// environment of Pulumi's, or in the project's file.
+	// engineHidden reports whether docker:host may be set although it is not in values. That is the case if it
+	// is encrypted, or is set in a Pulumi environment or in Pulumi.yaml.
 	engineHidden bool
 }
 
 const engineKey = "docker:host"
 
-// readSettings reads the stack's file, which may be missing, as `pulumi up --config key=value` does.
+// readSettings reads the stack file, which may be missing, and applies overrides as `pulumi up --config
+// key=value` does.
 func readSettings(root, stack string, overrides []string) (settings, error) {
-	described, err := workspace.LoadProject(filepath.Join(root, "Pulumi.yaml"))
+	pulumiProject, err := workspace.LoadProject(filepath.Join(root, "Pulumi.yaml"))
 	if err != nil {
 		return settings{}, err
 	}
-	file, err := workspace.LoadProjectStack(nil, described, filepath.Join(root, project.StackFile(stack)))
+	file, err := workspace.LoadProjectStack(nil, pulumiProject, filepath.Join(root, project.StackFile(stack)))
 	if err != nil {
 		return settings{}, err
 	}
-	_, ofProject := described.Config[engineKey]
+	_, setInProject := pulumiProject.Config[engineKey]
 	s := settings{
-		project: described.Name.String(), values: map[string]string{},
-		installed:    described.Runtime.Name() == project.Runtime,
-		engineHidden: ofProject || file.Environment != nil || file.Config[config.MustParseKey(engineKey)].Secure(),
+		project: pulumiProject.Name.String(), values: map[string]string{},
+		installed: pulumiProject.Runtime.Name() == project.Runtime,
+		engineHidden: setInProject || file.Environment != nil ||
+			file.Config[config.MustParseKey(engineKey)].Secure(),
 	}
 	for key, value := range file.Config {
 		if value.Secure() {
 			continue
 		}
-		if s.values[key.String()], err = value.Value(config.NopDecrypter); err != nil {
+		s.values[key.String()], err = value.Value(config.NopDecrypter)
+		if err != nil {
 			return settings{}, err
 		}
 	}
 	for _, setting := range overrides {
 		key, value, ok := strings.Cut(setting, "=")
 		if !ok {
-			return settings{}, fmt.Errorf("--config %s: write key=value", key)
+			return settings{}, fmt.Errorf("--config %s: expected key=value", key)
 		}
 		if !strings.Contains(key, ":") {
 			key = s.project + ":" + key
 		}
-		if strings.HasSuffix(key, ":protect") { // Pulumi's state would keep it beyond this run
+		// Pulumi's state would keep the protection setting beyond this run.
+		if strings.HasSuffix(key, ":protect") {
 			return settings{}, fmt.Errorf("--config %s: write this setting into %s", setting, project.StackFile(stack))
 		}
 		s.values[key] = value
@@ -77,17 +82,18 @@ func readSettings(root, stack string, overrides []string) (settings, error) {
 
 func (s settings) get(name string) string { return s.values[stackconfig.Namespace+name] }
 
-// own returns Warren's settings by their names. Those that are only read from their encrypted form are
-// missing.
-func (s settings) own() map[string]string {
-	own := map[string]string{}
+// warrenSettings returns Warren's settings, keyed by their names without a namespace. Encrypted settings
+// are not included.
+func (s settings) warrenSettings() map[string]string {
+	values := map[string]string{}
 	for name, key := range stackconfig.Keys(s.project, s.values) {
-		own[name] = s.values[key]
+		values[name] = s.values[key]
 	}
-	return own
+	return values
 }
 
-// protected reports whether the stack is protected. Only a file that says so lets it go unprotected.
+// protected reports whether the stack is protected. A stack is protected unless its file sets
+// warren:protect to false.
 func (s settings) protected() bool {
 	protect, err := strconv.ParseBool(s.get("protect"))
 	return err != nil || protect
@@ -107,7 +113,7 @@ func (s settings) images() []string {
 		Image: s.get("image"), HAProxyImage: s.get("haproxyImage"), VirtualAddress: s.get("virtualAddress"),
 	}
 	m := &c.Monitoring
-	_ = json.Unmarshal([]byte(s.get("monitoring")), m) // the program says what is wrong with it
+	_ = json.Unmarshal([]byte(s.get("monitoring")), m) // The Pulumi program reports an invalid value.
 	if s.installed {
 		c = stackconfig.ForProduction(c)
 	}

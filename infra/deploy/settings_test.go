@@ -10,7 +10,7 @@ import (
 )
 
 func TestHostsOfAStack(t *testing.T) {
-	p := newProject(t, empty)
+	p := newProject(t, emptyState)
 	p.write("Pulumi.dev.yaml", `config: {warren:hosts: [{name: h1, engine: "unix:///h1", address: 192.0.2.1}]}`)
 	s, _ := p.open("dev")
 	hosts, err := s.settings.hosts()
@@ -19,7 +19,7 @@ func TestHostsOfAStack(t *testing.T) {
 }
 
 func TestAProjectOfAnotherNameHasItsOwnNamespace(t *testing.T) {
-	p := newProject(t, empty)
+	p := newProject(t, emptyState)
 	p.write("Pulumi.yaml", "name: shop\nruntime: go\nmain: infra\n")
 	p.write("Pulumi.dev.yaml", "config:\n  shop:image: of-the-shop\n")
 	for _, config := range [][]string{nil, {"haproxyImage=given"}, {"shop:haproxyImage=given"}} {

@@ -13,7 +13,7 @@ import (
 	"warren/topology"
 )
 
-// Types of resources.
+// These are the Pulumi resource types that this package looks for in a state.
 const (
 	stackType     = "pulumi:pulumi:Stack"
 	stashType     = "pulumi:index:Stash"
@@ -23,8 +23,8 @@ const (
 	volumeType    = "docker:index/volume:Volume"
 )
 
-// object is an object of JSON. A state is edited in this form, so that fields which a newer Pulumi has
-// written stay as they are. What is missing reads as empty.
+// object is a JSON object. A state is edited in this generic form, so that fields written by a newer Pulumi
+// are preserved. The accessors return zero values for missing fields.
 type object map[string]any
 
 func (o object) text(field string) string {
@@ -46,19 +46,19 @@ func (o object) list(field string) (objects []object) {
 	return objects
 }
 
-// deleteFunc deletes elements of a list, if there is one.
+// deleteFunc deletes the matching elements from a list field. It does nothing if the field is not a list.
 func (o object) deleteFunc(field string, del func(any) bool) {
 	if list, ok := o[field].([]any); ok {
 		o[field] = slices.DeleteFunc(list, del)
 	}
 }
 
-// host returns the name of the host that a resource is on; empty if it is on none. A host's provider counts
-// as being there.
+// host returns the name of the host that a resource is on, or "" if it is not on a named host. The provider
+// for a host counts as being on that host.
 func (o object) host() string {
 	provider := o.text("provider")
 	if i := strings.LastIndex(provider, "::"); i >= 0 {
-		provider = provider[:i] // behind it is the provider's ID
+		provider = provider[:i] // Remove the provider's ID.
 	}
 	for _, urn := range []string{o.text("urn"), provider} {
 		if _, name, found := strings.Cut(urn, providerType+"::"+topology.EngineResource("")); found {
@@ -71,18 +71,19 @@ func (o object) host() string {
 // state is a stack's state as Pulumi exports it, with its secrets encrypted.
 type state object
 
-// pendingOperations is the field of a deployment with the operations that were begun and not ended.
+// pendingOperations is the field of a deployment that lists the operations that were started but not
+// finished.
 const pendingOperations = "pending_operations"
 
 func parseState(text []byte) (st state, err error) {
 	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.UseNumber() // so that numbers are written as they were
+	decoder.UseNumber() // This keeps numbers from being rounded.
 	err = decoder.Decode(&st)
 	return st, err
 }
 
 func (st state) clone() state {
-	text, _ := json.Marshal(st) // it was JSON
+	text, _ := json.Marshal(st) // This cannot fail, because the state was parsed from JSON.
 	clone, _ := parseState(text)
 	return clone
 }
@@ -95,7 +96,7 @@ func (st state) ofType(resourceType string) []object {
 	return slices.DeleteFunc(st.resources(), func(r object) bool { return r.text("type") != resourceType })
 }
 
-// outputs returns the cluster's outputs: those of the stack, and the same of its component.
+// outputs returns both copies of the cluster's outputs: those of the stack and those of its component.
 func (st state) outputs() (all []object) {
 	for _, r := range append(st.ofType(stackType), st.ofType(topology.ClusterType)...) {
 		if outputs := r.object("outputs"); outputs["nodes"] != nil {
@@ -105,9 +106,9 @@ func (st state) outputs() (all []object) {
 	return all
 }
 
-// last returns what the state says of the last deployment. It knows more than the outputs, from which the
-// program learns that: the owner and the hosts of a deployment that did not end.
-func (st state) last() (last preflight.LastDeployment) {
+// lastDeployment describes the last deployment. Unlike the stack outputs, which are all that the Pulumi
+// program sees, it includes the owner and the hosts of an unfinished deployment.
+func (st state) lastDeployment() (last preflight.LastDeployment) {
 	for _, outputs := range st.outputs() {
 		last = preflight.ParseLastDeployment(outputs)
 	}
@@ -117,7 +118,8 @@ func (st state) last() (last preflight.LastDeployment) {
 		}
 	}
 	for _, provider := range st.ofType(providerType) {
-		name, inputs := provider.host(), provider.object("inputs")
+		name := provider.host()
+		inputs := provider.object("inputs")
 		if name != "" && !slices.ContainsFunc(last.Hosts, func(h topology.Host) bool { return h.Name == name }) {
 			last.Hosts = append(last.Hosts,
 				topology.Host{Name: name, Engine: inputs.text("host"), CertPath: inputs.text("certPath")})
@@ -126,8 +128,8 @@ func (st state) last() (last preflight.LastDeployment) {
 	return last
 }
 
-// hasVolumes reports whether the stack has volumes. A killed run may have deleted one, and not have written
-// that down.
+// hasVolumes reports whether the stack has volumes. It ignores volumes whose deletion is pending, because a
+// killed run may have deleted them without recording that.
 func (st state) hasVolumes() bool {
 	return slices.ContainsFunc(st.ofType(volumeType), func(volume object) bool {
 		return !slices.ContainsFunc(st.pending(), func(p object) bool {
@@ -136,10 +138,10 @@ func (st state) hasVolumes() bool {
 	})
 }
 
-// export reads the stack's state. The stack must be unlocked: a run that ends meanwhile leaves nothing of
-// what it had begun.
+// export reads the stack's state. The stack must not be locked, because the pending operations of a run
+// that is still active disappear when it finishes.
 func (s *Stack) export(ctx context.Context) (st state, err error) {
-	text, err := s.pulumi(ctx, s.copies, nil, "stack", "export", "--stack", s.name)
+	text, err := s.pulumi(ctx, s.workDir, nil, "stack", "export", "--stack", s.name)
 	if err == nil {
 		st, err = parseState(text)
 	}
@@ -149,18 +151,18 @@ func (s *Stack) export(ctx context.Context) (st state, err error) {
 	return st, nil
 }
 
-// manifest is the field of a deployment with the time of its last change.
-const manifest = "manifest"
+// manifestField is the field of a deployment that contains the time of its last change.
+const manifestField = "manifest"
 
-// replace puts a state in the place of the one that it was made from, and fails if that has changed since:
-// another run would lose what it has created. Pulumi checks that the new one is whole, and drops its pending
-// operations.
-func (s *Stack) replace(ctx context.Context, st state) error {
-	now, err := s.export(ctx)
+// importState replaces the stack's state with a modified copy. It fails if the state has changed since the
+// copy was exported, because another run would lose the resources that it has created. Pulumi checks the
+// integrity of the new state, and drops its pending operations.
+func (s *Stack) importState(ctx context.Context, st state) error {
+	current, err := s.export(ctx)
 	if err != nil {
 		return err
 	}
-	if !reflect.DeepEqual(now.deployment()[manifest], st.deployment()[manifest]) {
+	if !reflect.DeepEqual(current.deployment()[manifestField], st.deployment()[manifestField]) {
 		return fmt.Errorf("another run has changed stack %s: wait until it ends, then run the same command again",
 			s.name)
 	}
@@ -168,11 +170,14 @@ func (s *Stack) replace(ctx context.Context, st state) error {
 	if err != nil {
 		return err
 	}
-	_, err = s.pulumi(ctx, s.copies, bytes.NewReader(text), "stack", "import", "--stack", s.name)
+	_, err = s.pulumi(ctx, s.workDir, bytes.NewReader(text), "stack", "import", "--stack", s.name)
 	if err != nil {
 		return err
 	}
-	now, err = s.export(ctx)
-	st.deployment()[manifest] = now.deployment()[manifest]
-	return err
+	current, err = s.export(ctx)
+	if err != nil {
+		return err
+	}
+	st.deployment()[manifestField] = current.deployment()[manifestField]
+	return nil
 }

@@ -27,35 +27,39 @@ import (
 
 const (
 	projectFile = "Pulumi.yaml"
-	// maxSettingsSize limits the project's and the stack's file, which take far more memory when parsed.
+	// maxSettingsSize limits the size of Pulumi.yaml and the stack file in bytes, because parsing them needs
+	// far more memory than their size.
 	maxSettingsSize = 512 << 10
 )
 
-// Unpacking describes what a restore is about to add to a project. The files come from an archive, and are
-// untrusted. Files that the project already has are kept, so the archive's versions of them do not matter.
-type Unpacking struct {
-	// Root is the project's directory, and Files are the names of the files that [Unpacking.Write] creates.
+// UnpackPlan describes the files that a restore is about to add to a project. The files come from an
+// archive, and are untrusted. Files that the project already contains are kept, so the archive's versions
+// of them are ignored.
+type UnpackPlan struct {
+	// Root is the project directory, and Files lists the files that [UnpackPlan.Write] creates.
 	Root  string
 	Files []string
-	// Images and Hosts are those that the stack will be deployed with.
+	// Images and Hosts are the images and hosts that the stack will be deployed with.
 	Images []string
 	Hosts  []topology.Host
 	// Risks describes the settings in the new files that run third-party code, or reach beyond this machine's
 	// Docker engine. They must not be applied unless the archive is known to be genuine.
 	Risks []string
-	// RunsCommands says that one of the risks is a command on this machine. Not even a signature excuses that,
-	// because every administrator of the cluster can sign an archive.
+	// RunsCommands reports whether one of the risks can run a command on this machine. That needs confirmation
+	// even for a signed archive, because every administrator of the cluster can sign an archive.
 	RunsCommands bool
 
 	contents map[string][]byte
 }
 
-// PlanUnpack checks the files of [Stack.Save], and finds those that are missing from the project in dir or
-// above it, or else from dir. It changes nothing. hosts, written as in [Choices], replace those of the stack.
+// PlanUnpack validates the files that [Stack.Save] added to an archive, and determines which of them are
+// missing from the project in dir or in a parent of dir. If there is no project, the files go into dir. It
+// changes nothing. If hosts is not empty, it replaces the stack's hosts; its format is that of
+// [Choices.Hosts].
 func PlanUnpack(
 	ctx context.Context, dir, stack string, saved map[string][]byte, hosts []string,
-) (*Unpacking, error) {
-	if saved[savedState] == nil {
+) (*UnpackPlan, error) {
+	if saved[savedStateFile] == nil {
 		return nil, errors.New("the archive contains no stack, only definitions and messages: deploy a cluster, " +
 			"and restore its queues with --queue")
 	}
@@ -67,22 +71,26 @@ func PlanUnpack(
 	if err := yaml.Unmarshal(files[projectFile], &archived); err != nil {
 		return nil, fmt.Errorf("the archive's %s is invalid: %q", projectFile, err.Error())
 	}
-	u := &Unpacking{contents: map[string][]byte{}}
+
+	u := &UnpackPlan{contents: map[string][]byte{}}
 	effective := archived
 	u.Root, err = project.Find(dir)
-	if err == nil {
+	inProject := err == nil
+	if inProject {
 		effective = project.Read(u.Root)
 	} else {
 		u.Root = dir
 	}
 	switch {
-	case err != nil && !archived.Installed():
-		return nil, errors.New("the stack was not deployed from a project of `warren init`. If it was deployed " +
-			"from a clone of Warren, run this command in a clone")
+	case !inProject && !archived.Installed():
+		return nil,
+			errors.New("the stack was not deployed from a project created by `warren init`. If it was deployed " +
+				"from a clone of Warren, run this command in a clone")
 	case effective.Name != archived.Name:
-		return nil, fmt.Errorf("the archive belongs to the project %q, and %s contains another one: run this "+
+		return nil, fmt.Errorf("the archive belongs to the project %q, but %s contains another one: run this "+
 			"command in an empty directory", archived.Name, u.Root)
 	}
+
 	stackFile := project.StackFile(stack)
 	if len(hosts) > 0 {
 		files[stackFile], err = withHosts(ctx, files[stackFile], hosts)
@@ -105,7 +113,7 @@ func PlanUnpack(
 	return u, nil
 }
 
-// restorableFiles describes the rule of isRestorable.
+// restorableFiles describes, for use in messages, the files that isRestorable accepts.
 const restorableFiles = "the stack's own files, and .yaml, .yml, .json and .ez files in the project's " +
 	"directory that are not hidden"
 
@@ -123,13 +131,14 @@ func isRestorable(name, stack string) bool {
 	return slices.Contains([]string{".yaml", ".yml", ".json", ".ez"}, path.Ext(name))
 }
 
-// projectFiles returns the saved files of the project by their paths in it, if all of them are expected.
+// projectFiles returns the saved project files, keyed by their paths in the project. It returns an error if
+// the archive contains an unexpected file.
 func projectFiles(stack string, saved map[string][]byte) (map[string][]byte, error) {
 	files := map[string][]byte{}
 	for _, entry := range slices.Sorted(maps.Keys(saved)) {
-		name, inProject := strings.CutPrefix(entry, savedProject)
+		name, inProject := strings.CutPrefix(entry, savedProjectDir)
 		switch {
-		case entry == savedState || entry == savedSecrets:
+		case entry == savedStateFile || entry == savedSecretsFile:
 		case !inProject || !isRestorable(name, stack):
 			return nil, fmt.Errorf("it contains the file %q, and a restore only writes %s", name, restorableFiles)
 		default:
@@ -141,14 +150,14 @@ func projectFiles(stack string, saved map[string][]byte) (map[string][]byte, err
 			return nil, fmt.Errorf("its %s is missing or too large", name)
 		}
 	}
-	st, err := parseState(saved[savedState])
+	st, err := parseState(saved[savedStateFile])
 	if err != nil {
 		return nil, fmt.Errorf("its Pulumi state is invalid: %w", err)
 	}
 	used := append(st.applicationFiles(), ruleFilesIn(files[project.StackFile(stack)])...)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
-		own := name == projectFile || name == project.StackFile(stack) || name == ".gitignore"
-		if !own && topology.PluginName(name) == "" && !slices.Contains(used, name) {
+		isStandard := name == projectFile || name == project.StackFile(stack) || name == ".gitignore"
+		if !isStandard && topology.PluginName(name) == "" && !slices.Contains(used, name) {
 			return nil, fmt.Errorf("it contains the file %q, which the stack does not use", name)
 		}
 		for parent := path.Dir(name); parent != "."; parent = path.Dir(parent) {
@@ -160,7 +169,7 @@ func projectFiles(stack string, saved map[string][]byte) (map[string][]byte, err
 	return files, nil
 }
 
-// ruleFilesIn returns the paths of the Prometheus rule files that the text of a stack's file names.
+// ruleFilesIn returns the paths of the Prometheus rule files that a stack file refers to.
 func ruleFilesIn(file []byte) []string {
 	var parsed struct{ Config map[string]yaml.Node }
 	if err := yaml.Unmarshal(file, &parsed); err != nil {
@@ -180,8 +189,8 @@ func ruleFilesIn(file []byte) []string {
 	return names
 }
 
-// findMissing chooses the files that the project does not have.
-func (u *Unpacking) findMissing(files map[string][]byte) error {
+// findMissing adds the files that the project does not contain to the plan.
+func (u *UnpackPlan) findMissing(files map[string][]byte) error {
 	root, err := os.OpenRoot(u.Root)
 	if err != nil {
 		return err
@@ -207,24 +216,25 @@ func (u *Unpacking) findMissing(files map[string][]byte) error {
 	return nil
 }
 
-func (u *Unpacking) addRisk(format string, args ...any) {
+func (u *UnpackPlan) addRisk(format string, args ...any) {
 	u.Risks = append(u.Risks, fmt.Sprintf(format, args...))
 }
 
 var (
 	projectName = regexp.MustCompile(`^[A-Za-z0-9_.-]*[A-Za-z0-9_-][A-Za-z0-9_.-]*$`)
-	// ownBackend matches the state directory that `warren init` chooses, in the home directory of any user.
-	ownBackend = regexp.MustCompile(`^file:///(?:.*/)?\.warren/([A-Za-z0-9_.-]+-[a-z0-9]+)$`)
+	// defaultBackend matches the state directory that `warren init` chooses, in the home directory of any
+	// user.
+	defaultBackend = regexp.MustCompile(`^file:///(?:.*/)?\.warren/([A-Za-z0-9_.-]+-[a-z0-9]+)$`)
 )
 
 // reviewProject checks the archive's Pulumi.yaml, and moves its state directory to this user's home.
-func (u *Unpacking) reviewProject(archived project.File) error {
+func (u *UnpackPlan) reviewProject(archived project.File) error {
 	backend := archived.Backend.URL
-	match := ownBackend.FindStringSubmatch(backend)
+	match := defaultBackend.FindStringSubmatch(backend)
 	if match != nil {
-		here := (&url.URL{Scheme: "file", Path: filepath.Join(project.Home(), match[1])}).String()
-		u.contents[projectFile] = bytes.ReplaceAll(u.contents[projectFile], []byte(backend), []byte(here))
-		backend = here
+		localBackend := (&url.URL{Scheme: "file", Path: filepath.Join(project.Home(), match[1])}).String()
+		u.contents[projectFile] = bytes.ReplaceAll(u.contents[projectFile], []byte(backend), []byte(localBackend))
+		backend = localBackend
 	}
 	var keys map[string]any
 	if err := yaml.Unmarshal(u.contents[projectFile], &keys); err != nil {
@@ -256,18 +266,20 @@ func (u *Unpacking) reviewProject(archived project.File) error {
 
 var (
 	settingKey = regexp.MustCompile(`^(?:([A-Za-z0-9_.][A-Za-z0-9_.-]*):)?([A-Za-z][A-Za-z0-9]*)$`)
-	// builtImage matches the images that images/build makes.
+	// builtImage matches the images that images/build creates.
 	builtImage = regexp.MustCompile(`^` + topology.ImagePrefix + `[a-z]+:[0-9][0-9.]*$`)
-	// riskySettings put code into the containers, write to the host, or make the engine talk to other machines.
+	// riskySettings add code to the containers, write to the host, or make the engine connect to other
+	// machines.
 	riskySettings = []string{
 		"pluginFiles", "files", "advancedConfig", "logDriver", "logOptions", "dataDirectory",
 	}
-	// reviewedSettings are those whose values reviewStack has to see, so they must not be encrypted.
+	// reviewedSettings are the settings whose values reviewStack inspects, so they must not be encrypted.
 	reviewedSettings = []string{"image", "haproxyImage", "monitoring", "hosts"}
 )
 
-// reviewStack finds the images and hosts of the stack, and the risks of what the archive sets in its file.
-func (u *Unpacking) reviewStack(
+// reviewStack determines the images and hosts of the stack, and the risks of the settings that come from
+// the archive's stack file.
+func (u *UnpackPlan) reviewStack(
 	ctx context.Context, p project.File, name string, archived []byte, hosts []string,
 ) error {
 	text, isNew := u.contents[name]
@@ -278,7 +290,8 @@ func (u *Unpacking) reviewStack(
 			return err
 		}
 		if len(hosts) > 0 && !reflect.DeepEqual(hostsIn(text), hostsIn(archived)) {
-			return fmt.Errorf("%s already exists, with other hosts: write the new ones into it, or remove it", name)
+			return fmt.Errorf("%s already exists, with other hosts: enter the new hosts in that file, or remove "+
+				"the file", name)
 		}
 	}
 	if _, err := withoutSecretsProvider(text); err != nil {
@@ -327,8 +340,9 @@ func (u *Unpacking) reviewStack(
 	return nil
 }
 
-// withoutSecretsProvider removes the keys from a stack's file that say how its secrets were encrypted. It
-// returns the same text if the file has none of them, and fails if removing them would change other settings.
+// withoutSecretsProvider removes the keys that describe how a stack file's secrets were encrypted. It
+// returns the same text if the file contains none of them, and fails if removing them would change other
+// settings.
 func withoutSecretsProvider(text []byte) ([]byte, error) {
 	keys := []string{"encryptionsalt", "encryptedkey", "secretsprovider"}
 	var document yaml.Node
@@ -376,8 +390,8 @@ func encodeYAML(document *yaml.Node) ([]byte, error) {
 	return text.Bytes(), nil
 }
 
-// parseStackFile reads the text of a stack's file, and describes its risks other than images and hosts. In
-// a file that is not new, only the encrypted values come from the archive.
+// parseStackFile parses a stack file, and describes its risks other than images and hosts. If the file
+// already exists in the project (isNew is false), only its encrypted values come from the archive.
 func parseStackFile(p project.File, text []byte, isNew bool) (s settings, risks []string, err error) {
 	var file struct {
 		Config map[string]any
@@ -387,11 +401,12 @@ func parseStackFile(p project.File, text []byte, isNew bool) (s settings, risks 
 		return s, nil, err
 	}
 	for _, key := range slices.Sorted(maps.Keys(file.Other)) {
-		usual := key == "encryptionsalt" || key == "secretsprovider" && file.Other[key] == "passphrase"
-		if isNew && !usual {
-			risks = append(risks, fmt.Sprintf("It sets %q in the stack's file.", key))
+		isDefault := key == "encryptionsalt" || key == "secretsprovider" && file.Other[key] == "passphrase"
+		if isNew && !isDefault {
+			risks = append(risks, fmt.Sprintf("It sets %q in the stack file.", key))
 		}
 	}
+
 	encrypted := map[any]bool{}
 	for _, path := range securePaths(text) {
 		encrypted[path[0]] = true
@@ -399,22 +414,22 @@ func parseStackFile(p project.File, text []byte, isNew bool) (s settings, risks 
 	s = settings{project: p.Name, installed: p.Installed(), values: map[string]string{}}
 	for _, key := range slices.Sorted(maps.Keys(file.Config)) {
 		match := settingKey.FindStringSubmatch(key)
-		namespace, name := "", ""
+		var namespace, name string
 		if match != nil {
 			namespace, name = match[1], match[2]
 		}
 		if namespace == "" {
 			namespace = p.Name
 		}
-		own := match != nil && namespace != "docker" && namespace != "pulumi" &&
+		isWarrenSetting := match != nil && namespace != "docker" && namespace != "pulumi" &&
 			(namespace+":" == stackconfig.Namespace || namespace == p.Name)
 		_, repeated := s.values[stackconfig.Namespace+name]
 		hidden := encrypted[key] && slices.Contains(reviewedSettings, name)
-		risky := !own || repeated || hidden || slices.Contains(riskySettings, name)
+		risky := !isWarrenSetting || repeated || hidden || slices.Contains(riskySettings, name)
 		if risky && (isNew || encrypted[key]) {
-			risks = append(risks, fmt.Sprintf("It sets %q in the stack's file.", key))
+			risks = append(risks, fmt.Sprintf("It sets %q in the stack file.", key))
 		}
-		if !own || encrypted[key] {
+		if !isWarrenSetting || encrypted[key] {
 			continue
 		}
 		value, isText := file.Config[key].(string)
@@ -431,7 +446,7 @@ func parseStackFile(p project.File, text []byte, isNew bool) (s settings, risks 
 }
 
 // Write creates the missing files. It cannot write outside the project, even through a symbolic link.
-func (u *Unpacking) Write() error {
+func (u *UnpackPlan) Write() error {
 	root, err := os.OpenRoot(u.Root)
 	if err != nil {
 		return err
@@ -453,13 +468,14 @@ func (u *Unpacking) Write() error {
 	return nil
 }
 
+// hostsIn returns the value of warren:hosts in a stack file.
 func hostsIn(file []byte) any {
 	var parsed struct{ Config map[string]any }
-	_ = yaml.Unmarshal(file, &parsed) // then it has none
+	_ = yaml.Unmarshal(file, &parsed) // An invalid file has no hosts.
 	return parsed.Config[stackconfig.Namespace+"hosts"]
 }
 
-// withHosts returns the text of a stack's file with other engines and addresses for its hosts.
+// withHosts returns a stack file in which the engine and address of each host are replaced.
 func withHosts(ctx context.Context, file []byte, hosts []string) ([]byte, error) {
 	field := func(mapping *yaml.Node, key string) *yaml.Node {
 		for i := 0; i+1 < len(mapping.Content); i += 2 {
@@ -471,19 +487,20 @@ func withHosts(ctx context.Context, file []byte, hosts []string) ([]byte, error)
 	}
 	var document yaml.Node
 	if err := yaml.Unmarshal(file, &document); err != nil || len(document.Content) == 0 {
-		return nil, fmt.Errorf("the archive's file of the stack can't be read: %w", err)
+		return nil, fmt.Errorf("cannot read the archive's stack file: %w", err)
 	}
 	list := field(field(document.Content[0], "config"), stackconfig.Namespace+"hosts").Content
 	if len(list) != len(hosts) {
 		return nil, fmt.Errorf("the stack had %s, and --host names %d", topology.Plural(len(list), "host"),
 			len(hosts))
 	}
-	for i, written := range hosts {
-		host, err := parseHost(ctx, written)
+	for i, spec := range hosts {
+		host, err := parseHost(ctx, spec)
 		if err != nil {
 			return nil, err
 		}
-		field(list[i], "engine").Value, field(list[i], "address").Value = host.Engine, host.Address
+		field(list[i], "engine").Value = host.Engine
+		field(list[i], "address").Value = host.Address
 	}
 	return encodeYAML(&document)
 }

@@ -10,22 +10,23 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// savedFiles returns what a backup contains of a project of `warren init` on another machine.
+// savedFiles returns the stack files of a backup of a project that `warren init` created on another
+// machine.
 func savedFiles(t *testing.T, choices Choices) map[string][]byte {
 	t.Setenv("PULUMI_BACKEND_URL", "")
 	t.Setenv("HOME", "/home/somebody else")
 	files, err := choices.render(t.Context(), "q", "prod")
 	require.NoError(t, err)
 	t.Setenv("HOME", t.TempDir())
-	saved := map[string][]byte{savedState: []byte(`{"deployment": {"resources": [{"type": "pulumi:pulumi:Stack",
+	saved := map[string][]byte{savedStateFile: []byte(`{"deployment": {"resources": [{"type": "pulumi:pulumi:Stack",
 		"outputs": {"nodes": [], "application": ["./app.yaml", "more/app.yaml", "x.go", ".github/x.yml"]}}]}}`)}
 	for name, content := range files {
-		saved[savedProject+name] = content
+		saved[savedProjectDir+name] = content
 	}
 	return saved
 }
 
-func TestUnpackWritesWhatIsMissingForThisMachine(t *testing.T) {
+func TestUnpackWritesMissingFilesAdaptedToThisMachine(t *testing.T) {
 	dir := t.TempDir()
 	saved := savedFiles(t, Choices{Hosts: []string{"192.0.2.1", "192.0.2.2", "192.0.2.3"}})
 	hosts := []string{"192.0.2.7", "192.0.2.8", "192.0.2.9"}
@@ -47,7 +48,7 @@ func TestUnpackWritesWhatIsMissingForThisMachine(t *testing.T) {
 	}
 	assert.Equal(t, "mine", read("app.yaml"))
 	assert.Contains(t, read("Pulumi.yaml"), "file://"+os.Getenv("HOME")+"/.warren/q-")
-	assert.Contains(t, read("Pulumi.prod.yaml"), "# of each node")
+	assert.Contains(t, read("Pulumi.prod.yaml"), "# per node")
 	assert.NotContains(t, read("Pulumi.prod.yaml"), "192.0.2.1")
 
 	_, err = PlanUnpack(t.Context(), dir, "prod", saved, []string{"192.0.2.4", "192.0.2.5", "192.0.2.6"})
@@ -73,7 +74,9 @@ func TestUnpackRefusesFilesThatABackupDoesNotSave(t *testing.T) {
 
 func TestUnpackFollowsNoLinkOutOfTheProject(t *testing.T) {
 	for link, target := range map[string]string{"more": "", "app.yaml": "new.yaml"} {
-		dir, outside, saved := t.TempDir(), t.TempDir(), savedFiles(t, Choices{})
+		dir := t.TempDir()
+		outside := t.TempDir()
+		saved := savedFiles(t, Choices{})
 		saved["project/more/app.yaml"] = []byte("planted")
 		require.NoError(t, os.Symlink(filepath.Join(outside, target), filepath.Join(dir, link)))
 		_, err := PlanUnpack(t.Context(), dir, "prod", saved, nil)
@@ -154,7 +157,7 @@ func TestUnpackFindsTheRisksOfNewFiles(t *testing.T) {
 		[]byte("config: {'warren:image': mine, 'warren:logDriver': local, 'docker:host': {secure: x}}"), 0o600))
 	u, err := PlanUnpack(t.Context(), dir, "prod", savedFiles(t, Choices{}), nil)
 	require.NoError(t, err)
-	assert.Equal(t, []string{`It sets "docker:host" in the stack's file.`}, u.Risks, "secrets come from the archive")
+	assert.Equal(t, []string{`It sets "docker:host" in the stack file.`}, u.Risks, "secrets come from the archive")
 
 	saved := savedFiles(t, Choices{})
 	saved["project/plugins/x-1.ez"] = []byte("code")

@@ -20,8 +20,8 @@ import (
 	"warren/topology"
 )
 
-// TestAnInterruptedMoveLosesNothing interrupts moves between a volume and two directories at many moments,
-// and then asks for either the old or the new place.
+// TestAnInterruptedMoveLosesNothing interrupts moves between a volume and two directories at various
+// points, and then requests either the old or the new location.
 func TestAnInterruptedMoveLosesNothing(t *testing.T) {
 	docker, err := engine.Connect(topology.Host{})
 	require.NoError(t, err)
@@ -39,59 +39,63 @@ func TestAnInterruptedMoveLosesNothing(t *testing.T) {
 		assert.NoError(t, docker.Close())
 	})
 	directories := []string{"", filepath.Join(parents[0], volume), filepath.Join(parents[1], volume)}
-	in := func(directory, script string) string {
+	runIn := func(directory, script string) string {
 		m, inside := place{volume, directory}.mount("/place")
 		output, err := h.run(t.Context(), []mount.Mount{m}, `cd "$1"; `+script, inside)
 		require.NoError(t, err)
 		return output
 	}
-	in("", `mkdir -p mnesia/quorum; for i in {1..200}; do head -c 100000 /dev/urandom >mnesia/quorum/$i; done
+	runIn("", `mkdir -p mnesia/quorum; for i in {1..200}; do head -c 100000 /dev/urandom >mnesia/quorum/$i; done
 echo secret >.erlang.cookie; chmod 400 .erlang.cookie; ln -s 1 mnesia/quorum/link; chown -R 999 .`)
 	const digest = `stat -c '%n %a %u %N' .erlang.cookie mnesia/quorum/link; cat mnesia/quorum/* | sha256sum`
-	want := in("", digest)
+	want := runIn("", digest)
 	move := func(ctx context.Context, to int) error {
-		return h.Place(ctx, Request{Volume: volume, Directory: directories[to]}, func(string) {})
+		return h.Place(ctx, Request{Volume: volume, Directory: directories[to]}, nil)
 	}
 
-	began := time.Now()
+	start := time.Now()
 	require.NoError(t, move(t.Context(), 1))
-	whole, at := time.Since(began), 1
-	const moments = 8
-	for i := range moments {
-		next := (at + 1) % len(directories)
-		ctx, cancel := context.WithTimeout(t.Context(), whole*time.Duration(moments+2*i)/(3*moments))
-		t.Logf("from %d to %d: %v", at, next, move(ctx, next))
+	moveDuration := time.Since(start)
+	current := 1
+	const interruptions = 8
+	for i := range interruptions {
+		next := (current + 1) % len(directories)
+		// Interrupt in the last two thirds of the move.
+		timeout := moveDuration * time.Duration(interruptions+2*i) / (3 * interruptions)
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		err := move(ctx, next)
 		cancel()
+		t.Logf("move from %d to %d: %v", current, next, err)
 		if i%3 != 0 {
-			at = next
+			current = next
 		}
-		require.NoError(t, move(t.Context(), at))
-		require.Equal(t, want, in(directories[at], digest))
+		require.NoError(t, move(t.Context(), current))
+		require.Equal(t, want, runIn(directories[current], digest))
 		for other, directory := range directories {
-			if other == at {
+			if other == current {
 				continue
 			}
-			found, err := h.inspect(t.Context(), place{volume, directory})
+			inspected, err := h.inspect(t.Context(), place{volume, directory})
 			require.NoError(t, err)
-			assert.True(t, found.empty, "the other copy in %q is deleted", directory)
+			assert.True(t, inspected.empty, "the other copy in %q is deleted", directory)
 		}
 	}
 
 	t.Log("only the owner's directories are deleted")
 	require.NoError(t, move(t.Context(), 1))
 	require.NoError(t, h.Retire(t.Context(), directories[1]))
-	assert.ErrorAs(t, move(t.Context(), 1), &topology.MissingDataError{}, "retired data are not used")
-	assert.Equal(t, want, in(directories[1], digest), "but they are kept")
+	assert.ErrorAs(t, move(t.Context(), 1), &topology.MissingDataError{}, "retired data is not used")
+	assert.Equal(t, want, runIn(directories[1], digest), "retired data is kept")
 	other := filepath.Join(parents[0], "warren-other-rabbit1")
 	require.NoError(t, os.Mkdir(other, 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(other, topology.OwnerFile),
 		[]byte("OTHER warren-other-rabbit1"), 0o644))
-	in(directories[1], `cp -a . "$1.bak"`)
+	runIn(directories[1], `cp -a . "$1.bak"`)
 	deleted, err := h.DeleteAll(t.Context(), parents[0])
 	require.NoError(t, err)
 	assert.Equal(t, directories[1:2], deleted)
 	assert.DirExists(t, other)
 	assert.DirExists(t, directories[1]+".bak")
-	in(directories[1]+".bak", `rm -rf "$1"`)
+	runIn(directories[1]+".bak", `rm -rf "$1"`)
 	assert.ErrorAs(t, move(t.Context(), 1), &topology.MissingDataError{})
 }

@@ -1,8 +1,10 @@
-// Package datadir creates, moves and deletes the directories in which nodes store their data on their hosts.
+// Package datadir creates, moves and deletes the directories in which nodes store their data on their
+// hosts.
 //
-// The file [topology.LocationFile] in a node's volume is the only record of where its data are. A move first
-// records its destination as a leftover, copies the data, switches the record in one step, and then deletes
-// the source. So it can be interrupted at any time, and the next call continues or undoes it.
+// The file [topology.LocationFile] in a node's volume is the only record of where the node's data is. A
+// move first records its destination as a leftover, then copies the data, atomically switches the record,
+// and finally deletes the source. A move can therefore be interrupted at any time, and the next call
+// completes or undoes it.
 package datadir
 
 import (
@@ -14,71 +16,74 @@ import (
 	"strings"
 
 	"warren/internal/engine"
+	"warren/internal/progress"
 	"warren/topology"
 )
 
-// Host is the engine of a host, which does all the work in short-lived containers.
+// Host manages the data directories of one host. All file operations run in short-lived containers on the
+// host's Docker engine.
 type Host struct {
 	Docker *engine.Client
 	// Image is an image on the engine that contains bash.
 	Image string
-	// Owner identifies the stack's state: see [topology.LabelOwner]. Only its directories are deleted.
+	// Owner identifies the stack's Pulumi state; see [topology.LabelOwner]. Only directories with this owner
+	// are deleted.
 	Owner string
 }
 
-// Request says where the data of a node are to be.
+// Request specifies where the data of a node should be.
 type Request struct {
 	// Volume is the name of the node's volume.
 	Volume string
-	// Directory is the node's own directory, or empty for the volume.
+	// Directory is the node's own directory. If it is empty, the data is stored in the volume.
 	Directory string
-	// LastToken identifies the data that the node had in its last deployment. A node whose volume is lost takes
-	// over only these data. With an older copy, it would vote with an outdated Raft log.
+	// LastToken identifies the data that the node had in its last deployment. A node whose volume is lost
+	// adopts only that data. With an older copy, it would vote with an outdated Raft log.
 	LastToken string
-	// HadOwnDisk reports that Directory was on another file system than Docker's volumes in the last deployment.
+	// HadOwnDisk reports whether Directory was on a different file system from Docker's volumes in the last
+	// deployment.
 	HadOwnDisk bool
 	// NewToken identifies the data after a move. If it is empty, a random token is used.
 	NewToken string
 }
 
-// Action is what [Host.Place] does.
+// Action is the operation that [Host.Place] performs.
 type Action int
 
-// The actions.
+// These are the possible actions.
 const (
-	// Keep leaves the data where they are.
+	// Keep leaves the data where it is.
 	Keep Action = iota
-	// Move copies the data, if there are any, and deletes the source.
+	// Move copies the data, if there is any, and deletes the source.
 	Move
-	// Adopt records that the data are already in the requested directory.
+	// Adopt records that the data is already in the requested directory.
 	Adopt
 )
 
-// Plan is what [Host.Place] would do.
+// Plan describes what [Host.Place] would do.
 type Plan struct {
 	Action Action
-	// Token identifies the data afterwards. It is empty if they are in the volume.
+	// Token identifies the data after the action. It is empty if the data is in the volume.
 	Token string
 	// Bytes is the size of the data that a move copies.
 	Bytes int64
 	// Free is the free space at the requested location, in bytes.
 	Free int64
-	// SharesDockerDisk reports that the requested directory is on the same file system as Docker's volumes.
+	// SharesDockerDisk reports whether the requested directory is on the same file system as Docker's volumes.
 	SharesDockerDisk bool
 
 	observed observation
 }
 
-// observation is what is known about a node's data before a decision.
+// observation contains the facts about a node's data on which a decision is based.
 type observation struct {
 	location topology.DataLocation
-	// volume is the node's volume, current the place that location names, and requested the place of the
-	// request.
+	// These fields describe the node's volume, the place that location points to, and the requested place.
 	volume, current, requested contents
 }
 
-// Plan decides what to do for a request, and changes nothing. The volume need not exist yet. The error says
-// why the data cannot be placed there.
+// Plan decides what to do for a request, and changes nothing. The volume does not have to exist yet. An
+// error explains why the data cannot be placed as requested.
 func (h Host) Plan(ctx context.Context, r Request) (Plan, error) {
 	o, err := h.observe(ctx, r)
 	if err != nil {
@@ -115,7 +120,8 @@ func (h Host) observe(ctx context.Context, r Request) (o observation, err error)
 			return o, err
 		}
 	}
-	o.current, o.requested = inspected[o.location.Directory], inspected[r.Directory]
+	o.current = inspected[o.location.Directory]
+	o.requested = inspected[r.Directory]
 	return o, nil
 }
 
@@ -143,31 +149,32 @@ func decide(o observation, r Request, owner string) (Action, error) {
 			"replacement, or choose another dataDirectory", path.Dir(r.Directory))
 	case isOwn && o.requested.token == o.location.Token:
 		return Keep, fmt.Errorf("%s contains the data that the node is using, under another path or as a copy. Do "+
-			"not delete them: keep the old dataDirectory, or choose an empty directory", r.Directory)
+			"not delete it: keep the old dataDirectory, or choose an empty directory", r.Directory)
 	case o.requested.empty, isLeftover && (r.Directory == "" || o.requested.owner == owner):
 		return Move, nil
 	case current == "" && o.volume.empty && isOwn && o.requested.token == r.LastToken:
 		return Adopt, nil
 	case isOwn:
-		return Keep, fmt.Errorf("%s contains data that the node did not use in its last deployment, so they "+
-			"may be outdated. Move that directory away to go on without them", r.Directory)
+		return Keep, fmt.Errorf("%s contains data that the node did not use in its last deployment, so it "+
+			"may be outdated. Move that directory away to continue without that data", r.Directory)
 	}
 	return Keep, fmt.Errorf("%s is not empty, and Warren does not overwrite it. If it contains the data of an "+
-		"earlier node that nobody needs, delete it", place{r.Volume, r.Directory})
+		"earlier node that is no longer needed, delete it", place{r.Volume, r.Directory})
 }
 
-// Place puts the data of a node where a request says. The volume must exist, and the node must not have a
-// container. progress is called with a sentence before anything that takes time or may surprise.
-func (h Host) Place(ctx context.Context, r Request, progress func(text string)) error {
+// Place puts the data of a node where the request specifies. The volume must exist, and the node must not
+// have a container. Place reports to progress before it adopts or copies data.
+func (h Host) Place(ctx context.Context, r Request, progress progress.Func) error {
 	p, err := h.Plan(ctx, r)
 	if err != nil {
 		return err
 	}
 	location := p.observed.location
 	if p.Action == Adopt {
-		progress(fmt.Sprintf("Using the data that are already in %s.", r.Directory))
-		location.Directory, location.Token = r.Directory, p.Token
-		if err := h.record(ctx, r.Volume, location); err != nil {
+		progress.Printf("Using the data that is already in %s.", r.Directory)
+		location.Directory = r.Directory
+		location.Token = p.Token
+		if err := h.writeLocation(ctx, r.Volume, location); err != nil {
 			return err
 		}
 	}
@@ -176,26 +183,27 @@ func (h Host) Place(ctx context.Context, r Request, progress func(text string)) 
 		return err
 	}
 
-	from, to := place{r.Volume, location.Directory}, place{r.Volume, r.Directory}
+	from := place{r.Volume, location.Directory}
+	to := place{r.Volume, r.Directory}
 	if p.Bytes > 0 {
-		progress(fmt.Sprintf("Moving %d MB from %s to %s.", p.Bytes/1e6, from, to))
+		progress.Printf("Moving %d MB from %s to %s.", p.Bytes/1e6, from, to)
 	}
 	location.Leftover = &to.directory
-	if err := h.record(ctx, r.Volume, location); err != nil {
+	if err := h.writeLocation(ctx, r.Volume, location); err != nil {
 		return err
 	}
 	moved := topology.DataLocation{Directory: to.directory, Token: p.Token, Leftover: &from.directory}
 	if err := h.copy(ctx, from, to, moved.Token); err != nil {
-		return fmt.Errorf("the data are still in %s, because they could not be copied to %s: %w", from, to, err)
+		return fmt.Errorf("the data is still in %s, because it could not be copied to %s: %w", from, to, err)
 	}
-	if err := h.record(ctx, r.Volume, moved); err != nil {
+	if err := h.writeLocation(ctx, r.Volume, moved); err != nil {
 		return err
 	}
 	_, err = h.deleteLeftover(ctx, r.Volume, moved)
 	return err
 }
 
-// deleteLeftover deletes what an unfinished move has left, and returns the new record.
+// deleteLeftover deletes the copy that an unfinished move left behind, and returns the updated record.
 func (h Host) deleteLeftover(
 	ctx context.Context, volume string, location topology.DataLocation,
 ) (topology.DataLocation, error) {
@@ -205,42 +213,43 @@ func (h Host) deleteLeftover(
 	var err error
 	switch leftover := *location.Leftover; leftover {
 	case location.Directory:
+		// The leftover has since been adopted as the current location, so it must be kept.
 	case "":
 		err = h.clearVolume(ctx, volume)
 	default:
 		_, err = h.delete(ctx, path.Dir(leftover), path.Base(leftover), location.Token)
 	}
 	if err != nil {
-		return location, fmt.Errorf("delete the obsolete copy in %s: %w", place{volume, *location.Leftover}, err)
+		return location, fmt.Errorf("deleting the obsolete copy in %s: %w", place{volume, *location.Leftover}, err)
 	}
 	location.Leftover = nil
-	return location, h.record(ctx, volume, location)
+	return location, h.writeLocation(ctx, volume, location)
 }
 
-// HasData reports whether a directory contains the owner's complete data with a token.
+// HasData reports whether a directory contains a complete copy of the owner's data with the given token.
 func (h Host) HasData(ctx context.Context, directory, token string) (bool, error) {
-	found, err := h.inspect(ctx, place{directory: directory})
-	return found.owner == h.Owner && found.token == token, err
+	inspected, err := h.inspect(ctx, place{directory: directory})
+	return inspected.owner == h.Owner && inspected.token == token, err
 }
 
 // Directories returns the directories that the volume of a node refers to.
 func (h Host) Directories(ctx context.Context, volume string) ([]string, error) {
-	found, err := h.inspectVolume(ctx, volume)
+	inspected, err := h.inspectVolume(ctx, volume)
 	if err != nil {
 		return nil, err
 	}
 	var directories []string
-	if found.location.Directory != "" {
-		directories = append(directories, found.location.Directory)
+	if inspected.location.Directory != "" {
+		directories = append(directories, inspected.location.Directory)
 	}
-	if leftover := found.location.Leftover; leftover != nil && *leftover != "" {
+	if leftover := inspected.location.Leftover; leftover != nil && *leftover != "" {
 		directories = append(directories, *leftover)
 	}
 	return directories, nil
 }
 
-// DeleteAll deletes the data of all the owner's nodes in a parent directory, and nothing else. It returns the
-// directories that it has deleted.
+// DeleteAll deletes the data directories of all of the owner's nodes in a parent directory, and nothing
+// else. It returns the paths that it deleted.
 func (h Host) DeleteAll(ctx context.Context, parent string) ([]string, error) {
 	return h.delete(ctx, parent, "", "")
 }

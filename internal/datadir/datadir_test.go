@@ -10,16 +10,22 @@ import (
 )
 
 func TestDecide(t *testing.T) {
-	const owner, a, b = "OWNER", "/a/warren-prod-rabbit1", "/b/warren-prod-rabbit1"
-	empty, full := contents{empty: true}, contents{}
-	own, older := contents{owner: owner, token: "T"}, contents{owner: owner, token: "OLD"}
+	const (
+		owner = "OWNER"
+		a     = "/a/warren-prod-rabbit1"
+		b     = "/b/warren-prod-rabbit1"
+	)
+	empty := contents{empty: true}
+	full := contents{}
+	own := contents{owner: owner, token: "T"}
+	older := contents{owner: owner, token: "OLD"}
 	inA := topology.DataLocation{Directory: a, Token: "T"}
 	movingToB := topology.DataLocation{Directory: a, Token: "T", Leftover: new(b)}
 	for name, test := range map[string]struct {
 		observed observation
 		request  Request
 		want     Action
-		refusal  string
+		wantErr  string
 	}{
 		"a new node": {
 			observation{volume: empty, current: empty, requested: empty}, Request{Directory: a}, Move, "",
@@ -61,10 +67,10 @@ func TestDecide(t *testing.T) {
 		"an older disk is mounted": {
 			observation{inA, empty, older, older}, Request{Directory: a}, Keep, "not mounted",
 		},
-		"the same under two paths": {
+		"the same data under two paths": {
 			observation{inA, empty, own, own}, Request{Directory: b}, Keep, "Do not delete",
 		},
-		"somebody else's files": {
+		"unrelated files": {
 			observation{movingToB, empty, own, full}, Request{Directory: b}, Keep, "not empty",
 		},
 		"into itself": {
@@ -92,8 +98,8 @@ func TestDecide(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			action, err := decide(test.observed, test.request, owner)
-			if test.refusal != "" {
-				require.ErrorContains(t, err, test.refusal)
+			if test.wantErr != "" {
+				require.ErrorContains(t, err, test.wantErr)
 				return
 			}
 			require.NoError(t, err)

@@ -16,7 +16,8 @@ import (
 	"warren/topology"
 )
 
-// place is a directory on the host or, if that is empty, a volume. Without either, it is a new empty volume.
+// place is a location for a node's data. It is the host directory if that is set, and otherwise the volume.
+// If neither is set, it is a new, empty volume.
 type place struct{ volume, directory string }
 
 func (p place) String() string {
@@ -26,8 +27,9 @@ func (p place) String() string {
 	return p.directory
 }
 
-// mount returns how a container gets the place at a target, and the path that it then has there. A directory
-// is reached through its parent, so that it can be created and deleted.
+// mount returns a mount that makes the place available at target, and the path of the place inside the
+// container. For a directory, the parent is mounted, so that the directory itself can be created and
+// deleted.
 func (p place) mount(target string) (mount.Mount, string) {
 	if p.directory == "" {
 		return mount.Mount{Type: mount.TypeVolume, Source: p.volume, Target: target}, target
@@ -39,12 +41,15 @@ func bind(source, target string) mount.Mount {
 	return mount.Mount{Type: mount.TypeBind, Source: source, Target: target}
 }
 
-// errNoParent is the error of a bind mount whose source does not exist.
+// errNoParent means that the source of a bind mount does not exist.
 var errNoParent = errors.New("the directory does not exist")
 
-// preamble begins every script. Its function entries sets found to the paths of the node's data in a place.
-// The owner's file also contains the name of its directory, so that owner_of finds no owner for a copy that
-// somebody has made under another name.
+// preamble is prepended to every script. It defines these shell functions:
+//
+//   - entries sets the array found to the paths of the node's data in a directory.
+//   - show prints a file on one line, or an empty line if the file does not exist.
+//   - owner_of prints the owner of a directory. The owner file also contains the directory's name, so a copy
+//     that was made under another name has no owner.
 const preamble = `set -euo pipefail
 shopt -s dotglob nullglob
 location=` + topology.LocationFile + ` owner=` + topology.OwnerFile + ` token=` + topology.TokenFile + `
@@ -62,7 +67,7 @@ owner_of() {
 `
 
 // run runs a bash script as root in a container, and returns its output. If this process is killed, the
-// engine removes the container, so that no copy goes on while the next deployment starts.
+// engine removes the container, so that no copy is still running when the next deployment starts.
 func (h Host) run(
 	ctx context.Context, mounts []mount.Mount, script string, args ...string,
 ) (output string, err error) {
@@ -75,7 +80,7 @@ func (h Host) run(
 		return "", errNoParent
 	}
 	if err != nil {
-		return "", fmt.Errorf("start a container to access the node's data: %w", err)
+		return "", fmt.Errorf("starting a container to access the node's data: %w", err)
 	}
 	defer func() { err = errors.Join(err, remove()) }()
 	command := append([]string{"bash", "-c", preamble + script, "warren"}, args...)
@@ -91,11 +96,11 @@ func (h Host) run(
 
 // contents describes what is in a place.
 type contents struct {
-	// noParent reports that not even the directory's parent exists.
+	// noParent reports whether the directory's parent is missing too.
 	noParent bool
-	// empty reports that there are no data, and no token.
+	// empty reports whether the place contains neither data nor a token.
 	empty bool
-	// owner, token and location are the contents of the files with these names.
+	// owner, token and location are the contents of the corresponding marker files.
 	owner, token string
 	location     topology.DataLocation
 	// device identifies the file system, and free is its free space in bytes.
@@ -114,33 +119,35 @@ func (h Host) inspect(ctx context.Context, p place) (contents, error) {
 		return contents{noParent: true, empty: true}, nil
 	}
 	if err != nil {
-		return contents{}, fmt.Errorf("inspect %s: %w", p, err)
+		return contents{}, fmt.Errorf("inspecting %s: %w", p, err)
 	}
-	found, err := parseContents(output)
+	inspected, err := parseContents(output)
 	if err != nil {
-		return contents{}, fmt.Errorf("inspect %s: %w", p, err)
+		return contents{}, fmt.Errorf("inspecting %s: %w", p, err)
 	}
-	return found, nil
+	return inspected, nil
 }
 
-func parseContents(output string) (found contents, err error) {
+func parseContents(output string) (inspected contents, err error) {
 	lines := strings.Split(output, "\n")
 	if len(lines) < 4 {
-		return found, fmt.Errorf("unexpected output %q", output)
+		return inspected, fmt.Errorf("unexpected output %q", output)
 	}
 	var entries int
-	if _, err := fmt.Sscan(lines[0], &entries, &found.device, &found.free); err != nil {
-		return found, fmt.Errorf("unexpected output %q: %w", lines[0], err)
+	if _, err := fmt.Sscan(lines[0], &entries, &inspected.device, &inspected.free); err != nil {
+		return inspected, fmt.Errorf("unexpected output %q: %w", lines[0], err)
 	}
-	found.owner, found.token = lines[1], lines[2]
-	found.empty = entries == 0 && found.token == ""
+	inspected.owner = lines[1]
+	inspected.token = lines[2]
+	inspected.empty = entries == 0 && inspected.token == ""
 	if lines[3] != "" {
-		err = json.Unmarshal([]byte(lines[3]), &found.location)
+		err = json.Unmarshal([]byte(lines[3]), &inspected.location)
 	}
-	return found, err
+	return inspected, err
 }
 
-// inspectVolume is inspect for a volume that may not exist. Mounting it would create it, without its labels.
+// inspectVolume inspects a volume that may not exist. It does not mount a missing volume, because Docker
+// would create it without its labels.
 func (h Host) inspectVolume(ctx context.Context, volume string) (contents, error) {
 	exists, err := h.Docker.HasVolume(ctx, volume)
 	if err != nil {
@@ -152,16 +159,17 @@ func (h Host) inspectVolume(ctx context.Context, volume string) (contents, error
 	return h.inspect(ctx, place{volume: volume})
 }
 
-// size returns how many bytes the files in a place take. Files of a running node can vanish meanwhile.
+// size returns the disk usage of a place in bytes. It tolerates files that a running node deletes in the
+// meantime.
 func (h Host) size(ctx context.Context, p place) (int64, error) {
 	m, inside := p.mount("/place")
 	output, err := h.run(ctx, []mount.Mount{m}, `{ du -sk "$1" || true; } | cut -f1`, inside)
 	if err != nil {
-		return 0, fmt.Errorf("measure %s: %w", p, err)
+		return 0, fmt.Errorf("measuring %s: %w", p, err)
 	}
 	kibibytes, err := strconv.ParseInt(strings.TrimSpace(output), 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("measure %s: %w", p, err)
+		return 0, fmt.Errorf("measuring %s: %w", p, err)
 	}
 	return kibibytes << 10, nil
 }
@@ -172,20 +180,21 @@ sync -f .
 mv "$location.new" "$location"
 sync -f .`
 
-// record replaces the location in a volume, durably and in one step.
-func (h Host) record(ctx context.Context, volume string, location topology.DataLocation) error {
+// writeLocation replaces the location record in a volume, durably and atomically.
+func (h Host) writeLocation(ctx context.Context, volume string, location topology.DataLocation) error {
 	text, err := json.Marshal(location)
 	if err != nil {
 		return err
 	}
 	m, inside := place{volume: volume}.mount("/place")
 	if _, err := h.run(ctx, []mount.Mount{m}, recordScript, inside, string(text)); err != nil {
-		return fmt.Errorf("record the location of the data in the volume %s: %w", volume, err)
+		return fmt.Errorf("recording the location of the data in the volume %s: %w", volume, err)
 	}
 	return nil
 }
 
-// copyScript writes the owner first and the token last. A volume gets neither, and has an empty token.
+// copyScript writes the owner file first and the token file last. If the destination is a volume, the token
+// is empty and neither file is written.
 const copyScript = `from=$1 to=$2
 if [[ $4 ]]; then
   mkdir -p "$to"
@@ -216,8 +225,8 @@ func (h Host) clearVolume(ctx context.Context, volume string) error {
 	return err
 }
 
-// deleteScript removes the token first and the owner last, so that what an interruption leaves is never
-// taken for complete data, and can still be deleted.
+// deleteScript removes the token first and the owner file last. If it is interrupted, the remains are never
+// mistaken for complete data, and can still be deleted.
 const deleteScript = `cd /parent
 for directory in warren-*; do
   [[ -z $1 || $directory == "$1" ]] || continue
@@ -231,8 +240,9 @@ for directory in warren-*; do
   echo "$directory"
 done`
 
-// delete deletes the owner's directory of a name in a parent, or all of them for an empty name, and returns
-// their paths. It keeps a directory that has the token in use, which two paths can lead to.
+// delete deletes the owner's directory with the given name in parent, or all of the owner's directories
+// there if name is empty. It returns the deleted paths. It keeps a directory whose token is tokenInUse,
+// because two paths can lead to the same directory.
 func (h Host) delete(ctx context.Context, parent, name, tokenInUse string) ([]string, error) {
 	if h.Owner == "" {
 		return nil, errors.New("the owner of the directories is not known")
@@ -251,13 +261,13 @@ func (h Host) delete(ctx context.Context, parent, name, tokenInUse string) ([]st
 	return deleted, nil
 }
 
-// Retire marks the owner's data in a directory as outdated, so that no node adopts them. It keeps the data.
+// Retire marks the owner's data in a directory as outdated, so that no node adopts it. The data is kept.
 func (h Host) Retire(ctx context.Context, directory string) error {
 	m, inside := place{directory: directory}.mount("/place")
 	const script = `if [[ $(owner_of "$1") == "$2" ]]; then rm -f "$1/$token"; sync -f "$1"; fi`
 	_, err := h.run(ctx, []mount.Mount{m}, script, inside, h.Owner)
 	if err != nil && !errors.Is(err, errNoParent) {
-		return fmt.Errorf("mark the data in %s as outdated: %w", directory, err)
+		return fmt.Errorf("marking the data in %s as outdated: %w", directory, err)
 	}
 	return nil
 }

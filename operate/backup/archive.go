@@ -1,22 +1,24 @@
-// Package backup saves a running cluster with its messages in an archive, and restores it.
+// Package backup saves a running cluster and its messages in an archive, and restores it.
 //
 // The files of a stopped node are a consistent copy of its replicas. A backup therefore chooses the fewest
-// nodes that together hold every queue, stops them one at a time, and copies their volumes. To use such a
-// copy, it is booted in isolation and made to continue without the other nodes, as warren_replicas.erl
-// describes. A restore, its rehearsal, the restore of one queue and the recovery from the loss of a majority
-// all begin that way.
+// nodes that together have a replica of every queue, stops them one at a time, and copies their volumes. To
+// use such a copy, Warren boots it in a temporary node without a network (a sandbox) and makes it continue
+// without the other nodes, as warren_replicas.erl describes. Every kind of restore begins that way.
+//
+// The entry points are [save], [Archive.RestoreStack], [Archive.RestoreQueues], [Archive.Rehearse] and
+// [Recover].
 //
 // An archive is a tar file, compressed with zstd and encrypted with age. Its entries are, in this order:
 //
-//	header.json       the format, the stack and the nodes
+//	header.json       the format version, the stack and the nodes
 //	definitions.json  users with their password hashes, queues, bindings, policies
-//	rabbitmq/         the files of a node's container that it needs to boot alone
+//	rabbitmq/         the configuration and plugins that a node needs to boot in isolation
 //	stack/            the stack's files and Pulumi's state
 //	nodes/NAME/       the volumes
-//	manifest.json     the queues, what was left out, checksums and signatures
+//	manifest.json     the queues, the omissions, checksums and signatures
 //
-// Anyone who knows the public key can make an archive, so an archive is untrusted input. [Open] reads all of
-// it before anything is used, and layout.go lists what it may contain.
+// Anyone who knows the public key can create an archive, so an archive is untrusted input. [Open] reads all
+// of it before anything is used, and layout.go lists what it may contain.
 package backup
 
 import (
@@ -43,11 +45,16 @@ import (
 )
 
 const (
-	// format is the version of an archive's layout.
-	format = 1
+	// formatVersion is the version of the archive layout.
+	formatVersion = 1
 
-	headerFile, definitionsFile, manifestFile = "header.json", "definitions.json", "manifest.json"
-	rabbitmqFolder, stackFolder, nodesFolder  = "rabbitmq/", "stack/", "nodes/"
+	headerFile      = "header.json"
+	definitionsFile = "definitions.json"
+	manifestFile    = "manifest.json"
+
+	rabbitmqDir = "rabbitmq/"
+	stackDir    = "stack/"
+	nodesDir    = "nodes/"
 )
 
 // Header identifies an archive.
@@ -57,17 +64,17 @@ type Header struct {
 	ID    string    `json:"id"`
 	Stack string    `json:"stack"`
 	Began time.Time `json:"began"`
-	// Warren and RabbitMQ are the versions that have written it.
+	// Warren and RabbitMQ are the versions that wrote the archive.
 	Warren   string `json:"warren"`
 	RabbitMQ string `json:"rabbitmq"`
 	// OTP is the major version of Erlang/OTP that the nodes ran, or 0 if it is not known.
 	OTP int `json:"otp,omitempty"`
-	// Image is a name that the nodes' image had, and ImageID its ID.
+	// Image is a name of the image that the nodes ran, and ImageID is the ID of that image.
 	Image   string `json:"image"`
 	ImageID string `json:"imageId"`
-	// Memory is a node's limit in bytes; 0 if it had none.
+	// Memory is the memory limit of each node in bytes, or 0 if there was no limit.
 	Memory int64 `json:"memory"`
-	// Nodes are the names of the nodes whose volumes follow, such as "rabbit1".
+	// Nodes lists the nodes whose volumes are in the archive, by names such as "rabbit1".
 	Nodes []string `json:"nodes"`
 }
 
@@ -75,17 +82,19 @@ type Header struct {
 type Manifest struct {
 	Header
 	Ended time.Time `json:"ended"`
-	// Base is the node whose metadata count.
+	// Base is the node whose metadata (users, queues, bindings and policies) a restore keeps.
 	Base   string  `json:"base"`
 	Queues []Queue `json:"queues"`
-	// Missing are the durable queues whose messages are not in the archive. They make it a partial backup.
+	// Missing lists the durable queues whose messages are not in the archive. If there are any, the archive is
+	// a partial backup.
 	Missing []plan.QueueID `json:"missing,omitempty"`
-	// Lacks describes everything that is not in the archive, in one sentence for each omission.
+	// Omissions describes everything that is not in the archive, with one sentence for each omission.
 	Lacks []string `json:"lacks"`
-	// Bytes is the size of all files, and Checksums has the CRC-32C of each file or volume.
+	// Bytes is the total size of all files. Checksums contains the CRC-32C of each volume, and of each file
+	// outside the volumes.
 	Bytes     int64             `json:"bytes"`
 	Checksums map[string]uint32 `json:"checksums"`
-	// Signatures authenticate the files before the volumes. See [Archive.Signed].
+	// Signatures authenticate the files that precede the volumes. See [Archive.Signed].
 	Signatures []string `json:"signatures,omitempty"`
 }
 
@@ -93,23 +102,24 @@ type Manifest struct {
 type Queue struct {
 	plan.QueueID
 	Type plan.QueueType `json:"type"`
-	// Node is the Erlang name of the node that has it.
+	// Node is the Erlang name of the node that hosts the replica.
 	Node string `json:"node"`
-	// Messages counts those that are ready or unacknowledged, seconds before the node stopped.
+	// Messages is the number of ready and unacknowledged messages, counted a few seconds before the node
+	// stopped.
 	Messages int `json:"messages"`
-	// CountedAt is the index of the last log entry of a quorum queue that Messages includes.
+	// CountedAt is the Raft log index at which the messages of a quorum queue were counted.
 	CountedAt int64 `json:"countedAt,omitempty"`
 	Position
 }
 
-// Position is where the log of a replica ends: Raft's term and index, or a stream's epoch and next offset. A
-// classic queue has none.
+// Position is the end of a replica's log: the Raft term and index of a quorum queue, or the epoch and next
+// offset of a stream. It is zero for a classic queue.
 type Position struct {
 	Term  int64 `json:"term"`
 	Index int64 `json:"index"`
 }
 
-// Messages adds up the messages of all queues.
+// Messages returns the total number of messages in all queues.
 func (m Manifest) Messages() (n int) {
 	for _, q := range m.Queues {
 		n += q.Messages
@@ -122,17 +132,22 @@ func (m Manifest) CheckComplete() error {
 	if len(m.Missing) == 0 {
 		return nil
 	}
-	return fmt.Errorf("the archive is a partial backup, without the messages of %s", names(m.Missing, shown))
+	return fmt.Errorf("the archive is a partial backup, without the messages of %s",
+		formatQueues(m.Missing, maxListedQueues))
 }
 
-// IsArchive reports whether a file with some beginning is meant as an archive, and not as text.
+// IsArchive reports whether a file that starts with these bytes is an archive rather than a text file. It
+// also recognizes archives that are truncated or damaged.
 func IsArchive(beginning []byte) bool {
 	const magic = "age-encryption.org/"
-	whole := beginning[:max(0, bytes.LastIndexByte(beginning, '\n'))]
-	return bytes.HasPrefix([]byte(magic), beginning[:min(len(magic), len(beginning))]) || !utf8.Valid(whole)
+	// The last line may end in the middle of a UTF-8 sequence, so it is not checked.
+	completeLines := beginning[:max(0, bytes.LastIndexByte(beginning, '\n'))]
+	hasMagic := bytes.HasPrefix([]byte(magic), beginning[:min(len(magic), len(beginning))])
+	return hasMagic || !utf8.Valid(completeLines)
 }
 
-// checksums are those of the parts of an archive. A part is a volume, or a file outside of them.
+// checksums computes a checksum for each part of an archive. A part is a volume, or a file outside the
+// volumes.
 type checksums struct {
 	sums  map[string]uint32
 	part  string
@@ -141,11 +156,12 @@ type checksums struct {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// begin begins an entry. Its content is to be written next.
-func (c *checksums) begin(h *tar.Header) {
+// beginEntry adds the name of an entry to the checksum of its part. The entry's content must be written
+// next.
+func (c *checksums) beginEntry(h *tar.Header) {
 	c.part = h.Name
 	if node, _, inVolume := cutNode(h.Name); inVolume {
-		c.part = nodesFolder + node
+		c.part = nodesDir + node
 	}
 	c.sums[c.part] = crc32.Update(c.sums[c.part], castagnoli, []byte(h.Name+h.Linkname))
 }
@@ -156,21 +172,22 @@ func (c *checksums) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// cutNode splits the name of an entry into a node and a path in its volume.
+// cutNode splits the name of an entry into a node name and a path within that node's volume.
 func cutNode(name string) (node, inside string, found bool) {
-	rest, found := strings.CutPrefix(name, nodesFolder)
-	node, inside, _ = strings.Cut(rest, "/")
+	remainder, found := strings.CutPrefix(name, nodesDir)
+	node, inside, _ = strings.Cut(remainder, "/")
 	return node, inside, found
 }
 
-// bufferSize is how much is copied at a time.
+// bufferSize is the size of the copy buffers in bytes.
 const bufferSize = 1 << 20
 
 // writer writes an archive.
 type writer struct {
 	tar *tar.Writer
-	// flush writes what is buffered, but for a chunk of age. closers end the writers below tar.
-	flush   func() error
+	// flush writes all buffered data, except for an incomplete chunk that age holds back.
+	flush func() error
+	// closers close the compression, encryption and buffering layers, in that order.
 	closers []func() error
 	checksums
 	// layout applies the reader's rules, so that a backup fails instead of writing an unreadable archive.
@@ -179,19 +196,22 @@ type writer struct {
 	buffer     []byte
 }
 
-// writeBehind returns a writer whose writes are passed on while the next ones are made, until ctx ends. An
-// empty write waits for those before it. Writing a file takes as long as compressing and encrypting it.
-func writeBehind(ctx context.Context, to io.Writer) io.Writer {
+// newAsyncWriter returns a writer that forwards each write in the background while the caller prepares the
+// next one, until ctx is done. An empty write waits for all earlier writes. This matters because writing to
+// a file takes as long as compressing and encrypting the data.
+func newAsyncWriter(ctx context.Context, to io.Writer) io.Writer {
 	out, in := io.Pipe()
 	context.AfterFunc(ctx, func() { _ = out.CloseWithError(context.Cause(ctx)) })
 	go func() {
-		_, err := io.CopyBuffer(writerFunc(to.Write), out, make([]byte, bufferSize)) // a file has a smaller one
+		// writerFunc hides the ReadFrom method of a file, which would use a smaller buffer.
+		_, err := io.CopyBuffer(writerFunc(to.Write), out, make([]byte, bufferSize))
 		_ = out.CloseWithError(err)
 	}()
 	return in
 }
 
-// newWriter begins an archive with its header and its small files. It can be used until ctx ends.
+// newWriter starts an archive by writing its header and the files that precede the volumes. The writer can
+// be used until ctx is done.
 func newWriter(
 	ctx context.Context, to io.Writer, key Key, h Header, files map[string][]byte,
 ) (*writer, error) {
@@ -206,7 +226,8 @@ func newWriter(
 	if err != nil {
 		return nil, err
 	}
-	to = writeBehind(ctx, to)
+
+	to = newAsyncWriter(ctx, to)
 	buffered := bufio.NewWriterSize(to, bufferSize)
 	drain := func() error {
 		if err := buffered.Flush(); err != nil {
@@ -220,16 +241,20 @@ func newWriter(
 		return nil, err
 	}
 	compressed, err := zstd.NewWriter(encrypted, zstd.WithEncoderLevel(zstd.SpeedFastest),
-		zstd.WithEncoderCRC(false)) // age authenticates every byte
+		zstd.WithEncoderCRC(false)) // A CRC is unnecessary, because age authenticates every byte.
 	if err != nil {
 		return nil, err
 	}
+
 	signed := map[string][]byte{headerFile: header}
 	maps.Copy(signed, files)
 	w := &writer{
-		tar: tar.NewWriter(compressed), checksums: checksums{sums: map[string]uint32{}},
-		closers: []func() error{compressed.Close, encrypted.Close, drain},
-		layout:  layout{nodes: h.Nodes}, signatures: key.sign(signed), buffer: make([]byte, bufferSize),
+		tar:        tar.NewWriter(compressed),
+		checksums:  checksums{sums: map[string]uint32{}},
+		closers:    []func() error{compressed.Close, encrypted.Close, drain},
+		layout:     layout{nodes: h.Nodes},
+		signatures: key.sign(signed),
+		buffer:     make([]byte, bufferSize),
 	}
 	w.flush = func() error {
 		if err := compressed.Flush(); err != nil {
@@ -237,6 +262,7 @@ func newWriter(
 		}
 		return drain()
 	}
+
 	if err := w.addFile(headerFile, header); err != nil {
 		return nil, err
 	}
@@ -249,10 +275,10 @@ func newWriter(
 }
 
 func (w *writer) add(h *tar.Header, content io.Reader) error {
-	if err := w.layout.admit(h); err != nil {
+	if err := w.layout.accept(h); err != nil {
 		return err
 	}
-	w.begin(h)
+	w.beginEntry(h)
 	if err := w.tar.WriteHeader(h); err != nil {
 		return err
 	}
@@ -272,26 +298,28 @@ func (w *writer) addFile(name string, content []byte) error {
 
 // addToVolume adds an entry of a node's volume.
 func (w *writer) addToVolume(node string, h *tar.Header, content io.Reader) error {
-	return w.add(moved(h, nodesFolder+node), content)
+	return w.add(withPrefix(h, nodesDir+node), content)
 }
 
-// moved returns an entry with its name in a folder.
-func moved(h *tar.Header, folder string) *tar.Header {
-	h.Name, h.Format = path.Join(folder, h.Name), tar.FormatPAX
+// withPrefix moves a tar entry into a directory by changing its name. It modifies and returns h.
+func withPrefix(h *tar.Header, dir string) *tar.Header {
+	h.Name = path.Join(dir, h.Name)
+	h.Format = tar.FormatPAX
 	if h.Typeflag == tar.TypeLink {
-		h.Linkname = path.Join(folder, h.Linkname)
+		h.Linkname = path.Join(dir, h.Linkname)
 	}
 	return h
 }
 
-// copyTar passes on the entries of a tar file, with their names in a folder.
-func copyTar(from io.Reader, folder string, add addFunc) error {
-	for entries := tar.NewReader(from); ; {
+// copyTar calls add for each entry of a tar file, after prefixing the entry's name with a directory.
+func copyTar(from io.Reader, dir string, add addFunc) error {
+	entries := tar.NewReader(from)
+	for {
 		h, err := entries.Next()
 		if err != nil {
 			return ignoreEOF(err)
 		}
-		if err := add(moved(h, folder), entries); err != nil {
+		if err := add(withPrefix(h, dir), entries); err != nil {
 			return err
 		}
 	}
@@ -304,9 +332,13 @@ func ignoreEOF(err error) error {
 	return err
 }
 
-// finish completes the manifest and adds it. An archive without a manifest is refused as damaged.
+// finish completes the manifest, writes it and closes the archive. An archive without a manifest is
+// rejected as damaged.
 func (w *writer) finish(m *Manifest) error {
-	m.Ended, m.Bytes, m.Checksums, m.Signatures = time.Now().UTC(), w.bytes, maps.Clone(w.sums), w.signatures
+	m.Ended = time.Now().UTC()
+	m.Bytes = w.bytes
+	m.Checksums = maps.Clone(w.sums)
+	m.Signatures = w.signatures
 	text, err := json.MarshalIndent(m, "", " ")
 	if err != nil {
 		return err

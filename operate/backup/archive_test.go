@@ -8,11 +8,11 @@ import (
 	"warren/internal/plan"
 )
 
-func TestAnImageMustBeOfTheSeriesAndNoOlder(t *testing.T) {
-	for version, fits := range map[string]bool{
+func TestImageMustBeOfTheSameSeriesAndNotOlder(t *testing.T) {
+	for version, accepted := range map[string]bool{
 		"4.3.6": true, "4.3.10": true, "4.3.5": false, "4.2.9": false, "4.4.6": false, "": false,
 	} {
-		assert.Equal(t, fits, Header{RabbitMQ: "4.3.6"}.checkVersion("image", version) == nil, version)
+		assert.Equal(t, accepted, Header{RabbitMQ: "4.3.6"}.checkVersion("image", version) == nil, version)
 	}
 }
 
@@ -23,9 +23,9 @@ func queueOn(name, node string, term, index int64, messages int) Queue {
 	}
 }
 
-func TestEachQueueGetsTheReplicaThatHasMost(t *testing.T) {
+func TestRecoveryChoosesTheMostUpToDateReplica(t *testing.T) {
 	held := func(q Queue, members ...string) replica { return replica{Queue: q, Held: true, Members: members} }
-	base, queues, lacks := choose(map[string]survey{
+	base, queues, omissions := chooseReplicas(map[string]survey{
 		"a": {Metadata: Position{3, 90}, Queues: []replica{
 			held(queueOn("longer", "a", 2, 50, 0), "a", "b", "c"),
 			held(queueOn("newer", "a", 2, 99, 0), "a", "b", "c"),
@@ -42,6 +42,6 @@ func TestEachQueueGetsTheReplicaThatHasMost(t *testing.T) {
 	assert.Equal(t, []Queue{
 		queueOn("alone", "a", 1, 5, 0), queueOn("longer", "a", 2, 50, 0), queueOn("newer", "b", 3, 60, 0),
 	}, queues)
-	assert.Contains(t, lacks[0], `without a replica that is left: "moved" in /.`)
-	assert.Contains(t, lacks[1], `if any, of "alone" in /.`)
+	assert.Contains(t, omissions[0], `without a surviving replica: "moved" in /.`)
+	assert.Contains(t, omissions[1], `if any, of "alone" in /.`)
 }

@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"fmt"
-	"io"
 	"regexp"
 	"slices"
 	"strconv"
@@ -13,14 +12,15 @@ import (
 	"github.com/docker/go-units"
 
 	"warren/internal/engine"
+	"warren/internal/progress"
 	"warren/internal/tempnode"
 	"warren/topology"
 )
 
-// sandboxImage returns the image that boots the archive's data on an engine, and pulls it if necessary.
-// chosen is the image that the user asked for, if any.
+// sandboxImage returns the image with which to boot the archive's data on an engine, and pulls it if
+// necessary. chosen is the image that the user specified, if any.
 func (h Header) sandboxImage(
-	ctx context.Context, docker *engine.Client, chosen string, progress io.Writer,
+	ctx context.Context, docker *engine.Client, chosen string, progress progress.Func,
 ) (string, error) {
 	image := chosen
 	if image == "" {
@@ -42,8 +42,8 @@ func (h Header) sandboxImage(
 	return image, nil
 }
 
-// defaultImage returns the image that the nodes had, or else the one that has its name now. An archive cannot
-// make the engine pull anything but an official image.
+// defaultImage returns the exact image that the nodes ran if it is on the engine, or else the image that
+// now has the same name. An archive can only cause an official image to be pulled.
 func (h Header) defaultImage(isOnEngine func(reference string) (bool, error)) (string, error) {
 	for _, reference := range []string{h.ImageID, h.Image} {
 		found, err := isOnEngine(reference)
@@ -64,9 +64,9 @@ func (h Header) defaultImage(isOnEngine func(reference string) (bool, error)) (s
 
 // checkImage pulls an image if necessary, and returns an error unless it can boot the data of the archive.
 func (h Header) checkImage(
-	ctx context.Context, docker *engine.Client, image string, progress io.Writer,
+	ctx context.Context, docker *engine.Client, image string, progress progress.Func,
 ) error {
-	if err := docker.Pull(ctx, image, func(text string) { fmt.Fprintln(progress, text) }); err != nil {
+	if err := docker.Pull(ctx, image, func(line string) { progress.Printf("%s", line) }); err != nil {
 		return err
 	}
 	series, known := topology.SeriesOfTag(h.RabbitMQ)
@@ -74,10 +74,10 @@ func (h Header) checkImage(
 		return fmt.Errorf("the archive names the unknown RabbitMQ version %q", h.RabbitMQ)
 	}
 	selfTest, err := tempnode.SelfTest(ctx, docker, image, series, func() {
-		fmt.Fprintf(progress, "Testing the image %s.\n", image)
+		progress.Printf("Testing the image %s.", image)
 	})
 	if err != nil {
-		return fmt.Errorf("test the image %s: %w", image, err)
+		return fmt.Errorf("testing the image %s: %w", image, err)
 	}
 	if err := h.checkVersion(image, selfTest.RabbitMQ); err != nil {
 		return err
@@ -93,39 +93,44 @@ func (h Header) checkImage(
 	return nil
 }
 
+// checkVersion returns an error unless version is of the archive's RabbitMQ series and is not older than the
+// version that wrote the archive.
 func (h Header) checkVersion(image, version string) error {
-	numbers := func(version string) (all [3]int) {
-		for i, field := range strings.SplitN(version, ".", len(all)) {
-			all[i], _ = strconv.Atoi(field) // Anything but a number counts as 0.
+	parse := func(version string) (parts [3]int) {
+		for i, field := range strings.SplitN(version, ".", len(parts)) {
+			parts[i], _ = strconv.Atoi(field) // Anything but a number counts as 0.
 		}
-		return all
+		return parts
 	}
-	has, needs := numbers(version), numbers(h.RabbitMQ)
-	if version != "" && has[0] == needs[0] && has[1] == needs[1] && has[2] >= needs[2] {
+	actual := parse(version)
+	required := parse(h.RabbitMQ)
+	sameSeries := actual[0] == required[0] && actual[1] == required[1]
+	if version != "" && sameSeries && actual[2] >= required[2] {
 		return nil
 	}
-	return fmt.Errorf("the archive was written by RabbitMQ %s, and the image %s contains %q. It needs the same "+
+	return fmt.Errorf("the archive was written by RabbitMQ %s, and the image %s contains %q. A restore needs "+
+		"the same "+
 		"version or a later one of the same series. The nodes ran the image %s",
 		h.RabbitMQ, image, version, h.Image)
 }
 
-// bootSpace is the disk space that a node needs beyond its data in order to boot.
+// bootSpace is the disk space in bytes that a node needs to boot, in addition to its data.
 const bootSpace = 128 << 20
 
-// checkDiskSpace returns an error unless an engine has room for the volumes of some nodes, without raising a
-// disk alarm on a node that runs there. directory is where the data go, or empty for Docker's volumes.
+// checkDiskSpace returns an error unless the volumes of the nodes fit on an engine without raising a disk
+// alarm on any node that runs there. directory is the destination of the data, or empty for Docker volumes.
 func (a *Archive) checkDiskSpace(
 	ctx context.Context, docker *engine.Client, image, directory string, nodes []string,
 ) error {
 	free, err := docker.FreeDisk(ctx, image, directory)
 	if err != nil {
-		return fmt.Errorf("measure the free disk space of the engine at %s: %w", docker.DaemonHost(), err)
+		return fmt.Errorf("measuring the free disk space of the engine at %s: %w", docker.DaemonHost(), err)
 	}
 	limit, err := diskFreeLimitOn(ctx, docker)
 	if err != nil {
 		return err
 	}
-	if err := a.checkRoom(free, nodes, limit); err != nil {
+	if err := a.checkCapacity(free, nodes, limit); err != nil {
 		return fmt.Errorf("the engine at %s %w", docker.DaemonHost(), err)
 	}
 	return nil
@@ -133,7 +138,8 @@ func (a *Archive) checkDiskSpace(
 
 var diskFreeLimitSetting = regexp.MustCompile(`(?m)^disk_free_limit\.absolute = (\d+)$`)
 
-// diskFreeLimitOn returns the highest disk limit of the nodes that run on an engine, or 0 if there are none.
+// diskFreeLimitOn returns the highest disk_free_limit of the nodes that run on an engine, or 0 if there are
+// none.
 func diskFreeLimitOn(ctx context.Context, docker *engine.Client) (int64, error) {
 	nodes, err := docker.Running(ctx, engine.Labeled(topology.RoleLabel(topology.RoleNode)))
 	if err != nil {
@@ -152,7 +158,9 @@ func diskFreeLimitOn(ctx context.Context, docker *engine.Client) (int64, error) 
 	return highest, nil
 }
 
-func (a *Archive) checkRoom(free int64, nodes []string, diskFreeLimit int64) error {
+// checkCapacity returns an error unless the volumes of the nodes fit into the free space, in bytes. The
+// error has no subject, because the caller adds the engine.
+func (a *Archive) checkCapacity(free int64, nodes []string, diskFreeLimit int64) error {
 	var need int64
 	for _, node := range nodes {
 		need += a.volumeSizes[node] + bootSpace
@@ -169,7 +177,7 @@ func (a *Archive) checkRoom(free int64, nodes []string, diskFreeLimit int64) err
 		"free some space", size(free), size(need), reserved)
 }
 
-// checkClusterDiskSpace is checkDiskSpace for each engine of a cluster that is being restored.
+// checkClusterDiskSpace calls checkDiskSpace for each engine of a cluster that is being restored.
 func (a *Archive) checkClusterDiskSpace(
 	ctx context.Context, c *topology.Cluster, engines engine.Group,
 ) error {

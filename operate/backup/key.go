@@ -17,12 +17,12 @@ import (
 	"warren/topology"
 )
 
-// Key is what a stack needs to write archives. It maps each public key of age to the secret that signs
-// archives for it. The secret is derived from the private key and cannot decrypt anything. It is empty if the
-// stack has only ever been given the public key.
+// Key contains what a stack needs to write archives. It maps each age public key to the secret that signs
+// archives for that key. The secret is derived from the private key and cannot decrypt anything. It is
+// empty if the stack has only ever been given the public key.
 type Key map[string]string
 
-// KeyOf returns the key that writes archives for some private keys.
+// KeyOf returns the Key for writing archives that the given private keys can decrypt.
 func KeyOf(identities ...age.Identity) Key {
 	key := Key{}
 	for _, identity := range identities {
@@ -35,13 +35,13 @@ func KeyOf(identities ...age.Identity) Key {
 	return key
 }
 
-// PublicKeys returns the public keys in order.
+// PublicKeys returns the public keys in sorted order.
 func (k Key) PublicKeys() []string { return slices.Sorted(maps.Keys(k)) }
 
 // String lists the public keys, without the secrets.
 func (k Key) String() string { return strings.Join(k.PublicKeys(), ", ") }
 
-// With returns a key with the public keys and the secrets of both.
+// With returns a Key that contains the public keys and secrets of both k and other.
 func (k Key) With(other Key) Key {
 	both := Key{}
 	maps.Copy(both, k)
@@ -53,7 +53,8 @@ func (k Key) With(other Key) Key {
 	return both
 }
 
-// encode returns the tags of the user [topology.BackupKeyUsername].
+// encode returns the key as tags of the user [topology.BackupKeyUsername], which is how the cluster stores
+// it.
 func (k Key) encode() []string {
 	var tags []string
 	for _, public := range k.PublicKeys() {
@@ -71,7 +72,7 @@ func (o Options) chooseKey(definitions []byte) (Key, error) {
 		}
 	}
 	if err := json.Unmarshal(definitions, &parsed); err != nil {
-		return nil, fmt.Errorf("read the backup key from the cluster's definitions: %w", err)
+		return nil, fmt.Errorf("reading the backup key from the cluster's definitions: %w", err)
 	}
 	current := Key{}
 	for _, user := range parsed.Users {
@@ -94,14 +95,14 @@ func (k Key) recipients() ([]age.Recipient, error) {
 	for _, public := range k.PublicKeys() {
 		recipient, err := age.ParseX25519Recipient(public)
 		if err != nil {
-			return nil, errors.New("the stack's backup key is not a public key of age: replace it with --change-key")
+			return nil, errors.New("the stack's backup key is not an age public key: replace it with --change-key")
 		}
 		recipients = append(recipients, recipient)
 	}
 	return append(recipients, k.fingerprint()), nil
 }
 
-// sign returns a signature of some files for each secret.
+// sign returns one signature of the files for each secret.
 func (k Key) sign(files map[string][]byte) []string {
 	digest := sha256.New()
 	for _, name := range slices.Sorted(maps.Keys(files)) {
@@ -119,7 +120,7 @@ func (k Key) sign(files map[string][]byte) []string {
 	return signatures
 }
 
-// isSigned reports whether one of the signatures of some files was made for one of the private keys.
+// isSigned reports whether any of the signatures is valid for the files and one of the private keys.
 func isSigned(files map[string][]byte, signatures []string, identities []age.Identity) bool {
 	for _, want := range KeyOf(identities...).sign(files) {
 		if slices.ContainsFunc(signatures, func(s string) bool { return hmac.Equal([]byte(s), []byte(want)) }) {
@@ -129,8 +130,9 @@ func isSigned(files map[string][]byte, signatures []string, identities []age.Ide
 	return false
 }
 
-// fingerprint is a digest of the public keys of an archive. It is stored unencrypted in the header of age, as
-// a stanza that other programs ignore, because nothing else tells an archive's key without the private key.
+// fingerprint is a digest of an archive's public keys. It is stored unencrypted in the age header, as a
+// stanza that other programs ignore. Without it, an archive's key could not be identified without the
+// private key.
 type fingerprint string
 
 const fingerprintStanza = "warren-key"
@@ -145,10 +147,10 @@ func (f fingerprint) Wrap([]byte) ([]*age.Stanza, error) {
 	return []*age.Stanza{{Type: fingerprintStanza, Args: []string{string(f)}}}, nil
 }
 
-var errOtherKey = errors.New("the archive has another fingerprint")
+var errOtherKey = errors.New("the archive has a different fingerprint")
 
-// Unwrap implements [age.Identity], to see the stanzas of a header. It returns errOtherKey unless they
-// contain the fingerprint, and never returns a file key.
+// Unwrap implements [age.Identity] in order to see the stanzas of a header. It returns errOtherKey unless
+// they contain the fingerprint, and never returns a file key.
 func (f fingerprint) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 	for _, stanza := range stanzas {
 		if stanza.Type == fingerprintStanza && slices.Equal(stanza.Args, []string{string(f)}) {
@@ -158,7 +160,7 @@ func (f fingerprint) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 	return nil, errOtherKey
 }
 
-// IsForOtherKey reports whether a file is encrypted with age, and not to exactly this key.
+// IsForOtherKey reports whether a file is encrypted with age to a set of public keys other than k's.
 func (k Key) IsForOtherKey(file io.Reader) bool {
 	_, err := age.Decrypt(io.LimitReader(file, maxAgeHeader), k.fingerprint())
 	return errors.Is(err, errOtherKey)

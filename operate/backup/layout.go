@@ -18,45 +18,47 @@ import (
 	"warren/topology"
 )
 
-// These limits bound the memory that reading an archive takes. Volumes are streamed and need none.
+// These limits bound the memory needed to read an archive. Volumes are streamed, so they need no limit.
 const (
 	// maxFileBytes and maxFiles limit the files outside the volumes, which are held in memory. That is enough
 	// for the definitions and the manifest of 50,000 queues, together with some large plugins.
 	maxFileBytes = 96 << 20
 	maxFiles     = 1000
-	// maxJSONValues limits a JSON file, because decoding "{}," takes far more than three bytes.
-	// maxDefinitionsValues is the limit for the definitions, and allows half a million queues and bindings.
-	maxJSONValues, maxDefinitionsValues = 1_500_000, 8_000_000
+	// maxJSONValues limits the number of values in a JSON file, because decoding "{}," needs far more than three
+	// bytes of memory.
+	maxJSONValues = 1_500_000
+	// maxDefinitionsValues is the same limit for the definitions. It allows half a million queues and bindings.
+	maxDefinitionsValues = 8_000_000
 
 	maxNameLength = 1024
 	// maxNodes is the size of the largest cluster.
 	maxNodes = 15
 	// maxWindow is the largest zstd window. The writer uses at most half of that.
 	maxWindow = 16 << 20
-	// maxAgeHeader is enough for a thousand recipients.
+	// maxAgeHeader is the largest age header in bytes. It is enough for a thousand recipients.
 	maxAgeHeader = 128 << 10
 )
 
 // layout checks that the entries of an archive are those that a backup writes, in the same order.
 type layout struct {
-	// nodes are the nodes of the header whose volumes have not begun yet.
+	// nodes lists the nodes in the header whose volumes are still to come.
 	nodes []string
-	// node is the node whose volume is being read, and directory the innermost open directory in that volume.
+	// node is the node whose volume is being read, and directory is the current directory within that volume.
 	node, directory string
 	files           []string
 	fileBytes       int64
 }
 
-// admit returns an error unless an entry may come next.
-func (l *layout) admit(h *tar.Header) error {
+// accept returns an error unless the entry is allowed at the current position in the archive.
+func (l *layout) accept(h *tar.Header) error {
 	var err error
 	switch {
 	case !isPlainPath(h.Name):
 		err = errors.New("is not a plain relative path")
-	case strings.HasPrefix(h.Name, nodesFolder):
-		err = l.admitToVolume(h)
+	case strings.HasPrefix(h.Name, nodesDir):
+		err = l.acceptVolumeEntry(h)
 	default:
-		err = l.admitFile(h)
+		err = l.acceptFile(h)
 	}
 	if err != nil {
 		return fmt.Errorf("the entry %.200q %w", h.Name, err)
@@ -70,7 +72,7 @@ func isPlainPath(name string) bool {
 	return len(name) <= maxNameLength && name != "." && fs.ValidPath(name) && !strings.ContainsFunc(name, unsafe)
 }
 
-func (l *layout) admitFile(h *tar.Header) error {
+func (l *layout) acceptFile(h *tar.Header) error {
 	switch {
 	case h.Typeflag != tar.TypeReg:
 		return errors.New("is not a regular file")
@@ -96,12 +98,12 @@ func (l *layout) admitFile(h *tar.Header) error {
 // isKnownFile reports whether a backup writes a file of that name. The stack's files are checked by the
 // package that unpacks them.
 func isKnownFile(name string) bool {
-	if inContainer, found := strings.CutPrefix(name, rabbitmqFolder); found {
+	if inContainer, found := strings.CutPrefix(name, rabbitmqDir); found {
 		file := "/" + inContainer
 		return file == topology.RabbitMQConfPath || file == topology.EnabledPluginsPath || isPluginFile(file)
 	}
 	return name == headerFile || name == definitionsFile || name == manifestFile ||
-		strings.HasPrefix(name, stackFolder)
+		strings.HasPrefix(name, stackDir)
 }
 
 // isPluginFile reports whether a path in a container belongs to a third-party plugin.
@@ -109,20 +111,23 @@ func isPluginFile(file string) bool {
 	return slices.Contains(topology.PluginFolders, path.Dir(file)) && topology.PluginName(file) != ""
 }
 
-func (l *layout) admitToVolume(h *tar.Header) error {
+func (l *layout) acceptVolumeEntry(h *tar.Header) error {
 	node, name, _ := cutNode(h.Name)
 	if node != l.node {
 		if len(l.nodes) == 0 || node != l.nodes[0] {
 			return errors.New("does not belong to the next node in the header")
 		}
-		l.node, l.nodes, l.directory = node, l.nodes[1:], ""
+		l.node = node
+		l.nodes = l.nodes[1:]
+		l.directory = ""
 	}
 	if !isNodeData(node, name) {
 		return errors.New("is outside the node's data")
 	}
-	// A directory comes directly before its contents. So nothing can be written through a symbolic link.
+	// A directory must come directly before its contents, so that nothing can be written through a symbolic
+	// link.
 	parent := path.Dir(name)
-	if !slices.Contains(dataOf(node), name) && !isWithin(l.directory, parent) {
+	if !slices.Contains(dataPaths(node), name) && !isWithin(l.directory, parent) {
 		return errors.New("does not follow the directory that contains it")
 	}
 	l.directory = parent
@@ -139,7 +144,7 @@ func (l *layout) admitToVolume(h *tar.Header) error {
 			return fmt.Errorf("links to %.200q, outside the node's data", h.Linkname)
 		}
 	case tar.TypeLink:
-		target, found := strings.CutPrefix(h.Linkname, nodesFolder+node+"/")
+		target, found := strings.CutPrefix(h.Linkname, nodesDir+node+"/")
 		if !found || !isPlainPath(target) || !isNodeData(node, target) {
 			return fmt.Errorf("links to %.200q, outside the node's data", h.Linkname)
 		}
@@ -151,10 +156,10 @@ func (l *layout) admitToVolume(h *tar.Header) error {
 
 // isNodeData reports whether a path in a volume belongs to the data of a node.
 func isNodeData(node, name string) bool {
-	return slices.ContainsFunc(dataOf(node), func(root string) bool { return isWithin(name, root) })
+	return slices.ContainsFunc(dataPaths(node), func(root string) bool { return isWithin(name, root) })
 }
 
-// isWithin reports whether a path is a directory itself or lies below it.
+// isWithin reports whether name is the directory itself or a path below it.
 func isWithin(name, directory string) bool { return strings.HasPrefix(name+"/", directory+"/") }
 
 // checkJSONSize returns an error if decoding a JSON file could take too much memory.

@@ -17,7 +17,7 @@ import (
 	"warren/topology"
 )
 
-// snapshot is what a backup knows about the cluster before it stops a node.
+// snapshot is the state of the cluster before a backup stops any node.
 type snapshot struct {
 	// node is the Erlang name of the node that was queried.
 	node           string
@@ -25,7 +25,7 @@ type snapshot struct {
 	state          plan.State
 	rawDefinitions json.RawMessage
 	routing        routing
-	// queues have the arguments and the effective policy of each queue.
+	// queues contains the arguments and the effective policy of each queue.
 	queues []rabbitmq.Queue
 }
 
@@ -53,7 +53,7 @@ func takeSnapshot(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 		return snapshot{}, err
 	}
 	if err := json.Unmarshal(s.rawDefinitions, &s.routing); err != nil {
-		return snapshot{}, fmt.Errorf("read the definitions: %w", err)
+		return snapshot{}, fmt.Errorf("reading the definitions: %w", err)
 	}
 	s.queues, err = c.RabbitMQ().Queues(ctx, s.node)
 	if err != nil {
@@ -67,31 +67,33 @@ func takeSnapshot(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 	return s, nil
 }
 
-// plan fills in the nodes to copy and the omissions, and asks the operator if the restarts affect a queue.
-func (d *draft) plan(s snapshot, p plan.BackupPlan, o Options) error {
+// applyPlan records which nodes to copy and what the backup omits. It asks the operator for confirmation if
+// the restarts affect a durable queue.
+func (d *draft) applyPlan(s snapshot, p plan.BackupPlan, o Options) error {
 	if len(p.Nodes) == 0 {
 		return errors.New("no node is serving: run `warren doctor`")
 	}
 	if len(p.Down) > 0 && !o.Partial {
 		return fmt.Errorf("these durable queues are not running, so their messages cannot be saved: %s. No node "+
 			"was restarted. `warren doctor` shows what is wrong. To save the other queues, add --partial",
-			names(p.Down, shown))
+			formatQueues(p.Down, maxListedQueues))
 	}
 	for _, name := range p.Nodes {
 		node, _ := s.state.Node(name)
 		d.Nodes = append(d.Nodes, name.Host())
-		d.Base, d.RabbitMQ = name.Host(), node.Version.Or("")
+		d.Base = name.Host() // The last node is the base.
+		d.RabbitMQ = node.Version.Or("")
 	}
 	d.Missing = p.Down
-	enabledPlugins := d.files[strings.TrimSuffix(rabbitmqFolder, "/")+topology.EnabledPluginsPath]
+	enabledPlugins := d.files[strings.TrimSuffix(rabbitmqDir, "/")+topology.EnabledPluginsPath]
 	d.Lacks = append(d.Lacks, s.omissions(p, mqttPlugin.Match(enabledPlugins))...)
-	fmt.Fprintf(o.Progress, "The backup restarts %s.\n", strings.Join(d.Nodes, ", then "))
-	effects, ask := s.restartEffects(p)
-	if ask {
+	o.Progress.Printf("The backup will restart %s.", strings.Join(d.Nodes, ", then "))
+	effects, mustConfirm := s.restartEffects(p)
+	if mustConfirm {
 		return o.Confirm(strings.Join(effects, "\n"))
 	}
 	for _, effect := range effects {
-		fmt.Fprintln(o.Progress, effect)
+		o.Progress.Printf("%s", effect)
 	}
 	return nil
 }
@@ -102,7 +104,8 @@ var mqttPlugin = regexp.MustCompile(`rabbitmq_(web_)?mqtt`)
 func (s snapshot) omissions(p plan.BackupPlan, mqtt bool) []string {
 	var omissions []string
 	if len(p.Down) > 0 {
-		omissions = append(omissions, "The messages of queues that were not running: "+names(p.Down, shown)+".")
+		omissions = append(omissions,
+			"The messages of queues that were not running: "+formatQueues(p.Down, maxListedQueues)+".")
 	}
 	var transient []plan.QueueID
 	hasClassic := false
@@ -113,7 +116,7 @@ func (s snapshot) omissions(p plan.BackupPlan, mqtt bool) []string {
 		hasClassic = hasClassic || q.Type == plan.Classic && q.Durable
 	}
 	if len(transient) > 0 {
-		omissions = append(omissions, "Queues that are not durable: "+names(transient, shown)+".")
+		omissions = append(omissions, "Queues that are not durable: "+formatQueues(transient, maxListedQueues)+".")
 	}
 	if hasClassic {
 		omissions = append(omissions, "Transient messages in classic queues, which do not survive a restart.")
@@ -141,14 +144,14 @@ func (s snapshot) omissions(p plan.BackupPlan, mqtt bool) []string {
 	}
 	if len(delayed) > 0 {
 		omissions = append(omissions,
-			"The messages waiting in delayed-message exchanges "+where+": "+names(delayed, shown)+".")
+			"The messages waiting in delayed-message exchanges "+where+": "+formatQueues(delayed, maxListedQueues)+".")
 	}
 	return omissions
 }
 
-// restartEffects describes what stopping the nodes of a plan does to the running cluster. ask reports that
-// the operator has to agree, because a durable queue is affected.
-func (s snapshot) restartEffects(p plan.BackupPlan) (effects []string, ask bool) {
+// restartEffects describes how stopping the plan's nodes affects the running cluster. mustConfirm reports
+// whether the operator has to agree, because a durable queue is affected.
+func (s snapshot) restartEffects(p plan.BackupPlan) (effects []string, mustConfirm bool) {
 	var durable, transient, autoDelete, deadLetterTargets []plan.QueueID
 	targets := s.atMostOnceTargets()
 	for _, q := range s.state.Queues {
@@ -170,7 +173,7 @@ func (s snapshot) restartEffects(p plan.BackupPlan) (effects []string, ask bool)
 	}
 	add := func(text string, queues []plan.QueueID) {
 		if len(queues) > 0 {
-			effects = append(effects, text+": "+names(queues, shown)+".")
+			effects = append(effects, text+": "+formatQueues(queues, maxListedQueues)+".")
 		}
 	}
 	add("These queues are unavailable while their node is copied", p.Interrupted)
@@ -183,8 +186,9 @@ func (s snapshot) restartEffects(p plan.BackupPlan) (effects []string, ask bool)
 	return effects, len(p.Interrupted) > 0 || len(deadLetterTargets) > 0
 }
 
-// atMostOnceTargets returns the queues that can receive dead-lettered messages which RabbitMQ does not send
-// again if the queue is unavailable. Where the route depends on the message, it includes every candidate.
+// atMostOnceTargets returns the queues that can receive dead-lettered messages with at-most-once delivery.
+// RabbitMQ does not retry such a message if the queue is unavailable. Where the route depends on the
+// message, the result includes every candidate queue.
 func (s snapshot) atMostOnceTargets() map[plan.QueueID]bool {
 	targets := map[plan.QueueID]bool{}
 	visited := map[route]bool{}
@@ -210,11 +214,11 @@ func (s snapshot) atMostOnceTargets() map[plan.QueueID]bool {
 // route is an exchange with the routing key of the messages that are sent to it.
 type route struct {
 	vhost, exchange, key string
-	// anyKey reports that each message brings its own routing key.
+	// anyKey reports whether each message keeps its own routing key, so that key does not apply.
 	anyKey bool
 }
 
-// follow adds the queues that a route can lead to.
+// follow adds every queue that the route can reach to queues.
 func (s snapshot) follow(r route, visited map[route]bool, queues map[plan.QueueID]bool) {
 	if visited[r] {
 		return
@@ -246,7 +250,8 @@ func (s snapshot) follow(r route, visited map[route]bool, queues map[plan.QueueI
 		}
 	}
 	for _, b := range s.routing.Bindings {
-		if b.VHost != r.vhost || b.Source != r.exchange || direct && !r.anyKey && b.RoutingKey != r.key {
+		keyMatches := !direct || r.anyKey || b.RoutingKey == r.key
+		if b.VHost != r.vhost || b.Source != r.exchange || !keyMatches {
 			continue
 		}
 		if b.DestinationType == "exchange" {

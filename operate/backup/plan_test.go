@@ -2,7 +2,6 @@ package backup
 
 import (
 	"encoding/json"
-	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -23,17 +22,17 @@ func twoNodes() (snapshot, plan.BackupPlan) {
 		plan.BackupPlan{Nodes: []plan.NodeName{"rabbit@a"}}
 }
 
-func TestABackupWithoutADurableQueueMustBeAskedFor(t *testing.T) {
+func TestPartialBackupMustBeRequested(t *testing.T) {
 	s, p := twoNodes()
 	p.Down = []plan.QueueID{queueID("orders")}
 	var d draft
-	assert.ErrorContains(t, d.plan(s, p, Options{Progress: io.Discard}), `cannot be saved: "orders" in /`)
-	require.NoError(t, d.plan(s, p, Options{Progress: io.Discard, Partial: true}))
+	assert.ErrorContains(t, d.applyPlan(s, p, Options{}), `cannot be saved: "orders" in /`)
+	require.NoError(t, d.applyPlan(s, p, Options{Partial: true}))
 	assert.ErrorContains(t, d.CheckComplete(), `"orders" in /`)
 	assert.NoError(t, Manifest{}.CheckComplete())
 }
 
-func TestMessagesThatOnlyOtherNodesHaveAreNamed(t *testing.T) {
+func TestOmissionsListMessagesStoredOnlyOnOtherNodes(t *testing.T) {
 	s, p := twoNodes()
 	assert.Empty(t, s.omissions(p, false))
 	require.NoError(t, json.Unmarshal(
@@ -45,7 +44,7 @@ func TestMessagesThatOnlyOtherNodesHaveAreNamed(t *testing.T) {
 	assert.Empty(t, s.omissions(p, true))
 }
 
-func TestTheQuestionNamesQueuesThatLoseDeadLetters(t *testing.T) {
+func TestConfirmationListsQueuesThatLoseDeadLetteredMessages(t *testing.T) {
 	s, p := twoNodes()
 	require.NoError(t, json.Unmarshal([]byte(`{
 		"exchanges": [{"vhost": "/", "name": "dlx", "type": "direct", "arguments": {"alternate-exchange": "ae"}}],
@@ -73,8 +72,8 @@ func TestTheQuestionNamesQueuesThatLoseDeadLetters(t *testing.T) {
 			Group: plan.Group{Replicas: []plan.Replica{{Node: node}}},
 		})
 	}
-	effects, ask := s.restartEffects(p)
-	assert.True(t, ask)
+	effects, mustConfirm := s.restartEffects(p)
+	assert.True(t, mustConfirm)
 	require.Len(t, effects, 3)
 	assert.Regexp(t, `transient messages: "safe" in /\.$`, effects[0])
 	assert.Regexp(t, `not durable.*: "work" in /\.$`, effects[1])
@@ -82,7 +81,8 @@ func TestTheQuestionNamesQueuesThatLoseDeadLetters(t *testing.T) {
 }
 
 func TestARecoveryRecordsTheQueuesThatItCannotSave(t *testing.T) {
-	saved, lost := Queue{QueueID: queueID("saved")}, Queue{QueueID: queueID("lost")}
+	saved := Queue{QueueID: queueID("saved")}
+	lost := Queue{QueueID: queueID("lost")}
 	known := survey{Queues: []replica{{Queue: saved}, {Queue: lost}}}
 	assert.Equal(t, []plan.QueueID{lost.QueueID}, missingQueues(known, []Queue{saved}))
 }

@@ -22,7 +22,7 @@ import (
 
 var (
 	// ErrDamaged means that an archive has changed since it was written.
-	ErrDamaged = errors.New("the archive is cut short or damaged")
+	ErrDamaged = errors.New("the archive is truncated or damaged")
 	// ErrRefused means that an archive contains something that `warren backup` does not write.
 	ErrRefused = errors.New("the archive is refused")
 )
@@ -33,18 +33,19 @@ const blockSize = 4096
 // Archive is an archive that has been read to its end and found intact.
 type Archive struct {
 	Manifest
-	// Signed reports that the header, the definitions and the stack's files were written by a stack that has
-	// been given the private key at least once. Knowing the public key is not enough to produce a signature.
+	// Signed reports whether the header, the definitions and the stack's files were written by a stack that
+	// has been given the private key at least once. Knowing the public key is not enough to produce a
+	// signature.
 	Signed bool
 
-	// files are the entries before the volumes.
+	// files contains the entries that precede the volumes.
 	files map[string][]byte
-	// volumeSizes is the disk space that the volume of each node takes when it is unpacked.
+	// volumeSizes is the disk space in bytes that each node's volume needs when it is unpacked.
 	volumeSizes map[string]int64
 	// reopen starts another pass over the archive, and reader is the pass that copyVolume is using.
 	reopen func() (*reader, error)
 	reader *reader
-	// spool is the copy of an archive that came from a pipe.
+	// spool is the temporary copy of an archive that was read from a pipe.
 	spool *os.File
 }
 
@@ -53,13 +54,15 @@ type Archive struct {
 // it stays encrypted. The archive can be used until ctx ends.
 func Open(ctx context.Context, from io.Reader, identities ...age.Identity) (*Archive, error) {
 	a := &Archive{files: map[string][]byte{}, volumeSizes: map[string]int64{}}
-	source, start, seekable := position(from)
+	source, start, seekable := seekableSource(from)
 	if !seekable {
 		spool, err := newSpool()
 		if err != nil {
-			return nil, fmt.Errorf("create a temporary copy of the archive: %w. Set TMPDIR to a directory", err)
+			return nil, fmt.Errorf("creating a temporary copy of the archive: %w. Set TMPDIR to a directory", err)
 		}
-		a.spool, source, from = spool, spool, io.TeeReader(from, spool)
+		a.spool = spool
+		source = spool
+		from = io.TeeReader(from, spool)
 	}
 	a.reopen = func() (*reader, error) {
 		return newReader(ctx, io.NewSectionReader(source, start, math.MaxInt64-start), identities)
@@ -70,8 +73,9 @@ func Open(ctx context.Context, from io.Reader, identities ...age.Identity) (*Arc
 	return a, nil
 }
 
-// position returns the current offset of input that can be read again.
-func position(from io.Reader) (source io.ReaderAt, offset int64, seekable bool) {
+// seekableSource returns the input as an io.ReaderAt, and its current offset, if it can be read more than
+// once.
+func seekableSource(from io.Reader) (source io.ReaderAt, offset int64, seekable bool) {
 	file, ok := from.(interface {
 		io.ReaderAt
 		io.Seeker
@@ -86,8 +90,8 @@ func position(from io.Reader) (source io.ReaderAt, offset int64, seekable bool) 
 	return file, offset, true
 }
 
-// newSpool creates a private file without a name, which disappears even if the process is killed. It avoids
-// /tmp, which is often in memory.
+// newSpool creates a private, unlinked file, which disappears even if the process is killed. It avoids
+// /tmp, which is often backed by memory.
 func newSpool() (*os.File, error) {
 	file, err := os.CreateTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "warren-archive-")
 	if err != nil {
@@ -107,7 +111,8 @@ func (a *Archive) Close() error {
 	return a.spool.Close()
 }
 
-// verify is the first pass. It keeps the small files and the manifest, and measures the volumes.
+// verify makes the first pass over the archive. It loads the manifest and the files outside the volumes,
+// and measures the volumes.
 func (a *Archive) verify(ctx context.Context, from io.Reader, identities []age.Identity) error {
 	r, err := newReader(ctx, from, identities)
 	if err != nil {
@@ -139,12 +144,12 @@ func (a *Archive) verify(ctx context.Context, from io.Reader, identities []age.I
 func (a *Archive) Definitions() []byte { return a.files[definitionsFile] }
 
 // StackFiles returns the files that [Options.Stack] provided.
-func (a *Archive) StackFiles() map[string][]byte { return below(stackFolder, a.files) }
+func (a *Archive) StackFiles() map[string][]byte { return filesUnder(stackDir, a.files) }
 
 // Plugins returns the file names of the third-party plugins that the archive's nodes boot with.
 func (a *Archive) Plugins() []string {
 	var plugins []string
-	for name := range below(rabbitmqFolder, a.files) {
+	for name := range filesUnder(rabbitmqDir, a.files) {
 		if isPluginFile("/" + name) {
 			plugins = append(plugins, path.Base(name))
 		}
@@ -153,34 +158,40 @@ func (a *Archive) Plugins() []string {
 	return slices.Compact(plugins)
 }
 
-// below returns the files in a directory, by their paths within it.
-func below(directory string, files map[string][]byte) map[string][]byte {
-	found := map[string][]byte{}
+// filesUnder returns the files in a directory, keyed by their paths relative to it.
+func filesUnder(directory string, files map[string][]byte) map[string][]byte {
+	result := map[string][]byte{}
 	for name, content := range files {
 		if inside, ok := strings.CutPrefix(name, directory); ok {
-			found[inside] = content
+			result[inside] = content
 		}
 	}
-	return found
+	return result
 }
 
-// copyVolume writes the volume of a node as a tar file. It is fastest in the order of Nodes.
+// copyVolume writes the volume of a node as a tar file. Copying the volumes in the order of a.Nodes needs
+// only one pass over the archive.
 func (a *Archive) copyVolume(node string, to io.Writer) error {
-	if a.reader == nil || a.reader.layout.node != node && !slices.Contains(a.reader.layout.nodes, node) {
+	canContinue := a.reader != nil &&
+		(a.reader.layout.node == node || slices.Contains(a.reader.layout.nodes, node))
+	if !canContinue {
 		r, err := a.reopen()
 		if err != nil {
 			return err
 		}
 		a.reader = r
 	}
-	r, directory := a.reader, nodesFolder+node+"/"
-	a.reader = nil // After an error, the next call starts again.
+	r := a.reader
+	a.reader = nil // After an error, the next call starts a new pass.
+
+	directory := nodesDir + node + "/"
 	for r.entry.Name != manifestFile && !strings.HasPrefix(r.entry.Name, directory) {
 		if err := r.next(); err != nil {
 			return err
 		}
 	}
-	out, buffer := tar.NewWriter(to), make([]byte, bufferSize)
+	out := tar.NewWriter(to)
+	buffer := make([]byte, bufferSize)
 	for strings.HasPrefix(r.entry.Name, directory) {
 		// A new header drops whatever else tar can carry, such as extended attributes with capabilities.
 		h := &tar.Header{
@@ -203,8 +214,9 @@ func (a *Archive) copyVolume(node string, to io.Writer) error {
 			return err
 		}
 	}
-	sum, found := r.sums[nodesFolder+node]
-	if !found || sum != a.Checksums[nodesFolder+node] {
+
+	sum, found := r.sums[nodesDir+node]
+	if !found || sum != a.Checksums[nodesDir+node] {
 		return fmt.Errorf("%w: the volume of %s has changed since it was verified", ErrDamaged, node)
 	}
 	if r.entry.Name != manifestFile {
@@ -213,10 +225,10 @@ func (a *Archive) copyVolume(node string, to io.Writer) error {
 	return out.Close()
 }
 
-// reader is one pass over an archive. It returns only entries that the layout admits.
+// reader makes one pass over an archive. It returns only entries that the layout accepts.
 type reader struct {
 	ctx   context.Context
-	input *input
+	input *errorRecorder
 	plain io.Reader
 	tar   *tar.Reader
 	// entry is the entry whose content Read returns.
@@ -227,13 +239,14 @@ type reader struct {
 	checksums
 }
 
-// input remembers an error of the file or pipe, so that it is not mistaken for damage to the archive.
-type input struct {
+// errorRecorder records a read error of the file or pipe, so that it is not mistaken for damage to the
+// archive.
+type errorRecorder struct {
 	io.LimitedReader
 	err error
 }
 
-func (in *input) Read(p []byte) (int, error) {
+func (in *errorRecorder) Read(p []byte) (int, error) {
 	n, err := in.LimitedReader.Read(p)
 	if ignoreEOF(err) != nil {
 		in.err = err
@@ -244,15 +257,15 @@ func (in *input) Read(p []byte) (int, error) {
 // newReader reads the header of an archive, and moves on to the entry after it.
 func newReader(ctx context.Context, from io.Reader, identities []age.Identity) (*reader, error) {
 	r := &reader{
-		ctx: ctx, input: &input{LimitedReader: io.LimitedReader{R: from, N: maxAgeHeader}},
+		ctx: ctx, input: &errorRecorder{LimitedReader: io.LimitedReader{R: from, N: maxAgeHeader}},
 		checksums: checksums{sums: map[string]uint32{}},
 	}
 	decrypted, err := age.Decrypt(r.input, identities...)
 	if _, otherKey := errors.AsType[*age.NoIdentityMatchError](err); otherKey {
-		return nil, errors.New("the archive was made for another key, or its first lines are damaged")
+		return nil, errors.New("the archive was encrypted to another key, or its first lines are damaged")
 	}
 	if err != nil {
-		return nil, r.explain(err)
+		return nil, r.wrapError(err)
 	}
 	r.input.N = math.MaxInt64
 	// Without concurrency, the decoder starts no goroutines and need not be closed.
@@ -270,7 +283,7 @@ func newReader(ctx context.Context, from io.Reader, identities []age.Identity) (
 		return nil, err
 	}
 	err = json.Unmarshal(r.headerText, &r.header)
-	if err != nil || r.header.Format != format {
+	if err != nil || r.header.Format != formatVersion {
 		return nil, fmt.Errorf("this version of Warren cannot read the archive, which was written by version %.40q",
 			r.header.Warren)
 	}
@@ -284,8 +297,8 @@ func newReader(ctx context.Context, from io.Reader, identities []age.Identity) (
 	return r, nil
 }
 
-// explain returns the error to report when decrypting, decompressing or parsing has failed.
-func (r *reader) explain(err error) error {
+// wrapError returns the error to report when decrypting, decompressing or parsing has failed.
+func (r *reader) wrapError(err error) error {
 	if r.input.err != nil {
 		return r.input.err
 	}
@@ -299,16 +312,16 @@ func (r *reader) next() error {
 	}
 	entry, err := r.tar.Next()
 	if err != nil {
-		return r.explain(err)
+		return r.wrapError(err)
 	}
 	if entry.Typeflag != tar.TypeReg {
 		entry.Size = 0 // tar ignores the size of other entries.
 	}
-	if err := r.layout.admit(entry); err != nil {
+	if err := r.layout.accept(entry); err != nil {
 		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
 	r.entry = entry
-	r.begin(entry)
+	r.beginEntry(entry)
 	return nil
 }
 
@@ -322,7 +335,7 @@ func (r *reader) Read(p []byte) (int, error) {
 		_, _ = r.Write(p[:n]) // This updates the checksums, and never fails.
 	}
 	if ignoreEOF(err) != nil {
-		return n, r.explain(err)
+		return n, r.wrapError(err)
 	}
 	return n, err
 }
@@ -339,7 +352,8 @@ func (r *reader) readFile() ([]byte, error) {
 	return content, nil
 }
 
-// readManifest reads the last entry, and compares it with what came before.
+// readManifest reads the last entry, and checks it against the header and the checksums of the earlier
+// entries.
 func (r *reader) readManifest() (Manifest, error) {
 	size := r.bytes
 	text, err := r.readFile()
@@ -349,16 +363,16 @@ func (r *reader) readManifest() (Manifest, error) {
 	delete(r.sums, manifestFile)
 	// Only the end of the tar file may follow. Reading it makes age check that nothing was cut off.
 	const maxPadding = 32 << 10
-	rest, err := io.ReadAll(io.LimitReader(r.plain, maxPadding))
+	trailer, err := io.ReadAll(io.LimitReader(r.plain, maxPadding))
 	if err != nil {
-		return Manifest{}, r.explain(err)
+		return Manifest{}, r.wrapError(err)
 	}
-	if len(rest) == maxPadding || slices.ContainsFunc(rest, func(b byte) bool { return b != 0 }) {
-		return Manifest{}, fmt.Errorf("%w: there are data after the manifest", ErrRefused)
+	if len(trailer) == maxPadding || slices.ContainsFunc(trailer, func(b byte) bool { return b != 0 }) {
+		return Manifest{}, fmt.Errorf("%w: there is data after the manifest", ErrRefused)
 	}
 	var m Manifest
 	if err := json.Unmarshal(text, &m); err != nil {
-		return Manifest{}, r.explain(err)
+		return Manifest{}, r.wrapError(err)
 	}
 	if !maps.Equal(m.Checksums, r.sums) || m.Bytes != size || !reflect.DeepEqual(m.Header, r.header) {
 		return Manifest{}, fmt.Errorf("%w: its checksums or its header differ from its manifest", ErrDamaged)

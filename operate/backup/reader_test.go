@@ -27,7 +27,7 @@ const dataDirectory = "mnesia/rabbit@rabbit1"
 
 func validHeader() Header {
 	return Header{
-		Format: format, ID: "ID", Stack: "prod", Began: time.Now().UTC(), RabbitMQ: "4.3.6",
+		Format: formatVersion, ID: "ID", Stack: "prod", Began: time.Now().UTC(), RabbitMQ: "4.3.6",
 		Image: topology.DefaultImage, ImageID: "sha256:" + strings.Repeat("0", 64), Nodes: []string{"rabbit1"},
 	}
 }
@@ -38,7 +38,8 @@ func newIdentity(t testing.TB) *age.X25519Identity {
 	return identity
 }
 
-// writeArchive uses the real writer. Each volume contains a file and a symbolic link to it.
+// writeArchive creates an archive with the real writer. Each volume contains a file and a symbolic link to
+// it.
 func writeArchive(t *testing.T, key Key, content []byte, nodes ...string) []byte {
 	var archive bytes.Buffer
 	m := Manifest{Header: validHeader(), Base: nodes[0]}
@@ -46,7 +47,8 @@ func writeArchive(t *testing.T, key Key, content []byte, nodes ...string) []byte
 	w, err := newWriter(t.Context(), &archive, key, m.Header, map[string][]byte{"stack/a": {'a'}})
 	require.NoError(t, err)
 	for _, node := range nodes {
-		volume, data := t.TempDir(), "mnesia/"+topology.NodeName(node)
+		volume := t.TempDir()
+		data := "mnesia/" + topology.NodeName(node)
 		require.NoError(t, os.MkdirAll(filepath.Join(volume, data), 0o700))
 		require.NoError(t, os.WriteFile(filepath.Join(volume, data, "1.segment"), content, 0o600))
 		require.NoError(t, os.Symlink("1.segment", filepath.Join(volume, data, "2")))
@@ -58,27 +60,30 @@ func writeArchive(t *testing.T, key Key, content []byte, nodes ...string) []byte
 	return archive.Bytes()
 }
 
-// forgery is an archive as an attacker writes it, with correct checksums and without the writer's checks.
+// forgery is an archive as an attacker would write it, with correct checksums but without the writer's
+// checks.
 type forgery struct {
 	Manifest
-	// files come before the volume, volume inside it, and trailing after the manifest.
+	// These are the entries before the volume, inside the volume, and after the manifest.
 	files, volume, trailing []tar.Header
-	// contents are those of the entries by name. Other entries contain as many zeros as their size says.
+	// contents maps entry names to their content. Any other entry is filled with zeros up to its size.
 	contents map[string]string
 }
 
 func (f forgery) tar(t testing.TB) []byte {
 	var plain bytes.Buffer
-	out, sums := tar.NewWriter(&plain), checksums{sums: map[string]uint32{}}
+	out := tar.NewWriter(&plain)
+	sums := checksums{sums: map[string]uint32{}}
 	contents := map[string]string{}
 	maps.Copy(contents, f.contents)
 	add := func(entries ...tar.Header) {
 		for _, h := range entries {
 			content := make([]byte, h.Size)
 			if text, found := contents[h.Name]; found {
-				content, h.Size = []byte(text), int64(len(text))
+				content = []byte(text)
+				h.Size = int64(len(text))
 			}
-			sums.begin(&h)
+			sums.beginEntry(&h)
 			require.NoError(t, out.WriteHeader(&h))
 			_, err := io.MultiWriter(out, &sums).Write(content)
 			require.NoError(t, err)
@@ -94,7 +99,8 @@ func (f forgery) tar(t testing.TB) []byte {
 	add(f.files...)
 	add(tar.Header{Typeflag: tar.TypeDir, Name: "nodes/rabbit1/" + dataDirectory})
 	add(f.volume...)
-	f.Bytes, f.Checksums = sums.bytes, maps.Clone(sums.sums)
+	f.Bytes = sums.bytes
+	f.Checksums = maps.Clone(sums.sums)
 	addJSON(manifestFile, f.Manifest)
 	add(f.trailing...)
 	require.NoError(t, out.Close())
@@ -131,8 +137,9 @@ func volumeEntries(t *testing.T, a *Archive, node string) []string {
 	return entries
 }
 
-func TestAnArchiveGivesBackItsFilesAndLinks(t *testing.T) {
-	identity, temporary := newIdentity(t), t.TempDir()
+func TestArchiveRoundTrip(t *testing.T) {
+	identity := newIdentity(t)
+	temporary := t.TempDir()
 	archive := writeArchive(t, KeyOf(identity), []byte("messages"), "a", "b", "c")
 	t.Setenv("TMPDIR", temporary)
 	inputs := map[string]io.Reader{"file": bytes.NewReader(archive), "pipe": bytes.NewBuffer(archive)}
@@ -145,41 +152,45 @@ func TestAnArchiveGivesBackItsFilesAndLinks(t *testing.T) {
 			assert.Equal(t, []string{data + ": ", data + "/1.segment: messages", data + "/2: 1.segment"},
 				volumeEntries(t, a, node))
 		}
-		left, err := os.ReadDir(temporary)
+		leftovers, err := os.ReadDir(temporary)
 		require.NoError(t, err)
-		assert.Empty(t, left, "the copy of a pipe has no name")
+		assert.Empty(t, leftovers, "the temporary copy of piped input must be unlinked")
 		assert.NoError(t, a.Close())
 	}
 }
 
-func TestNoDamageGoesUnnoticed(t *testing.T) {
-	identity, content := newIdentity(t), make([]byte, 200<<10)
+func TestDamageIsDetected(t *testing.T) {
+	identity := newIdentity(t)
+	content := make([]byte, 200<<10)
 	_, _ = rand.Read(content)
 	read := func(archive []byte, identity age.Identity) error {
 		_, err := Open(t.Context(), bytes.NewReader(archive), identity)
 		return err
 	}
-	whole := writeArchive(t, KeyOf(identity), content, "rabbit1")
-	require.NoError(t, read(whole, identity))
-	for at := len(whole) - 1; at >= 0; at -= 1 + at/20 {
-		flipped := slices.Clone(whole)
-		flipped[at] ^= 4
-		assert.ErrorContains(t, read(flipped, identity), "damaged", "a bit at %d", at)
-		assert.ErrorIs(t, read(whole[:at], identity), ErrDamaged, "cut at %d", at)
-		assert.True(t, IsArchive(flipped[:4096]) && IsArchive(whole[:min(at, 4096)]), "at %d", at)
+	intact := writeArchive(t, KeyOf(identity), content, "rabbit1")
+	require.NoError(t, read(intact, identity))
+	for offset := len(intact) - 1; offset >= 0; offset -= 1 + offset/20 {
+		flipped := slices.Clone(intact)
+		flipped[offset] ^= 4
+		assert.ErrorContains(t, read(flipped, identity), "damaged", "bit flipped at offset %d", offset)
+		assert.ErrorIs(t, read(intact[:offset], identity), ErrDamaged, "truncated at offset %d", offset)
+		assert.True(t, IsArchive(flipped[:4096]), "bit flipped at offset %d", offset)
+		assert.True(t, IsArchive(intact[:min(offset, 4096)]), "truncated at offset %d", offset)
 	}
-	assert.ErrorContains(t, read(whole, newIdentity(t)), "another key")
+	assert.ErrorContains(t, read(intact, newIdentity(t)), "another key")
 	assert.False(t, IsArchive([]byte("queues:\n  - name: größe\n")))
 
 	f := newForgery()
-	f.files, f.contents = []tar.Header{{Name: "stack/a"}}, map[string]string{"stack/a": "before"}
+	f.files = []tar.Header{{Name: "stack/a"}}
+	f.contents = map[string]string{"stack/a": "before"}
 	changed := bytes.Replace(f.tar(t), []byte("before"), []byte("after!"), 1)
 	_, err := Open(t.Context(), encrypt(t, identity.Recipient(), newCompressor(t)(changed)), identity)
 	assert.ErrorContains(t, err, "checksums")
 }
 
-func TestAnArchiveThatChangesAfterItWasVerifiedIsNoticed(t *testing.T) {
-	identity, name := newIdentity(t), filepath.Join(t.TempDir(), "archive")
+func TestChangeAfterVerificationIsDetected(t *testing.T) {
+	identity := newIdentity(t)
+	name := filepath.Join(t.TempDir(), "archive")
 	require.NoError(t, os.WriteFile(name, writeArchive(t, KeyOf(identity), []byte("one"), "a"), 0o600))
 	file, err := os.Open(name)
 	require.NoError(t, err)
@@ -190,7 +201,7 @@ func TestAnArchiveThatChangesAfterItWasVerifiedIsNoticed(t *testing.T) {
 	assert.ErrorContains(t, a.copyVolume("a", io.Discard), "has changed since it was verified")
 }
 
-// forgeries returns archives that must be refused, by a part of the error.
+// forgeries returns archives that must be refused, keyed by a substring of the expected error.
 func forgeries() map[string]forgery {
 	const data = "nodes/rabbit1/" + dataDirectory
 	all := map[string]forgery{}
@@ -240,7 +251,8 @@ func forgeries() map[string]forgery {
 }
 
 func TestForgedArchivesAreRefused(t *testing.T) {
-	identity, compress := newIdentity(t), newCompressor(t)
+	identity := newIdentity(t)
+	compress := newCompressor(t)
 	open := func(compressed []byte) error {
 		_, err := Open(t.Context(), encrypt(t, identity.Recipient(), compressed), identity)
 		return err
@@ -252,17 +264,21 @@ func TestForgedArchivesAreRefused(t *testing.T) {
 		assert.ErrorContains(t, err, want)
 	}
 
-	large, many, dense := newForgery(), newForgery(), newForgery()
+	large := newForgery()
 	large.files = []tar.Header{{Name: "stack/a", Size: maxFileBytes}}
 	assert.ErrorContains(t, open(compress(large.tar(t))), "exceeds the limit of 96MiB")
+
+	many := newForgery()
 	for i := range maxFiles {
 		many.files = append(many.files, tar.Header{Name: fmt.Sprint("stack/", i)})
 	}
 	assert.ErrorContains(t, open(compress(many.tar(t))), "exceeds the limit of 1000 files")
+
+	dense := newForgery()
 	dense.files = []tar.Header{{Name: "stack/state.json"}}
 	dense.contents = map[string]string{"stack/state.json": strings.Repeat("{},", maxJSONValues)}
 	assert.ErrorContains(t, open(compress(dense.tar(t))), "too many values")
-	// This is a zstd frame that asks for a window of 256 MiB.
+	// This is a zstd frame that requests a window of 256 MiB.
 	assert.ErrorContains(t, open([]byte{0x28, 0xb5, 0x2f, 0xfd, 0, 18 << 3, 1, 0, 0}), "exceed")
 
 	endless := io.MultiReader(strings.NewReader("age-encryption.org/v1\n-> "), zeros{})
@@ -278,7 +294,8 @@ func (zeros) Read(p []byte) (int, error) {
 }
 
 func TestUnpackingDropsAttributes(t *testing.T) {
-	identity, f := newIdentity(t), newForgery()
+	identity := newIdentity(t)
+	f := newForgery()
 	f.volume = []tar.Header{{
 		Name: "nodes/rabbit1/" + dataDirectory + "/a", Typeflag: tar.TypeDir, Mode: 0o2755,
 		PAXRecords: map[string]string{"SCHILY.xattr.security.capability": "all"},
@@ -292,9 +309,10 @@ func TestUnpackingDropsAttributes(t *testing.T) {
 }
 
 // FuzzOpen mutates the tar file inside an archive, because age rejects every change to the encrypted form.
-// It repairs the checksums, so that mutations reach the code behind them.
+// It repairs the checksums, so that the mutations reach the code that runs after the checksum tests.
 func FuzzOpen(f *testing.F) {
-	identity, compress := newIdentity(f), newCompressor(f)
+	identity := newIdentity(f)
+	compress := newCompressor(f)
 	const data = "nodes/rabbit1/" + dataDirectory
 	valid := newForgery()
 	valid.files = []tar.Header{{Name: "rabbitmq/etc/rabbitmq/rabbitmq.conf"}, {Name: "stack/project/app.yaml"}}
@@ -307,8 +325,9 @@ func FuzzOpen(f *testing.F) {
 		f.Add(forged.tar(f))
 	}
 	f.Fuzz(func(t *testing.T, plain []byte) {
-		_, _ = Open(t.Context(), encrypt(t, identity.Recipient(), plain), identity) // as if it were compressed
-		a, err := Open(t.Context(), encrypt(t, identity.Recipient(), compress(repair(plain))), identity)
+		// First feed the input to the decompressor, and then to the tar reader.
+		_, _ = Open(t.Context(), encrypt(t, identity.Recipient(), plain), identity)
+		a, err := Open(t.Context(), encrypt(t, identity.Recipient(), compress(repairChecksums(plain))), identity)
 		if err != nil {
 			return
 		}
@@ -331,8 +350,9 @@ func FuzzOpen(f *testing.F) {
 	})
 }
 
-// repair corrects the checksums of the tar headers, and replaces those in the manifest if it can.
-func repair(plain []byte) []byte {
+// repairChecksums corrects the checksums of the tar headers and, if the manifest can be parsed, those in
+// the manifest.
+func repairChecksums(plain []byte) []byte {
 	plain = slices.Clone(plain)
 	for block := range slices.Chunk(plain, 512) {
 		if len(block) == 512 && string(block[257:262]) == "ustar" {
@@ -345,7 +365,8 @@ func repair(plain []byte) []byte {
 		}
 	}
 	var repaired bytes.Buffer
-	in, out := tar.NewReader(bytes.NewReader(plain)), tar.NewWriter(&repaired)
+	in := tar.NewReader(bytes.NewReader(plain))
+	out := tar.NewWriter(&repaired)
 	sums := checksums{sums: map[string]uint32{}}
 	for {
 		h, err := in.Next()
@@ -356,11 +377,12 @@ func repair(plain []byte) []byte {
 		var m Manifest
 		isManifest := h.Name == manifestFile && json.Unmarshal(content, &m) == nil
 		if isManifest {
-			m.Bytes, m.Checksums = sums.bytes, sums.sums
+			m.Bytes = sums.bytes
+			m.Checksums = sums.sums
 			content, _ = json.Marshal(m)
 			h.Size = int64(len(content))
 		}
-		sums.begin(h)
+		sums.beginEntry(h)
 		if err := out.WriteHeader(h); err != nil {
 			return plain
 		}
@@ -372,8 +394,9 @@ func repair(plain []byte) []byte {
 	}
 }
 
-func TestOnlyThePrivateKeyGivesASignature(t *testing.T) {
-	identity, other := newIdentity(t), newIdentity(t)
+func TestSigningNeedsThePrivateKey(t *testing.T) {
+	identity := newIdentity(t)
+	other := newIdentity(t)
 	public := identity.Recipient().String()
 	for secret, signed := range map[string]bool{
 		KeyOf(identity)[public]: true, "": false, KeyOf(other)[other.Recipient().String()]: false,
@@ -395,7 +418,7 @@ func TestTheKeyOfAnArchiveIsRecognizedWithoutThePrivateKey(t *testing.T) {
 	assert.False(t, key.IsForOtherKey(strings.NewReader("")))
 }
 
-func TestTheStackRemembersItsKey(t *testing.T) {
+func TestKeyIsReadFromTheDefinitions(t *testing.T) {
 	key := KeyOf(newIdentity(t)).With(Key{newIdentity(t).Recipient().String(): ""})
 	o := Options{Key: func(current Key) (Key, error) { return current, nil }}
 	found, err := o.chooseKey(fmt.Appendf(nil,
@@ -425,7 +448,7 @@ func TestAnArchiveMustFitOnTheDisk(t *testing.T) {
 	a, err := Open(t.Context(), bytes.NewReader(archive), identity)
 	require.NoError(t, err)
 	const free = bootSpace + 11<<20
-	assert.NoError(t, a.checkRoom(free, []string{"a"}, 0))
-	assert.ErrorContains(t, a.checkRoom(free+bootSpace, a.Nodes, 0), "unpacking the archive takes 289MB")
-	assert.ErrorContains(t, a.checkRoom(free, []string{"a"}, 2e6), "2MB must stay free")
+	assert.NoError(t, a.checkCapacity(free, []string{"a"}, 0))
+	assert.ErrorContains(t, a.checkCapacity(free+bootSpace, a.Nodes, 0), "unpacking the archive takes 289MB")
+	assert.ErrorContains(t, a.checkCapacity(free, []string{"a"}, 2e6), "2MB must stay free")
 }

@@ -51,11 +51,11 @@ func (o RecoverOptions) restoreCommand() string {
 	return fmt.Sprintf("warren restore %s --key %s", o.ArchivePath, o.KeyFile.Path())
 }
 
-// Recover rebuilds a cluster that has permanently lost half of its nodes or more. It saves the surviving nodes in
-// an archive, asks for confirmation, and restores the stack from that archive. If it fails before the restore has
-// changed anything, it restarts the nodes that it stopped.
+// Recover rebuilds a cluster that has permanently lost half of its nodes or more. It saves the surviving
+// nodes in an archive, asks for confirmation, and restores the stack from that archive. If it fails before
+// the restore has changed anything, it restarts the nodes that it stopped.
 func Recover(ctx context.Context, c *cluster.Cluster, target Target, o RecoverOptions) error {
-	nodes, err := FindSurvivors(ctx, c)
+	nodes, err := findSurvivors(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -69,14 +69,14 @@ func Recover(ctx context.Context, c *cluster.Cluster, target Target, o RecoverOp
 	case errors.Is(err, ErrUnaccounted):
 		return err // The new cluster has replaced the stopped nodes.
 	}
-	fmt.Fprintf(o.Restore.Progress, "Starting the nodes that were stopped.\n")
-	return errors.Join(err, nodes.Resume(ctx))
+	o.Restore.Progress.Printf("Starting the nodes that were stopped.")
+	return errors.Join(err, nodes.restart(ctx))
 }
 
 // saveAndRestore performs the steps of a recovery.
-func (r *Survivors) saveAndRestore(ctx context.Context, target Target, o RecoverOptions) error {
+func (r *survivors) saveAndRestore(ctx context.Context, target Target, o RecoverOptions) error {
 	// Step 1: stop the surviving nodes and save them.
-	err := WriteFile(o.ArchivePath, func(to io.Writer) error { return r.Save(ctx, to, o.Save) })
+	err := WriteFile(o.ArchivePath, func(to io.Writer) error { return r.save(ctx, to, o.Save) })
 	if err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (r *Survivors) saveAndRestore(ctx context.Context, target Target, o Recover
 		return err
 	}
 	defer file.Close()
-	fmt.Fprintf(o.Restore.Progress, "Verifying the archive.\n")
+	o.Restore.Progress.Printf("Verifying the archive.")
 	archive, err := Open(ctx, file, identities...)
 	if err != nil {
 		return fmt.Errorf("%s: %w", o.ArchivePath, err)
@@ -99,69 +99,76 @@ func (r *Survivors) saveAndRestore(ctx context.Context, target Target, o Recover
 	defer archive.Close()
 
 	// Step 3: show what may be lost, and ask for confirmation.
-	fmt.Fprintf(o.Restore.Progress, "The surviving data is saved in %s.\n", o.ArchivePath)
+	o.Restore.Progress.Printf("The surviving data is saved in %s.", o.ArchivePath)
 	o.Restore.Printer.PrintManifest(archive.Manifest)
 	question := fmt.Sprintf("These nodes are considered lost, and must never run again: %s.\n"+
 		"Next, the stack's containers and volumes will be replaced with the contents of the archive.\n"+
-		"If that is interrupted, continue with `%s`.", strings.Join(r.Lost, ", "), o.restoreCommand())
+		"If that is interrupted, continue with `%s`.", strings.Join(r.lost, ", "), o.restoreCommand())
 	if err := o.Save.Confirm(question); err != nil {
 		return err
 	}
 
 	// Step 4: restore the stack, replacing the volumes of all reachable nodes.
-	o.Restore.replace = r.Seen
+	o.Restore.replace = r.reachable
 	return archive.RestoreStack(ctx, target, o.Restore)
 }
 
-// Survivors are the remaining nodes of a cluster that has lost half of its nodes or more.
-type Survivors struct {
+// survivors describes the remaining nodes of a cluster that has lost half of its nodes or more.
+type survivors struct {
 	cluster *cluster.Cluster
-	// left are the nodes that have data, and running are those of them that are running.
-	left, running []topology.NodeOutput
-	// Lost are the names of the other nodes. Seen are the names of all nodes whose engines answer.
-	Lost, Seen []string
+	// withData lists the nodes that have data, and running lists those of them that are running.
+	withData, running []topology.NodeOutput
+	// lost contains the names of the nodes without data.
+	lost []string
+	// reachable contains the names of all nodes whose Docker engines respond.
+	reachable []string
 }
 
-// FindSurvivors finds the nodes that have data. It fails if there are none, or if they are a majority.
-func FindSurvivors(ctx context.Context, c *cluster.Cluster) (*Survivors, error) {
+// findSurvivors finds the nodes that have data. It fails if there are none, or if they form a majority.
+func findSurvivors(ctx context.Context, c *cluster.Cluster) (*survivors, error) {
 	if err := checkSeries(c); err != nil {
 		return nil, err
 	}
-	r := &Survivors{cluster: c}
+	r := &survivors{cluster: c}
 	for _, node := range c.Nodes() {
 		state, err := c.State(ctx, node.Container)
-		has := false
-		if err == nil && state != cluster.StateUnreachable {
-			r.Seen = append(r.Seen, node.Name)
-			has, err = hasData(ctx, c.DockerOn(node.Host), node, state != cluster.StateMissing)
-		}
-		switch {
-		case err != nil:
+		if err != nil {
 			return nil, err
-		case !has:
-			r.Lost = append(r.Lost, node.Name)
-		case state != container.StateExited:
+		}
+		if state == cluster.StateUnreachable {
+			r.lost = append(r.lost, node.Name)
+			continue
+		}
+		r.reachable = append(r.reachable, node.Name)
+
+		survived, err := hasData(ctx, c.DockerOn(node.Host), node, state != cluster.StateMissing)
+		if err != nil {
+			return nil, err
+		}
+		if !survived {
+			r.lost = append(r.lost, node.Name)
+			continue
+		}
+		r.withData = append(r.withData, node)
+		if state != container.StateExited {
 			r.running = append(r.running, node)
-			fallthrough
-		default:
-			r.left = append(r.left, node)
 		}
 	}
 	switch {
-	case len(r.left) == 0:
+	case len(r.withData) == 0:
 		return nil, errors.New("no node has data: restore a backup with `warren restore`")
-	case len(r.left) > len(r.Lost):
+	case len(r.withData) > len(r.lost):
 		return nil, errors.New("a majority of the nodes has its data, and nothing was changed: `warren up` " +
 			"starts them, and replaces the others")
 	}
 	return r, nil
 }
 
-// hasData reports whether a node has ever come up with its volume.
+// hasData reports whether a node has ever booted successfully on its current volume.
 func hasData(
-	ctx context.Context, docker *engine.Client, node topology.NodeOutput, exists bool,
+	ctx context.Context, docker *engine.Client, node topology.NodeOutput, hasContainer bool,
 ) (bool, error) {
-	if exists {
+	if hasContainer {
 		if err := checkMounted(ctx, docker, node); err != nil {
 			return false, err
 		}
@@ -172,22 +179,25 @@ func hasData(
 		return true, err
 	}
 	volume := node.Container + topology.VolumeSuffix
-	has, err := docker.HasVolume(ctx, volume)
-	if has {
-		err = fmt.Errorf("%s has a volume and no container. Run `warren up`, which makes one, or remove the "+
-			"volume %s if its data are lost", node.Name, volume)
+	hasVolume, err := docker.HasVolume(ctx, volume)
+	if err != nil {
+		return false, err
 	}
-	return false, err
+	if hasVolume {
+		return false, fmt.Errorf("%s has a volume but no container. Run `warren up` to create the container, or "+
+			"remove the volume %s if its data is lost", node.Name, volume)
+	}
+	return false, nil
 }
 
-// checkMounted returns an error if a node has a data directory whose disk does not seem to be mounted. Its
-// data may well exist, so the node must not count as lost.
+// checkMounted returns an error if a node has a data directory whose disk does not seem to be mounted. The
+// data may still exist, so the node must not be considered lost.
 func checkMounted(ctx context.Context, docker *engine.Client, node topology.NodeOutput) error {
-	found, err := docker.Inspect(ctx, node.Container)
+	inspected, err := docker.Inspect(ctx, node.Container)
 	if err != nil {
 		return err
 	}
-	directory := found.Config.Labels[topology.LabelDataDirectory]
+	directory := inspected.Config.Labels[topology.LabelDataDirectory]
 	if directory == "" {
 		return nil
 	}
@@ -200,28 +210,30 @@ func checkMounted(ctx context.Context, docker *engine.Client, node topology.Node
 	return err
 }
 
-// Save stops the surviving nodes, and writes an archive of them. The archive uses the most up-to-date replica
-// of each queue, and its manifest says what may be lost.
-func (r *Survivors) Save(ctx context.Context, to io.Writer, o Options) error {
+// save stops the surviving nodes and writes an archive of them. The archive uses the most up-to-date
+// replica of each queue, and its manifest describes what may be lost.
+func (r *survivors) save(ctx context.Context, to io.Writer, o Options) error {
 	c := r.cluster
-	d, err := newDraft(ctx, c, r.left[0], o)
+	d, err := newDraft(ctx, c, r.withData[0], o)
 	if err != nil {
 		return err
 	}
 	if err := d.testImage(ctx, c, o.Progress); err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
-	fmt.Fprintln(o.Progress, "Stopping the nodes that are left. Without a majority that takes up to 3 minutes.")
-	if err := parallel.Each(r.running, func(n topology.NodeOutput) error {
-		return c.DockerOn(n.Host).Stop(context.WithoutCancel(ctx), n.Container) // the engine would go on
-	}); err != nil {
+	o.Progress.Printf("Stopping the surviving nodes. Without a majority, this takes up to 3 minutes.")
+	err = parallel.Each(r.running, func(n topology.NodeOutput) error {
+		// Canceling the request would not keep the engine from stopping the container.
+		return c.DockerOn(n.Host).Stop(context.WithoutCancel(ctx), n.Container)
+	})
+	if err != nil {
 		return err
 	}
-	return d.salvage(ctx, c, r.left, to, o)
+	return d.saveSurvivors(ctx, c, r.withData, to, o)
 }
 
-// Resume starts the nodes that Save has stopped, if they still exist.
-func (r *Survivors) Resume(ctx context.Context) error {
+// restart starts the nodes that save stopped, if their containers still exist.
+func (r *survivors) restart(ctx context.Context) error {
 	return parallel.Each(r.running, func(n topology.NodeOutput) error {
 		if err := r.cluster.Start(context.WithoutCancel(ctx), n.Container); !cerrdefs.IsNotFound(err) {
 			return err
@@ -230,32 +242,38 @@ func (r *Survivors) Resume(ctx context.Context) error {
 	})
 }
 
-// salvage examines a copy of each node, and then writes the archive from the unchanged volumes.
-func (d *draft) salvage(
-	ctx context.Context, c *cluster.Cluster, left []topology.NodeOutput, to io.Writer, o Options,
+// saveSurvivors inspects a copy of each node, and then writes the archive from the original, unchanged
+// volumes.
+func (d *draft) saveSurvivors(
+	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, to io.Writer, o Options,
 ) (err error) {
 	var volumes sandboxes
 	defer volumes.close(&err)
-	surveys, definitions := map[string]survey{}, map[string][]byte{}
-	for _, node := range left {
-		found, err := c.Inspect(ctx, node.Container)
+	surveys := map[string]survey{}
+	definitions := map[string][]byte{}
+	for _, node := range nodes {
+		inspected, err := c.Inspect(ctx, node.Container)
 		if err != nil {
 			return err
 		}
-		volume, err := openVolume(ctx, c, node, found)
+		volume, err := openVolume(ctx, c, node, inspected)
 		if err != nil {
 			return err
 		}
-		volumes, d.Nodes = append(volumes, volume), append(d.Nodes, node.Name)
-		surveys[node.Name], definitions[node.Name], err = d.examine(ctx, volume, found.Image, o)
+		volumes = append(volumes, volume)
+		d.Nodes = append(d.Nodes, node.Name)
+		surveys[node.Name], definitions[node.Name], err = d.inspectCopy(ctx, volume, inspected.Image, o)
 		if err != nil {
 			return err
 		}
 	}
-	var lacks []string
-	d.Base, d.Queues, lacks = choose(surveys)
-	d.Lacks, d.files[definitionsFile] = append(lacks, d.Lacks...), definitions[d.Base]
+
+	var omissions []string
+	d.Base, d.Queues, omissions = chooseReplicas(surveys)
+	d.Lacks = append(omissions, d.Lacks...)
+	d.files[definitionsFile] = definitions[d.Base]
 	d.Missing = missingQueues(surveys[d.Base], d.Queues)
+
 	key, err := o.chooseKey(definitions[d.Base])
 	if err != nil {
 		return err
@@ -265,14 +283,14 @@ func (d *draft) salvage(
 		return err
 	}
 	for _, volume := range volumes {
-		if err := d.copyFrom(ctx, volume, o.Progress, func() {}); err != nil {
+		if err := d.addVolume(ctx, volume, o.Progress, func() {}); err != nil {
 			return err
 		}
 	}
 	return d.finish(&d.Manifest)
 }
 
-// missingQueues returns the queues that a node knows of and that are not among the saved ones.
+// missingQueues returns the queues in a node's metadata that are not among the saved queues.
 func missingQueues(known survey, saved []Queue) []plan.QueueID {
 	isSaved := map[plan.QueueID]bool{}
 	for _, q := range saved {
@@ -288,18 +306,18 @@ func missingQueues(known survey, saved []Queue) []plan.QueueID {
 	return missing
 }
 
-// examine boots a copy of a volume, and returns its queues and definitions.
-func (d *draft) examine(
+// inspectCopy boots a copy of a volume, and returns its queues and definitions.
+func (d *draft) inspectCopy(
 	ctx context.Context, volume *sandbox, image string, o Options,
-) (found survey, definitions []byte, err error) {
+) (result survey, definitions []byte, err error) {
 	s, err := newSandbox(ctx, volume.Docker, image, d.Memory, volume.Name, mount.Mount{})
 	if err != nil {
-		return found, nil, err
+		return result, nil, err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	meter := newMeter(o.Progress, "Booting a copy of "+s.Name+" in isolation")
+	counter := o.Progress.CountBytes("Booting a copy of " + s.Name + " in isolation")
 	err = s.fill(ctx, func(to io.Writer) error {
-		out := tar.NewWriter(io.MultiWriter(to, meter))
+		out := tar.NewWriter(io.MultiWriter(to, counter))
 		add := func(h *tar.Header, content io.Reader) error {
 			if err := out.WriteHeader(h); err != nil {
 				return err
@@ -313,23 +331,24 @@ func (d *draft) examine(
 		return out.Close()
 	})
 	if err != nil {
-		return found, nil, err
+		return result, nil, err
 	}
-	found, err = s.boot(ctx, d.files, alone(s.Name))
+	result, err = s.boot(ctx, d.files, soloAssignment(s.Name))
 	if err != nil {
-		return found, nil, err
+		return result, nil, err
 	}
 	exported, err := s.Docker.RunAsRabbitMQ(ctx, s.ID, "", "rabbitmqctl", "--quiet", "export_definitions", "-")
-	return found, []byte(exported), err
+	return result, []byte(exported), err
 }
 
 func (p Position) compare(other Position) int {
 	return cmp.Or(cmp.Compare(p.Term, other.Term), cmp.Compare(p.Index, other.Index))
 }
 
-// choose picks the most up-to-date metadata and the most up-to-date replica of each queue, by Raft's own
-// rule. It also returns sentences that say what may be lost.
-func choose(surveys map[string]survey) (base string, queues []Queue, lacks []string) {
+// chooseReplicas picks the node with the most up-to-date metadata and the most up-to-date replica of each
+// queue. As in a Raft election, the higher term wins, and then the higher index. It also returns sentences
+// that describe what may be lost.
+func chooseReplicas(surveys map[string]survey) (base string, queues []Queue, omissions []string) {
 	nodes := slices.Sorted(maps.Keys(surveys))
 	base = slices.MaxFunc(nodes, func(a, b string) int {
 		return surveys[a].Metadata.compare(surveys[b].Metadata)
@@ -346,24 +365,27 @@ func choose(surveys map[string]survey) (base string, queues []Queue, lacks []str
 		func(a, b replica) int { return compareIDs(a.QueueID, b.QueueID) })
 	var lost, uncertain []plan.QueueID
 	for _, q := range known {
-		left := slices.DeleteFunc(replicas[q.QueueID], func(r Queue) bool {
+		surviving := slices.DeleteFunc(replicas[q.QueueID], func(r Queue) bool {
 			return !slices.Contains(q.Members, r.Node)
 		})
-		if len(left) == 0 {
+		if len(surviving) == 0 {
 			lost = append(lost, q.QueueID)
 			continue
 		}
-		queues = append(queues, slices.MaxFunc(left, func(a, b Queue) int { return a.compare(b.Position) }))
-		if gone := len(q.Members) - len(left); 2*gone > len(q.Members) { // they could confirm by themselves
+		queues = append(queues, slices.MaxFunc(surviving, func(a, b Queue) int { return a.compare(b.Position) }))
+		// If the lost replicas were a majority, they may have confirmed messages that no survivor received.
+		if lostReplicas := len(q.Members) - len(surviving); 2*lostReplicas > len(q.Members) {
 			uncertain = append(uncertain, q.QueueID)
 		}
 	}
 	if len(lost) > 0 {
-		lacks = append(lacks, "All messages of queues without a replica that is left: "+names(lost, len(lost))+".")
+		omissions = append(omissions,
+			"All messages of queues without a surviving replica: "+formatQueues(lost, len(lost))+".")
 	}
 	if len(uncertain) > 0 {
-		lacks = append(lacks,
-			"Messages that only the lost nodes had, if any, of "+names(uncertain, len(uncertain))+".")
+		omissions = append(omissions,
+			"Messages that only the lost nodes had, if any, of "+formatQueues(uncertain, len(uncertain))+".")
 	}
-	return base, queues, append(lacks, "Queues, users and policies that only the lost nodes knew of, if any.")
+	return base, queues,
+		append(omissions, "Queues, users and policies that existed only on the lost nodes, if any.")
 }

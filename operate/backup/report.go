@@ -16,14 +16,15 @@ import (
 type Report struct {
 	Manifest Manifest `json:"manifest"`
 	Counts   []Count  `json:"counts"`
-	// Problems are those that do not belong to one queue.
+	// Problems lists the problems that do not concern a single queue.
 	Problems []string `json:"problems,omitempty"`
-	// Estimate is how many seconds a whole restore takes on this engine. Only a rehearsal sets it.
+	// Estimate is the expected duration of a stack restore on this engine, in seconds. Only a rehearsal sets
+	// it.
 	Estimate float64 `json:"estimateSeconds,omitempty"`
 }
 
-// Count accounts for the messages of one queue. Every saved message is in one of the other numbers, or else
-// Problems says how many are missing.
+// Count accounts for the messages of one queue. Every saved message is counted in one of the other fields,
+// or else Problems reports how many are missing.
 type Count struct {
 	// Queue is the manifest's entry, which was written seconds before the node was copied.
 	Queue
@@ -35,32 +36,33 @@ type Count struct {
 	// DeadLetteredTo counts them by the queues that received them.
 	DeadLettered   int            `json:"deadLettered"`
 	DeadLetteredTo map[string]int `json:"deadLetteredTo,omitempty"`
-	// Discarded messages had expired with nowhere to go, or were older than a stream's retention allows.
+	// Discarded messages had expired and had no dead-letter target, or were older than a stream's retention
+	// allows.
 	Discarded int `json:"discarded"`
-	// Earlier messages were restored, dead-lettered or discarded by a run that was killed before it could
-	// record which.
+	// Earlier messages were restored, dead-lettered or discarded by a previous run that was killed before it
+	// could record the outcome.
 	Earlier int `json:"earlier,omitempty"`
-	// Waiting messages are safe, but have not been put back.
+	// Waiting messages are safe, but have not been moved back to the queue.
 	Waiting int `json:"waiting,omitempty"`
-	// Notes explain the numbers. Problems say what is wrong, and make the restore fail.
+	// Notes explain the numbers. Problems describe what is wrong, and cause the restore to fail.
 	Notes    []string `json:"notes,omitempty"`
 	Problems []string `json:"problems,omitempty"`
 }
 
-// ErrUnaccounted matches the error of a report that shows a problem.
+// ErrUnaccounted is wrapped by the error that [Report.Err] returns.
 var ErrUnaccounted = errors.New("not every message was restored or accounted for")
 
 // Err returns an error unless every message is accounted for.
 func (r Report) Err() error {
-	var wrong []plan.QueueID
+	var failedQueues []plan.QueueID
 	for _, c := range r.Counts {
 		if len(c.Problems) > 0 {
-			wrong = append(wrong, c.QueueID)
+			failedQueues = append(failedQueues, c.QueueID)
 		}
 	}
 	problems := slices.Clone(r.Problems)
-	if len(wrong) > 0 {
-		problems = append(problems, "the report shows a problem for "+names(wrong, shown))
+	if len(failedQueues) > 0 {
+		problems = append(problems, "the report shows a problem for "+formatQueues(failedQueues, maxListedQueues))
 	}
 	if len(problems) == 0 {
 		return nil
@@ -68,38 +70,40 @@ func (r Report) Err() error {
 	return fmt.Errorf("%w: %s", ErrUnaccounted, strings.Join(problems, "; "))
 }
 
-// count returns the count of a queue that is in the report.
+// count returns the Count of a queue, which must be in the report.
 func (r Report) count(id plan.QueueID) *Count {
 	return &r.Counts[slices.IndexFunc(r.Counts, func(c Count) bool { return c.QueueID == id })]
 }
 
-// addNode adds the queues whose home is a node, from what the node's sandbox has found.
-func (r *Report) addNode(node string, found survey) {
+// addNode adds the queues that are restored from a node, using the survey of the node's sandbox.
+func (r *Report) addNode(node string, nodeSurvey survey) {
 	held := map[plan.QueueID]replica{}
-	for _, q := range found.Queues {
+	for _, q := range nodeSurvey.Queues {
 		if q.Held {
 			held[q.QueueID] = q
 		}
 	}
 	for _, listed := range r.Manifest.Queues {
 		if listed.Node == topology.NodeName(node) {
-			r.Counts = append(r.Counts, compare(listed, held[listed.QueueID]))
+			r.Counts = append(r.Counts, compareWithManifest(listed, held[listed.QueueID]))
 		}
 		delete(held, listed.QueueID)
 	}
-	for _, q := range held { // These were declared during the backup.
+	// The remaining queues were declared during the backup.
+	for _, q := range held {
 		r.Counts = append(r.Counts, Count{Queue: q.Queue, Saved: q.Messages})
 	}
 	slices.SortFunc(r.Counts, func(a, b Count) int { return compareIDs(a.QueueID, b.QueueID) })
-	if found.Dropped > 0 {
+	if nodeSurvey.Dropped > 0 {
 		r.Problems = append(r.Problems, fmt.Sprintf("when the copy of %s booted, RabbitMQ dropped %s that had "+
 			"reached a delivery limit in a queue without a dead-letter exchange", node,
-			topology.Plural(found.Dropped, "message")))
+			topology.Plural(nodeSurvey.Dropped, "message")))
 	}
 }
 
 // recordDeleted corrects the counts of queues that were deleted after their node was copied and before the
-// base was. Only the base's metadata survive a restore, so these queues are not part of the restored cluster.
+// base node was copied. Only the base node's metadata survives a restore, so these queues are not part of
+// the restored cluster.
 func (r *Report) recordDeleted(knownToBase []replica) {
 	known := map[plan.QueueID]bool{}
 	for _, q := range knownToBase {
@@ -107,46 +111,48 @@ func (r *Report) recordDeleted(knownToBase []replica) {
 	}
 	for i := range r.Counts {
 		if c := &r.Counts[i]; c.Restored > 0 && !known[c.QueueID] {
-			c.problem("it was deleted during the backup, so its %s are only in the archive: --queue restores them",
+			c.addProblem("it was deleted during the backup, so its %s are only in the archive: --queue restores them",
 				topology.Plural(c.Restored, "message"))
-			c.Restored, c.Saved = 0, c.Saved-c.Restored
+			c.Saved -= c.Restored
+			c.Restored = 0
 		}
 	}
 }
 
-// compare checks the copy of a queue against the manifest. The queue was in use for a few seconds after the
-// manifest's count, so the copy can contain fewer messages, but only if the copy itself shows why.
-func compare(listed Queue, found replica) Count {
-	c := Count{Queue: listed, Saved: found.Messages}
-	fewer := listed.Messages - found.Messages
+// compareWithManifest checks the copy of a queue against the manifest. The queue was in use for a few
+// seconds after its messages were counted, so the copy may contain fewer messages, but only if the copy
+// itself shows why.
+func compareWithManifest(listed Queue, actual replica) Count {
+	c := Count{Queue: listed, Saved: actual.Messages}
+	fewer := listed.Messages - actual.Messages
 	switch {
-	case !found.Held && listed.Messages == 0:
-		c.note("it was empty, and was deleted during the backup")
-	case !found.Held:
-		c.problem("the manifest lists it with %s, but the archive does not contain it",
+	case !actual.Held && listed.Messages == 0:
+		c.addNote("it was empty, and was deleted during the backup")
+	case !actual.Held:
+		c.addProblem("the manifest lists it with %s, but the archive does not contain it",
 			topology.Plural(listed.Messages, "message"))
-	case found.Index < listed.Index:
-		c.problem("its replica is behind: the log ends at index %d, not at %d", found.Index, listed.Index)
-	case found.CountAtShutdown != nil && found.Messages < *found.CountAtShutdown:
-		c.problem("it had %s when its node stopped", topology.Plural(*found.CountAtShutdown, "message"))
+	case actual.Index < listed.Index:
+		c.addProblem("its replica is behind: the log ends at index %d, not at %d", actual.Index, listed.Index)
+	case actual.CountAtShutdown != nil && actual.Messages < *actual.CountAtShutdown:
+		c.addProblem("it had %s when its node stopped", topology.Plural(*actual.CountAtShutdown, "message"))
 	case fewer <= 0:
-	case found.CountAtShutdown != nil:
-		c.note("the manifest counted %d, and exactly %d were left when the node stopped", listed.Messages,
-			*found.CountAtShutdown)
-	case listed.Type == plan.Quorum && found.Index > listed.CountedAt:
-		c.note("the manifest counted %d at log index %d, and the entries up to index %d removed %d",
-			listed.Messages, listed.CountedAt, found.Index, fewer)
-	case found.HasRetention:
-		c.note("the manifest counted %d, and retention moved the first offset to %d before the node stopped",
-			listed.Messages, found.Index-int64(found.Messages))
+	case actual.CountAtShutdown != nil:
+		c.addNote("the manifest counted %d, and exactly %d were left when the node stopped", listed.Messages,
+			*actual.CountAtShutdown)
+	case listed.Type == plan.Quorum && actual.Index > listed.CountedAt:
+		c.addNote("the manifest counted %d at log index %d, and the entries up to index %d removed %d",
+			listed.Messages, listed.CountedAt, actual.Index, fewer)
+	case actual.HasRetention:
+		c.addNote("the manifest counted %d, and retention moved the first offset to %d before the node stopped",
+			listed.Messages, actual.Index-int64(actual.Messages))
 	default:
-		c.problem("the manifest lists %s, and %d of them are missing from the archive",
+		c.addProblem("the manifest lists %s, and %d of them are missing from the archive",
 			topology.Plural(listed.Messages, "message"), fewer)
 	}
 	return c
 }
 
-// add records what a transfer has done with waiting messages.
+// add records the result of a transfer of waiting messages.
 func (c *Count) add(result messages.Result) {
 	c.Restored += result.Moved
 	c.DeadLettered += result.DeadLettered
@@ -160,23 +166,23 @@ func (c *Count) add(result messages.Result) {
 	}
 }
 
-// checkSum adds a problem if some of the saved messages are in none of the other numbers.
-func (c *Count) checkSum() {
+// checkTotal adds a problem if some saved messages are not counted under any outcome.
+func (c *Count) checkTotal() {
 	missing := c.Saved - c.Restored - c.DeadLettered - c.Discarded - c.Earlier - c.Waiting
 	if missing > 0 {
-		c.problem("%d of the saved messages did not arrive, and nothing explains why", missing)
+		c.addProblem("%d of the saved messages did not arrive, for an unknown reason", missing)
 	}
 }
 
-func (c *Count) note(format string, args ...any) {
+func (c *Count) addNote(format string, args ...any) {
 	c.Notes = append(c.Notes, fmt.Sprintf(format, args...))
 }
 
-func (c *Count) problem(format string, args ...any) {
+func (c *Count) addProblem(format string, args ...any) {
 	c.Problems = append(c.Problems, fmt.Sprintf(format, args...))
 }
 
-// reasons lists why a transfer left messages in their source.
-func reasons(kept map[string]int) string {
+// joinReasons lists the reasons why a transfer left messages in their source queue.
+func joinReasons(kept map[string]int) string {
 	return strings.Join(slices.Sorted(maps.Keys(kept)), "; ")
 }

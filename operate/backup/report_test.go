@@ -13,36 +13,41 @@ import (
 	"warren/operate/messages"
 )
 
-// saved returns a queue on the node rabbit1 whose messages were counted at the end of its log.
-func saved(kind plan.QueueType, index int64, count int) Queue {
+// savedQueue returns a queue on the node rabbit1 whose messages were counted at the end of its log.
+func savedQueue(kind plan.QueueType, index int64, count int) Queue {
 	q := queueOn("q", "rabbit@rabbit1", 1, index, count)
-	q.Type, q.CountedAt = kind, index
+	q.Type = kind
+	q.CountedAt = index
 	return q
 }
 
 func TestFewerMessagesThanInTheManifestNeedEvidence(t *testing.T) {
-	quorum, classic, stream := saved(plan.Quorum, 10, 5), saved(plan.Classic, 0, 5), saved(plan.Stream, 10, 5)
+	quorum := savedQueue(plan.Quorum, 10, 5)
+	classic := savedQueue(plan.Classic, 0, 5)
+	stream := savedQueue(plan.Stream, 10, 5)
 	for name, test := range map[string]struct {
 		listed        Queue
 		found         replica
 		note, problem string
 	}{
-		"the same":      {quorum, replica{Queue: quorum}, "", ""},
-		"more arrived":  {quorum, replica{Queue: saved(plan.Quorum, 12, 7)}, "", ""},
-		"later entries": {quorum, replica{Queue: saved(plan.Quorum, 12, 1)}, "up to index 12 removed 4", ""},
-		"no entries":    {quorum, replica{Queue: saved(plan.Quorum, 10, 4)}, "", "1 of them are missing"},
-		"behind":        {quorum, replica{Queue: saved(plan.Quorum, 9, 5)}, "", "behind"},
+		"same count":   {quorum, replica{Queue: quorum}, "", ""},
+		"more arrived": {quorum, replica{Queue: savedQueue(plan.Quorum, 12, 7)}, "", ""},
+		"later entries": {quorum, replica{Queue: savedQueue(plan.Quorum, 12, 1)}, "up to index 12 removed 4",
+			""},
+		"no later entries": {quorum, replica{Queue: savedQueue(plan.Quorum, 10, 4)}, "", "1 of them are missing"},
+		"behind":           {quorum, replica{Queue: savedQueue(plan.Quorum, 9, 5)}, "", "behind"},
 		"clean shutdown": {
-			classic, replica{Queue: saved(plan.Classic, 0, 3), CountAtShutdown: new(3)}, "exactly 3 were left", "",
+			classic, replica{Queue: savedQueue(plan.Classic, 0, 3), CountAtShutdown: new(3)}, "exactly 3 were left",
+			"",
 		},
 		"fewer than at shutdown": {
-			classic, replica{Queue: saved(plan.Classic, 0, 6), CountAtShutdown: new(7)}, "", "it had 7 messages",
+			classic, replica{Queue: savedQueue(plan.Classic, 0, 6), CountAtShutdown: new(7)}, "", "it had 7 messages",
 		},
-		"no clean shutdown": {classic, replica{Queue: saved(plan.Classic, 0, 3)}, "", "2 of them are missing"},
+		"no clean shutdown": {classic, replica{Queue: savedQueue(plan.Classic, 0, 3)}, "", "2 of them are missing"},
 		"retention": {
-			stream, replica{Queue: saved(plan.Stream, 10, 2), HasRetention: true}, "first offset to 8", "",
+			stream, replica{Queue: savedQueue(plan.Stream, 10, 2), HasRetention: true}, "first offset to 8", "",
 		},
-		"no retention": {stream, replica{Queue: saved(plan.Stream, 12, 2)}, "", "3 of them are missing"},
+		"no retention": {stream, replica{Queue: savedQueue(plan.Stream, 12, 2)}, "", "3 of them are missing"},
 	} {
 		test.found.Held = true
 		report := Report{Manifest: Manifest{Queues: []Queue{test.listed}}}
@@ -57,7 +62,7 @@ func TestFewerMessagesThanInTheManifestNeedEvidence(t *testing.T) {
 }
 
 func TestAMissingQueueOrADroppedMessageFailsTheReport(t *testing.T) {
-	q := saved(plan.Quorum, 10, 5)
+	q := savedQueue(plan.Quorum, 10, 5)
 	report := Report{Manifest: Manifest{Queues: []Queue{q}}}
 	report.addNode("rabbit1", survey{Queues: []replica{{Queue: q}}})
 	assert.ErrorContains(t, report.Err(), `"q" in /`)
@@ -69,7 +74,7 @@ func TestAMissingQueueOrADroppedMessageFailsTheReport(t *testing.T) {
 
 func TestAQueueThatWasDeclaredDuringTheBackupIsCounted(t *testing.T) {
 	var report Report
-	report.addNode("rabbit1", survey{Queues: []replica{{Queue: saved(plan.Quorum, 10, 5), Held: true}}})
+	report.addNode("rabbit1", survey{Queues: []replica{{Queue: savedQueue(plan.Quorum, 10, 5), Held: true}}})
 	require.Len(t, report.Counts, 1)
 	assert.Equal(t, 5, report.Counts[0].Saved)
 }
@@ -79,53 +84,55 @@ func TestEverySavedMessageMustBeAccountedFor(t *testing.T) {
 		count   Count
 		problem string
 	}{
-		"restored":        {Count{Restored: 10}, ""},
-		"all outcomes":    {Count{Restored: 1, DeadLettered: 2, Discarded: 3, Earlier: 4}, ""},
-		"a duplicate":     {Count{Restored: 11}, ""},
-		"one is missing":  {Count{Restored: 4, DeadLettered: 5}, "1 of the saved messages did not arrive"},
-		"some still wait": {Count{Restored: 4, Waiting: 6}, "still waiting in the virtual host v: it is full"},
+		"restored":         {Count{Restored: 10}, ""},
+		"all outcomes":     {Count{Restored: 1, DeadLettered: 2, Discarded: 3, Earlier: 4}, ""},
+		"a duplicate":      {Count{Restored: 11}, ""},
+		"one is missing":   {Count{Restored: 4, DeadLettered: 5}, "1 of the saved messages did not arrive"},
+		"some are waiting": {Count{Restored: 4, Waiting: 6}, "still waiting in the virtual host v: it is full"},
 	} {
-		test.count.Queue, test.count.Saved = saved(plan.Quorum, 1, 10), 10
-		r := Restoration{Report: Report{Counts: []Count{test.count}}, VHost: "v"}
-		report := r.conclude(map[plan.QueueID]string{test.count.QueueID: "it is full"})
+		test.count.Queue = savedQueue(plan.Quorum, 1, 10)
+		test.count.Saved = 10
+		r := checkpoint{Report: Report{Counts: []Count{test.count}}, VHost: "v"}
+		report := r.finalReport(map[plan.QueueID]string{test.count.QueueID: "it is full"})
 		assert.Contains(t, strings.Join(report.Counts[0].Problems, ""), test.problem, name)
 		assert.Equal(t, test.problem == "", report.Err() == nil, name)
-		assert.Empty(t, r.Report.Counts[0].Problems, "%s: the next run starts without this run's problems", name)
+		assert.Empty(t, r.Report.Counts[0].Problems, "%s: problems must not be stored in the checkpoint", name)
 	}
 }
 
 func TestADeploymentAfterTheHorizonFailsTheQueuesThatExpire(t *testing.T) {
-	q := replica{Queue: saved(plan.Quorum, 1, 10), Held: true, Expiring: true}
-	r := Restoration{Horizon: time.Now()}
+	q := replica{Queue: savedQueue(plan.Quorum, 1, 10), Held: true, Expiring: true}
+	r := checkpoint{Horizon: time.Now()}
 	r.Report.addNode("rabbit1", survey{Queues: []replica{q}})
 	r.recordSealed([]replica{q}, []replica{q}, true)
 	r.Deployed = r.Horizon.Add(-time.Second)
-	assert.NoError(t, r.conclude(nil).Err())
+	assert.NoError(t, r.finalReport(nil).Err())
 	r.Deployed = r.Horizon.Add(time.Second)
-	assert.Error(t, r.conclude(nil).Err())
+	assert.Error(t, r.finalReport(nil).Err())
 }
 
-func TestARestorationContinuesFromItsJSON(t *testing.T) {
-	q := saved(plan.Classic, 0, 10)
-	r := Restoration{
-		Report: Report{Counts: []Count{{Queue: q, Saved: 10, Waiting: 10}}}, Holds: []hold{{QueueID: q.QueueID}},
+func TestCheckpointSurvivesJSONRoundTrip(t *testing.T) {
+	q := savedQueue(plan.Classic, 0, 10)
+	r := checkpoint{
+		Report: Report{Counts: []Count{{Queue: q, Saved: 10, Waiting: 10}}},
+		Holds:  []heldQueue{{QueueID: q.QueueID}},
 	}
 	result := messages.Result{Moved: 1, DeadLettered: 3, DeadLetteredTo: map[string]int{"work": 3}, Discarded: 1}
 	r.Report.count(q.QueueID).add(result)
 	text, err := json.Marshal(r)
 	require.NoError(t, err)
 
-	var next Restoration
+	var next checkpoint
 	require.NoError(t, json.Unmarshal(text, &next))
-	assert.False(t, next.Finished())
+	assert.False(t, next.allReleased())
 	next.Report.count(q.QueueID).add(result)
 	assert.Equal(t, []Count{{
 		Queue: q, Saved: 10, Restored: 2, DeadLettered: 6, DeadLetteredTo: map[string]int{"work": 6}, Discarded: 2,
-	}}, next.conclude(nil).Counts)
+	}}, next.finalReport(nil).Counts)
 }
 
-func TestDueMessagesMustReachTheirFormerTargets(t *testing.T) {
-	q := source{deadLetterExchange: new("retry"), deadLetterTargets: []string{"audit", "work"}}
+func TestExpiringMessagesMustReachTheirPreviousTargets(t *testing.T) {
+	q := sourceQueue{deadLetterExchange: new("retry"), deadLetterTargets: []string{"audit", "work"}}
 	assert.NoError(t, q.checkTargets(new("retry"), []string{"audit", "new", "work"}))
 	assert.NoError(t, q.checkTargets(new("other"), []string{"new"}))
 	assert.ErrorContains(t, q.checkTargets(new("retry"), []string{"audit"}), `no longer reach "work"`)
@@ -133,8 +140,8 @@ func TestDueMessagesMustReachTheirFormerTargets(t *testing.T) {
 	assert.Error(t, q.checkTargets(nil, nil))
 }
 
-func TestAQueueThatTheBaseDoesNotKnowIsNotCountedAsRestored(t *testing.T) {
-	q := saved(plan.Classic, 0, 5)
+func TestQueueMissingFromTheBaseNodeIsNotCountedAsRestored(t *testing.T) {
+	q := savedQueue(plan.Classic, 0, 5)
 	report := Report{Counts: []Count{{Queue: q, Saved: 5, Restored: 5}}}
 	report.recordDeleted([]replica{{Queue: q}})
 	require.NoError(t, report.Err())

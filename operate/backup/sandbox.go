@@ -2,7 +2,6 @@ package backup
 
 import (
 	"archive/tar"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,44 +27,48 @@ import (
 	"warren/topology"
 )
 
-// survey is what a node reports about its queues.
+// survey is a node's report on its queues.
 type survey struct {
 	Queues []replica
-	// Metadata is where Khepri's log ended, and Dropped counts the messages that a delivery limit removed
-	// during the boot. Only a sandbox reports these.
+	// Metadata is the end of the Khepri log, and Dropped is the number of messages that a delivery limit
+	// removed during the boot. Only a sandbox reports these fields.
 	Metadata Position
 	Dropped  int
 }
 
-// replica is a queue as one node has it.
+// replica is the state of a queue on one node.
 type replica struct {
 	Queue
-	// Behind reports that a running node is missing confirmed messages, or cannot tell.
+	// Behind reports whether a running node is missing confirmed messages, or cannot determine that.
 	Behind bool
 
 	// Only a sandbox reports the other fields.
 
-	// Home is the node with the queue's only replica, and Held reports that it is this node. Members are the
-	// nodes that had a replica.
-	Held    bool
-	Home    string
+	// Held reports whether this node is the queue's home.
+	Held bool
+	// Home is the node that keeps the queue's only replica.
+	Home string
+	// Members lists the nodes that had a replica.
 	Members []string
-	// Bytes is the size of the messages.
+	// Bytes is the total size of the messages.
 	Bytes int64
-	// Due reports that a message would expire before the horizon, and Expiring that one would at some time.
+	// Due reports whether a message would expire before the horizon. Expiring reports whether a message would
+	// expire at any time.
 	Due, Expiring bool
-	// Overflowing reports that a length limit would drop messages.
+	// Overflowing reports whether a length limit would drop messages.
 	Overflowing bool
 	// Declaration is set for a classic queue that would itself expire before the horizon.
 	Declaration string
-	// PendingDeadLetters are the messages that wait for at-least-once dead-lettering. Messages includes them.
+	// PendingDeadLetters is the number of messages that are waiting for at-least-once dead-lettering. Messages
+	// includes them.
 	PendingDeadLetters int
 	// CountAtShutdown is the number of messages that a classic queue recorded when it was shut down cleanly.
 	CountAtShutdown *int
-	// HasRetention reports that a stream removes old messages, and Truncated how many it did when sealed.
+	// HasRetention reports whether a stream removes old messages. Truncated is the number that it removed when
+	// the sandbox was sealed.
 	HasRetention bool
 	Truncated    int
-	// TrackingEntries are the offsets of a stream that are not messages. Messages includes them.
+	// TrackingEntries is the number of offsets in a stream that are not messages. Messages includes them.
 	TrackingEntries int
 }
 
@@ -74,13 +77,14 @@ func (q replica) needsHolding() bool {
 	return q.Held && q.Messages > 0 && (q.Due || q.Overflowing || q.Declaration != "")
 }
 
-// list returns a slice that is written as a JSON array even if it is empty.
-func list[T any](items []T) []T { return append([]T{}, items...) }
+// nonNil returns a copy of items that is encoded as a JSON array even if it is empty.
+func nonNil[T any](items []T) []T { return append([]T{}, items...) }
 
-// sandbox is a temporary node that contains a node's data.
+// sandbox is a temporary node that contains the data of one cluster node.
 type sandbox struct{ *tempnode.Node }
 
-// newSandbox starts a container with a node's volume or, if that has no source, with an empty one of its own.
+// newSandbox starts a temporary node on a volume. If the mount has no source, the node gets an empty volume
+// of its own.
 func newSandbox(
 	ctx context.Context, docker *engine.Client, image string, memory int64, node string, volume mount.Mount,
 ) (*sandbox, error) {
@@ -95,25 +99,27 @@ func newSandbox(
 // sandboxes is a group of sandboxes that are closed together.
 type sandboxes []*sandbox
 
+// close closes all sandboxes, and joins any errors to *err.
 func (all *sandboxes) close(err *error) {
 	for _, s := range *all {
 		*err = errors.Join(*err, s.Close())
 	}
 }
 
-// dataOf returns the paths in a node's volume that are its data. The volume may have old ones beside them.
-func dataOf(node string) []string {
-	folder := "mnesia/" + topology.NodeName(node)
-	return []string{topology.IdentityFile, folder + "-feature_flags", folder}
+// dataPaths returns the paths in a node's volume that make up its data. The volume may also contain old
+// data that was set aside.
+func dataPaths(node string) []string {
+	dir := "mnesia/" + topology.NodeName(node)
+	return []string{topology.IdentityFile, dir + "-feature_flags", dir}
 }
 
-// addFunc takes an entry of a tar file.
+// addFunc receives an entry of a tar file.
 type addFunc func(h *tar.Header, content io.Reader) error
 
 // read calls add for each file of the node's data, with its path in the volume.
 func (s *sandbox) read(ctx context.Context, add addFunc) error {
 	local := s.localDirectory(ctx)
-	for _, name := range dataOf(s.Name) {
+	for _, name := range dataPaths(s.Name) {
 		var err error
 		if local != "" {
 			err = readLocal(ctx, local, name, add)
@@ -121,13 +127,14 @@ func (s *sandbox) read(ctx context.Context, add addFunc) error {
 			err = s.readFromEngine(ctx, name, add)
 		}
 		if err != nil {
-			return fmt.Errorf("copy the data of %s: %w", s.Name, err)
+			return fmt.Errorf("copying the data of %s: %w", s.Name, err)
 		}
 	}
 	return nil
 }
 
-// readFromEngine calls add for a file or directory of the volume, which it gets through the engine's API.
+// readFromEngine reads a file or directory of the volume through the Docker API, and calls add for each
+// entry.
 func (s *sandbox) readFromEngine(ctx context.Context, name string, add addFunc) error {
 	copied, err := s.Docker.CopyFromContainer(ctx, s.ID,
 		client.CopyFromContainerOptions{SourcePath: path.Join(topology.DataPath, name)})
@@ -138,18 +145,20 @@ func (s *sandbox) readFromEngine(ctx context.Context, name string, add addFunc) 
 	return copyTar(copied.Content, path.Dir(name), add)
 }
 
-// localDirectory returns the volume's directory if this process can read it. Reading it directly takes a
-// third less time than the engine's API, which matters because the node is stopped meanwhile.
+// localDirectory returns the volume's directory on this machine, or "" if this process cannot read it.
+// Reading it directly takes a third less time than using the Docker API, which matters because the node is
+// stopped in the meantime.
 func (s *sandbox) localDirectory(ctx context.Context) string {
-	found, err := s.Docker.Inspect(ctx, s.ID)
+	inspected, err := s.Docker.Inspect(ctx, s.ID)
 	if err != nil || !s.Docker.IsLocal() || os.Geteuid() != 0 {
 		return ""
 	}
-	// The socket can lead to another machine that has the same paths. Then the container's files are not here.
-	if _, err := os.Stat(found.HostnamePath); err != nil {
+	// The socket may be forwarded to another machine that has the same paths. In that case, the container's
+	// own files do not exist here.
+	if _, err := os.Stat(inspected.HostnamePath); err != nil {
 		return ""
 	}
-	for _, m := range found.Mounts {
+	for _, m := range inspected.Mounts {
 		_, err := os.Stat(filepath.Join(m.Source, topology.IdentityFile))
 		if m.Destination == topology.DataPath && err == nil {
 			return m.Source
@@ -158,24 +167,32 @@ func (s *sandbox) localDirectory(ctx context.Context) string {
 	return ""
 }
 
-// readLocal passes on a file or a folder in another folder.
-func readLocal(ctx context.Context, folder, name string, add addFunc) error {
-	root, err := os.OpenRoot(folder) // so that no link of the node's leads out of it
+// readLocal reads a file or directory below dir from the local file system, and calls add for each entry.
+func readLocal(ctx context.Context, dir, name string, add addFunc) error {
+	// OpenRoot keeps symbolic links in the node's data from leading outside the directory.
+	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
 	return fs.WalkDir(root.FS(), name, func(name string, _ fs.DirEntry, err error) error {
-		info, unknown := root.Lstat(name)
-		if err := cmp.Or(err, unknown, context.Cause(ctx)); err != nil {
+		if err != nil {
 			return err
 		}
-		link, _ := root.Readlink(name) // empty unless it is one
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		info, err := root.Lstat(name)
+		if err != nil {
+			return err
+		}
+		link, _ := root.Readlink(name) // The result is empty unless the file is a symbolic link.
 		h, err := tar.FileInfoHeader(info, link)
 		if err != nil {
 			return err
 		}
-		if h.Name = name; !info.Mode().IsRegular() {
+		h.Name = name
+		if !info.Mode().IsRegular() {
 			return add(h, strings.NewReader(""))
 		}
 		file, err := root.Open(name)
@@ -197,23 +214,25 @@ func (s *sandbox) fill(ctx context.Context, write func(io.Writer) error) error {
 		stored <- errors.Join(err, reader.Close())
 	}()
 	writeErr := write(writer)
-	_ = writer.CloseWithError(writeErr) // never fails
-	switch err := <-stored; {
+	_ = writer.CloseWithError(writeErr) // This never fails.
+	storeErr := <-stored
+	switch {
 	case writeErr != nil && !errors.Is(writeErr, io.ErrClosedPipe):
 		return writeErr
-	case err != nil:
-		return fmt.Errorf("write the data of %s on the engine at %s: %w", s.Name, s.Docker.DaemonHost(), err)
+	case storeErr != nil:
+		return fmt.Errorf("writing the data of %s to the engine at %s: %w", s.Name, s.Docker.DaemonHost(), storeErr)
 	}
 	return nil
 }
 
 var (
-	// storageSetting matches the lines of rabbitmq.conf that say how data are kept. The others need files or
-	// servers that a sandbox lacks.
+	// storageSetting matches the lines of rabbitmq.conf that affect how data is stored. The other settings
+	// need files or servers that a sandbox does not have.
 	storageSetting = regexp.MustCompile(`(?m)^(deprecated_features|raft|quorum_queue|classic_queue|` +
 		`total_memory|vm_memory|max_message_size|default_queue_type).*\n`)
-	// link matches the plugins that move messages by themselves. A copy is to keep its own.
-	link = regexp.MustCompile(`shovel|federation`)
+	// forwardingPlugin matches the plugins that move messages on their own. They are disabled in a sandbox,
+	// which must keep its messages.
+	forwardingPlugin = regexp.MustCompile(`shovel|federation`)
 )
 
 // bootFiles returns the files of a node's container that a sandbox needs, by their paths in an archive.
@@ -221,66 +240,84 @@ func bootFiles(
 	ctx context.Context, docker *engine.Client, node container.InspectResponse,
 ) (map[string][]byte, error) {
 	settings, err := docker.ReadFile(ctx, node.ID, topology.RabbitMQConfPath)
-	enabled, unread := docker.ReadFile(ctx, node.ID, topology.EnabledPluginsPath)
-	if err := errors.Join(err, unread); err != nil {
-		return nil, fmt.Errorf("read the settings of %s: %w", node.Config.Hostname, err)
+	if err != nil {
+		return nil, fmt.Errorf("reading the settings of %s: %w", node.Config.Hostname, err)
 	}
-	plugins := slices.DeleteFunc(strings.Split(strings.Trim(string(enabled), "[].\n"), ","), link.MatchString)
-	files, folder := map[string][]byte{}, strings.TrimSuffix(rabbitmqFolder, "/")
-	files[folder+topology.EnabledPluginsPath] = fmt.Appendf(nil, "[%s].\n", strings.Join(plugins, ","))
-	files[folder+topology.RabbitMQConfPath] = append(slices.Concat(storageSetting.FindAll(settings, -1)...),
-		"log.console = true\nlog.console.level = error\nlog.file = false\n"...)
+	enabled, err := docker.ReadFile(ctx, node.ID, topology.EnabledPluginsPath)
+	if err != nil {
+		return nil, fmt.Errorf("reading the enabled plugins of %s: %w", node.Config.Hostname, err)
+	}
+
+	plugins := strings.Split(strings.Trim(string(enabled), "[].\n"), ",")
+	plugins = slices.DeleteFunc(plugins, forwardingPlugin.MatchString)
+	conf := slices.Concat(storageSetting.FindAll(settings, -1)...)
+	conf = append(conf, "log.console = true\nlog.console.level = error\nlog.file = false\n"...)
+	prefix := strings.TrimSuffix(rabbitmqDir, "/")
+	files := map[string][]byte{
+		prefix + topology.EnabledPluginsPath: fmt.Appendf(nil, "[%s].\n", strings.Join(plugins, ",")),
+		prefix + topology.RabbitMQConfPath:   conf,
+	}
+
+	// The label lists the container's files, including any third-party plugins.
 	for input := range strings.FieldsSeq(node.Config.Labels[topology.LabelInputs]) {
-		if name, _, _ := strings.Cut(input, "="); slices.Contains(topology.PluginFolders, path.Dir(name)) {
-			if files[folder+name], err = docker.ReadFile(ctx, node.ID, name); err != nil {
-				return nil, err
-			}
+		name, _, _ := strings.Cut(input, "=")
+		if !slices.Contains(topology.PluginFolders, path.Dir(name)) {
+			continue
+		}
+		files[prefix+name], err = docker.ReadFile(ctx, node.ID, name)
+		if err != nil {
+			return nil, err
 		}
 	}
 	return files, nil
 }
 
-// assignment says which node keeps what. Nodes have their Erlang names.
+// assignment specifies which node keeps the metadata and which keeps each queue. Nodes are identified by
+// their Erlang names.
 type assignment struct {
-	// Base keeps its metadata, and Others become members of its cluster.
+	// Base is the node that keeps its metadata. The nodes in Others become members of its cluster.
 	Base   string   `json:"base"`
 	Others []string `json:"others"`
-	// Homes are the replicas that are kept. The base keeps the queues that are not listed.
+	// Homes lists the replica that is kept of each queue. The base node keeps the queues that are not listed.
 	Homes []Queue `json:"homes"`
 	// Horizon is the time by which the restored cluster will be complete, in milliseconds since 1970.
 	Horizon int64 `json:"horizon"`
 }
 
-// boot starts RabbitMQ with the settings from an archive, and lets it continue without the other nodes. No
-// message expires there: see warren_sandbox.erl.
-func (s *sandbox) boot(ctx context.Context, files map[string][]byte, a assignment) (found survey, err error) {
+// boot starts RabbitMQ with the settings from an archive, and makes it continue without the other nodes. No
+// message expires in a sandbox; see warren_sandbox.erl.
+func (s *sandbox) boot(
+	ctx context.Context, files map[string][]byte, a assignment,
+) (result survey, err error) {
 	options := tempnode.BootOptions{Sandbox: true}
-	for name, content := range below(rabbitmqFolder, files) {
+	for name, content := range filesUnder(rabbitmqDir, files) {
 		options.Files = append(options.Files, engine.File{Path: name, Content: string(content)})
 	}
-	a.Homes = list(a.Homes)
+	a.Homes = nonNil(a.Homes)
 	err = s.Boot(ctx, options, func(ctx context.Context) error {
-		return s.Call(ctx, erlang.Replicas("isolate", a), &found)
+		return s.Call(ctx, erlang.Replicas("isolate", a), &result)
 	})
 	if err != nil {
-		return found, fmt.Errorf("the data of %s do not boot: %w", s.Name, err)
+		return result, fmt.Errorf("the data of %s does not boot: %w", s.Name, err)
 	}
-	for i := range found.Queues {
-		found.Queues[i].Node = topology.NodeName(s.Name)
+	for i := range result.Queues {
+		result.Queues[i].Node = topology.NodeName(s.Name)
 	}
-	return found, nil
+	return result, nil
 }
 
-// seal stops RabbitMQ, and leaves a volume with which the node can start in the restored cluster. It returns
-// what is left in the queues. holdingQueues are the records of those on the other nodes.
+// seal stops RabbitMQ, and leaves a volume from which the node can start in the restored cluster. It
+// returns the final state of the queues. holdingQueues contains the metadata records of the holding queues
+// on the other nodes.
 //
-// The cluster remembers the other replicas of each queue as lost, so that their nodes get them back.
+// The other replicas of each queue are recorded in the cluster as lost, so that they are recreated on their
+// nodes.
 func (s *sandbox) seal(
-	ctx context.Context, a assignment, found []replica, holdingQueues []string,
+	ctx context.Context, a assignment, queues []replica, holdingQueues []string,
 ) ([]replica, error) {
 	lost := map[string][]rabbitmq.QueueName{}
 	var held, remove []plan.QueueID
-	for _, q := range found {
+	for _, q := range queues {
 		if q.Held {
 			held = append(held, q.QueueID)
 		}
@@ -297,16 +334,19 @@ func (s *sandbox) seal(
 	for member, queues := range lost {
 		maps.Copy(parameters, rabbitmq.LostParameters(member, queues))
 	}
-	var left survey
+	var sealed survey
 	err := s.Call(ctx, erlang.Replicas("seal", map[string]any{
-		"base": a.Base, "others": list(a.Others), "horizon": a.Horizon, "parameters": parameters,
-		"queues": list(held), "remove": list(remove), "holdingQueues": list(holdingQueues),
-	}), &left)
+		"base": a.Base, "others": nonNil(a.Others), "horizon": a.Horizon, "parameters": parameters,
+		"queues": nonNil(held), "remove": nonNil(remove), "holdingQueues": nonNil(holdingQueues),
+	}), &sealed)
 	if err != nil {
 		return nil, err
 	}
 	if err := s.Stop(ctx); err != nil {
 		return nil, err
 	}
-	return left.Queues, s.Shell(ctx, "sync -f "+topology.DataPath+" && rm "+topology.RestoringPath)
+	if err := s.Shell(ctx, "sync -f "+topology.DataPath+" && rm "+topology.RestoringPath); err != nil {
+		return nil, err
+	}
+	return sealed.Queues, nil
 }

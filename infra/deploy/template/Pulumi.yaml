@@ -1,12 +1,14 @@
-# A RabbitMQ cluster by Warren. Pulumi.<stack>.yaml has the settings of each stack, and app.yaml the users and
-# queues. Deploy with `warren up`. Plain `pulumi up` works too: `warren env` prints what it needs.
+# A RabbitMQ cluster managed by Warren. Each stack's settings are in Pulumi.<stack>.yaml, and the users and
+# queues are in app.yaml. Deploy with `warren up`. You can also run `pulumi up` directly, after setting the
+# environment variables that `warren env` prints.
 name: {{quote .Project}}
-runtime: warren # the program is in the command warren
+runtime: warren # The Pulumi program is built into the warren command.
 plugins:
   languages: [{name: warren, path: .warren}]
 requiredPulumiVersion: ">=3.250.0"
 
-# Where Pulumi keeps its state. Back it up, together with the passphrase of its secrets: that is in
-# ~/.warren/passphrase, unless you set PULUMI_CONFIG_PASSPHRASE. A team needs a backend that all reach.
+# Where Pulumi stores its state. Back up the state together with the passphrase that encrypts its secrets. The
+# passphrase is in ~/.warren/passphrase, unless you set PULUMI_CONFIG_PASSPHRASE. If several people deploy,
+# use a backend that all of them can reach.
 backend:
   url: {{quote .Backend}}

@@ -16,8 +16,8 @@ import (
 	"warren/topology"
 )
 
-// stateOfThree is the state of a stack whose third node is on host h3.
-const stateOfThree = `{"version": 3, "deployment": {"manifest": {"magic": "m"}, "resources": [
+// threeHostState is the state of a stack whose third node is on host h3.
+const threeHostState = `{"version": 3, "deployment": {"manifest": {"magic": "m"}, "resources": [
 	{"urn": "urn:pulumi:dev::warren::pulumi:pulumi:Stack::s", "type": "pulumi:pulumi:Stack", "outputs": {
 		"hosts": [{"name": "h1", "engine": "unix:///nosuch1"}, {"name": "h2", "engine": "unix:///nosuch2"},
 			{"name": "h3", "engine": "unix:///nosuch3"}],
@@ -37,109 +37,114 @@ const stateOfThree = `{"version": 3, "deployment": {"manifest": {"magic": "m"}, 
 	"pending_operations": [
 		{"type": "deleting", "resource": {"urn": "urn:pulumi:dev::warren::N$c::rabbit3"}}]}}`
 
-func TestALostHostLeavesTheState(t *testing.T) {
-	p := newProject(t, stateOfThree)
-	p.pulumi(`case "$*" in "stack import "*) cat >"$project/imported" ;; esac`)
+func TestLostHostIsRemovedFromTheState(t *testing.T) {
+	p := newProject(t, threeHostState)
+	p.fakePulumi(`case "$*" in "stack import "*) cat >"$project/imported" ;; esac`)
 	p.write("Pulumi.dev.yaml", "config:\n  warren:protect: false\n  warren:hosts:\n"+
-		"    - {name: h1, engine: \""+engineThat(t, http.StatusOK)+"\", address: 192.0.2.1}\n"+
-		"    - {name: h2, engine: \""+engineThat(t, http.StatusOK)+"\", address: 192.0.2.2}\n"+
+		"    - {name: h1, engine: \""+startEngine(t, http.StatusOK)+"\", address: 192.0.2.1}\n"+
+		"    - {name: h2, engine: \""+startEngine(t, http.StatusOK)+"\", address: 192.0.2.2}\n"+
 		"    - {name: h4, engine: \"unix:///nosuch4\", address: 192.0.2.4}\n")
-	s, said := p.open("dev")
+	s, output := p.open("dev")
 	before := p.state(s)
 	err := s.forgetLostHosts(t.Context(), before)
 	require.NoError(t, err)
-	assert.Contains(t, said.String(),
+	assert.Contains(t, output.String(),
 		"Host h3 is no longer in warren:hosts and does not answer: removing its 2 resources")
 	imported := p.read("imported")
 	assert.NotContains(t, imported, "h3")
 	assert.NotContains(t, imported, "c::rabbit3")
 	assert.NotContains(t, imported, "pending_operations")
-	assert.Contains(t, imported, "12345678901234567890", "numbers stay as they are")
+	assert.Contains(t, imported, "12345678901234567890", "large numbers must not be rounded")
 	assert.Contains(t, imported, `"magic"`)
 	resources := parse(t, imported).resources()
 	require.Len(t, resources, 4)
 	assert.Equal(t, []any{"urn:pulumi:dev::warren::N$c::rabbit1"}, resources[3]["dependencies"])
 }
 
-// A refused deployment changes nothing: the host may come back, and with it what is there.
+// A refused deployment must not change the state, because the host may come back with its resources.
 func TestARefusedDeploymentForgetsNoHost(t *testing.T) {
-	p := newProject(t, stateOfThree)
-	p.pulumi(`case "$*" in
+	p := newProject(t, threeHostState)
+	p.fakePulumi(`case "$*" in
 "stack import "*) cat >"$project/state.json" ;;
 "preview "*) echo '{"diagnostics": [{"message": "the ports of h4 are closed"}]}'; exit 255 ;;
 esac`)
 	p.write("Pulumi.dev.yaml", "config:\n  warren:protect: false\n  warren:hosts:\n"+
-		"    - {name: h1, engine: \""+engineThat(t, http.StatusOK)+"\"}\n"+
-		"    - {name: h2, engine: \""+engineThat(t, http.StatusOK)+"\"}\n")
-	s, said := p.openWith("dev", Options{Config: []string{"warren:nodes=3"}})
+		"    - {name: h1, engine: \""+startEngine(t, http.StatusOK)+"\"}\n"+
+		"    - {name: h2, engine: \""+startEngine(t, http.StatusOK)+"\"}\n")
+	s, output := p.openWith("dev", Options{Config: []string{"warren:nodes=3"}})
 	before := p.state(s)
 	err := s.forgetLostHosts(t.Context(), before)
 	require.ErrorContains(t, err, "the ports of h4 are closed")
-	assert.JSONEq(t, stateOfThree, p.read("state.json"))
-	assert.Empty(t, said.String())
-	assert.Contains(t, p.calls(), "--config warren:nodes=3\n", "with the settings of the deployment")
+	assert.JSONEq(t, threeHostState, p.read("state.json"))
+	assert.Empty(t, output.String())
+	assert.Contains(t, p.calls(), "--config warren:nodes=3\n", "the preview uses the deployment's settings")
 }
 
-// A deployment that did not end leaves the outputs of the one before, and providers of its own hosts.
+// After an unfinished deployment, the state has the outputs of the previous deployment, but also providers
+// for the new hosts.
 func TestHostsOfAnUnfinishedDeploymentAreKnown(t *testing.T) {
-	text := strings.ReplaceAll(stateOfThree, "engine-h3\", \"type\": \"pulumi:providers:docker\"",
+	text := strings.ReplaceAll(threeHostState, "engine-h3\", \"type\": \"pulumi:providers:docker\"",
 		"engine-h4\", \"type\": \"pulumi:providers:docker\", \"inputs\": {\"host\": \"unix:///nosuch4\"}")
-	hosts := parse(t, text).last().Hosts
+	hosts := parse(t, text).lastDeployment().Hosts
 	require.Len(t, hosts, 4)
 	assert.Equal(t, topology.Host{Name: "h4", Engine: "unix:///nosuch4"}, hosts[3])
 }
 
 func TestAStateThatHasChangedIsNotReplaced(t *testing.T) {
-	p := newProject(t, stateOfThree)
+	p := newProject(t, threeHostState)
 	s, _ := p.open("dev")
 	state := p.state(s)
-	p.write("state.json", strings.ReplaceAll(stateOfThree, `"magic": "m"`, `"magic": "another run's"`))
-	require.ErrorContains(t, s.replace(t.Context(), state), "another run has changed stack dev")
+	p.write("state.json", strings.ReplaceAll(threeHostState, `"magic": "m"`, `"magic": "another run's"`))
+	require.ErrorContains(t, s.importState(t.Context(), state), "another run has changed stack dev")
 	assert.NotContains(t, p.calls(), "stack import")
 }
 
-// engineThat is the address of an engine that answers with a status.
-func engineThat(t *testing.T, status int) string {
+// startEngine starts a fake Docker engine that responds to every request with status, and returns its
+// address.
+func startEngine(t *testing.T, status int) string {
 	t.Helper()
-	folder, err := os.MkdirTemp("", "engine") // the name of a socket must be short
+	dir, err := os.MkdirTemp("", "engine") // The path of a Unix socket must be short.
 	require.NoError(t, err)
-	t.Cleanup(func() { _ = os.RemoveAll(folder) })
-	listener, err := net.Listen("unix", filepath.Join(folder, "s"))
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	listener, err := net.Listen("unix", filepath.Join(dir, "s"))
 	require.NoError(t, err)
 	server := httptest.NewUnstartedServer(http.HandlerFunc(
-		func(answer http.ResponseWriter, _ *http.Request) {
-			answer.WriteHeader(status)
-			_, _ = answer.Write([]byte("{}"))
+		func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(status)
+			_, _ = w.Write([]byte("{}"))
 		}))
 	server.Listener = listener
 	server.Start()
 	t.Cleanup(server.Close)
-	return "unix://" + filepath.Join(folder, "s")
+	return "unix://" + filepath.Join(dir, "s")
 }
 
-// A host that is up must not be forgotten: its node would go on, and nobody would know what only it has.
+// A host that is up must stay in the state. Otherwise its node would keep running, and the data that exists
+// only there would be forgotten.
 func TestAHostThatMayBeUpStaysInTheState(t *testing.T) {
-	answers, refuses := engineThat(t, http.StatusOK), engineThat(t, http.StatusForbidden)
-	for name, c := range map[string]struct{ h1, h2, h3, fails string }{
-		"the hosts that stay do not answer either": {"unix:///nosuch1", "unix:///nosuch2", "unix:///nosuch3",
+	healthy := startEngine(t, http.StatusOK)
+	forbidden := startEngine(t, http.StatusForbidden)
+	for name, c := range map[string]struct{ h1, h2, h3, wantErr string }{
+		"the remaining hosts are unreachable too": {"unix:///nosuch1", "unix:///nosuch2", "unix:///nosuch3",
 			"Check the network between this machine and the hosts"},
-		"it is up, and its engine refuses": {answers, answers, refuses, "It is up, but its engine does not answer"},
+		"the host is up, but its engine rejects requests": {healthy, healthy, forbidden,
+			"It is up, but its engine does not answer"},
 	} {
-		p := newProject(t, strings.ReplaceAll(stateOfThree, "unix:///nosuch3", c.h3))
+		p := newProject(t, strings.ReplaceAll(threeHostState, "unix:///nosuch3", c.h3))
 		p.write("Pulumi.dev.yaml", "config:\n  warren:protect: false\n  warren:hosts:\n    - {name: h1, "+
 			"engine: \""+c.h1+"\"}\n"+
 			"    - {name: h2, engine: \""+c.h2+"\"}\n")
 		s, _ := p.open("dev")
 		before := p.state(s)
 		err := s.forgetLostHosts(t.Context(), before)
-		require.ErrorContains(t, err, c.fails, name)
+		require.ErrorContains(t, err, c.wantErr, name)
 		assert.NotContains(t, p.calls(), "stack import", name)
 	}
 }
 
-func TestHostsThatAreKeptOrMostOfTheStackStayInTheState(t *testing.T) {
-	for name, c := range map[string]struct{ file, fails string }{
-		"all are kept, and none answers": {"config:\n  warren:protect: false\n  warren:hosts:\n" +
+func TestConfiguredHostsAndALostMajorityStayInTheState(t *testing.T) {
+	for name, c := range map[string]struct{ file, wantErr string }{
+		"all hosts are configured but unreachable": {"config:\n  warren:protect: false\n  warren:hosts:\n" +
 			"    - {name: h1, engine: \"unix:///nosuch1\"}\n    - {name: h2, engine: \"unix:///nosuch2\"}\n" +
 			"    - {name: h3, engine: \"unix:///nosuch3\"}\n", ""},
 		"two of three are lost": {"config:\n  warren:protect: false\n  warren:hosts:\n    - {name: h1, engine: " +
@@ -147,24 +152,25 @@ func TestHostsThatAreKeptOrMostOfTheStackStayInTheState(t *testing.T) {
 			"2 of 3 nodes were there"},
 		"there are no hosts": {"config: {}\n", ""},
 	} {
-		p := newProject(t, stateOfThree)
+		p := newProject(t, threeHostState)
 		p.write("Pulumi.dev.yaml", c.file)
 		s, _ := p.open("dev")
 		before := p.state(s)
 		err := s.forgetLostHosts(t.Context(), before)
-		if c.fails == "" {
+		if c.wantErr == "" {
 			require.NoError(t, err, name)
 		} else {
-			require.ErrorContains(t, err, c.fails, name)
+			require.ErrorContains(t, err, c.wantErr, name)
 		}
 		assert.NotContains(t, p.calls(), "stack import", name)
 	}
 }
 
-// lastOfThree has what is on host h3 in place of what stateOfThree has there.
+// withResourcesOnH3 replaces the resource on host h3 in threeHostState with a network, a volume and two
+// containers.
 //
 //nolint:lll // test data
-var lastOfThree = strings.NewReplacer(`{"urn": "urn:pulumi:dev::warren::N$c::rabbit3", "id": "3",`, `
+var withResourcesOnH3 = strings.NewReplacer(`{"urn": "urn:pulumi:dev::warren::N$c::rabbit3", "id": "3",`, `
 	{"urn": "urn:pulumi:dev::warren::N$c::net", "type": "docker:index/network:Network", "outputs": {"name": "warren-dev"},
 		"provider": "urn:pulumi:dev::warren::C$pulumi:providers:docker::engine-h3::0b"},
 	{"urn": "urn:pulumi:dev::warren::N$c::data", "type": "docker:index/volume:Volume", "outputs": {"name": "data3"},
@@ -174,23 +180,23 @@ var lastOfThree = strings.NewReplacer(`{"urn": "urn:pulumi:dev::warren::N$c::rab
 	{"urn": "urn:pulumi:dev::warren::N$c::rabbit3", "type": "docker:index/container:Container",
 		"outputs": {"name": "container3"},`)
 
-func TestDownLeavesWhatIsOnAHostThatDoesNotAnswer(t *testing.T) {
-	state := lastOfThree.Replace(stateOfThree)
+func TestDownLeavesResourcesOnAnUnreachableHost(t *testing.T) {
+	state := withResourcesOnH3.Replace(threeHostState)
 	for _, host := range []string{"unix:///nosuch1", "unix:///nosuch2"} {
-		state = strings.ReplaceAll(state, host, engineThat(t, http.StatusOK))
+		state = strings.ReplaceAll(state, host, startEngine(t, http.StatusOK))
 	}
 	p := newProject(t, state)
-	p.pulumi(`case "$*" in
+	p.fakePulumi(`case "$*" in
 "stack import "*) cat >"$project/state.json" ;;
 destroy*) echo "Resources: 3 deleted" ;;
 esac`)
-	s, printed := p.open("dev")
-	require.NoError(t, s.Down(t.Context()), printed)
+	s, output := p.open("dev")
+	require.NoError(t, s.Down(t.Context()), output)
 	assert.Regexp(t, `(?s)stack import .*pulumi destroy `, p.calls())
 	assert.NotContains(t, p.read("state.json"), "engine-h3")
 	assert.Contains(t, p.read("state.json"), "engine-h1")
 	assert.NoFileExists(t, p.file("backend/stacks/dev"))
-	_, after, _ := strings.Cut(printed.String(), "Resources: 3 deleted\n")
+	_, after, _ := strings.Cut(output.String(), "Resources: 3 deleted\n")
 	assert.Equal(t, `Stack dev is deleted. Its file Pulumi.dev.yaml was kept.
 
 Host h3 did not answer. The stack's resources on it remain, and its containers start again with the host.
@@ -201,8 +207,8 @@ To remove them, run on that host:
 `, after)
 }
 
-func TestDownNeedsAHostThatAnswers(t *testing.T) {
-	p := newProject(t, stateOfThree)
+func TestDownNeedsAReachableHost(t *testing.T) {
+	p := newProject(t, threeHostState)
 	s, _ := p.open("dev")
 	require.ErrorContains(t, s.Down(t.Context()),
 		"no host of stack dev answers, so nothing can be removed: check the network to host h1 and host h2")
@@ -212,15 +218,15 @@ func TestDownNeedsAHostThatAnswers(t *testing.T) {
 }
 
 func TestDownReachesAHostThatWasUnreachableDuringTheLastDeployment(t *testing.T) {
-	engine := engineThat(t, http.StatusOK)
+	engine := startEngine(t, http.StatusOK)
 	p := newProject(t, fmt.Sprintf(`{"deployment": {"resources": [
 		{"urn": "urn:pulumi:dev::warren::pulumi:pulumi:Stack::warren-dev", "type": "pulumi:pulumi:Stack",
 			"outputs": {"nodes": [], "hosts": [{"name": "h1", "engine": %q}]}},
 		{"urn": "urn:pulumi:dev::warren::C$pulumi:providers:docker::engine-h1", "type": "pulumi:providers:docker",
 			"inputs": {"host": %q}, "outputs": {"host": %[2]q}}]}}`, engine, topology.UnreachableEngine))
-	p.pulumi(`[[ $* != "stack import "* ]] || cat >"$project/state.json"`)
-	s, printed := p.open("dev")
-	require.NoError(t, s.Down(t.Context()), printed)
+	p.fakePulumi(`[[ $* != "stack import "* ]] || cat >"$project/state.json"`)
+	s, output := p.open("dev")
+	require.NoError(t, s.Down(t.Context()), output)
 	assert.Regexp(t, `(?s)stack import .*pulumi destroy `, p.calls())
 	assert.NotContains(t, p.read("state.json"), topology.UnreachableEngine)
 }

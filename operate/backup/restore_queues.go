@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
 	"warren/internal/plan"
+	"warren/internal/progress"
 	"warren/internal/rabbitmq"
 	"warren/internal/rabbitmq/erlang"
 	"warren/operate/cluster"
@@ -16,31 +16,34 @@ import (
 	"warren/topology"
 )
 
-// source is a queue in a running sandbox.
-type source struct {
+// sourceQueue is a queue in a running sandbox, from which messages are restored.
+type sourceQueue struct {
 	replica
 	broker *messages.Broker
-	// deadLetterExchange is the one that the queue had, and deadLetterTargets are the queues behind it. They
-	// are only set if the message at its head expires.
+	// deadLetterExchange is the queue's dead-letter exchange at the time of the backup, and deadLetterTargets
+	// lists the queues that the exchange routed to. Both are set only if the queue has a message that will
+	// expire.
 	deadLetterExchange *string
 	deadLetterTargets  []string
 }
 
-// RestoreQueues adds the saved messages of some queues to the queues of the same names in a running cluster.
-// It calls declare to create the queues that are missing. It adds no message unless all of them fit. The
-// archive is unpacked on one of the cluster's engines. An empty image means the one that the nodes had.
+// RestoreQueues adds the saved messages of the given queues to the queues of the same names in a running
+// cluster. It calls declare to create the missing queues. It adds no message unless all of them fit. The
+// archive is unpacked on one of the cluster's engines. If image is empty, the image that the nodes ran is
+// used.
 func (a *Archive) RestoreQueues(
 	ctx context.Context, c *cluster.Cluster, ids []plan.QueueID, image string, declare func() error,
-	progress io.Writer,
+	progress progress.Func,
 ) (report Report, err error) {
 	live := messages.OnCluster(c)
 	defer live.Close()
 	if err := live.CheckResources(ctx, 0); err != nil {
 		return report, fmt.Errorf("nothing was restored: %w", err)
 	}
-	var all sandboxes
-	defer all.close(&err)
-	report.Manifest, err = a.unpackBeside(ctx, &all, c.Docker(), image, progress)
+
+	var temporaryNodes sandboxes
+	defer temporaryNodes.close(&err)
+	report.Manifest, err = a.unpackTemporary(ctx, &temporaryNodes, c.Docker(), image, progress)
 	if err != nil {
 		return report, err
 	}
@@ -49,37 +52,40 @@ func (a *Archive) RestoreQueues(
 	if err != nil {
 		return report, err
 	}
-	var sources []source
-	for _, s := range all {
+	var sources []sourceQueue
+	for _, s := range temporaryNodes {
 		if len(chosen[s.Name]) == 0 {
 			continue
 		}
 		broker := messages.InContainer(s.Docker, s.ID)
 		defer broker.Close()
-		fmt.Fprintf(progress, "Booting %s in isolation.\n", s.Name)
+		progress.Printf("Booting %s in isolation.", s.Name)
 		opened, err := a.openSources(ctx, s, broker, chosen[s.Name], &report)
 		if err != nil {
 			return report, err
 		}
 		sources = append(sources, opened...)
 	}
+
 	// The limits of a missing queue depend on policies, so they are only known once it is declared.
-	if err := checkRoom(ctx, live, sources); err != nil {
+	if err := checkCapacity(ctx, live, sources); err != nil {
 		return report, fmt.Errorf("nothing was restored: %w", err)
 	}
 	if err := declare(); err != nil {
 		return report, err
 	}
-	alive, err := keepQueuesAlive(ctx, c, nil, ids)
+	keepAlive, err := keepQueuesAlive(ctx, c, nil, ids)
 	if err != nil {
 		return report, err
 	}
-	defer alive.Close()
-	err = errors.Join(checkRoom(ctx, live, sources), checkDeadLetterTargets(ctx, c, live, sources))
+	defer keepAlive.Close()
+	err = errors.Join(checkCapacity(ctx, live, sources), checkDeadLetterTargets(ctx, c, live, sources))
 	if err != nil {
 		return report, fmt.Errorf("no message was restored: %w", err)
 	}
-	// Queues with due messages come last, because their dead letters belong behind the targets' own messages.
+
+	// Queues with messages that are due to expire come last, so that their dead-lettered messages are enqueued
+	// behind the target queues' own messages.
 	for _, due := range []bool{false, true} {
 		for _, q := range sources {
 			if q.Due != due {
@@ -93,7 +99,7 @@ func (a *Archive) RestoreQueues(
 	return report, nil
 }
 
-// queuesByNode returns the manifest's entries for some queues, by the nodes that have them.
+// queuesByNode returns the manifest's entries for the given queues, grouped by node.
 func (m Manifest) queuesByNode(ids []plan.QueueID) (map[string][]Queue, error) {
 	byNode := map[string][]Queue{}
 	var unknown []plan.QueueID
@@ -107,41 +113,41 @@ func (m Manifest) queuesByNode(ids []plan.QueueID) (map[string][]Queue, error) {
 		byNode[node] = append(byNode[node], m.Queues[i])
 	}
 	if len(unknown) > 0 {
-		return nil, fmt.Errorf("the archive has no messages of %s", names(unknown, len(unknown)))
+		return nil, fmt.Errorf("the archive contains no messages of %s", formatQueues(unknown, len(unknown)))
 	}
 	return byNode, nil
 }
 
-// openSources boots a sandbox, makes the messages of some of its queues ready to be read, and adds these
-// queues to the report.
+// openSources boots a sandbox, prepares the given queues for reading, and adds them to the report.
 func (a *Archive) openSources(
 	ctx context.Context, s *sandbox, broker *messages.Broker, queues []Queue, report *Report,
-) ([]source, error) {
-	found, err := s.boot(ctx, a.files, alone(s.Name))
+) ([]sourceQueue, error) {
+	nodeSurvey, err := s.boot(ctx, a.files, soloAssignment(s.Name))
 	if err != nil {
 		return nil, err
 	}
-	var sources []source
+	var sources []sourceQueue
 	var ids []plan.QueueID
 	for _, listed := range queues {
-		i := slices.IndexFunc(found.Queues, func(q replica) bool { return q.Held && q.QueueID == listed.QueueID })
+		i := slices.IndexFunc(nodeSurvey.Queues,
+			func(q replica) bool { return q.Held && q.QueueID == listed.QueueID })
 		if i < 0 {
-			report.Counts = append(report.Counts, compare(listed, replica{}))
+			report.Counts = append(report.Counts, compareWithManifest(listed, replica{}))
 			continue
 		}
-		report.Counts = append(report.Counts, compare(listed, found.Queues[i]))
-		sources = append(sources, source{replica: found.Queues[i], broker: broker})
+		report.Counts = append(report.Counts, compareWithManifest(listed, nodeSurvey.Queues[i]))
+		sources = append(sources, sourceQueue{replica: nodeSurvey.Queues[i], broker: broker})
 		ids = append(ids, listed.QueueID)
 	}
-	if err := s.Call(ctx, erlang.Replicas("prepare_transfers", list(ids)), nil); err != nil {
-		return nil, fmt.Errorf("prepare the queues of %s: %w", s.Name, err)
+	if err := s.Call(ctx, erlang.Replicas("prepare_transfers", nonNil(ids)), nil); err != nil {
+		return nil, fmt.Errorf("preparing the queues of %s: %w", s.Name, err)
 	}
-	if !slices.ContainsFunc(sources, func(q source) bool { return q.Expiring }) {
+	if !slices.ContainsFunc(sources, func(q sourceQueue) bool { return q.Expiring }) {
 		return sources, nil
 	}
 	var targets [][]string
 	if err := s.Call(ctx, erlang.Replicas("dead_letter_targets", ids), &targets); err != nil {
-		return nil, fmt.Errorf("find the dead-letter targets on %s: %w", s.Name, err)
+		return nil, fmt.Errorf("finding the dead-letter targets on %s: %w", s.Name, err)
 	}
 	for i, q := range sources {
 		if !q.Expiring {
@@ -151,13 +157,14 @@ func (a *Archive) openSources(
 		if err != nil {
 			return nil, err
 		}
-		sources[i].deadLetterExchange, sources[i].deadLetterTargets = described.DeadLetterExchange, targets[i]
+		sources[i].deadLetterExchange = described.DeadLetterExchange
+		sources[i].deadLetterTargets = targets[i]
 	}
 	return sources, nil
 }
 
-// checkRoom returns an error unless the cluster, and each of the queues that exists, can take the messages.
-func checkRoom(ctx context.Context, live *messages.Broker, sources []source) error {
+// checkCapacity returns an error unless the cluster and each existing queue have room for the messages.
+func checkCapacity(ctx context.Context, live *messages.Broker, sources []sourceQueue) error {
 	var problems []error
 	var bytes int64
 	for _, q := range sources {
@@ -176,12 +183,12 @@ func checkRoom(ctx context.Context, live *messages.Broker, sources []source) err
 	return errors.Join(append(problems, live.CheckResources(ctx, bytes))...)
 }
 
-// checkDeadLetterTargets returns an error if due messages would no longer reach a queue that they could reach
-// when they were saved.
+// checkDeadLetterTargets returns an error if expiring messages would no longer be dead-lettered to a queue
+// that they could reach when they were saved.
 func checkDeadLetterTargets(
-	ctx context.Context, c *cluster.Cluster, live *messages.Broker, sources []source,
+	ctx context.Context, c *cluster.Cluster, live *messages.Broker, sources []sourceQueue,
 ) error {
-	sources = slices.DeleteFunc(slices.Clone(sources), func(q source) bool {
+	sources = slices.DeleteFunc(slices.Clone(sources), func(q sourceQueue) bool {
 		return len(q.deadLetterTargets) == 0
 	})
 	if len(sources) == 0 {
@@ -210,10 +217,12 @@ func checkDeadLetterTargets(
 	return errors.Join(problems...)
 }
 
-// checkTargets compares where the queue's dead letters went with where they go now.
-func (q source) checkTargets(exchange *string, reached []string) error {
+// checkTargets returns an error if one of the queue's saved dead-letter targets is no longer reachable.
+// exchange and reached are the queue's dead-letter exchange and targets in the running cluster.
+func (q sourceQueue) checkTargets(exchange *string, reached []string) error {
 	redirected := exchange != nil && q.deadLetterExchange != nil && *exchange != *q.deadLetterExchange
-	if redirected && len(reached) > 0 { // Somebody has chosen other targets.
+	// The queue has deliberately been given other targets.
+	if redirected && len(reached) > 0 {
 		return nil
 	}
 	var missing []plan.QueueID
@@ -227,11 +236,13 @@ func (q source) checkTargets(exchange *string, reached []string) error {
 	}
 	return fmt.Errorf("messages of %q are dead-lettered when they expire, but would no longer reach %s. "+
 		"Restore each missing queue too, with another --queue, or declare the missing queue, binding or policy",
-		q.Name, names(missing, shown))
+		q.Name, formatQueues(missing, maxListedQueues))
 }
 
 // restore transfers the queue's messages to the running cluster, and counts them.
-func (q source) restore(ctx context.Context, live *messages.Broker, count *Count, progress io.Writer) error {
+func (q sourceQueue) restore(
+	ctx context.Context, live *messages.Broker, count *Count, progress progress.Func,
+) error {
 	if q.Messages == 0 {
 		return nil
 	}
@@ -240,8 +251,8 @@ func (q source) restore(ctx context.Context, live *messages.Broker, count *Count
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(progress, "Restoring %s of %q.\n", topology.Plural(q.Messages, "message"), q.Name)
-	result, err := resume(ctx, q.broker, name, live, target, progress)
+	progress.Printf("Restoring %s of %q.", topology.Plural(q.Messages, "message"), q.Name)
+	result, err := transferSaved(ctx, q.broker, name, live, target, progress)
 	count.Saved -= q.TrackingEntries
 	count.add(result)
 	if err != nil {
@@ -252,22 +263,24 @@ func (q source) restore(ctx context.Context, live *messages.Broker, count *Count
 		count.Waiting += n
 	}
 	if count.Waiting > 0 {
-		count.problem("%d are only in the archive: %s", count.Waiting, reasons(result.Kept))
+		count.addProblem("%d are only in the archive: %s", count.Waiting, joinReasons(result.Kept))
 	}
-	if result.Discarded > 0 && !q.Expiring && target.DeadLetterExchange != nil { // Its targets were not checked.
-		count.problem("%d had expired, and the dead-letter exchange routes them nowhere. They are still in the "+
+	// The dead-letter targets were not checked in advance for a queue without expiring messages.
+	if result.Discarded > 0 && !q.Expiring && target.DeadLetterExchange != nil {
+		count.addProblem("%d had expired, and the dead-letter exchange routes them nowhere. They are still in the "+
 			"archive", result.Discarded)
 	}
 	if q.PendingDeadLetters > 0 {
 		count.Waiting += q.PendingDeadLetters
-		count.problem("%d are only in the archive: they were dead letters that their target had not confirmed "+
+		count.addProblem("%d are only in the archive: they were dead-lettered messages that their target had "+
+			"not confirmed "+
 			"yet, which only a restore of the whole stack delivers", q.PendingDeadLetters)
 	}
-	count.checkSum()
+	count.checkTotal()
 	return nil
 }
 
-// alone returns the assignment with which a node keeps all of its queues.
-func alone(node string) assignment {
+// soloAssignment returns an assignment in which the node keeps all of its queues.
+func soloAssignment(node string) assignment {
 	return assignment{Base: topology.NodeName(node), Horizon: time.Now().Add(deploymentTime).UnixMilli()}
 }

@@ -1,0 +1,157 @@
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"warren/infra/preflight"
+)
+
+// forgetLostHosts removes the resources of lost hosts from the state. A host is lost if it is unreachable
+// and is no longer in the stack file. Pulumi cannot delete such resources, and would fail partway through
+// the deployment.
+func (s *Stack) forgetLostHosts(ctx context.Context, st state) error {
+	hosts, _ := s.settings.hosts() // The Pulumi program reports invalid hosts.
+	if len(hosts) == 0 {
+		return nil
+	}
+	lost, err := preflight.LostHosts(ctx, st.lastDeployment(), hosts)
+	if err != nil || len(lost) == 0 {
+		return err
+	}
+	before := st.clone()
+	forgotten, err := s.forgetHosts(ctx, st, lost)
+	if err != nil {
+		return err
+	}
+	if _, err := s.previewSilently(ctx); err != nil {
+		// The deployment would be refused, so undo the change to the state.
+		before.deployment()[manifestField] = st.deployment()[manifestField]
+		return errors.Join(err, s.revertState(context.WithoutCancel(ctx), before))
+	}
+	s.progress.Printf("Host %s is no longer in warren:hosts and does not answer: removing its %d resources "+
+		"from the stack's state.", strings.Join(lost, " and host "), len(forgotten))
+	fmt.Fprint(s.opts.Stderr, removalAdvice(lost, forgotten))
+	return nil
+}
+
+// revertState imports the state from before a host was removed. An import drops the pending operations, so
+// this is the last chance to remove the resources that a killed run left behind.
+func (s *Stack) revertState(ctx context.Context, st state) error {
+	if err := s.importState(ctx, st); err != nil {
+		return err
+	}
+	if len(st.pending()) == 0 {
+		return nil
+	}
+	_, err := s.removeOrphans(ctx, st)
+	return err
+}
+
+// forgetUnreachableHosts removes the resources of unreachable hosts from the state, because a destroy would
+// otherwise fail on them and leave everything else in place. It returns advice for the operator on how to
+// remove these resources.
+func (s *Stack) forgetUnreachableHosts(ctx context.Context, st state) (advice string, err error) {
+	hosts := st.lastDeployment().Hosts
+	unreachable := preflight.Unreachable(ctx, hosts)
+	names := strings.Join(unreachable, " and host ")
+	switch len(unreachable) {
+	case 0:
+		return "", nil
+	case len(hosts):
+		return "", fmt.Errorf("no host of stack %s answers, so nothing can be removed: check the network to "+
+			"host %s", s.name, names)
+	}
+	forgotten, err := s.forgetHosts(ctx, st, unreachable)
+	if err != nil {
+		return "", err
+	}
+	s.progress.Printf("Host %s does not answer: nothing on it will be removed.", names)
+	return removalAdvice(unreachable, forgotten), nil
+}
+
+// forgetHosts removes the hosts' resources and providers from the stack's state, and returns them. It also
+// removes all dependencies on them, and removes the hosts from the stack outputs.
+func (s *Stack) forgetHosts(ctx context.Context, st state, hosts []string) (forgotten []object, err error) {
+	urns := map[any]bool{}
+	st.deployment().deleteFunc("resources", func(r any) bool {
+		resource, _ := r.(map[string]any)
+		onHost := slices.Contains(hosts, object(resource).host())
+		if onHost {
+			forgotten = append(forgotten, resource)
+			urns[resource["urn"]] = true
+		}
+		return onHost
+	})
+	st.deployment().deleteFunc(pendingOperations, func(p any) bool {
+		operation, _ := p.(map[string]any)
+		return urns[object(operation).object("resource").text("urn")]
+	})
+	if len(st.pending()) == 0 {
+		delete(st.deployment(), pendingOperations)
+	}
+
+	for _, r := range st.resources() {
+		// A replacement on another host has the same URN, and dependencies on it must stay.
+		delete(urns, r.text("urn"))
+	}
+	isForgotten := func(urn any) bool { return urns[urn] }
+	for _, r := range st.resources() {
+		r.deleteFunc("dependencies", isForgotten)
+		properties := r.object("propertyDependencies")
+		for name := range properties {
+			properties.deleteFunc(name, isForgotten)
+		}
+	}
+
+	for _, outputs := range st.outputs() {
+		outputs.deleteFunc("hosts", func(h any) bool {
+			host, _ := h.(map[string]any)
+			return slices.Contains(hosts, object(host).text("name"))
+		})
+		for _, node := range outputs.list("nodes") {
+			if slices.Contains(hosts, node.text("host")) {
+				// The node's data is lost, so there is no previous host to move it from.
+				delete(node, "host")
+			}
+		}
+	}
+	if err := s.importState(ctx, st); err != nil {
+		return nil, fmt.Errorf("removing host %s from the state: %w", strings.Join(hosts, " and host "), err)
+	}
+	return forgotten, nil
+}
+
+// removalCommands lists the Docker command that removes each type of resource, in the order in which they
+// must be run.
+var removalCommands = []struct{ resourceType, command string }{
+	{containerType, "docker rm -f"}, {volumeType, "docker volume rm"}, {networkType, "docker network rm"},
+}
+
+// removalAdvice returns instructions for removing the resources that were left on the hosts.
+func removalAdvice(hosts []string, forgotten []object) (advice string) {
+	for _, host := range hosts {
+		commands := ""
+		for _, removal := range removalCommands {
+			var names []string
+			for _, r := range forgotten {
+				name := r.object("outputs").text("name")
+				if r.host() == host && r.text("type") == removal.resourceType && name != "" {
+					names = append(names, name)
+				}
+			}
+			if len(names) > 0 {
+				slices.Sort(names)
+				commands += fmt.Sprintf("    %s %s\n", removal.command, strings.Join(names, " "))
+			}
+		}
+		if commands != "" {
+			advice += fmt.Sprintf("\nHost %s did not answer. The stack's resources on it remain, and its containers "+
+				"start again with the host.\nTo remove them, run on that host:\n%s", host, commands)
+		}
+	}
+	return advice
+}

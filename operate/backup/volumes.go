@@ -1,0 +1,310 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/mount"
+
+	"warren/internal/engine"
+	"warren/internal/plan"
+	"warren/internal/progress"
+	"warren/internal/rabbitmq"
+	"warren/internal/rabbitmq/erlang"
+	"warren/operate/messages"
+	"warren/topology"
+)
+
+// deploymentTime is the minimum time that a restore allows for its cluster to become complete.
+const deploymentTime = time.Hour
+
+// untrustedMemory is the memory limit of a sandbox for an unsigned archive, in bytes.
+const untrustedMemory = 8 << 30
+
+// unpack copies each volume of the archive into a sandbox that it creates by calling open. It appends the
+// sandboxes to all, so that the caller can close them even after an error.
+func (a *Archive) unpack(
+	ctx context.Context, all *sandboxes, progress progress.Func, open func(node string) (*sandbox, error),
+) (Manifest, error) {
+	for _, node := range a.Nodes {
+		s, err := open(node)
+		if err != nil {
+			return Manifest{}, err
+		}
+		*all = append(*all, s)
+		counter := progress.CountBytes("Unpacking " + node)
+		err = s.fill(ctx, func(to io.Writer) error { return a.copyVolume(node, io.MultiWriter(to, counter)) })
+		if err != nil {
+			return Manifest{}, err
+		}
+	}
+	return a.Manifest, nil
+}
+
+// assignment returns the assignment for restoring the nodes of the given sandboxes.
+func (m Manifest) assignment(all sandboxes, horizon time.Time) assignment {
+	a := assignment{Base: topology.NodeName(m.Base), Homes: m.Queues, Horizon: horizon.UnixMilli()}
+	for _, s := range all {
+		if s.Name != m.Base {
+			a.Others = append(a.Others, topology.NodeName(s.Name))
+		}
+	}
+	return a
+}
+
+// fillVolumes creates and fills the volumes of a cluster that is not deployed yet, so that its first
+// deployment recreates the archive's cluster. Nodes that get no volume here join the cluster later.
+func (a *Archive) fillVolumes(
+	ctx context.Context, c *topology.Cluster, engines engine.Group, target Target, progress progress.Func,
+) (r *checkpoint, err error) {
+	if err := a.checkClusterDiskSpace(ctx, c, engines); err != nil {
+		return nil, err
+	}
+	nodes := map[string]topology.Node{}
+	for _, n := range c.Nodes {
+		nodes[n.Name] = n
+	}
+
+	var all sandboxes
+	defer all.close(&err)
+	open := func(name string) (*sandbox, error) {
+		node := nodes[name]
+		if err := target.CreateVolume(ctx, node); err != nil {
+			return nil, err
+		}
+		s, err := newSandbox(ctx, engines.On(node.Host), c.Image, c.MemoryLimit.Bytes(), name,
+			dataMount(c.VolumeName(node), c.DataDirectoryOf(node)))
+		if err != nil {
+			return nil, err
+		}
+		if err := s.Shell(ctx, "touch "+topology.RestoringPath); err != nil {
+			return nil, errors.Join(err, s.Close())
+		}
+		return s, nil
+	}
+	start := time.Now()
+	m, err := a.unpack(ctx, &all, progress, open)
+	if err != nil {
+		return nil, err
+	}
+	// Empty nodes discover the cluster through its seed nodes, and form a new cluster if no seed has data.
+	if !slices.ContainsFunc(c.Seeds(), func(n topology.Node) bool { return slices.Contains(a.Nodes, n.Name) }) {
+		seed, err := open(c.Seeds()[0].Name)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, seed)
+	}
+
+	// The remaining steps read and copy all data several times, so the horizon is extended by a multiple of
+	// the time that unpacking took.
+	const unpackTimeFactor = 20
+	r = &checkpoint{
+		Report: Report{Manifest: m}, Horizon: time.Now().Add(deploymentTime + unpackTimeFactor*time.Since(start)),
+		VHost: "warren-restore-" + strings.ToLower(a.ID),
+	}
+	assigned := m.assignment(all, r.Horizon)
+
+	// The nodes boot one at a time to save memory. The base node is last, because only its metadata survives,
+	// and that metadata must include the holding queues of the other nodes.
+	base := slices.IndexFunc(all, func(s *sandbox) bool { return s.Name == m.Base })
+	bootOrder := slices.Concat(all[:base], all[base+1:], all[base:base+1])
+	var holdingQueues []string
+	for _, s := range bootOrder {
+		progress.Printf("Booting %s in isolation.", s.Name)
+		nodeSurvey, err := s.boot(ctx, a.files, assigned)
+		if err != nil {
+			return nil, err
+		}
+		r.Report.addNode(s.Name, nodeSurvey)
+		records, err := r.holdMessages(ctx, s, nodeSurvey.Queues, progress)
+		if err != nil {
+			return nil, fmt.Errorf("setting aside the expiring messages of %s: %w", s.Name, err)
+		}
+		sealed, err := s.seal(ctx, assigned, nodeSurvey.Queues, holdingQueues)
+		if err != nil {
+			return nil, fmt.Errorf("preparing %s for the cluster: %w", s.Name, err)
+		}
+		holdingQueues = append(holdingQueues, records...)
+		r.recordSealed(nodeSurvey.Queues, sealed, s.Name == m.Base)
+		if s.Name == m.Base {
+			r.Report.recordDeleted(nodeSurvey.Queues)
+		}
+	}
+	return r, nil
+}
+
+// holdMessages moves the messages of each queue that needs holding to a holding queue on the same node, and
+// returns the metadata records of the holding queues. It moves all messages of such a queue, so that they
+// keep their order.
+func (r *checkpoint) holdMessages(
+	ctx context.Context, s *sandbox, queues []replica, progress progress.Func,
+) ([]string, error) {
+	var holds []heldQueue
+	var bytes int64
+	for _, q := range queues {
+		if q.needsHolding() {
+			holding := rabbitmq.QueueName{VHost: r.VHost, Name: fmt.Sprint("held-", len(r.Holds)+len(holds)+1)}
+			holds = append(holds, heldQueue{QueueID: q.QueueID, Holding: holding})
+			bytes += q.Bytes
+		}
+	}
+	if len(holds) == 0 {
+		return nil, nil
+	}
+	broker := messages.InContainer(s.Docker, s.ID)
+	defer broker.Close()
+	if err := broker.CheckResources(ctx, bytes); err != nil {
+		return nil, err
+	}
+	var records []string
+	if err := s.Call(ctx, erlang.Replicas("prepare_transfers", holds), &records); err != nil {
+		return nil, err
+	}
+	for _, h := range holds {
+		progress.Printf("Setting aside the messages of %q until the cluster is complete.", h.Name)
+		result, err := messages.Transfer{
+			From: broker, Queue: rabbitmq.QueueName(h.QueueID), To: broker,
+			Decide:   func(messages.Message) messages.Decision { return messages.MoveTo(h.Holding) },
+			Progress: progress,
+		}.Run(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if len(result.Kept) > 0 {
+			return nil, fmt.Errorf("some messages of %q cannot be moved: %s", h.Name, joinReasons(result.Kept))
+		}
+		r.Report.count(h.QueueID).Waiting = result.Moved
+	}
+	r.Holds = append(r.Holds, holds...)
+	return records, nil
+}
+
+// recordSealed records the contents of a sandbox's queues. atBoot and sealed describe the queues when the
+// sandbox booted and after it was sealed.
+func (r *checkpoint) recordSealed(atBoot, sealed []replica, isBase bool) {
+	for _, q := range sealed {
+		count := r.Report.count(q.QueueID)
+		count.Restored = q.Messages
+		count.Discarded = q.Truncated
+	}
+	for _, q := range atBoot {
+		// The queue may have expired before the base node was copied, so each node reports its own queues too.
+		if q.Declaration != "" && (isBase || q.Held) {
+			r.Declarations = append(r.Declarations, q.Declaration)
+		}
+		if q.Expiring && !q.needsHolding() {
+			r.Expiring = append(r.Expiring, q.QueueID)
+		}
+		if q.PendingDeadLetters > 0 {
+			r.Report.count(q.QueueID).addNote("%d of the restored messages are dead-lettered messages, which "+
+				"RabbitMQ delivers "+
+				"as soon as their target accepts them", q.PendingDeadLetters)
+		}
+	}
+}
+
+// checkCompatible returns an error unless the archive can be restored into the cluster. It pulls the
+// cluster's image if necessary.
+func (h Header) checkCompatible(
+	ctx context.Context, c *topology.Cluster, engines engine.Group, progress progress.Func,
+) error {
+	for _, name := range h.Nodes {
+		if !slices.ContainsFunc(c.Nodes, func(n topology.Node) bool { return n.Name == name }) {
+			return fmt.Errorf("the archive contains the data of %s, which is missing from warren:nodes: restore "+
+				"the stack with its original nodes, and change them afterwards", name)
+		}
+	}
+	for _, docker := range engines {
+		if err := h.checkImage(ctx, docker, c.Image, progress); err != nil {
+			return fmt.Errorf("%w. Correct warren:image", err)
+		}
+	}
+	return nil
+}
+
+// unpackTemporary unpacks the archive into sandboxes with temporary volumes. If image is empty, the image
+// that the nodes ran is used.
+func (a *Archive) unpackTemporary(
+	ctx context.Context, all *sandboxes, docker *engine.Client, image string, progress progress.Func,
+) (Manifest, error) {
+	image, err := a.sandboxImage(ctx, docker, image, progress)
+	if err != nil {
+		return Manifest{}, err
+	}
+	if err := a.checkDiskSpace(ctx, docker, image, "", a.Nodes); err != nil {
+		return Manifest{}, err
+	}
+	memory := a.Memory
+	if !a.Signed && (memory == 0 || memory > untrustedMemory) {
+		memory = untrustedMemory
+	}
+	return a.unpack(ctx, all, progress, func(node string) (*sandbox, error) {
+		return newSandbox(ctx, docker, image, memory, node, mount.Mount{})
+	})
+}
+
+// Rehearse performs a test restore on an engine. It does not affect anything that runs there, and leaves
+// nothing behind. The report counts the saved messages, none of which expires during a rehearsal. If image
+// is empty, the image that the nodes ran is used.
+func (a *Archive) Check(
+	ctx context.Context, docker *engine.Client, image string, progress progress.Func,
+) (report Report, err error) {
+	var all sandboxes
+	defer all.close(&err)
+	start := time.Now()
+	m, err := a.unpackTemporary(ctx, &all, docker, image, progress)
+	if err != nil {
+		return report, err
+	}
+	unpacked := time.Now()
+	report.Manifest = m
+	for _, s := range all {
+		progress.Printf("Booting %s in isolation.", s.Name)
+		nodeSurvey, err := s.boot(ctx, a.files, m.assignment(all, time.Now()))
+		if err != nil {
+			return report, err
+		}
+		report.addNode(s.Name, nodeSurvey)
+		for _, q := range nodeSurvey.Queues {
+			if !q.Held {
+				continue
+			}
+			count := report.count(q.QueueID)
+			count.Restored = q.Messages
+			if q.Due {
+				count.addNote("contains expired messages, which a restore dead-letters or discards as the queue would")
+			}
+		}
+		if err := s.Close(); err != nil {
+			return report, err
+		}
+	}
+	if len(a.StackFiles()) > 0 { // Without the stack's files, only individual queues can be restored.
+		report.Estimate = estimateRestoreTime(m, unpacked.Sub(start), time.Since(unpacked)).Seconds()
+	}
+	return report, nil
+}
+
+// estimateRestoreTime returns the expected duration of a restore, given how long the rehearsal took to
+// unpack and to boot. The deployment that follows takes as long as a few boots of one node. Then each queue
+// gets its other replicas, which copies all data twice more.
+func estimateRestoreTime(m Manifest, unpacking, booting time.Duration) time.Duration {
+	const (
+		boots    = 4
+		copies   = 2
+		perQueue = 400 * time.Millisecond
+	)
+	total := (1+copies)*unpacking + booting + boots*booting/time.Duration(len(m.Nodes))
+	for _, q := range m.Queues {
+		if q.Type != plan.Classic {
+			total += perQueue
+		}
+	}
+	return total
+}

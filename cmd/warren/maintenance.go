@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"warren/internal/progress"
 	"warren/operate/cluster"
 	"warren/operate/maintenance"
 	"warren/topology"
@@ -73,7 +74,7 @@ func newStop(opts *options) *cobra.Command {
 func stop(
 	cmd *cobra.Command, c *cluster.Cluster, args []string, how maintenance.StopOptions,
 ) (maintenance.Stopped, error) {
-	m := maintenance.Maintenance{Cluster: c, Progress: cmd.ErrOrStderr()}
+	m := maintenance.Maintenance{Cluster: c, Progress: progress.To(cmd.ErrOrStderr())}
 	if len(args) == 0 {
 		err := how.Confirm(fmt.Sprintf("All queues of stack %s will be unavailable. Classic queues lose their "+
 			"transient messages,\nand queues that are not durable are deleted.", c.Stack()))
@@ -107,7 +108,7 @@ func newStart(opts *options) *cobra.Command {
 				}
 				nodes = []topology.NodeOutput{node}
 			}
-			m := maintenance.Maintenance{Cluster: c, Progress: cmd.ErrOrStderr()}
+			m := maintenance.Maintenance{Cluster: c, Progress: progress.To(cmd.ErrOrStderr())}
 			started, err := m.Start(cmd.Context(), nodes)
 			if err != nil {
 				return err
@@ -138,5 +139,6 @@ func (o *options) endMaintenance(cmd *cobra.Command) error {
 	serving := slices.DeleteFunc(slices.Clone(c.Nodes()), func(node topology.NodeOutput) bool {
 		return !c.Serves(cmd.Context(), node)
 	})
-	return maintenance.Maintenance{Cluster: c, Progress: cmd.ErrOrStderr()}.EndSilences(cmd.Context(), serving)
+	return maintenance.Maintenance{Cluster: c,
+		Progress: progress.To(cmd.ErrOrStderr())}.EndSilences(cmd.Context(), serving)
 }

@@ -16,19 +16,19 @@ import (
 	"warren/topology"
 )
 
-// selfTestConf keeps the log short, because its beginning is what an error shows if RabbitMQ exits.
+// selfTestConf keeps the log short, because an error shows only the beginning of the log if RabbitMQ exits.
 const selfTestConf = "log.console = true\nlog.console.level = error\nlog.file = false\n"
 
-// SelfTest tests Warren's Erlang modules against the RabbitMQ in an image, which must be on the engine. It
-// calls begin before it boots a node for that, which takes some seconds.
+// SelfTest tests Warren's Erlang modules against the RabbitMQ version in an image, which must be on the
+// engine. It calls onStart before it boots a node for the test, which takes several seconds.
 //
-// The result depends only on the content of the image and on the version of the modules. So a result without
-// failures is kept in the user's cache directory, and the test is not repeated. A feature only counts as
-// failed if it fails twice, because the cause can have been a machine that was too busy.
+// The result depends only on the content of the image and on the version of the modules. A result without
+// failures is therefore stored in the user's cache directory, and the test is not repeated. A feature only
+// counts as failed if it fails twice, because a single failure may be caused by an overloaded machine.
 //
-// The error says that the test could not run. Features that do not work are listed in the result.
+// An error means that the test could not run. Features that do not work are listed in the result.
 func SelfTest(
-	ctx context.Context, docker *engine.Client, image string, series topology.Series, begin func(),
+	ctx context.Context, docker *engine.Client, image string, series topology.Series, onStart func(),
 ) (topology.SelfTest, error) {
 	fingerprint, err := docker.ImageFingerprint(ctx, image)
 	if err != nil {
@@ -38,7 +38,7 @@ func SelfTest(
 	if result, found := readResult(cache); found {
 		return result, nil
 	}
-	begin()
+	onStart()
 	result, err := runSelfTest(ctx, docker, image, series)
 	if err != nil {
 		return topology.SelfTest{}, err
@@ -62,7 +62,8 @@ func SelfTest(
 func runSelfTest(
 	ctx context.Context, docker *engine.Client, image string, series topology.Series,
 ) (result topology.SelfTest, err error) {
-	// With its data in memory, the test neither waits for the disk nor fails because that is nearly full.
+	// With its data in memory, the test does not wait for the disk, and does not fail if the disk is nearly
+	// full.
 	inMemory := mount.Mount{Type: mount.TypeTmpfs}
 	node, err := Create(ctx, docker, Options{Image: image, Name: "selftest", Data: inMemory})
 	if err != nil {

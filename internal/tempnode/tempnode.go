@@ -18,10 +18,10 @@ import (
 	"warren/topology"
 )
 
-// Options describe a temporary node.
+// Options describes a temporary node.
 type Options struct {
 	Image string
-	// Name is the host name, such as "rabbit1". Existing data only boot under the name that they had.
+	// Name is the host name, such as "rabbit1". Existing data can only be booted under its original name.
 	Name string
 	// Memory is the memory limit in bytes, or 0 for none.
 	Memory int64
@@ -51,14 +51,15 @@ func Create(ctx context.Context, docker *engine.Client, o Options) (*Node, error
 		NetworkMode: network.NetworkNone, ExtraHosts: []string{o.Name + ":127.0.0.1"},
 		Mounts: []mount.Mount{o.Data},
 	}
-	host.Memory, host.MemorySwap = o.Memory, o.Memory
-	host.CPUShares = 256 // A node of a cluster has 1,024.
+	host.Memory = o.Memory
+	host.MemorySwap = o.Memory
+	host.CPUShares = 256 // A cluster node has 1024 shares, so it takes priority.
 	id, remove, err := docker.RunTethered(ctx, &container.Config{
 		Image: o.Image, Hostname: o.Name, User: "root",
 		Labels: map[string]string{topology.LabelRole: topology.RoleTemporaryNode},
 	}, host)
 	if err != nil {
-		return nil, fmt.Errorf("start a container for the temporary node %s: %w", o.Name, err)
+		return nil, fmt.Errorf("starting a container for the temporary node %s: %w", o.Name, err)
 	}
 	return &Node{Docker: docker, ID: id, Name: o.Name, remove: remove, exited: make(chan error, 1)}, nil
 }
@@ -66,15 +67,16 @@ func Create(ctx context.Context, docker *engine.Client, o Options) (*Node, error
 // removeAbandoned removes the containers that a process left behind when it was killed between creating and
 // starting them. If that fails, the next call tries again.
 func removeAbandoned(ctx context.Context, docker *engine.Client) {
-	found, _ := docker.Containers(ctx, engine.Labeled(topology.RoleLabel(topology.RoleTemporaryNode)))
-	for _, c := range found {
+	containers, _ := docker.Containers(ctx, engine.Labeled(topology.RoleLabel(topology.RoleTemporaryNode)))
+	for _, c := range containers {
 		if c.State == container.StateCreated && time.Since(time.Unix(c.Created, 0)) > time.Minute {
 			_ = docker.Remove(ctx, c.ID)
 		}
 	}
 }
 
-// Close removes the container, and its data unless they are in a named volume.
+// Close removes the container. It also removes the data, unless that is in a named volume or a host
+// directory.
 func (n *Node) Close() error { return n.remove() }
 
 const (
@@ -85,25 +87,25 @@ chmod 400 .erlang.cookie && chown -R rabbitmq: .`
 	// Erlang allocates memory for every file that it may open, and some engines allow a billion.
 	serverScript = `ulimit -Sn 65536 2>/dev/null || ulimit -Sn hard
 exec env "$@" rabbitmq-server 2>&1`
-	awaitScript = `until (: </dev/tcp/127.0.0.1/25672) 2>/dev/null; do sleep 0.1; done`
-	// fullScript exits when less than 16 MiB are free.
-	fullScript = `while (($(stat -f -c '%a * %S >> 24' ` + topology.DataPath + `))); do sleep 0.5; done`
+	awaitDistributionScript = `until (: </dev/tcp/127.0.0.1/25672) 2>/dev/null; do sleep 0.1; done`
+	// awaitDiskFullScript exits when less than 16 MiB is free.
+	awaitDiskFullScript = `while (($(stat -f -c '%a * %S >> 24' ` + topology.DataPath + `))); do sleep 0.5; done`
 )
 
-// BootOptions say how RabbitMQ is started.
+// BootOptions configures how RabbitMQ is started.
 type BootOptions struct {
 	// Files are copied into the container first.
 	Files []engine.File
-	// Env contains further environment variables of the server, as NAME=VALUE.
+	// Env contains additional environment variables for the server, as NAME=VALUE.
 	Env []string
 	// Sandbox keeps messages from expiring and queues from enforcing limits: see [erlang.BootSandbox].
 	Sandbox bool
 }
 
-// Boot starts RabbitMQ, and calls first as soon as the node accepts calls, which is before it has booted. The
-// context of first ends if RabbitMQ exits or the disk is full, and the error then says so. RabbitMQ keeps
-// running after Boot has returned.
-func (n *Node) Boot(ctx context.Context, o BootOptions, first func(context.Context) error) error {
+// Boot starts RabbitMQ, and calls firstCall as soon as the node accepts Erlang calls, which is before
+// RabbitMQ has finished booting. The context of firstCall is canceled if RabbitMQ exits or the disk fills
+// up, and Boot then returns that cause. RabbitMQ keeps running after Boot has returned.
+func (n *Node) Boot(ctx context.Context, o BootOptions, firstCall func(context.Context) error) error {
 	command := append([]string{"bash", "-c", serverScript, "warren"}, o.Env...)
 	if o.Sandbox {
 		script, err := erlang.StartupScript(erlang.BootSandbox())
@@ -120,29 +122,29 @@ func (n *Node) Boot(ctx context.Context, o BootOptions, first func(context.Conte
 	if err := n.Shell(ctx, prepareScript); err != nil {
 		return err
 	}
-	booting, cancel := context.WithCancelCause(ctx)
+	bootCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go func() {
 		output, err := n.Docker.RunAsRabbitMQ(ctx, n.ID, "", command...)
 		cancel(fmt.Errorf("RabbitMQ has exited: %.2000s", output))
 		n.exited <- err
 	}()
-	go func() { // Without this check, RabbitMQ would exit or hang without saying why.
-		if n.Shell(booting, fullScript) == nil {
+	go func() { // Without this check, RabbitMQ would exit or hang without reporting the cause.
+		if n.Shell(bootCtx, awaitDiskFullScript) == nil {
 			cancel(fmt.Errorf("no space left on the disk of the engine at %s", n.Docker.DaemonHost()))
 		}
 	}()
-	err := n.Shell(booting, awaitScript)
+	err := n.Shell(bootCtx, awaitDistributionScript)
 	if err == nil {
-		err = first(booting)
+		err = firstCall(bootCtx)
 	}
-	if err != nil && booting.Err() != nil {
-		return context.Cause(booting)
+	if err != nil && bootCtx.Err() != nil {
+		return context.Cause(bootCtx)
 	}
 	return err
 }
 
-// Call makes a call on the node, and decodes its result into a value unless that is nil.
+// Call runs an Erlang call on the node, and decodes the return value into result unless result is nil.
 func (n *Node) Call(ctx context.Context, call erlang.Call, result any) error {
 	return call.Run(ctx, n.Docker.Evaluator(n.ID), result)
 }
@@ -160,7 +162,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	}
 }
 
-// Shell runs a bash script in the container as root. The script must succeed.
+// Shell runs a bash script in the container as root. It returns an error if the exit status is not 0.
 func (n *Node) Shell(ctx context.Context, script string) error {
 	result, err := n.Docker.Exec(ctx, n.ID, "bash", "-c", script)
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package wait waits for a time, or until a condition holds.
-// Both end with their context.
+// Package wait sleeps, and polls until a condition holds. Every function returns early when its context is
+// done.
 package wait
 
 import (
@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Sleep waits for d. If ctx ends first, Sleep returns the reason at once. An ended ctx is reported for any d.
+// Sleep waits for d. If ctx is done first, Sleep immediately returns the cause, even if d is not positive.
 func Sleep(ctx context.Context, d time.Duration) error {
 	if err := context.Cause(ctx); err != nil || d <= 0 {
 		return err
@@ -24,104 +24,106 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// Until calls check at once, and then again after a pause of interval each, until it returns nil or ctx ends.
-// What check returns says what is still missing, such as "rabbit2 sees 2 of 3 nodes running"; an error of
-// Abort ends the wait.
+// Until calls check immediately, and then repeatedly with a pause of interval between calls, until check
+// returns nil or ctx is done. The error from check should describe what is still missing, such as "rabbit2
+// sees 2 of 3 nodes running". An error wrapped with [Abort] ends the wait.
 //
-// The error of Until names what was awaited, for example "every node to run", what check saw last, and why
-// the wait ended. It matches the last error of check and the cause of ctx.
+// The returned error contains the description of the goal (for example "every node to run"), the last error
+// from check, and the reason why the wait ended. It wraps both that last error and the cause of ctx.
 func Until(
-	ctx context.Context, interval time.Duration, what string, check func(context.Context) error,
+	ctx context.Context, interval time.Duration, goal string, check func(context.Context) error,
 ) error {
-	var last error
+	var lastErr error
 	for {
 		err := check(ctx)
-		var final abort
+		var aborted abortError
 		switch {
 		case err == nil:
 			return nil
-		case errors.As(err, &final):
-			return fmt.Errorf("wait for %s: %w", what, final.error)
-		case ctx.Err() == nil || last == nil:
-			last = err // a check that ctx cut short saw nothing
+		case errors.As(err, &aborted):
+			return fmt.Errorf("wait for %s: %w", goal, aborted.error)
+		case ctx.Err() == nil || lastErr == nil:
+			lastErr = err // The error of a check that ctx interrupted is only kept if there is no other.
 		}
-		if ended := Sleep(ctx, interval); ended != nil {
-			return fmt.Errorf("wait for %s: %w (%w)", what, last, ended)
+		if cause := Sleep(ctx, interval); cause != nil {
+			return fmt.Errorf("wait for %s: %w (%w)", goal, lastErr, cause)
 		}
 	}
 }
 
-// AtMost calls do with a context that ends after a time. Errors then say how long that was.
+// WithTimeout calls do with a context that expires after limit. The cause of that context includes the
+// limit, so that errors show it.
 func AtMost(ctx context.Context, limit time.Duration, do func(context.Context) error) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, limit, timeout(limit))
+	ctx, cancel := context.WithTimeoutCause(ctx, limit, timeoutError(limit))
 	defer cancel()
 	return do(ctx)
 }
 
-// Within is Until with a limit of time.
+// Within is like [Until], but gives up after limit.
 func Within(
-	ctx context.Context, limit, interval time.Duration, what string, check func(context.Context) error,
+	ctx context.Context, limit, interval time.Duration, goal string, check func(context.Context) error,
 ) error {
-	return AtMost(ctx, limit, func(ctx context.Context) error { return Until(ctx, interval, what, check) })
+	return AtMost(ctx, limit, func(ctx context.Context) error { return Until(ctx, interval, goal, check) })
 }
 
-// Progress is Until without a fixed limit. It goes on as long as check reaches new stages, see [At], and
-// gives up when there was none for stall. So it suits slow machines as well as fast ones. A stage that comes
-// back is no progress: on a busy machine, some check times out again and again. All errors without a stage
-// count as one.
+// WhileProgressing is like [Until], but gives up when check has not reached a new stage for stallTimeout;
+// see [AtStage]. Because there is no overall limit, it suits both slow and fast machines.
+//
+// Returning to an earlier stage does not count as progress, because on a busy machine a check can time out
+// again and again. All errors without a stage count as the same stage.
 func Progress(
-	ctx context.Context, stall, interval time.Duration, what string, check func(context.Context) error,
+	ctx context.Context, stallTimeout, interval time.Duration, goal string, check func(context.Context) error,
 ) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	reached := map[any]bool{}
-	giveUp := time.AfterFunc(stall, func() { cancel(stalled(stall)) })
+	giveUp := time.AfterFunc(stallTimeout, func() { cancel(stallError(stallTimeout)) })
 	defer giveUp.Stop()
-	return Until(ctx, interval, what, func(ctx context.Context) error {
+	return Until(ctx, interval, goal, func(ctx context.Context) error {
 		err := check(ctx)
-		var at staged
-		errors.As(err, &at)
-		if err != nil && ctx.Err() == nil && !reached[at.stage] {
-			reached[at.stage] = true
-			giveUp.Reset(stall)
+		var stageErr stagedError
+		errors.As(err, &stageErr) // An error without a stage leaves stageErr.stage nil.
+		if err != nil && ctx.Err() == nil && !reached[stageErr.stage] {
+			reached[stageErr.stage] = true
+			giveUp.Reset(stallTimeout)
 		}
 		return err
 	})
 }
 
-// At marks an error of a check with how far things are, such as the number of messages that are left. It
-// returns nil for nil.
+// AtStage annotates an error from a check with the stage that has been reached, such as the number of
+// remaining messages. It returns nil if err is nil.
 func At[Stage comparable](stage Stage, err error) error {
 	if err == nil {
 		return nil
 	}
-	return staged{err, stage}
+	return stagedError{err, stage}
 }
 
-type staged struct {
+type stagedError struct {
 	error
 	stage any
 }
 
-func (s staged) Unwrap() error { return s.error }
+func (s stagedError) Unwrap() error { return s.error }
 
-// stalled matches context.DeadlineExceeded and tells for how long nothing changed.
-type stalled time.Duration
+// stallError reports how long there was no progress. It matches context.DeadlineExceeded.
+type stallError time.Duration
 
-func (s stalled) Error() string { return "nothing changed for " + time.Duration(s).String() }
+func (s stallError) Error() string { return "nothing changed for " + time.Duration(s).String() }
 
-func (stalled) Is(target error) bool { return target == context.DeadlineExceeded }
+func (stallError) Is(target error) bool { return target == context.DeadlineExceeded }
 
-// Abort marks an error of a check after which there is nothing left to wait for.
-func Abort(err error) error { return abort{err} }
+// Abort marks an error from a check as permanent, so that the wait ends immediately.
+func Abort(err error) error { return abortError{err} }
 
-type abort struct{ error }
+type abortError struct{ error }
 
-func (a abort) Unwrap() error { return a.error }
+func (a abortError) Unwrap() error { return a.error }
 
-// timeout matches context.DeadlineExceeded and tells the limit.
-type timeout time.Duration
+// timeoutError reports the limit that expired. It matches context.DeadlineExceeded.
+type timeoutError time.Duration
 
-func (t timeout) Error() string { return "timed out after " + time.Duration(t).String() }
+func (t timeoutError) Error() string { return "timed out after " + time.Duration(t).String() }
 
-func (timeout) Is(target error) bool { return target == context.DeadlineExceeded }
+func (timeoutError) Is(target error) bool { return target == context.DeadlineExceeded }

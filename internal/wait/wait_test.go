@@ -15,11 +15,11 @@ import (
 )
 
 var (
-	errStop  = errors.New("stop")
-	errSight = errors.New("two of three")
+	errStop     = errors.New("stop")
+	errNotReady = errors.New("two of three")
 )
 
-func TestSleepTakesItsTime(t *testing.T) {
+func TestSleepWaitsForTheDuration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		require.NoError(t, wait.Sleep(t.Context(), time.Minute))
@@ -37,27 +37,28 @@ func TestSleepEndsWithItsContext(t *testing.T) {
 	})
 }
 
-func TestSleepOfNoTimeReportsAnEndedContext(t *testing.T) {
+func TestZeroSleepReportsACanceledContext(t *testing.T) {
 	require.NoError(t, wait.Sleep(t.Context(), 0))
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	require.ErrorIs(t, wait.Sleep(ctx, 0), context.Canceled)
 }
 
-// looks returns a check that succeeds at its last call of n, and counts the calls.
-func looks(n int) (check func(context.Context) error, calls *int) {
+// succeedOnCall returns a check that succeeds on its nth call, and a counter of its calls.
+func succeedOnCall(n int) (check func(context.Context) error, calls *int) {
 	calls = new(int)
 	return func(context.Context) error {
-		if *calls++; *calls < n {
-			return fmt.Errorf("look %d", *calls)
+		*calls++
+		if *calls < n {
+			return fmt.Errorf("call %d", *calls)
 		}
 		return nil
 	}, calls
 }
 
-func TestUntilLooksAtOnce(t *testing.T) {
+func TestUntilChecksImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		check, calls := looks(1)
+		check, calls := succeedOnCall(1)
 		start := time.Now()
 		require.NoError(t, wait.Until(t.Context(), time.Second, "it", check))
 		assert.Equal(t, 1, *calls)
@@ -65,9 +66,9 @@ func TestUntilLooksAtOnce(t *testing.T) {
 	})
 }
 
-func TestUntilLooksAgainEveryInterval(t *testing.T) {
+func TestUntilRetriesAtEachInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		check, calls := looks(4)
+		check, calls := succeedOnCall(4)
 		start := time.Now()
 		require.NoError(t, wait.Until(t.Context(), time.Second, "it", check))
 		assert.Equal(t, 4, *calls)
@@ -75,28 +76,28 @@ func TestUntilLooksAgainEveryInterval(t *testing.T) {
 	})
 }
 
-func TestUntilTellsWhatItSawLast(t *testing.T) {
+func TestUntilReportsTheLastError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		err := wait.Within(t.Context(), 5*time.Second, 2*time.Second, "every node to run",
-			func(context.Context) error { return errSight })
+			func(context.Context) error { return errNotReady })
 		require.EqualError(t, err, "wait for every node to run: two of three (timed out after 5s)")
-		require.ErrorIs(t, err, errSight)
+		require.ErrorIs(t, err, errNotReady)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 	})
 }
 
-func TestUntilIgnoresALookThatWasCutShort(t *testing.T) {
+func TestUntilIgnoresAnInterruptedCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first := true
 		err := wait.Within(t.Context(), 5*time.Second, time.Second, "it", func(ctx context.Context) error {
 			if first {
 				first = false
-				return errSight
+				return errNotReady
 			}
 			<-ctx.Done()
 			return ctx.Err()
 		})
-		require.ErrorIs(t, err, errSight)
+		require.ErrorIs(t, err, errNotReady)
 		require.NotContains(t, err.Error(), context.DeadlineExceeded.Error())
 	})
 }
@@ -105,7 +106,7 @@ func TestUntilEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		time.AfterFunc(time.Second, func() { cancel(errStop) })
-		err := wait.Within(ctx, time.Hour, time.Minute, "it", func(context.Context) error { return errSight })
+		err := wait.Within(ctx, time.Hour, time.Minute, "it", func(context.Context) error { return errNotReady })
 		require.ErrorIs(t, err, errStop)
 		require.NotErrorIs(t, err, context.DeadlineExceeded)
 	})
@@ -121,14 +122,15 @@ func TestUntilEndsWhenItsCheckAborts(t *testing.T) {
 	assert.Equal(t, 1, calls)
 }
 
-// TestUntilLeavesAPause after a check that takes longer than the interval.
-func TestUntilLeavesAPause(t *testing.T) {
+func TestUntilPausesAfterACheckThatTakesLongerThanTheInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		start, calls := time.Now(), 0
+		start := time.Now()
+		calls := 0
 		require.NoError(t, wait.Until(t.Context(), time.Second, "it", func(context.Context) error {
 			time.Sleep(3 * time.Second)
-			if calls++; calls < 3 {
-				return errSight
+			calls++
+			if calls < 3 {
+				return errNotReady
 			}
 			return nil
 		}))
@@ -136,31 +138,32 @@ func TestUntilLeavesAPause(t *testing.T) {
 	})
 }
 
-func TestProgressGoesOnAsLongAsSomethingChanges(t *testing.T) {
+func TestWaitContinuesWhileNewStagesAreReached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
-		check, _ := looks(100)
+		check, _ := succeedOnCall(100)
 		require.NoError(t, wait.Progress(t.Context(), 3*time.Second, 2*time.Second, "it",
 			func(ctx context.Context) error { return wait.At(time.Since(start), check(ctx)) }))
 		assert.Equal(t, 198*time.Second, time.Since(start))
 	})
 }
 
-func TestProgressGivesUpWhenNothingChanges(t *testing.T) {
+func TestWaitGivesUpWithoutProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		err := wait.Progress(t.Context(), 10*time.Second, time.Second, "every node to run",
-			func(context.Context) error { return errSight })
+			func(context.Context) error { return errNotReady })
 		require.EqualError(t, err, "wait for every node to run: two of three (nothing changed for 10s)")
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		assert.Equal(t, 10*time.Second, time.Since(start))
 	})
 }
 
-// Texts differ by the local port of each attempt, and by how long nothing has come.
-func TestAnotherTextIsNoProgress(t *testing.T) {
+// Error messages differ from one attempt to the next, for example in the local port and the elapsed time.
+func TestDifferentErrorMessageIsNotProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		start, calls := time.Now(), 0
+		start := time.Now()
+		calls := 0
 		err := wait.Progress(t.Context(), 10*time.Second, time.Second, "it", func(context.Context) error {
 			calls++
 			return fmt.Errorf("read tcp 127.0.0.1:%d->127.0.0.1:5672: silent for %s", 40000+calls, time.Since(start))
@@ -170,21 +173,23 @@ func TestAnotherTextIsNoProgress(t *testing.T) {
 	})
 }
 
-func TestProgressIsNotGoingInCircles(t *testing.T) {
+func TestRepeatedStageIsNotProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		start, calls := time.Now(), 0
+		start := time.Now()
+		calls := 0
 		err := wait.Progress(t.Context(), 10*time.Second, time.Second, "it", func(context.Context) error {
-			if calls++; calls > 100 {
+			calls++
+			if calls > 100 {
 				return nil
 			}
-			return wait.At(calls%3, errSight)
+			return wait.At(calls%3, errNotReady)
 		})
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		assert.Equal(t, 12*time.Second, time.Since(start))
 	})
 }
 
-func TestAtMostEndsWhatTakesTooLong(t *testing.T) {
+func TestTimeoutCancelsASlowCall(t *testing.T) {
 	err := wait.AtMost(t.Context(), time.Millisecond, func(ctx context.Context) error {
 		<-ctx.Done()
 		return context.Cause(ctx)

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/progress"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/doctor"
@@ -263,6 +264,6 @@ func start(
 ) {
 	t.Helper()
 	require.Contains(t, strings.Join(d.Fix, "\n"), "warren start "+argument)
-	_, err := maintenance.Maintenance{Cluster: c, Progress: t.Output()}.Start(t.Context(), nodes)
+	_, err := maintenance.Maintenance{Cluster: c, Progress: progress.To(t.Output())}.Start(t.Context(), nodes)
 	require.NoError(t, err)
 }

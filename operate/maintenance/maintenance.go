@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -16,47 +15,46 @@ import (
 	"warren/internal/observe"
 	"warren/internal/parallel"
 	"warren/internal/plan"
+	"warren/internal/progress"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
 )
 
-// catchUpStall is how long the replicas of a node that has started may make no progress.
-const catchUpStall = 5 * time.Minute
+// stallTimeout is how long Start waits for replicas or leadership transfers that make no progress.
+const stallTimeout = 5 * time.Minute
 
 // Maintenance stops and starts the nodes of a cluster. Every method can be called again after an
 // interruption.
 type Maintenance struct {
 	Cluster *cluster.Cluster
 	// Progress receives a line for each step.
-	Progress io.Writer
+	Progress progress.Func
 }
 
-// Stopped is the result of a stop.
+// StopResult is the result of a stop.
 type Stopped struct {
-	// Nodes are the names of the nodes that are stopped.
+	// Nodes contains the names of the stopped nodes.
 	Nodes []string `json:"nodes"`
-	// Unavailable are the durable classic queues of a single node, which come back with it. Deleted are its
-	// classic queues that were not durable.
+	// When a single node is stopped, Unavailable lists its durable classic queues, which come back with the
+	// node. Deleted lists its non-durable classic queues.
 	Unavailable []plan.QueueID `json:"unavailable,omitempty"`
 	Deleted     []plan.QueueID `json:"deleted,omitempty"`
-	// SilencedUntil is when the alerts are no longer silenced. It is zero if they are not silenced at all.
+	// SilencedUntil is the time at which the alert silence expires. It is zero if the alerts are not silenced.
 	SilencedUntil time.Time `json:"silencedUntil,omitzero"`
 }
 
-// StopOptions say how a node is stopped.
+// StopOptions configures how a node is stopped.
 type StopOptions struct {
-	// Silence is for how long the node's alerts are silenced. It may be 0.
+	// Silence is how long the node's alerts are silenced. If it is 0, they are not silenced.
 	Silence time.Duration
 	// Confirm is called before a stop that makes classic queues unavailable. An error cancels the stop.
 	Confirm func(question string) error
 }
 
-func (m Maintenance) say(format string, args ...any) { fmt.Fprintf(m.Progress, format+"\n", args...) }
-
-// Stop waits until the cluster can spare a node, silences its alerts, and stops it. The node's agent
-// transfers its leaders first. Docker does not start the node again, not even after a reboot.
+// Stop waits until the cluster can spare a node, silences the node's alerts, and stops it. The node's agent
+// first transfers leadership of its queues. Docker does not restart the node, not even after a reboot.
 func (m Maintenance) Stop(ctx context.Context, node topology.NodeOutput, o StopOptions) (Stopped, error) {
 	c := m.Cluster
 	state, err := m.containerState(ctx, node)
@@ -69,88 +67,92 @@ func (m Maintenance) Stop(ctx context.Context, node topology.NodeOutput, o StopO
 		if err != nil {
 			return Stopped{}, fmt.Errorf("%s was not stopped: %w", node.Name, err)
 		}
-		result.Unavailable, result.Deleted = impact.Unavailable, impact.Deleted
+		result.Unavailable = impact.Unavailable
+		result.Deleted = impact.Deleted
 	}
 	matchers := alertsOfNode(c.Outputs(), node, len(result.Unavailable) > 0)
-	result.SilencedUntil = m.silence(ctx, silenceOf(node.Name), o.Silence, matchers)
+	result.SilencedUntil = m.silence(ctx, nodeSilenceComment(node.Name), o.Silence, matchers)
 	if ctx.Err() != nil {
-		return Stopped{}, m.abandonStop(ctx, silenceOf(node.Name))
+		return Stopped{}, m.abandonStop(ctx, nodeSilenceComment(node.Name))
 	}
-	m.say("Stopping %s.", node.Name)
+	m.Progress.Printf("Stopping %s.", node.Name)
 	return result, m.stopContainer(ctx, node)
 }
 
-// awaitTurn refuses a stop that waiting cannot make safe, and otherwise waits until it is safe.
+// awaitTurn waits until it is safe to stop the node, and returns the impact of the stop. It fails
+// immediately if waiting cannot make the stop safe.
 func (m Maintenance) awaitTurn(
 	ctx context.Context, node topology.NodeOutput, confirm func(string) error,
 ) (plan.Impact, error) {
 	self := plan.NodeName(node.NodeName)
 	var impact plan.Impact
-	look := func(ctx context.Context) (plan.State, error) {
-		state, err := m.look(ctx, node)
+	observeImpact := func(ctx context.Context) (plan.State, error) {
+		state, err := m.observeCluster(ctx, node)
 		if err != nil {
 			return state, err
 		}
 		impact = plan.ImpactOfStop(state, self)
 		if n, _ := state.Node(self); !n.Running() && n.State != plan.StateUnknown {
-			impact = plan.Impact{} // RabbitMQ does not run there, so the cluster loses nothing.
+			impact = plan.Impact{} // RabbitMQ is not running on the node, so the cluster loses nothing.
 		}
-		if err := refusal(impact, node.Name); err != nil {
+		if err := checkImpact(impact, node.Name); err != nil {
 			return state, wait.Abort(err)
 		}
 		return state, nil
 	}
-	turn := observe.Turn{Action: plan.TakeOutOfService(self), Desired: m.Cluster.Desired(), Look: look}
-	m.say("Waiting until the cluster can spare %s.", node.Name)
+	turn := observe.Turn{Action: plan.TakeOutOfService(self), Desired: m.Cluster.Desired(), Look: observeImpact}
+	m.Progress.Printf("Waiting until the cluster can spare %s.", node.Name)
 	err := turn.Await(ctx)
-	if refused, ok := errors.AsType[refusedError](err); ok {
-		return impact, refused
+	if unsafeErr, ok := errors.AsType[unsafeStopError](err); ok {
+		return impact, unsafeErr
 	}
 	if err != nil {
 		return impact, fmt.Errorf("%w. Run `warren doctor` to see what is wrong", err)
 	}
-	question := describe(impact, node.Name)
+	question := describeImpact(impact, node.Name)
 	if question == "" {
 		return impact, nil
 	}
 	if err := confirm(question); err != nil {
 		return impact, err
 	}
-	return impact, turn.Await(ctx) // The answer may have taken long.
+	return impact, turn.Await(ctx) // The cluster may have changed while the operator was answering.
 }
 
-type refusedError struct{ error }
+// unsafeStopError is the error for a stop that waiting cannot make safe.
+type unsafeStopError struct{ error }
 
-// refusal returns an error if a stop would cost a majority, or leave two nodes down.
-func refusal(impact plan.Impact, node string) error {
+// checkImpact returns an error if a stop would cost a queue its majority, or leave two nodes down.
+func checkImpact(impact plan.Impact, node string) error {
 	if len(impact.Down) > 0 {
 		down := impact.Down[0].Host()
-		return refusedError{fmt.Errorf("%s is down, and queues could lose their majority without a second node. "+
+		return unsafeStopError{fmt.Errorf("%s is down, and queues could lose their majority if a second node "+
+			"stops. "+
 			"Run `warren start %[1]s` first. To stop the whole cluster, run `warren stop --all`", down)}
 	}
 	if len(impact.LoseMajority) > 0 {
-		return refusedError{fmt.Errorf("these queues have fewer than three replicas, and would lose their "+
+		return unsafeStopError{fmt.Errorf("these queues have fewer than three replicas, and would lose their "+
 			"majority without %s. Add replicas with `rabbitmq-queues add_member` or `rabbitmq-streams add_replica`:%s",
-			node, list(impact.LoseMajority))}
+			node, formatQueues(impact.LoseMajority))}
 	}
 	return nil
 }
 
-// describe returns what a stop does to classic queues, or an empty text if it affects none.
-func describe(impact plan.Impact, node string) string {
+// describeImpact describes how a stop affects classic queues. It returns "" if no queue is affected.
+func describeImpact(impact plan.Impact, node string) string {
 	var parts []string
 	if len(impact.Unavailable) > 0 {
 		parts = append(parts, fmt.Sprintf("These classic queues are unavailable until %s is back. They lose their "+
 			"transient messages, and messages that are routed or dead-lettered to them meanwhile are not stored:%s",
-			node, list(impact.Unavailable)))
+			node, formatQueues(impact.Unavailable)))
 	}
 	if len(impact.Deleted) > 0 {
-		parts = append(parts, "These classic queues are not durable, and are deleted:"+list(impact.Deleted))
+		parts = append(parts, "These classic queues are not durable, and are deleted:"+formatQueues(impact.Deleted))
 	}
 	return strings.Join(parts, "\n")
 }
 
-func list(queues []plan.QueueID) string {
+func formatQueues(queues []plan.QueueID) string {
 	var text strings.Builder
 	for _, queue := range queues {
 		text.WriteString("\n  " + queue.String())
@@ -161,10 +163,10 @@ func list(queues []plan.QueueID) string {
 // StopAll stops all nodes at the same time. Load balancers and monitoring keep running.
 func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (Stopped, error) {
 	c := m.Cluster
-	result := Stopped{SilencedUntil: m.silence(ctx, silenceOfAll, silence, allAlerts())}
-	m.say("Stopping all nodes.")
-	// Without this notice, a node would wait for the return of any other node that is already down. The stop
-	// works without it, so it may fail.
+	result := Stopped{SilencedUntil: m.silence(ctx, clusterSilenceComment, silence, allAlerts())}
+	m.Progress.Printf("Stopping all nodes.")
+	// The marker file informs each agent that the whole cluster is stopping. Without it, a node would wait for
+	// any node that is already down to return. The stop still works without it, so errors are ignored.
 	_ = parallel.Each(c.Nodes(), func(node topology.NodeOutput) error {
 		ctx, cancel := context.WithTimeout(ctx, cluster.RequestTimeout)
 		defer cancel()
@@ -172,7 +174,7 @@ func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (Stoppe
 		return err
 	})
 	if ctx.Err() != nil {
-		return Stopped{}, m.abandonStop(ctx, silenceOfAll)
+		return Stopped{}, m.abandonStop(ctx, clusterSilenceComment)
 	}
 	for _, node := range c.Nodes() {
 		result.Nodes = append(result.Nodes, node.Name)
@@ -185,16 +187,18 @@ func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (Stoppe
 	})
 }
 
-// abandonStop ends the silence of a stop that was interrupted before any node was stopped, and returns why.
+// abandonStop ends the silence of a stop that was interrupted before any node was stopped, and returns the
+// cause of the interruption.
 func (m Maintenance) abandonStop(ctx context.Context, silence string) error {
 	interrupted := fmt.Errorf("no node was stopped: %w", context.Cause(ctx))
 	return errors.Join(interrupted, m.unsilence(context.WithoutCancel(ctx), []string{silence}))
 }
 
-// stopContainer waits for the end of the container even if ctx ends, because the engine goes on anyway.
+// stopContainer stops a node's container. It waits for the container to exit even if ctx is canceled,
+// because the engine would stop it anyway.
 func (m Maintenance) stopContainer(ctx context.Context, node topology.NodeOutput) error {
 	if err := m.Cluster.DockerOn(node.Host).Stop(context.WithoutCancel(ctx), node.Container); err != nil {
-		return fmt.Errorf("stop %s: %w", node.Name, err)
+		return fmt.Errorf("stopping %s: %w", node.Name, err)
 	}
 	return nil
 }
@@ -218,8 +222,9 @@ func (m Maintenance) containerState(
 	return state, nil
 }
 
-// look observes the cluster through the first agent that can list the queues, beginning with a node.
-func (m Maintenance) look(ctx context.Context, first topology.NodeOutput) (plan.State, error) {
+// observeCluster returns the cluster state from the first agent that can list the queues. It tries the
+// given node first.
+func (m Maintenance) observeCluster(ctx context.Context, first topology.NodeOutput) (plan.State, error) {
 	isFirst := func(n topology.NodeOutput) bool { return n.Name == first.Name }
 	nodes := append([]topology.NodeOutput{first}, slices.DeleteFunc(slices.Clone(m.Cluster.Nodes()), isFirst)...)
 	return cluster.FirstAnswer(ctx, nodes, func(node topology.NodeOutput) (plan.State, error) {
@@ -227,10 +232,10 @@ func (m Maintenance) look(ctx context.Context, first topology.NodeOutput) (plan.
 	})
 }
 
-// Started is the result of a start.
+// StartResult is the result of a start.
 type Started struct {
 	Nodes []string `json:"nodes"`
-	// Leaders counts the quorum queues that each node of the cluster leads afterwards, by the node's name.
+	// Leaders maps each node of the cluster to the number of quorum queues that it leads after the start.
 	Leaders map[string]int `json:"leaders"`
 }
 
@@ -242,7 +247,7 @@ func (m Maintenance) Start(ctx context.Context, nodes []topology.NodeOutput) (St
 	for _, node := range nodes {
 		result.Nodes = append(result.Nodes, node.Name)
 	}
-	m.say("Starting %s.", strings.Join(result.Nodes, ", "))
+	m.Progress.Printf("Starting %s.", strings.Join(result.Nodes, ", "))
 	err := parallel.All(nodes, func(node topology.NodeOutput) error {
 		if _, err := m.containerState(ctx, node); err != nil {
 			return err
@@ -252,6 +257,7 @@ func (m Maintenance) Start(ctx context.Context, nodes []topology.NodeOutput) (St
 	if err != nil {
 		return result, err
 	}
+
 	running, err := m.runningNodes(ctx)
 	if err != nil {
 		return result, err
@@ -260,14 +266,15 @@ func (m Maintenance) Start(ctx context.Context, nodes []topology.NodeOutput) (St
 		return result, fmt.Errorf("%s was started, but cannot serve without a majority of the nodes: run `warren "+
 			"start --all`", nodes[0].Name)
 	}
-	group, booting := errgroup.WithContext(ctx)
+	group, groupCtx := errgroup.WithContext(ctx)
 	for _, node := range nodes {
-		group.Go(func() error { return c.AwaitServing(booting, node) })
+		group.Go(func() error { return c.AwaitServing(groupCtx, node) })
 	}
 	if err := group.Wait(); err != nil {
 		return result, err
 	}
-	m.say("Waiting until the replicas have caught up.")
+
+	m.Progress.Printf("Waiting until the replicas have caught up.")
 	if err := m.awaitReplicas(ctx, nodes); err != nil {
 		return result, fmt.Errorf("%w. Run `warren doctor` to see what is wrong", err)
 	}
@@ -278,13 +285,13 @@ func (m Maintenance) Start(ctx context.Context, nodes []topology.NodeOutput) (St
 	return result, m.EndSilences(ctx, nodes)
 }
 
-// EndSilences ends the silences that were made for the stop of some nodes, which must be running again. It
-// also ends the silence of all alerts, because the cluster serves clients even if another node is still
-// stopped.
+// EndSilences ends the silences that were created when the nodes were stopped. The nodes must be running
+// again. It also ends the silence of all alerts, because the cluster serves clients even if another node is
+// still stopped.
 func (m Maintenance) EndSilences(ctx context.Context, nodes []topology.NodeOutput) error {
-	silences := []string{silenceOfAll}
+	silences := []string{clusterSilenceComment}
 	for _, node := range nodes {
-		silences = append(silences, silenceOf(node.Name))
+		silences = append(silences, nodeSilenceComment(node.Name))
 	}
 	return m.unsilence(ctx, silences)
 }
@@ -308,8 +315,8 @@ func (m Maintenance) awaitReplicas(ctx context.Context, nodes []topology.NodeOut
 	for i, node := range nodes {
 		names[i] = plan.NodeName(node.NodeName)
 	}
-	return wait.Progress(ctx, catchUpStall, time.Second, "the replicas", func(ctx context.Context) error {
-		state, err := m.look(ctx, nodes[0])
+	return wait.Progress(ctx, stallTimeout, time.Second, "the replicas", func(ctx context.Context) error {
+		state, err := m.observeCluster(ctx, nodes[0])
 		if err != nil {
 			return err
 		}
@@ -322,12 +329,13 @@ func (m Maintenance) awaitReplicas(ctx context.Context, nodes []topology.NodeOut
 	})
 }
 
-// balanceLeaders transfers leaders until the planner has no more transfers, and returns the leaders by node.
-func (m Maintenance) balanceLeaders(ctx context.Context, ask topology.NodeOutput) (map[string]int, error) {
-	const batch = 100 // A call must end within the time limit of the command-line tools.
+// balanceLeaders transfers leadership of queues until the planner proposes no more transfers, and returns
+// the number of leaders on each node. It queries the node first before any other.
+func (m Maintenance) balanceLeaders(ctx context.Context, first topology.NodeOutput) (map[string]int, error) {
+	const batch = 100 // A call must finish within the timeout of the command-line tools.
 	leaders := map[string]int{}
-	err := wait.Progress(ctx, catchUpStall, time.Second, "balanced leaders", func(ctx context.Context) error {
-		state, err := m.look(ctx, ask)
+	err := wait.Progress(ctx, stallTimeout, time.Second, "balanced leaders", func(ctx context.Context) error {
+		state, err := m.observeCluster(ctx, first)
 		if err != nil {
 			return err
 		}
@@ -335,13 +343,14 @@ func (m Maintenance) balanceLeaders(ctx context.Context, ask topology.NodeOutput
 		var failures []error
 		for from, actions := range plan.BalanceLeaders(state, m.Cluster.Desired()) {
 			pending += len(actions)
-			m.say("Transferring %s from %s.", topology.Plural(len(actions), "leader"), from.Host())
-			for part := range slices.Chunk(actions, batch) {
-				failures = append(failures, m.Cluster.RabbitMQ().TransferLeadership(ctx, string(from), transfers(part)))
+			m.Progress.Printf("Transferring %s from %s.", topology.Plural(len(actions), "leader"), from.Host())
+			for chunk := range slices.Chunk(actions, batch) {
+				failures = append(failures, m.Cluster.RabbitMQ().TransferLeadership(ctx, string(from), transfers(chunk)))
 			}
 		}
 		if pending > 0 {
-			return wait.At(pending, errors.Join(append(failures, fmt.Errorf("%d have to move", pending))...))
+			return wait.At(pending,
+				errors.Join(append(failures, fmt.Errorf("%d leaders still have to be transferred", pending))...))
 		}
 		for _, node := range m.Cluster.Nodes() {
 			leaders[node.Name] = state.Leaders()[plan.NodeName(node.NodeName)]

@@ -14,20 +14,21 @@ import (
 	"warren/topology/monitoring"
 )
 
-// silenceOfAll is the comment of the silence for a stop of the whole cluster.
-const silenceOfAll = "warren stop --all"
+// clusterSilenceComment identifies the silence for a stop of the whole cluster.
+const clusterSilenceComment = "warren stop --all"
 
-// silenceOf returns the comment of the silences for the stop of a node.
-func silenceOf(node string) string { return "warren stop " + node }
+// nodeSilenceComment returns the comment that identifies the silences for the stop of a node.
+func nodeSilenceComment(node string) string { return "warren stop " + node }
 
-// allAlerts selects the alerts of every severity. That leaves out the watchdog, whose absence would itself
-// be an alarm.
+// allAlerts selects all critical and warning alerts. That excludes the watchdog alert, because silencing it
+// would trigger the dead man's switch.
 func allAlerts() []prometheus.Matcher {
 	return []prometheus.Matcher{{Label: monitoring.LabelSeverity, Pattern: "critical|warning"}}
 }
 
-// alertsOfNode selects the alerts about a node. On several hosts it includes those about the other containers
-// of the node's host, which is about to be restarted, unless no other host can do their work.
+// alertsOfNode selects the alerts about a node. In a stack with several hosts, the node's host is
+// presumably about to be rebooted, so it also selects the alerts about the other containers on that host,
+// provided that another host can do their work.
 func alertsOfNode(
 	outputs topology.Outputs, node topology.NodeOutput, hasClassicQueues bool,
 ) []prometheus.Matcher {
@@ -53,8 +54,8 @@ func alertsOfNode(
 	return matchers
 }
 
-// silence silences alerts, and returns until when. If that is not possible, it says so and returns zero: a
-// needless notification is no reason to keep a node from being stopped.
+// silence silences alerts, and returns the time at which the silence expires. If that fails, it reports the
+// failure and returns the zero time, because an unnecessary notification is no reason to refuse the stop.
 func (m Maintenance) silence(
 	ctx context.Context, comment string, duration time.Duration, anyOf []prometheus.Matcher,
 ) time.Time {
@@ -63,7 +64,7 @@ func (m Maintenance) silence(
 		return time.Time{}
 	}
 	if outputs.Monitoring.Remote != "" {
-		m.say("The alerts are not silenced, because they go to an Alertmanager of your own.")
+		m.Progress.Printf("The alerts are not silenced, because they go to an Alertmanager of your own.")
 		return time.Time{}
 	}
 	until := time.Now().Add(duration)
@@ -72,18 +73,18 @@ func (m Maintenance) silence(
 		err = alertmanagers.Silence(ctx, comment, until, anyOf)
 	}
 	if err != nil {
-		m.say("The alerts are not silenced: %v", err)
+		m.Progress.Printf("The alerts are not silenced: %v", err)
 		return time.Time{}
 	}
 	return until
 }
 
-// resolveTimeout is how long the alerts of a stop may take to resolve. The slowest comes from an agent that
-// lists the queues every 15 s, or less often if there are thousands.
+// resolveTimeout is how long the alerts of a stop may take to resolve. The slowest alert depends on an
+// agent that lists the queues every 15 seconds, or less often if there are thousands of queues.
 const resolveTimeout = 90 * time.Second
 
-// unsilence ends silences once the alerts that they hold back have resolved. An alert that keeps firing is
-// real, so it is released too.
+// unsilence ends silences once the alerts that they suppress have resolved. An alert that is still firing
+// after resolveTimeout indicates a real problem, so the silences end then in any case.
 func (m Maintenance) unsilence(ctx context.Context, comments []string) error {
 	alertmanagers, err := prometheus.AlertmanagersOf(m.Cluster.Outputs())
 	if errors.Is(err, prometheus.ErrOff) {
@@ -99,16 +100,16 @@ func (m Maintenance) unsilence(ctx context.Context, comments []string) error {
 			return err
 		}
 		if len(firing) == 0 && len(names) > 0 {
-			m.say("Waiting until the silenced alerts have resolved.")
+			m.Progress.Printf("Waiting until the silenced alerts have resolved.")
 		}
 		firing = names
 		if len(firing) > 0 {
-			return errors.New("they still fire")
+			return errors.New("they are still firing")
 		}
 		return nil
 	})
 	if len(firing) > 0 {
-		m.say("These alerts still fire, and will be sent: %s.", strings.Join(firing, ", "))
+		m.Progress.Printf("These alerts are still firing, and will be sent: %s.", strings.Join(firing, ", "))
 	}
 	if err := alertmanagers.Unsilence(ctx, comments); err != nil {
 		return fmt.Errorf("the cluster is running, but its alerts may still be silenced: %w. Run this command "+

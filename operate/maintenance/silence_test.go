@@ -10,7 +10,7 @@ import (
 	"warren/topology/stackconfig"
 )
 
-func TestOnlyAlertsWithASpareAreSilenced(t *testing.T) {
+func TestOnlyAlertsOfRedundantContainersAreSilenced(t *testing.T) {
 	patterns := func(hosts []topology.Host, hasClassicQueues bool) (all []string) {
 		cluster, err := stackconfig.New("prod", topology.Config{
 			Hosts: hosts, Monitoring: topology.MonitoringConfig{Enabled: true},

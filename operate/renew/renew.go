@@ -1,5 +1,6 @@
 // Package renew replaces the certificates of a running stack, and changes nothing else. It does not run
-// Pulumi or read the stack's settings. Each certificate that is installed says what its successor has to be.
+// Pulumi or read the stack's settings. Each new certificate is modeled on the installed certificate that it
+// replaces.
 package renew
 
 import (
@@ -23,8 +24,8 @@ import (
 type Renewal struct {
 	// Authority is the stack's own CA, or nil if it has none.
 	Authority *certificate.Authority
-	// Own replaces the certificates that the stack's CA has not issued. It may be empty, and must have been
-	// checked.
+	// Own is the operator's certificate, which replaces the certificates that the stack's CA did not issue. It
+	// may be empty. The caller must have validated it.
 	Own certificate.Pair
 	// Force installs Own even in place of a certificate that expires later.
 	Force bool
@@ -32,39 +33,40 @@ type Renewal struct {
 
 // Result is the state of one certificate after a renewal.
 type Result struct {
-	// Name says whose certificate it is.
+	// Name identifies the server that uses the certificate.
 	Name string `json:"name"`
-	// Renewed reports that this run has replaced it.
+	// Renewed reports whether this run replaced the certificate.
 	Renewed bool `json:"renewed"`
 	// Expires is zero if the certificate could not be read.
 	Expires time.Time `json:"expires,omitzero"`
-	// Error says why the certificate is not in order.
+	// Error describes the problem with the certificate, if there is one.
 	Error string `json:"error,omitempty"`
 }
 
-// task is the renewal of one certificate.
+// task tracks the renewal of one certificate file.
 type task struct {
-	holder
+	certificateFile
 	result Result
-	// inUse is the certificate that the server has to use. It is nil if the server does not run.
+	// inUse is the certificate that the server must use. It is nil if the server is not running.
 	inUse *x509.Certificate
 	err   error
 }
 
-// Run replaces the certificates that are due, and makes the servers use them without closing a connection.
-// It goes on with the other servers if one fails, and can be called again after an interruption.
+// Run replaces the certificates that are due for renewal, and makes the servers use them without closing
+// any connection. If one server fails, Run continues with the others. It can be called again after an
+// interruption.
 func (r Renewal) Run(ctx context.Context, c *cluster.Cluster) ([]Result, error) {
 	var tasks []*task
 	var installing sync.WaitGroup
-	for _, h := range holders(c) {
-		t := &task{holder: h, result: Result{Name: h.name}}
+	for _, file := range certificateFiles(c) {
+		t := &task{certificateFile: file, result: Result{Name: file.name}}
 		tasks = append(tasks, t)
 		installing.Go(func() { t.err = r.replaceFile(ctx, c, t) })
 	}
 	installing.Wait()
 
-	// A node reloads through rabbitmqctl, which counts against its memory limit. Two of these at the same time
-	// can get a small node killed, so the servers take turns.
+	// A node reloads through rabbitmqctl, which counts against the node's memory limit. Two concurrent calls
+	// can get a small node killed, so the certificates are activated one at a time.
 	reloaded := map[string]bool{}
 	var results []Result
 	var failures []error
@@ -84,55 +86,63 @@ func (r Renewal) Run(ctx context.Context, c *cluster.Cluster) ([]Result, error) 
 	return results, errors.Join(failures...)
 }
 
-// replaceFile installs the successor of a certificate if it is due, and records that in the task.
+// replaceFile installs a new certificate if the current one is due for renewal, and records the outcome in
+// the task.
 func (r Renewal) replaceFile(ctx context.Context, c *cluster.Cluster, t *task) error {
-	h, result := t.holder, &t.result
-	state, err := c.State(ctx, h.container)
+	file := t.certificateFile
+	result := &t.result
+	state, err := c.State(ctx, file.container)
 	switch {
 	case err != nil:
 		return err
 	case state == cluster.StateUnreachable:
 		return errors.New("the Docker engine of its host does not answer")
 	case state == cluster.StateMissing:
-		return fmt.Errorf("the container %s does not exist: run `warren up`", h.container)
+		return fmt.Errorf("the container %s does not exist: run `warren up`", file.container)
 	}
-	docker, running := c.DockerOf(h.container), state == container.StateRunning
-	text, err := docker.ReadFile(ctx, h.container, h.path)
-	if cerrdefs.IsNotFound(err) && h.optional {
+
+	docker := c.DockerOf(file.container)
+	running := state == container.StateRunning
+	text, err := docker.ReadFile(ctx, file.container, file.path)
+	if cerrdefs.IsNotFound(err) && file.optional {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("read its certificate: %w", err)
+		return fmt.Errorf("reading its certificate: %w", err)
 	}
-	installed, err := leafOf(string(text))
+	installed, err := parseLeaf(string(text))
 	if err != nil {
 		return err
 	}
 	result.Expires = installed.NotAfter
+
 	next, due, err := r.successor(installed, time.Now())
 	if err != nil {
 		return err
 	}
 	if due {
-		if err := install(ctx, docker, h, next.PEM(), running); err != nil {
-			return fmt.Errorf("install the new certificate: %w", err)
+		if err := install(ctx, docker, file, next.PEM(), running); err != nil {
+			return fmt.Errorf("installing the new certificate: %w", err)
 		}
-		installed, err = leafOf(next.Chain)
+		installed, err = parseLeaf(next.Chain)
 		if err != nil {
 			return err
 		}
-		result.Renewed, result.Expires = true, installed.NotAfter
+		result.Renewed = true
+		result.Expires = installed.NotAfter
 	}
 	if time.Now().After(installed.NotAfter) {
 		return errors.New("its certificate has expired, and there is no newer one")
 	}
-	if running { // Otherwise it reads the file when it starts.
+	// A stopped server reads the file when it starts.
+	if running {
 		t.inUse = installed
 	}
 	return nil
 }
 
-// successor returns the certificate that replaces an installed one, and whether there is one.
+// successor returns the certificate that replaces an installed certificate, and reports whether it should
+// be installed now.
 func (r Renewal) successor(installed *x509.Certificate, now time.Time) (certificate.Pair, bool, error) {
 	if r.Authority != nil && r.Authority.HasIssued(installed) {
 		return r.Authority.Renew(installed, now)
@@ -140,45 +150,48 @@ func (r Renewal) successor(installed *x509.Certificate, now time.Time) (certific
 	if r.Own.Chain == "" {
 		return certificate.Pair{}, false, nil
 	}
-	own, err := leafOf(r.Own.Chain)
+	own, err := parseLeaf(r.Own.Chain)
 	if err != nil {
 		return certificate.Pair{}, false, err
 	}
-	return r.Own, r.Force && !own.Equal(installed) || own.NotAfter.After(installed.NotAfter), nil
+	isForced := r.Force && !own.Equal(installed)
+	return r.Own, isForced || own.NotAfter.After(installed.NotAfter), nil
 }
 
-func leafOf(text string) (*x509.Certificate, error) {
+func parseLeaf(text string) (*x509.Certificate, error) {
 	chain, err := certificate.Parse(text)
 	if err != nil || len(chain) == 0 {
-		return nil, errors.New("the file contains no certificate that can be read")
+		return nil, errors.New("the file contains no valid certificate")
 	}
 	return chain[0], nil
 }
 
-// install writes a certificate. The job gets it first, because it would otherwise bring the old certificate
-// back if it ran again, as after a backup.
-func install(ctx context.Context, docker *engine.Client, h holder, content string, running bool) error {
-	if h.job != "" {
-		err := docker.CopyTo(ctx, h.job, engine.File{Path: h.jobPath, Content: content, Mode: 0o400})
+// install writes a certificate file. It updates the job's copy first, because the job would otherwise
+// reinstall the old certificate when it runs again, for example after a backup.
+func install(
+	ctx context.Context, docker *engine.Client, file certificateFile, content string, running bool,
+) error {
+	if file.job != "" {
+		err := docker.CopyTo(ctx, file.job, engine.File{Path: file.jobPath, Content: content, Mode: 0o400})
 		if err != nil && !cerrdefs.IsNotFound(err) { // A job may have been pruned.
 			return err
 		}
 	}
 	if !running {
-		return docker.CopyTo(ctx, h.container, engine.File{Path: h.path, Content: content, Mode: h.mode})
+		return docker.CopyTo(ctx, file.container, engine.File{Path: file.path, Content: content, Mode: file.mode})
 	}
-	temporary := h.path + ".renewed" // The server must never read half a file.
-	err := docker.CopyTo(ctx, h.container, engine.File{Path: temporary, Content: content, Mode: h.mode})
+	temporary := file.path + ".renewed" // The server must never read a partly written file.
+	err := docker.CopyTo(ctx, file.container, engine.File{Path: temporary, Content: content, Mode: file.mode})
 	if err != nil {
 		return err
 	}
-	moved, err := docker.ExecWith(ctx, h.container,
-		client.ExecCreateOptions{User: "root", WorkingDir: "/", Cmd: []string{"mv", "-f", temporary, h.path}})
+	result, err := docker.ExecWith(ctx, file.container,
+		client.ExecCreateOptions{User: "root", WorkingDir: "/", Cmd: []string{"mv", "-f", temporary, file.path}})
 	if err != nil {
 		return err
 	}
-	if moved.ExitCode != 0 {
-		return errors.New(moved.Output())
+	if result.ExitCode != 0 {
+		return errors.New(result.Output())
 	}
 	return nil
 }

@@ -16,13 +16,14 @@ import (
 type Timer struct {
 	Task        topology.Task
 	Description string
-	// Schedule is a calendar event of systemd.time(7).
+	// Schedule is a calendar event as described in systemd.time(7).
 	Schedule string
-	// AlertAfter is the interval of the schedule, plus the time that a run may take or be late.
+	// AlertAfter is how long after the last successful run an alert fires. It is the interval of the schedule,
+	// plus an allowance for a slow or late run.
 	AlertAfter time.Duration
 	// Directory is a directory whose file system must be mounted for the task. It may be empty.
 	Directory string
-	// Arguments are those of the command warren.
+	// Arguments contains the arguments for the warren command.
 	Arguments []string
 }
 
@@ -53,8 +54,8 @@ func keyFlag(key string) []string {
 	return []string{"--key", key}
 }
 
-// Renewal returns the timer that renews certificates when they are due. Its alert outlasts the maintenance of
-// a host, during which the task fails.
+// Renewal returns the timer that renews certificates when they are due. The task fails while a host is down
+// for maintenance, so the alert delay is long enough to cover that.
 func Renewal() Timer {
 	return Timer{
 		Task: topology.TaskRenew, Description: "renewal of certificates", Schedule: "*-*-* *:30",
@@ -65,27 +66,31 @@ func Renewal() Timer {
 // Environment describes how warren runs on this machine.
 type Environment struct {
 	Stack string
-	// Program is the absolute path of warren, and Project that of the project's directory.
+	// Program is the absolute path of the warren binary, and Project is the absolute path of the project
+	// directory.
 	Program, Project string
 	User             string
-	// Variables are environment variables. Everybody can read them.
+	// Variables contains environment variables. They must not be secret, because every user can read unit
+	// files.
 	Variables map[string]string
 }
 
 // Name returns the name of the timer's two units, without their suffixes.
 func (t Timer) Name(stack string) string { return fmt.Sprintf("warren-%s-%s", stack, t.Task) }
 
-// SecretsFile returns the path of an optional file with further environment variables for the services.
+// SecretsFile returns the path of an optional file with additional environment variables for the services.
 func SecretsFile(stack string) string { return "/etc/warren/" + stack + ".env" }
 
-// Units returns the service and the timer unit, by their file names.
+// Units returns the service unit and the timer unit, keyed by file name.
 func (t Timer) Units(e Environment) map[string]string {
 	header := fmt.Sprintf("# Written by `warren timers`.\n[Unit]\nDescription=Warren: %s of stack %s\n",
 		t.Description, e.Stack)
 
 	var service strings.Builder
 	service.WriteString(header + "Wants=network-online.target\nAfter=network-online.target docker.service\n")
-	if t.Directory != "" { // Otherwise the archives would go to the disk below an empty mount point.
+	// Without RequiresMountsFor, the archives could be written to the disk that contains the empty mount
+	// point.
+	if t.Directory != "" {
 		fmt.Fprintf(&service, "RequiresMountsFor=%s\n", quote(t.Directory))
 	}
 	fmt.Fprintf(&service, "\n[Service]\nType=oneshot\nUser=%s\nWorkingDirectory=%s\n",
@@ -110,7 +115,7 @@ func (t Timer) Units(e Environment) map[string]string {
 
 func escapeSpecifiers(text string) string { return strings.ReplaceAll(text, "%", "%%") }
 
-// quote writes a word as systemd.syntax(7) reads it, whose escapes are those of C.
+// quote quotes a word, if necessary, as described in systemd.syntax(7), which uses C escape sequences.
 func quote(word string) string {
 	word = escapeSpecifiers(word)
 	if quoted := strconv.Quote(word); quoted != `"`+word+`"` || strings.ContainsAny(word, " ';") {

@@ -20,42 +20,45 @@ import (
 	"warren/topology/monitoring"
 )
 
-// activateTimeout bounds the wait for a server to present its new certificate. A node whose certificate for
-// other nodes has expired cannot be told to read it, and does so by itself within two minutes.
+// activateTimeout bounds the wait for a server to present its new certificate. If a node's inter-node
+// certificate has expired, the node cannot be asked to reload it, but reloads it by itself within two
+// minutes.
 const activateTimeout = 3 * time.Minute
 
-// holder is a file with a certificate and its key, and the server that uses it.
-type holder struct {
+// certificateFile is a file that contains a certificate and its key, together with the server that uses it.
+type certificateFile struct {
 	name, container, path string
-	// mode are the file's permissions, as in [engine.File].
+	// mode contains the file's permissions, as in [engine.File].
 	mode int64
-	// optional reports that not every stack has the file.
+	// optional reports whether the file exists only in some stacks.
 	optional bool
-	// job is the container that hands the file over in a deployment, if any. It has the file at jobPath.
+	// job is the container that installs the file during a deployment, if any. Its own copy of the file is at
+	// jobPath.
 	job, jobPath string
-	// presented returns what the server presents to clients. It is nil if clients cannot see the certificate.
+	// presented returns the chain that the server presents to clients. It is nil if clients cannot see the
+	// certificate.
 	presented func(context.Context) ([]*x509.Certificate, error)
-	// reload makes the server read the file. It is nil if the server does that by itself.
+	// reload makes the server reread the file. It is nil if the server does that by itself.
 	reload func(context.Context) error
 }
 
-// holders returns all certificates that a stack with TLS can have.
-func holders(c *cluster.Cluster) []holder {
-	var all []holder
+// certificateFiles returns all certificate files that a stack with TLS can have.
+func certificateFiles(c *cluster.Cluster) []certificateFile {
+	var all []certificateFile
 	for _, node := range c.Nodes() {
 		reload := func(ctx context.Context) error { return c.RabbitMQ().ForgetCertificates(ctx, node.NodeName) }
-		all = append(all, holder{
+		all = append(all, certificateFile{
 			name: node.Name, container: node.Container, path: topology.CertificatePath,
 			job: node.JoinJob, jobPath: topology.UploadedCertificatePath, reload: reload,
 			presented: func(ctx context.Context) ([]*x509.Certificate, error) { return c.CertificateOf(ctx, node) },
-		}, holder{
+		}, certificateFile{
 			name: node.Name + ", between nodes", container: node.Container, path: topology.InterNodePath,
 			job: node.JoinJob, jobPath: topology.UploadedInterNodePath, reload: reload, optional: true,
 		})
 	}
 	shortName := func(container string) string { return strings.TrimPrefix(container, c.Outputs().Network+"-") }
 	for _, balancer := range c.LoadBalancers() {
-		all = append(all, holder{
+		all = append(all, certificateFile{
 			name: shortName(balancer.Container), container: balancer.Container,
 			path: topology.LoadBalancerCertificatePath, mode: 0o600,
 			job: balancer.Config, jobPath: topology.UploadedCertificatePath,
@@ -65,8 +68,8 @@ func holders(c *cluster.Cluster) []holder {
 			},
 		})
 	}
-	webServer := func(container, address string) holder {
-		return holder{
+	webServer := func(container, address string) certificateFile {
+		return certificateFile{
 			name: shortName(container), container: container, path: monitoring.CertificatePath,
 			presented: func(ctx context.Context) ([]*x509.Certificate, error) {
 				parsed, err := url.Parse(address)
@@ -79,7 +82,7 @@ func holders(c *cluster.Cluster) []holder {
 	}
 	for _, m := range c.Outputs().Monitors() {
 		all = append(all, webServer(m.Prometheus, m.PrometheusURL), webServer(m.Alertmanager, m.AlertmanagerURL),
-			holder{
+			certificateFile{
 				name: shortName(m.Alertmanager) + ", to its peer", container: m.Alertmanager,
 				path: monitoring.PeerCertificatePath, optional: true,
 			})
@@ -90,33 +93,34 @@ func holders(c *cluster.Cluster) []holder {
 	return all
 }
 
-// activate makes a running server use the certificate in its file, which this run may have changed.
-func (h holder) activate(ctx context.Context, wanted *x509.Certificate, changed bool) error {
+// activate makes a running server use the certificate in its file. changed reports whether this run
+// replaced the file.
+func (file certificateFile) activate(ctx context.Context, wanted *x509.Certificate, changed bool) error {
 	mustReload := changed
-	return wait.Within(ctx, activateTimeout, time.Second, "it to use its certificate",
+	return wait.Within(ctx, activateTimeout, time.Second, "the server to use its certificate",
 		func(ctx context.Context) error {
-			if mustReload && h.reload != nil {
-				if err := h.reload(ctx); err != nil {
+			if mustReload && file.reload != nil {
+				if err := file.reload(ctx); err != nil {
 					return err
 				}
 			}
-			if h.presented == nil {
+			if file.presented == nil {
 				return nil
 			}
 			mustReload = true // An interrupted run may have changed the file, too.
-			chain, err := h.presented(ctx)
+			chain, err := file.presented(ctx)
 			if err != nil {
 				return err
 			}
 			if len(chain) == 0 || !chain[0].Equal(wanted) {
-				return errors.New("it presents another certificate")
+				return errors.New("it presents a different certificate")
 			}
 			return nil
 		})
 }
 
-// reloadHAProxy gives HAProxy the certificate in its volume through its runtime API. HAProxy's image has no
-// client for that, so the agent runs in a container next to it.
+// reloadHAProxy loads the certificate in HAProxy's volume through the HAProxy runtime API. The HAProxy
+// image has no client for that API, so the agent does it from a separate container.
 func reloadHAProxy(ctx context.Context, c *cluster.Cluster, balancer topology.LoadBalancerOutput) error {
 	docker := c.DockerOn(balancer.Host)
 	haproxy, err := docker.Inspect(ctx, balancer.Container)
@@ -124,13 +128,14 @@ func reloadHAProxy(ctx context.Context, c *cluster.Cluster, balancer topology.Lo
 		return err
 	}
 	agent, err := docker.ReadFile(ctx, balancer.Config, topology.AgentPath)
-	for _, node := range c.Nodes() { // The job may have been pruned.
+	// If the config job has been pruned, copy the agent from a node on the same host.
+	for _, node := range c.Nodes() {
 		if err != nil && node.Host == balancer.Host {
 			agent, err = docker.ReadFile(ctx, node.Container, topology.AgentPath)
 		}
 	}
 	if err != nil {
-		return wait.Abort(fmt.Errorf("no container of its host has Warren's agent (%w): run `warren up`", err))
+		return wait.Abort(fmt.Errorf("no container on its host contains Warren's agent (%w): run `warren up`", err))
 	}
 	volume := mount.Mount{Type: mount.TypeVolume, Source: balancer.Config, Target: topology.LoadBalancerPath}
 	result, err := docker.Run(ctx,

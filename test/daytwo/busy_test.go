@@ -19,12 +19,15 @@ import (
 	"warren/verify/traffic"
 )
 
-// TestALoadBalancerKeepsTheClientsOfABusyCluster: HAProxy learns in constant time whether a node takes
-// clients, however many queues it has and however long it takes to tell its metrics.
+// TestALoadBalancerKeepsTheClientsOfABusyCluster checks that HAProxy's health check takes constant time,
+// regardless of how many queues a node has and how long the node takes to report its metrics.
 func TestALoadBalancerKeepsTheClientsOfABusyCluster(t *testing.T) {
-	const queues, under = 20_000, time.Minute
+	const (
+		queues          = 20_000
+		trafficDuration = time.Minute
+	)
 	s := livestack.New(t, map[string]any{"warren:memoryLimit": "2GiB", "warren:monitoring": true})
-	c := open(t, s.MustUp())
+	c := openHealthy(t, s.MustUp())
 	names := make([]string, queues)
 	for i := range names {
 		names[i] = fmt.Sprintf("many-%05d", i)
@@ -32,15 +35,15 @@ func TestALoadBalancerKeepsTheClientsOfABusyCluster(t *testing.T) {
 	start := time.Now()
 	importQueues(t, c, "classic", names)
 	t.Logf("%d queues were declared in %.0f s", queues, time.Since(start).Seconds())
-	logReadings(t, c)
+	logScrapeCost(t, c)
 	start = time.Now()
 	_, err := c.Run(t.Context(), c.Nodes()[0].Container, topology.AgentPath, "look")
 	require.NoError(t, err)
-	t.Logf("an agent looks at them in %.1f s", time.Since(start).Seconds())
+	t.Logf("an agent observed them in %.1f s", time.Since(start).Seconds())
 
 	start = time.Now()
-	underTraffic(t, c, "many queues", scaleGap, func() {
-		require.NoError(t, wait.Sleep(t.Context(), under))
+	underTraffic(t, c, "many queues", maxScaleGap, func() {
+		require.NoError(t, wait.Sleep(t.Context(), trafficDuration))
 	})
 	log, err := c.Logs(t.Context(), c.Outputs().LoadBalancer.Container, start, time.Now())
 	require.NoError(t, err)
@@ -48,7 +51,7 @@ func TestALoadBalancerKeepsTheClientsOfABusyCluster(t *testing.T) {
 	s.Destroy()
 }
 
-// importQueues declares queues of a type, of which every node gets its share.
+// importQueues declares queues of a type, and spreads them evenly over the nodes.
 func importQueues(t *testing.T, c *cluster.Cluster, queueType string, names []string) {
 	t.Helper()
 	nodes := c.Nodes()
@@ -64,7 +67,7 @@ func importQueues(t *testing.T, c *cluster.Cluster, queueType string, names []st
 		api.SetTimeout(10 * time.Minute)
 		response, err := api.UploadDefinitions(&rabbithole.ExportedDefinitions{
 			Queues: &queues, Policies: &[]rabbithole.PolicyDefinition{}, Exchanges: &[]rabbithole.ExchangeInfo{},
-			Bindings: &[]rabbithole.BindingInfo{}, // RabbitMQ 4.3 fails on null
+			Bindings: &[]rabbithole.BindingInfo{}, // RabbitMQ 4.3 rejects null.
 		})
 		require.NoError(t, err)
 		require.NoError(t, response.Body.Close())

@@ -27,22 +27,23 @@ import (
 	"warren/verify/traffic"
 )
 
-// onEverySeries runs a test with every series there are images of.
-func onEverySeries(t *testing.T, test func(*testing.T, string)) {
+// forEachSeries runs a test with the image of each supported RabbitMQ series.
+func forEachSeries(t *testing.T, test func(*testing.T, string)) {
 	t.Helper()
 	for _, image := range []string{topology.DefaultImage, "warren/rabbitmq:4.0", "warren/rabbitmq:3.10"} {
 		t.Run(path.Base(image), func(t *testing.T) { test(t, image) })
 	}
 }
 
-// TestRolls changes settings under traffic: all nodes are replaced, one after the other.
-func TestRolls(t *testing.T) { onEverySeries(t, rolls) }
+// TestRollingRestarts changes settings under traffic, which replaces the containers of all nodes one at a
+// time.
+func TestRollingRestarts(t *testing.T) { forEachSeries(t, testRollingRestarts) }
 
-func rolls(t *testing.T, image string) {
+func testRollingRestarts(t *testing.T, image string) {
 	s := livestack.New(t, map[string]any{"warren:image": image})
-	c := open(t, s.MustUp())
+	c := openHealthy(t, s.MustUp())
 
-	single := restart(t, c)
+	singleRestart := restartOneNode(t, c)
 	for _, change := range []struct {
 		name   string
 		config map[string]any
@@ -50,14 +51,15 @@ func rolls(t *testing.T, image string) {
 		{"another heartbeat", map[string]any{"warren:heartbeatSeconds": 30}},
 		{"another memory limit", map[string]any{"warren:memoryLimit": "640MiB"}},
 	} {
-		underTraffic(t, c, change.name, rollGap, func() {
+		underTraffic(t, c, change.name, maxRestartGap, func() {
 			s.Configure(change.config)
-			took := requireUp(t, s, 7) // the trial, nodes and join jobs
-			// A claim about time is not for a test to judge; docs/benchmarks.md says what was measured.
-			t.Logf("one node restarts in %.1f s; the roll took %.1f s, %.2f times that", single.Seconds(),
-				took.Seconds(), took.Seconds()/single.Seconds())
+			elapsed := requireUp(t, s, 7) // The trial node, three nodes and three join jobs.
+			// The durations are only logged, because they depend on the machine. docs/benchmarks.md has
+			// measurements.
+			t.Logf("one node restarts in %.1f s; the rolling restart took %.1f s, %.2f times as long",
+				singleRestart.Seconds(), elapsed.Seconds(), elapsed.Seconds()/singleRestart.Seconds())
 		})
-		healthy(t, c)
+		requireHealthy(t, c)
 	}
 	inspected, err := c.Inspect(t.Context(), c.Nodes()[2].Container)
 	require.NoError(t, err)
@@ -65,64 +67,65 @@ func rolls(t *testing.T, image string) {
 	s.Destroy()
 }
 
-// restart restarts one node under traffic, and returns how long it takes until all its replicas are online
-// again.
-func restart(t *testing.T, c *cluster.Cluster) (took time.Duration) {
+// restartOneNode restarts one node under traffic, and returns how long it took until all of its replicas
+// were online again.
+func restartOneNode(t *testing.T, c *cluster.Cluster) (elapsed time.Duration) {
 	t.Helper()
-	underTraffic(t, c, "one node", rollGap, func() {
+	underTraffic(t, c, "one node", maxRestartGap, func() {
 		start := time.Now()
 		require.NoError(t, c.Restart(t.Context(), c.Nodes()[0].Container, time.Minute))
-		healthy(t, c)
-		took = time.Since(start)
+		requireHealthy(t, c)
+		elapsed = time.Since(start)
 	})
-	return took
+	return elapsed
 }
 
-// TestRollWhoseSecondNodeCanNotComeUp stops there, and goes on from there.
-func TestRollWhoseSecondNodeCanNotComeUp(t *testing.T) {
+// TestRollingRestartStopsAtAFailedNode checks that a rolling restart stops when the second node fails to
+// start, and that the next deployment resumes from there.
+func TestRollingRestartStopsAtAFailedNode(t *testing.T) {
 	s := livestack.New(t, nil)
-	c := open(t, s.MustUp())
-	// A node refuses to start when this file, which nothing else needs, is not a certificate. So would the
-	// trial.
+	c := openHealthy(t, s.MustUp())
+	// The setting below names a certificate file that rabbit2 does not have, so that node refuses to start.
+	// The trial node would refuse too, so the trial is skipped.
 	s.Pulumi.Workspace().SetEnvVar(topology.SkipTrialVariable, "1")
 	const file = topology.DataPath + "/only-here.pem"
 	for _, node := range []string{"rabbit1", "rabbit3"} {
-		s.Run(node, "bash", "-c", "echo '"+certificate(t)+"' >"+file)
+		s.Run(node, "bash", "-c", "echo '"+selfSignedCertificate(t)+"' >"+file)
 	}
 
-	underTraffic(t, c, "a bad setting", rollGap, func() {
+	underTraffic(t, c, "a bad setting", maxRestartGap, func() {
 		s.Configure(map[string]any{"warren:rabbitmqConf": "ssl_options.cacertfile = " + file})
 		_, err := s.Up(t.Context())
 		require.ErrorContains(t, err, "rabbit2 did not become a running member of the cluster")
-		assert.ErrorContains(t, err, "cacertfile", "the node's own words")
+		assert.ErrorContains(t, err, "cacertfile", "the error includes the node's log")
 		assert.True(t, c.Serves(t.Context(), c.Nodes()[0]), "the first node serves")
 		assert.True(t, c.Serves(t.Context(), c.Nodes()[2]), "the third node serves")
 
 		s.Configure(map[string]any{"warren:rabbitmqConf": nil})
-		requireUp(t, s, 6) // the trial, rabbit1 and rabbit2 with their join jobs, the reconcile job
+		requireUp(t, s, 6) // The trial node, two nodes with their join jobs, and the reconcile job.
 	})
-	healthy(t, c)
+	requireHealthy(t, c)
 	s.Destroy()
 }
 
-// TestReplace takes a node's data away while messages flow. The node comes back with all its replicas.
-func TestReplace(t *testing.T) { onEverySeries(t, replace) }
+// TestReplace deletes a node's data under traffic, and checks that the node gets all of its replicas back.
+func TestReplace(t *testing.T) { forEachSeries(t, testReplace) }
 
-func replace(t *testing.T, image string) {
+func testReplace(t *testing.T, image string) {
 	s := livestack.New(t, map[string]any{"warren:image": image})
-	c := open(t, s.MustUp())
-	declare(t, c, "replaced", 3)
-	underTraffic(t, c, "a node is replaced", rollGap, func() {
+	c := openHealthy(t, s.MustUp())
+	declareQuorumQueue(t, c, "replaced", 3)
+	underTraffic(t, c, "a node is replaced", maxRestartGap, func() {
 		removeNode(t, c, c.Nodes()[1])
 		s.MustUp()
 	})
-	healthy(t, c)
+	requireHealthy(t, c)
 	requireReplicas(t, c, 3, "replaced")
 	s.Destroy()
 }
 
-// certificate is one that nobody needs to trust, in PEM.
-func certificate(t *testing.T) string {
+// selfSignedCertificate returns a new self-signed certificate in PEM format.
+func selfSignedCertificate(t *testing.T) string {
 	t.Helper()
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	require.NoError(t, err)
@@ -132,33 +135,35 @@ func certificate(t *testing.T) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }
 
-// TestUpgrade takes a stack to another image while messages flow. The one it comes from leaves feature flags
-// disabled that a version brought, as any image does after an upgrade: the reconcile job enables them.
+// TestUpgrade switches a stack to another image under traffic. The first image leaves the optional feature
+// flags disabled, as they are after any upgrade, and the reconcile job must enable them.
 func TestUpgrade(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:image": imageWithoutFlags(t), "warren:series": "4.3", "warren:monitoring": true,
 	})
-	began := time.Now()
-	c := open(t, s.MustUp())
+	start := time.Now()
+	c := openHealthy(t, s.MustUp())
 	log, err := c.Logs(t.Context(), (&topology.Cluster{Stack: s.Name}).ReconcileJobName(),
-		began, time.Now())
+		start, time.Now())
 	require.NoError(t, err)
-	require.Contains(t, log, "enable the stable feature flags", "the image enables none by itself")
+	require.Contains(t, log, "enable the stable feature flags", "the image must not enable the flags by itself")
 	require.Empty(t, disabledFlags(t, c))
-	upgraded := time.Now()
-	underTraffic(t, c, "another image", rollGap, func() {
+	upgradeStart := time.Now()
+	underTraffic(t, c, "another image", maxRestartGap, func() {
 		s.Configure(map[string]any{
 			"warren:image": nil, "warren:series": nil, "warren:monitoring": map[string]any{"retention": "1d"},
 		})
-		requireUp(t, s, 10) // the image, the trial, nodes, join jobs, the reconcile job and Prometheus
+		// The image, the trial node, three nodes, three join jobs, the reconcile job and Prometheus.
+		requireUp(t, s, 10)
 	})
-	healthy(t, c)
-	requireWatched(t, c, upgraded)
+	requireHealthy(t, c)
+	requireMonitoringIntact(t, c, upgradeStart)
 	assert.Empty(t, disabledFlags(t, c))
 	s.Destroy()
 }
 
-// imageWithoutFlags is an image whose new clusters have only the feature flags that RabbitMQ requires.
+// imageWithoutFlags builds an image whose new clusters enable only the feature flags that RabbitMQ
+// requires.
 func imageWithoutFlags(t *testing.T) string {
 	t.Helper()
 	const name = "warren/rabbitmq:test-without-flags"
@@ -173,7 +178,7 @@ func imageWithoutFlags(t *testing.T) string {
 	return name
 }
 
-// disabledFlags are the stable feature flags that a cluster does not have enabled.
+// disabledFlags returns the stable feature flags that are disabled in a cluster.
 func disabledFlags(t *testing.T, c *cluster.Cluster) []string {
 	t.Helper()
 	var disabled []string
@@ -190,26 +195,26 @@ func disabledFlags(t *testing.T, c *cluster.Cluster) []string {
 	return disabled
 }
 
-// TestScale takes a stack from three nodes to five and back, with a node that leaves dead.
-func TestScale(t *testing.T) { onEverySeries(t, scale) }
+// TestScale scales a stack from three nodes to five and back. One of the nodes is dead when it is removed.
+func TestScale(t *testing.T) { forEachSeries(t, testScale) }
 
-func scale(t *testing.T, image string) {
+func testScale(t *testing.T, image string) {
 	s := livestack.New(t, map[string]any{"warren:image": image})
-	small := open(t, s.MustUp())
-	declare(t, small, "asks-for-five", 5)
-	declare(t, small, "asks-for-three", 3)
+	small := openHealthy(t, s.MustUp())
+	declareQuorumQueue(t, small, "asks-for-five", 5)
+	declareQuorumQueue(t, small, "asks-for-three", 3)
 	started := startTimes(t, small)
 
-	underTraffic(t, small, "three to five to three", scaleGap, func() {
+	underTraffic(t, small, "three to five to three", maxScaleGap, func() {
 		s.Configure(map[string]any{"warren:nodes": 5})
-		five := open(t, s.MustUp())
+		five := openHealthy(t, s.MustUp())
 		requireMembers(t, five, "asks-for-five", 5)
 		requireMembers(t, five, "asks-for-three", 3)
-		declare(t, five, "led-by-one-that-leaves", 3)
+		declareQuorumQueue(t, five, "led-by-one-that-leaves", 3)
 		stream := traffic.Queue{Name: "stream-on-one-that-leaves", Type: cluster.Stream, Node: "rabbit@rabbit5"}
 		require.NoError(t, stream.Declare(t.Context(), five))
 
-		t.Log("a node that alone has messages may not leave, and nothing is touched")
+		t.Log("a node with the only copy of a queue cannot be removed, and nothing is changed")
 		classic := traffic.Queue{Name: "lives-alone", Type: "classic", Node: "rabbit@rabbit4"}
 		require.NoError(t, classic.Declare(t.Context(), five))
 		publish(t, five, classic.Name)
@@ -222,12 +227,12 @@ func scale(t *testing.T, image string) {
 		assert.Contains(t, serverNames(servers), "rabbit5")
 		require.NoError(t, classic.Delete(t.Context(), five))
 
-		dead, err := five.Node("rabbit5")
+		deadNode, err := five.Node("rabbit5")
 		require.NoError(t, err)
-		require.NoError(t, five.Kill(t.Context(), dead.Container))
+		require.NoError(t, five.Kill(t.Context(), deadNode.Container))
 		s.MustUp()
 	})
-	healthy(t, small)
+	requireHealthy(t, small)
 	for _, queue := range []string{
 		"asks-for-five", "asks-for-three", "led-by-one-that-leaves", "stream-on-one-that-leaves",
 	} {
@@ -235,19 +240,20 @@ func scale(t *testing.T, image string) {
 	}
 	requireNoTrace(t, s, small, "rabbit4", "rabbit5")
 	assert.Equal(t, started, startTimes(t, small), "no node that stayed was restarted")
-	said := follow(t, small.Nodes()[0].Container)
+	waitForLog := followLog(t, small.Nodes()[0].Container)
 	s.Destroy()
-	assert.NotContains(t, said(), "drain rabbit@",
-		"nothing is drained when everything goes")
+	assert.NotContains(t, waitForLog(), "drain rabbit@",
+		"no node is drained when the whole stack is destroyed")
 }
 
-// follow reads a container's log until the container is gone. The returned function waits for that and
-// returns what was read.
-func follow(t *testing.T, name string) (said func() string) {
+// followLog reads a container's log until the container exits. The returned function waits for that, and
+// returns the log.
+func followLog(t *testing.T, name string) (waitForLog func() string) {
 	t.Helper()
 	var log bytes.Buffer
 	logs := exec.CommandContext(t.Context(), "docker", "logs", "--follow", "--tail", "0", name)
-	logs.Stdout, logs.Stderr = &log, &log
+	logs.Stdout = &log
+	logs.Stderr = &log
 	require.NoError(t, logs.Start())
 	return func() string {
 		require.NoError(t, logs.Wait())
@@ -255,7 +261,7 @@ func follow(t *testing.T, name string) (said func() string) {
 	}
 }
 
-// startTimes are when the nodes' containers were started.
+// startTimes returns the start time of each node's container.
 func startTimes(t *testing.T, c *cluster.Cluster) []string {
 	t.Helper()
 	var times []string
@@ -275,18 +281,18 @@ func serverNames(servers []cluster.Server) []string {
 	return names
 }
 
-// publish puts a message into a queue, for good.
+// publish publishes one message to a queue, and waits for its confirm.
 func publish(t *testing.T, c *cluster.Cluster, queue string) {
 	t.Helper()
 	publishMany(t, c, queue, 1, 1)
 }
 
-// publishMany puts messages of a size into a queue, for good.
+// publishMany publishes messages of size bytes to a queue, and waits for their confirms.
 func publishMany(t *testing.T, c *cluster.Cluster, queue string, messages, size int) {
 	t.Helper()
 	producer, err := clients.NewProducer(c.Outputs().AMQPURLs)
 	require.NoError(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), settleTimeout)
 	defer cancel()
 	body := bytes.Repeat([]byte("x"), size)
 	var confirmations []*clients.Confirmation

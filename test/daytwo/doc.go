@@ -1,4 +1,4 @@
-// Package daytwo has no code, only tests: what `pulumi up` does to a running cluster when its stack's
-// configuration changes, under traffic and judged by the checker. They have the build tag cluster and stacks
-// of their own.
+// Package daytwo contains only tests. They change the configuration of a running stack, run `pulumi up`
+// under traffic, and evaluate the history with the checker. They have the build tag "cluster", and deploy
+// their own stacks.
 package daytwo

@@ -33,156 +33,166 @@ import (
 )
 
 const (
-	// scaleGap is as rollGap. Scaling in elects new leaders of queues several times over, and a node is killed
-	// as well.
-	scaleGap = 3 * time.Second
-	// rate is that of each producer; there is one for every path.
-	rate = 25
-	// patience is how long a cluster may take to be healthy after a deployment, on a machine that does other
-	// things as well.
-	patience = 2 * time.Minute
-	// drainPatience is how long no message may arrive when messages are missing. A connection that is dead
-	// without a word is noticed by then.
-	drainPatience = 2 * time.Minute
-	// undisturbed is how long traffic flows before something is done to the cluster.
-	undisturbed = 3 * time.Second
-	// watchInterval is how often nodes are asked whether they take clients.
+	// maxScaleGap is like maxRestartGap, for scaling. It is longer because a scale-in elects new queue leaders
+	// several times, and the test also kills a node.
+	maxScaleGap = 3 * time.Second
+	// publishRate is the number of messages per second for each producer. There is one producer for each path.
+	publishRate = 25
+	// settleTimeout is how long a cluster may take to become healthy after a deployment, on a busy machine.
+	settleTimeout = 2 * time.Minute
+	// drainTimeout is how long the consumers wait without a delivery while messages are missing. It is long
+	// enough to detect a connection that has died silently.
+	drainTimeout = 2 * time.Minute
+	// warmUp is how long traffic flows before the test changes the cluster.
+	warmUp = 3 * time.Second
+	// watchInterval is how often the nodes are probed for whether they accept clients.
 	watchInterval = 200 * time.Millisecond
 )
 
-// open opens the cluster of a stack and waits until it is healthy.
-func open(t *testing.T, outputs topology.Outputs) *cluster.Cluster {
+// openHealthy connects to the cluster of a stack, and waits until it is healthy.
+func openHealthy(t *testing.T, outputs topology.Outputs) *cluster.Cluster {
 	t.Helper()
 	c := livetest.Connect(t, outputs)
-	healthy(t, c)
+	requireHealthy(t, c)
 	return c
 }
 
-func healthy(t *testing.T, c *cluster.Cluster) {
+func requireHealthy(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
-	livetest.HealthyWithin(t, c, patience)
+	livetest.HealthyWithin(t, c, settleTimeout)
 }
 
-// declare declares a quorum queue that asks for a number of members.
-func declare(t *testing.T, c *cluster.Cluster, name string, members int) {
+// declareQuorumQueue declares a quorum queue with an initial group size.
+func declareQuorumQueue(t *testing.T, c *cluster.Cluster, name string, members int) {
 	t.Helper()
 	require.NoError(t, traffic.Queue{Name: name, Type: "quorum", Replicas: members}.Declare(t.Context(), c))
 }
 
-// requireMembers requires that a queue has a number of members, all online. What the management API says of
-// that may be some seconds old.
+// requireMembers waits until a queue has the given number of members, all online. It polls because the
+// management API may lag by a few seconds.
 func requireMembers(t *testing.T, c *cluster.Cluster, queue string, members int) {
 	t.Helper()
-	what := fmt.Sprintf("%d members of %s", members, queue)
-	require.NoError(t, wait.Within(t.Context(), patience, time.Second, what, func(ctx context.Context) error {
-		q, err := c.Queue(ctx, traffic.VHost, queue)
-		if err == nil && (len(q.Members) != members || !slices.Equal(q.Members, q.Online)) {
-			err = fmt.Errorf("it has %v, of which %v are online", q.Members, q.Online)
-		}
-		return err
-	}))
+	goal := fmt.Sprintf("%d members of %s", members, queue)
+	require.NoError(t,
+		wait.Within(t.Context(), settleTimeout, time.Second, goal, func(ctx context.Context) error {
+			q, err := c.Queue(ctx, traffic.VHost, queue)
+			if err == nil && (len(q.Members) != members || !slices.Equal(q.Members, q.Online)) {
+				err = fmt.Errorf("it has %v, of which %v are online", q.Members, q.Online)
+			}
+			return err
+		}))
 }
 
-// underTraffic keeps messages flowing over all paths to a cluster while something is done to it, and requires
-// that none is lost, that there is no longer gap in the service as a whole, and that never two of its nodes
-// are down at once.
+// underTraffic keeps messages flowing over all paths to a cluster while it calls do. It asserts that no
+// message is lost, that confirms never stop on all paths at once for longer than maxGap, and that no two
+// nodes are down at the same time.
 func underTraffic(t *testing.T, c *cluster.Cluster, name string, maxGap time.Duration, do func()) {
 	t.Helper()
 	queue := "daytwo-" + strings.ReplaceAll(name, " ", "-")
-	declare(t, c, queue, 3)
-	declare(t, c, queue+"-stored", 3)
-	fewest := watch(t.Context(), c)
-	v, own := recorded(t, c, name, traffic.Config{
-		Queue: queue, Paths: traffic.Paths(c.Outputs()), Rate: rate, Size: 256,
+	declareQuorumQueue(t, c, queue, 3)
+	declareQuorumQueue(t, c, queue+"-stored", 3)
+	minServing := watchServing(t.Context(), c)
+	result, usualGap := recordTraffic(t, c, name, traffic.Config{
+		Queue: queue, Paths: traffic.Paths(c.Outputs()), Rate: publishRate, Size: 256,
 		Stored: traffic.Stored{Queue: queue + "-stored", Endpoints: c.Outputs().AMQPURLs},
 	}, do)
-	assert.GreaterOrEqual(t, fewest(), len(c.Nodes())-1, "nodes that take clients at any time")
-	judge(t, v, maxGap+checker.Slack(own))
+	assert.GreaterOrEqual(t, minServing(), len(c.Nodes())-1, "minimum number of nodes that accepted clients")
+	assertNoViolations(t, result, maxGap+checker.Slack(usualGap))
 }
 
-// recorded keeps messages flowing while something is done, and returns the checker's verdict about them, and
-// how long the gaps are that the traffic has by itself.
-func recorded(
+// recordTraffic keeps messages flowing while it calls do. It returns the checker's result, and the usual
+// gap between confirms in that traffic.
+func recordTraffic(
 	t *testing.T, c *cluster.Cluster, name string, config traffic.Config, do func(),
-) (v checker.Result, own time.Duration) {
+) (result checker.Result, usualGap time.Duration) {
 	t.Helper()
 	h, missing, err := traffic.Around{
-		Config: config, Name: name, Before: undisturbed, After: time.Second,
-		Timeout: patience, Drain: drainPatience,
-	}.Do(t.Context(), func() error { do(); return nil })
+		Config: config, Name: name, Before: warmUp, After: time.Second,
+		Timeout: settleTimeout, Drain: drainTimeout,
+	}.Do(t.Context(), func() error {
+		do()
+		return nil
+	})
 	require.NoError(t, err)
 	if missing > 0 {
-		keepEvidence(t, c, h)
+		saveDiagnostics(t, c, h)
 	}
-	own = checker.UsualGap(h)
-	t.Logf("%s: in nine of ten seconds, no gap in confirms was longer than %v", name,
-		own.Round(time.Millisecond))
-	return checker.Check(h, nil), own
+	usualGap = checker.UsualGap(h)
+	t.Logf("%s: in 90%% of the seconds, no gap in confirms was longer than %v", name,
+		usualGap.Round(time.Millisecond))
+	return checker.Check(h, nil), usualGap
 }
 
-// keepEvidence keeps what it takes to find out what became of messages that are missing: where the queues
-// stand, the history and the nodes' logs.
-func keepEvidence(t *testing.T, c *cluster.Cluster, h history.History) {
+// saveDiagnostics saves the information needed to investigate missing messages: the state of the queues,
+// the history and the nodes' logs.
+func saveDiagnostics(t *testing.T, c *cluster.Cluster, h history.History) {
 	t.Helper()
-	folder, err := os.MkdirTemp("", "warren-missing-")
+	dir, err := os.MkdirTemp("", "warren-missing-")
 	require.NoError(t, err)
-	t.Logf("messages are missing; the history and the nodes' logs are in %s", folder)
-	require.NoError(t, h.Save(filepath.Join(folder, "history.gz")))
-	said, err := c.Run(t.Context(), c.Nodes()[0].Container, "rabbitmqctl", "list_queues", "--quiet",
+	t.Logf("messages are missing; the history and the nodes' logs are in %s", dir)
+	require.NoError(t, h.Save(filepath.Join(dir, "history.gz")))
+	output, err := c.Run(t.Context(), c.Nodes()[0].Container, "rabbitmqctl", "list_queues", "--quiet",
 		"name", "messages_ready", "messages_unacknowledged", "consumers", "leader", "online")
-	t.Logf("the queues (%v):\n%s", err, said)
+	t.Logf("the queues (%v):\n%s", err, output)
 	for _, node := range c.Nodes() {
 		log, err := c.Logs(t.Context(), node.Container, h.Started, time.Now())
 		require.NoError(t, err)
-		require.NoError(t, os.WriteFile(filepath.Join(folder, node.Name+".log"), []byte(log), 0o600))
+		require.NoError(t, os.WriteFile(filepath.Join(dir, node.Name+".log"), []byte(log), 0o600))
 	}
 }
 
-// judge reports a verdict and holds it to what is promised.
-func judge(t *testing.T, v checker.Result, maxGap time.Duration) {
+// assertNoViolations logs the checker's result, and fails the test for each violation and for a gap longer
+// than maxGap.
+func assertNoViolations(t *testing.T, result checker.Result, maxGap time.Duration) {
 	t.Helper()
 	t.Logf("%s: %d confirmed, %d lost, %d unexpected, %d duplicated, longest gap %v in confirms and %v in "+
 		"deliveries",
-		v.Scenario, v.Acknowledged, v.Lost.Count, v.Unexpected.Count, v.Duplicated.Count,
-		v.Overall.Confirms.Longest.Length().Round(time.Millisecond), v.Overall.Deliveries.Longest.Length().Round(
+		result.Scenario, result.Acknowledged, result.Lost.Count, result.Unexpected.Count, result.Duplicated.Count,
+		result.Overall.Confirms.Longest.Length().Round(time.Millisecond),
+		result.Overall.Deliveries.Longest.Length().Round(
 			time.Millisecond))
-	for _, path := range v.Paths {
+	for _, path := range result.Paths {
 		t.Logf("    through %s: longest gap %v in confirms, %v in deliveries", path.Path,
 			path.Confirms.Longest.Length().Round(time.Millisecond), path.Deliveries.Longest.Length().Round(
 				time.Millisecond))
 	}
-	for _, problem := range violations(v, maxGap) {
+	for _, problem := range violations(result, maxGap) {
 		t.Error(problem)
 	}
 }
 
-// watch counts, until the returned function is called, how many nodes take clients. That function returns the
-// fewest.
-func watch(ctx context.Context, c *cluster.Cluster) (fewest func() int) {
+// watchServing repeatedly counts the nodes that accept clients. The returned function stops it, and returns
+// the lowest count.
+func watchServing(ctx context.Context, c *cluster.Cluster) (minimum func() int) {
 	ctx, stop := context.WithCancel(ctx)
 	lowest := make(chan int, 1)
-	go func() { lowest <- fewestServing(ctx, c.Nodes(), takesClients(c), watchInterval) }()
-	return func() int { stop(); return <-lowest }
+	go func() { lowest <- fewestServing(ctx, c.Nodes(), acceptsClients(c), watchInterval) }()
+	return func() int {
+		stop()
+		return <-lowest
+	}
 }
 
-// takesClients tells whether a node takes clients. One that is away refuses at once, or closes the
-// connection; one that is busy answers late.
-func takesClients(c *cluster.Cluster) func(context.Context, topology.NodeOutput) bool {
-	const late = 15 * time.Second
+// acceptsClients returns a function that reports whether a node accepts clients. A stopped node refuses or
+// closes the connection immediately. A busy node responds slowly, so timeouts are retried.
+func acceptsClients(c *cluster.Cluster) func(context.Context, topology.NodeOutput) bool {
+	const probeTimeout = 15 * time.Second
 	return func(ctx context.Context, node topology.NodeOutput) bool {
-		ctx, cancel := context.WithTimeout(ctx, late)
+		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
 		for {
 			err := c.Greet(ctx, node)
-			var slow net.Error
-			if err == nil || ctx.Err() != nil || !errors.As(err, &slow) || !slow.Timeout() {
+			var netErr net.Error
+			isTimeout := errors.As(err, &netErr) && netErr.Timeout()
+			if !isTimeout || ctx.Err() != nil {
 				return err == nil
 			}
 		}
 	}
 }
 
-// requireUp deploys a stack, with so many resources replaced, and returns how long it took.
+// requireUp deploys a stack, asserts how many resources were replaced, and returns how long the deployment
+// took.
 func requireUp(t *testing.T, s *livestack.Stack, replaced int) time.Duration {
 	t.Helper()
 	start := time.Now()
@@ -199,7 +209,7 @@ func changes(result auto.UpResult) map[string]int {
 	return *result.Summary.ResourceChanges
 }
 
-// requireNoTrace requires that nothing remembers nodes that left.
+// requireNoTrace requires that the cluster, HAProxy and Docker no longer refer to the removed nodes.
 func requireNoTrace(t *testing.T, s *livestack.Stack, c *cluster.Cluster, hosts ...string) {
 	t.Helper()
 	members, running, err := c.Members(t.Context(), c.Nodes()[0])
@@ -209,21 +219,21 @@ func requireNoTrace(t *testing.T, s *livestack.Stack, c *cluster.Cluster, hosts 
 	servers, err := c.Servers(t.Context())
 	require.NoError(t, err)
 	containers, volumes, _ := s.Leftovers(t.Context())
-	assert.Empty(t, traces(hosts, map[string][]string{
+	assert.Empty(t, leftovers(hosts, map[string][]string{
 		"member": members, "HAProxy's server": serverNames(servers), "container": containers, "volume": volumes,
 	}))
 }
 
-// requireWatched requires that a stack's Prometheus still has what it read before a deployment began, which
-// has replaced its container, and that the deployment fired no alert.
-func requireWatched(t *testing.T, c *cluster.Cluster, began time.Time) {
+// requireMonitoringIntact requires that Prometheus, whose container a deployment has replaced, still has
+// the samples from before that deployment began. It also requires that the deployment fired no alert.
+func requireMonitoringIntact(t *testing.T, c *cluster.Cluster, began time.Time) {
 	t.Helper()
 	client, err := prometheus.Of(c.Outputs())
 	require.NoError(t, err)
 	const up = `sum(up{job="rabbitmq"})`
 	before, err := client.Range(t.Context(), up, began.Add(-scenario.AlertStep), began, scenario.AlertStep)
 	require.NoError(t, err)
-	require.Len(t, before, 1, "what was read before the deployment")
+	require.Len(t, before, 1, "samples from before the deployment")
 	assert.InDelta(t, len(c.Nodes()), float64(before[0].Values[0].Value), 0)
 	now := time.Now()
 	fired, err := scenario.AlertsFrom(client, c.Stack())(t.Context(), began, now)
@@ -232,11 +242,11 @@ func requireWatched(t *testing.T, c *cluster.Cluster, began time.Time) {
 		Traffic: history.Span{To: now.Sub(began)}, Faults: []history.FaultWindow{{Fault: "none", Injected: 1}},
 	}
 	_, violations := checker.CheckAlerts(h, fired, nil)
-	assert.Empty(t, violations, "a deployment is no failure")
+	assert.Empty(t, violations, "a deployment must not fire alerts")
 }
 
-// requireReplicas requires that queues have so many replicas each, which are online, vote and have caught up,
-// as far as the series tells.
+// requireReplicas requires that each queue has the given number of replicas, and that all of them are
+// online, are voters and have caught up, as far as the RabbitMQ series reports that.
 func requireReplicas(t *testing.T, c *cluster.Cluster, replicas int, names ...string) {
 	t.Helper()
 	queues, err := c.Queues(t.Context(), c.Nodes()[0])
@@ -249,32 +259,33 @@ func requireReplicas(t *testing.T, c *cluster.Cluster, replicas int, names ...st
 		assert.Empty(t, q.Offline(), "replicas of %s that are offline", name)
 		assert.Empty(t, q.NonVoters(), "replicas of %s that do not vote", name)
 		for _, r := range q.Replicas {
-			assert.Zero(t, r.Lag, "what the replica of %s on %s lacks", name, r.Node)
+			assert.Zero(t, r.Lag, "lag of the replica of %s on %s", name, r.Node)
 		}
 	}
 }
 
-// members counts the members that a queue has, running or not.
-func members(c *cluster.Cluster, queue string) func(context.Context) (int, error) {
+// memberCounter returns a function that counts the members of a queue, whether or not they are running.
+func memberCounter(c *cluster.Cluster, queue string) func(context.Context) (int, error) {
 	return func(ctx context.Context) (int, error) {
 		q, err := c.Queue(ctx, traffic.VHost, queue)
 		return len(q.Members), err
 	}
 }
 
-// stop stops the container of a node as `docker stop` does.
-func stop(t *testing.T, c *cluster.Cluster, node int) {
+// stopNode stops the container of a node, as `docker stop` does.
+func stopNode(t *testing.T, c *cluster.Cluster, node int) {
 	t.Helper()
 	require.NoError(t, c.Stop(t.Context(), c.Nodes()[node].Container, time.Minute))
 }
 
-// removeNode removes a node's container and its data by force.
+// removeNode forcibly removes a node's container and its volume.
 func removeNode(t *testing.T, c *cluster.Cluster, node topology.NodeOutput) {
 	t.Helper()
 	require.NoError(t, removeWithData(t.Context(), c, node))
 }
 
-// removeWithData is removeNode for goroutines that may not end the test.
+// removeWithData is like removeNode, but returns an error. It is for goroutines, which must not call
+// t.FailNow.
 func removeWithData(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	if err := c.Docker().Remove(ctx, node.Container); err != nil {
 		return err
@@ -282,17 +293,17 @@ func removeWithData(ctx context.Context, c *cluster.Cluster, node topology.NodeO
 	return c.Docker().RemoveVolume(ctx, node.Container+"-data")
 }
 
-// diagnoses are what the doctor has found, by the name of the diagnosis.
+// diagnoses returns the findings of `warren doctor`, keyed by the name of the diagnosis.
 func diagnoses(t *testing.T, c *cluster.Cluster) map[string]string {
 	t.Helper()
-	found := map[string]string{}
+	findings := map[string]string{}
 	for _, d := range livetest.Diagnoses(t, c) {
-		found[d.Name] += d.Found + "\n"
+		findings[d.Name] += d.Found + "\n"
 	}
-	return found
+	return findings
 }
 
-// adviceFor are the commands by which the doctor would fix a problem of a kind.
+// adviceFor returns the commands that `warren doctor` suggests for a kind of problem.
 func adviceFor(t *testing.T, c *cluster.Cluster, kind doctor.Kind) []string {
 	t.Helper()
 	for _, d := range livetest.Diagnoses(t, c) {
@@ -300,6 +311,6 @@ func adviceFor(t *testing.T, c *cluster.Cluster, kind doctor.Kind) []string {
 			return d.Fix
 		}
 	}
-	require.Fail(t, "the doctor does not see it", kind)
+	require.Fail(t, "warren doctor does not report the problem", kind)
 	return nil
 }

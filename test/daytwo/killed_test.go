@@ -16,17 +16,18 @@ import (
 	"warren/test/livestack"
 )
 
-// Pulumi is killed in the middle of deployments, again and again. kills is how often of each kind of
-// deployment, killsInRound how often before one is let through.
+// The tests in this file repeatedly kill Pulumi in the middle of a deployment.
 const (
-	kills        = 10
-	killsInRound = 5
-	// seedVariable names the environment variable with the seed of the moments.
+	// totalKills is the minimum number of kills for each kind of deployment.
+	totalKills = 10
+	// killsPerRound is the number of consecutive kills after which a deployment is allowed to finish.
+	killsPerRound = 5
+	// seedVariable is the environment variable that sets the random seed.
 	seedVariable = "WARREN_SEED"
 )
 
-// moments draws the moments at which Pulumi is killed.
-func moments(t *testing.T) *rand.Rand {
+// newRandom returns a random source and logs its seed, so that a failure can be reproduced.
+func newRandom(t *testing.T) *rand.Rand {
 	t.Helper()
 	seed := uint64(time.Now().UnixNano())
 	if text := os.Getenv(seedVariable); text != "" {
@@ -34,16 +35,19 @@ func moments(t *testing.T) *rand.Rand {
 		seed, err = strconv.ParseUint(text, 10, 64)
 		require.NoError(t, err)
 	}
-	t.Logf("the moments follow from %s=%d", seedVariable, seed)
+	t.Logf("random seed: %s=%d", seedVariable, seed)
 	return rand.New(rand.NewPCG(seed, 0))
 }
 
-// killUps kills a deployment and those that are to complete it, until one gets through. Each goes on from
-// where the last was killed, so moments within a third of the usual time hit every part of the work.
-func killUps(t *testing.T, s *livestack.Stack, draw *rand.Rand, usual time.Duration) (killed int) {
+// killDeployments runs a deployment repeatedly and kills it at a random time, until a run finishes. It
+// returns the number of kills. Each run resumes where the previous one was killed, so killing within a
+// third of the usual duration reaches every part of the work.
+func killDeployments(
+	t *testing.T, s *livestack.Stack, random *rand.Rand, usualDuration time.Duration,
+) (killed int) {
 	t.Helper()
-	for ; killed < killsInRound; killed++ {
-		if !s.KilledUp(time.Duration(draw.Int64N(int64(usual / 3)))) {
+	for ; killed < killsPerRound; killed++ {
+		if !s.KilledUp(time.Duration(random.Int64N(int64(usualDuration / 3)))) {
 			return killed
 		}
 	}
@@ -51,75 +55,75 @@ func killUps(t *testing.T, s *livestack.Stack, draw *rand.Rand, usual time.Durat
 	return killed
 }
 
-// TestKilledRolls kills Pulumi at random moments of rolls. The next deployment goes on from there, and never
-// two nodes are down.
-func TestKilledRolls(t *testing.T) {
-	draw := moments(t)
+// TestKilledRollingRestarts kills Pulumi at random times during rolling restarts. The next deployment must
+// resume the restart, and two nodes must never be down at the same time.
+func TestKilledRollingRestarts(t *testing.T) {
+	random := newRandom(t)
 	s := livestack.New(t, nil)
-	c := open(t, s.MustUp())
-	underTraffic(t, c, "killed rolls", rollGap, func() {
+	c := openHealthy(t, s.MustUp())
+	underTraffic(t, c, "killed restarts", maxRestartGap, func() {
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 20})
-		usual := requireUp(t, s, 7)
-		for killed, round := 0, 1; killed < kills; round++ {
+		usualDuration := requireUp(t, s, 7)
+		for killed, round := 0, 1; killed < totalKills; round++ {
 			s.Configure(map[string]any{"warren:heartbeatSeconds": 20 + round})
-			killed += killUps(t, s, draw, usual)
-			healthy(t, c)
-			requireRunsWith(t, c, 20+round)
+			killed += killDeployments(t, s, random, usualDuration)
+			requireHealthy(t, c)
+			requireHeartbeat(t, c, 20+round)
 		}
 	})
-	healthy(t, c)
+	requireHealthy(t, c)
 	s.Destroy()
 }
 
-// requireRunsWith requires that every node's configuration has a heartbeat.
-func requireRunsWith(t *testing.T, c *cluster.Cluster, heartbeat int) {
+// requireHeartbeat requires that every node runs with the given heartbeat setting.
+func requireHeartbeat(t *testing.T, c *cluster.Cluster, heartbeat int) {
 	t.Helper()
 	for _, node := range c.Nodes() {
-		said, err := c.Run(t.Context(), node.Container, "rabbitmqctl", "eval",
+		output, err := c.Run(t.Context(), node.Container, "rabbitmqctl", "eval",
 			"{ok, S} = application:get_env(rabbit, heartbeat), S.")
 		require.NoError(t, err)
-		require.Equal(t, fmt.Sprint(heartbeat), said, node.Name)
+		require.Equal(t, fmt.Sprint(heartbeat), output, node.Name)
 	}
 }
 
-// TestKilledScaleIns kills Pulumi at random moments of scale-ins. The next deployment completes them.
+// TestKilledScaleIns kills Pulumi at random times during scale-ins. The next deployment must complete them.
 func TestKilledScaleIns(t *testing.T) {
-	draw := moments(t)
+	random := newRandom(t)
 	s := livestack.New(t, nil)
-	c := open(t, s.MustUp())
-	declare(t, c, "asks-for-four", 4)
-	underTraffic(t, c, "killed scale-ins", scaleGap, func() {
-		for killed := 0; killed < kills; {
+	c := openHealthy(t, s.MustUp())
+	declareQuorumQueue(t, c, "asks-for-four", 4)
+	underTraffic(t, c, "killed scale-ins", maxScaleGap, func() {
+		for killed := 0; killed < totalKills; {
 			s.Configure(map[string]any{"warren:nodes": 4})
 			start := time.Now()
 			s.MustUp()
-			usual := time.Since(start)
+			usualDuration := time.Since(start)
 			requireMembers(t, c, "asks-for-four", 4)
 			s.Configure(map[string]any{"warren:nodes": 3})
-			killed += killUps(t, s, draw, usual)
+			killed += killDeployments(t, s, random, usualDuration)
 			requireNoTrace(t, s, c, "rabbit4")
 			requireMembers(t, c, "asks-for-four", 3)
 		}
 	})
-	healthy(t, c)
+	requireHealthy(t, c)
 	s.Destroy()
 }
 
-// TestKilledScaleInIsTakenBack kills Pulumi in the middle of a scale-in, and then wants the node back. What
-// the killed deployment left at work must not go on to remove it.
-func TestKilledScaleInIsTakenBack(t *testing.T) {
-	draw := moments(t)
+// TestKilledScaleInIsReverted kills Pulumi in the middle of a scale-in, and then adds the node again. A job
+// that the killed deployment left running must not go on to remove the node.
+func TestKilledScaleInIsReverted(t *testing.T) {
+	random := newRandom(t)
 	s := livestack.New(t, map[string]any{"warren:nodes": 4})
-	c := open(t, s.MustUp())
-	declare(t, c, "asks-for-four", 4)
-	underTraffic(t, c, "a scale-in taken back", scaleGap, func() {
+	c := openHealthy(t, s.MustUp())
+	declareQuorumQueue(t, c, "asks-for-four", 4)
+	underTraffic(t, c, "a reverted scale-in", maxScaleGap, func() {
 		const times = 3
 		for range times {
 			s.Configure(map[string]any{"warren:nodes": 3})
-			require.True(t, s.KilledUpAtWork(time.Duration(draw.Int64N(int64(5*time.Second)))))
+			require.True(t, s.KilledUpAtWork(time.Duration(random.Int64N(int64(5*time.Second)))))
 			s.Configure(map[string]any{"warren:nodes": 4})
 			s.UpAgain()
-			healthy(t, c)
+			requireHealthy(t, c)
 			requireMembers(t, c, "asks-for-four", 4)
 		}
 	})

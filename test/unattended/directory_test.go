@@ -15,17 +15,18 @@ import (
 	"warren/topology"
 )
 
-// TestDataDirectory takes one stack from volumes to a disk, to another disk, through the loss of its volumes
-// and a restore, and back to volumes.
+// TestDataDirectory moves the data of a stack from volumes to a disk and then to another disk. It then
+// loses the volumes, restores a backup, and moves the data back to volumes.
 func TestDataDirectory(t *testing.T) {
-	first, second := newDisk(t), newDisk(t)
+	first := newDisk(t)
+	second := newDisk(t)
 	s := livestack.New(t, nil)
 	c := livetest.Connect(t, s.MustUp())
 	livetest.Healthy(t, c)
 	fillClassicQueues(t, c)
 	deploy := func(directory any, flags ...string) {
 		s.Configure(map[string]any{"warren:dataDirectory": directory})
-		warren(t, s, append([]string{"up"}, flags...)...)
+		runWarren(t, s, append([]string{"up"}, flags...)...)
 		livetest.Healthy(t, c)
 		requireClassicMessages(t, c, c.Nodes()...)
 	}
@@ -33,9 +34,9 @@ func TestDataDirectory(t *testing.T) {
 	t.Log("a move that cannot work is refused before a node is touched")
 	nodes := s.NodeIDs()
 	s.Configure(map[string]any{"warren:dataDirectory": filepath.Join(first.path, "missing")})
-	refused(t, s, "does not exist: mount its disk", "up")
+	requireRefused(t, s, "does not exist: mount its disk", "up")
 	s.Configure(map[string]any{"warren:dataDirectory": first.path, "warren:diskFreeLimit": "9GB"})
-	refused(t, s, first.path+" has 8.0 GiB of free disk space", "up")
+	requireRefused(t, s, first.path+" has 8.0 GiB of free disk space", "up")
 	s.Configure(map[string]any{"warren:diskFreeLimit": nil})
 	assert.Equal(t, nodes, s.NodeIDs())
 
@@ -47,33 +48,35 @@ func TestDataDirectory(t *testing.T) {
 	assert.Empty(t, first.glob(t, "*"), "the old copy is deleted")
 	s.Unchanged()
 
-	t.Log("the data survive the loss of Docker's own disk, on a majority of the nodes")
-	warren(t, s, "stop", "--all", "--yes")
+	t.Log("the data survives the loss of Docker's own disk, on a majority of the nodes")
+	runWarren(t, s, "stop", "--all", "--yes")
 	for _, node := range c.Nodes()[1:] {
 		s.Remove(node.Name)
 		require.NoError(t, s.Docker.RemoveVolume(t.Context(), node.Container+topology.VolumeSuffix))
 	}
 	deploy(second.path)
 
-	t.Log("a backup reads the directories, down deletes only those, and a restore creates them")
+	t.Log("a backup reads the directories, warren down deletes only the stack's directories, and a restore " +
+		"creates them")
 	backups := t.TempDir()
-	archive, key := filepath.Join(backups, "test.warren"), filepath.Join(backups, "key")
-	warren(t, s, "backup", archive, "--key", key, "--yes")
-	foreign := []string{
+	archive := filepath.Join(backups, "test.warren")
+	key := filepath.Join(backups, "key")
+	runWarren(t, s, "backup", archive, "--key", key, "--yes")
+	unrelated := []string{
 		filepath.Join(second.path, "notes.txt"), filepath.Join(second.path, "warren-other-rabbit1"),
 	}
-	require.NoError(t, os.WriteFile(foreign[0], nil, 0o600))
-	require.NoError(t, os.Mkdir(foreign[1], 0o700))
+	require.NoError(t, os.WriteFile(unrelated[0], nil, 0o600))
+	require.NoError(t, os.Mkdir(unrelated[1], 0o700))
 	t.Log(s.Down())
-	assert.Equal(t, foreign, second.glob(t, "*"))
+	assert.Equal(t, unrelated, second.glob(t, "*"))
 	s.NothingLeft()
-	warren(t, s, "restore", archive, "--key", key)
+	runWarren(t, s, "restore", archive, "--key", key)
 	livetest.Healthy(t, c)
 	requireClassicMessages(t, c, c.Nodes()...)
 	assert.Len(t, second.glob(t, "*/mnesia/rabbit@rabbit?"), 3)
 
 	deploy(nil)
-	assert.Equal(t, foreign, second.glob(t, "*"))
+	assert.Equal(t, unrelated, second.glob(t, "*"))
 	s.Down()
 	s.NothingLeft()
 }

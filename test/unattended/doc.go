@@ -1,4 +1,4 @@
-// Package unattended tests what keeps a cluster safe while nobody watches it: alerts that survive a host,
-// data on disks of their own, maintenance, and the tasks that run on timers. The tests need root, to mount
-// disks.
+// Package unattended tests the features that keep a cluster safe when no operator is watching: alerts that
+// survive the loss of a host, data on dedicated disks, maintenance, and scheduled tasks. The tests must run
+// as root, because they mount disks.
 package unattended

@@ -5,6 +5,7 @@ package unattended
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -30,21 +31,22 @@ import (
 	"warren/verify/traffic"
 )
 
-// timeout bounds what takes seconds on an idle machine, or a little more than an alert's two minutes.
+// timeout bounds each wait. The awaited events take seconds on an idle machine, or a little over two
+// minutes for an alert.
 const timeout = 6 * time.Minute
 
-// warren runs a command that must succeed, and returns its output.
-func warren(t *testing.T, s *livestack.Stack, args ...string) string {
+// runWarren runs a warren command that must succeed, and returns its output.
+func runWarren(t *testing.T, s *livestack.Stack, args ...string) string {
 	t.Helper()
-	began := time.Now()
+	start := time.Now()
 	output, err := s.Warren(args...).CombinedOutput()
 	require.NoErrorf(t, err, "warren %s:\n%s", args, output)
-	t.Logf("warren %s (%.1f s):\n%.1500s", strings.Join(args, " "), time.Since(began).Seconds(), output)
+	t.Logf("warren %s (%.1f s):\n%.1500s", strings.Join(args, " "), time.Since(start).Seconds(), output)
 	return string(output)
 }
 
-// refused runs a command that must fail with a text in its output.
-func refused(t *testing.T, s *livestack.Stack, text string, args ...string) {
+// requireRefused runs a warren command that must fail, and requires that its output contains text.
+func requireRefused(t *testing.T, s *livestack.Stack, text string, args ...string) {
 	t.Helper()
 	output, err := s.Warren(args...).CombinedOutput()
 	require.Errorf(t, err, "warren %s:\n%s", args, output)
@@ -53,20 +55,20 @@ func refused(t *testing.T, s *livestack.Stack, text string, args ...string) {
 }
 
 // eventually waits until a condition holds.
-func eventually(t *testing.T, what string, holds func() bool) {
+func eventually(t *testing.T, goal string, condition func() bool) {
 	t.Helper()
-	began := time.Now()
-	require.NoError(t, wait.Within(t.Context(), timeout, time.Second, what, func(context.Context) error {
-		if !holds() {
-			return fmt.Errorf("not yet")
+	start := time.Now()
+	require.NoError(t, wait.Within(t.Context(), timeout, time.Second, goal, func(context.Context) error {
+		if !condition() {
+			return errors.New("not yet")
 		}
 		return nil
 	}))
-	t.Logf("%s: after %.0f s", what, time.Since(began).Seconds())
+	t.Logf("%s: after %.0f s", goal, time.Since(start).Seconds())
 }
 
-// underTraffic keeps messages flowing over all paths while something is done, and requires that none is lost.
-// Some of them stay in a queue until the end.
+// underTraffic keeps messages flowing over all paths while it calls do, and asserts that none is lost. Some
+// messages stay in a queue until the end.
 func underTraffic(t *testing.T, c *cluster.Cluster, queue string, do func()) {
 	t.Helper()
 	q := traffic.Queue{Name: queue, Type: topology.QuorumQueue, Replicas: 3}
@@ -78,7 +80,10 @@ func underTraffic(t *testing.T, c *cluster.Cluster, queue string, do func()) {
 			Stored: traffic.Stored{Queue: q.Stored().Name, Endpoints: c.Outputs().AMQPURLs},
 		},
 		Name: queue, Before: time.Second, After: 3 * time.Second, Timeout: timeout, Drain: 2 * time.Minute,
-	}.Do(t.Context(), func() error { do(); return nil })
+	}.Do(t.Context(), func() error {
+		do()
+		return nil
+	})
 	require.NoError(t, err)
 	verdict := checker.Check(h, nil)
 	t.Logf("%s: %d confirmed, %d lost, longest gap in confirms %v", queue, verdict.Acknowledged,
@@ -88,8 +93,8 @@ func underTraffic(t *testing.T, c *cluster.Cluster, queue string, do func()) {
 	assert.Positive(t, verdict.Acknowledged)
 }
 
-// channelTo opens a channel with confirms, and returns the function that closes its connection.
-func channelTo(t *testing.T, c *cluster.Cluster, endpoint string) (*amqp.Channel, func()) {
+// openChannel opens a channel in confirm mode, and returns it with a function that closes its connection.
+func openChannel(t *testing.T, c *cluster.Cluster, endpoint string) (*amqp.Channel, func()) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -112,8 +117,9 @@ func publish(t *testing.T, channel *amqp.Channel, key string, count int) {
 	}
 }
 
-// declare declares a durable queue with a dead-letter exchange, which gets the key "to-" and its name.
-func declare(t *testing.T, channel *amqp.Channel, name, queueType string) {
+// declareQueue declares a durable queue with a dead-letter exchange, and binds it to amq.direct with the
+// routing key "to-<name>".
+func declareQueue(t *testing.T, channel *amqp.Channel, name, queueType string) {
 	t.Helper()
 	_, err := channel.QueueDeclare(name, true, false, false, false, amqp.Table{
 		topology.QueueTypeArgument: queueType, "x-dead-letter-exchange": "amq.fanout",
@@ -126,22 +132,24 @@ func declare(t *testing.T, channel *amqp.Channel, name, queueType string) {
 // classicMessages is how many messages fillClassicQueues puts into each queue.
 const classicMessages = 100
 
-// fillClassicQueues gives each node a classic queue with messages, of which only its own disk has a copy.
+// fillClassicQueues gives each node a classic queue with messages, which therefore exist only on that
+// node's disk.
 func fillClassicQueues(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	for i, node := range c.Nodes() {
-		channel, done := channelTo(t, c, c.Outputs().AMQPURLs[i])
-		declare(t, channel, "on-"+node.Name, topology.ClassicQueue)
+		channel, closeConnection := openChannel(t, c, c.Outputs().AMQPURLs[i])
+		declareQueue(t, channel, "on-"+node.Name, topology.ClassicQueue)
 		publish(t, channel, "to-on-"+node.Name, classicMessages)
-		done()
+		closeConnection()
 	}
 }
 
-// requireClassicMessages requires that the classic queues of some nodes have all their messages, unchanged.
+// requireClassicMessages requires that the classic queues of the nodes contain all of their messages,
+// unchanged.
 func requireClassicMessages(t *testing.T, c *cluster.Cluster, nodes ...topology.NodeOutput) {
 	t.Helper()
-	channel, done := channelTo(t, c, c.Outputs().AMQPURLs[0])
-	defer done() // This returns the messages.
+	channel, closeConnection := openChannel(t, c, c.Outputs().AMQPURLs[0])
+	defer closeConnection() // Closing the connection requeues the messages.
 	for _, node := range nodes {
 		for i := range classicMessages {
 			message, found, err := channel.Get("on-"+node.Name, false)
@@ -153,7 +161,8 @@ func requireClassicMessages(t *testing.T, c *cluster.Cluster, nodes ...topology.
 	}
 }
 
-// disk is a file system of its own, whose contents survive while it is not mounted at its path.
+// disk simulates a separate disk. It is a tmpfs mounted at backing and bind-mounted at path, so its
+// contents survive being unmounted from path.
 type disk struct{ path, backing string }
 
 func newDisk(t *testing.T) disk {
@@ -198,7 +207,7 @@ type webhook struct {
 	receivers string
 
 	mu sync.Mutex
-	// notified has an entry for each firing alert of each notification, such as "NodeDown rabbit1".
+	// notified has an entry such as "NodeDown rabbit1" for each firing alert in each notification.
 	notified   []string
 	heartbeats []time.Time
 }
@@ -232,7 +241,8 @@ func (w *webhook) ServeHTTP(response http.ResponseWriter, request *http.Request)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, alert := range notification.Alerts {
-		name, labels := alert.Labels["alertname"], alert.Labels
+		labels := alert.Labels
+		name := labels["alertname"]
 		switch {
 		case request.URL.Path == "/heartbeat" && name == "Watchdog":
 			w.heartbeats = append(w.heartbeats, time.Now())
@@ -243,7 +253,7 @@ func (w *webhook) ServeHTTP(response http.ResponseWriter, request *http.Request)
 	}
 }
 
-// notifications returns the alerts that were notified since the last reset.
+// notifications returns the alerts that were received since the last reset.
 func (w *webhook) notifications() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()

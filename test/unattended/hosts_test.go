@@ -45,14 +45,14 @@ func newSite(t *testing.T, name string, tls topology.TLS) site {
 	livestack.CleanUp(t, func() { assert.NoError(t, s.lab.Down(context.WithoutCancel(t.Context()))) })
 	require.NoError(t, s.lab.Load(t.Context(), topology.DefaultImage, topology.DefaultHAProxyImage,
 		topology.DefaultPrometheusImage, topology.DefaultAlertmanagerImage))
-	var described []topology.Host
+	var configuredHosts []topology.Host
 	for i, h := range s.lab.Hosts {
-		described = append(described, topology.Host{
+		configuredHosts = append(configuredHosts, topology.Host{
 			Name: h.Name, Engine: h.Engine, Address: h.Address.String(), DataDirectory: s.disks[i].path,
 		})
 	}
 	s.stack = livestack.New(t, map[string]any{
-		"warren:hosts": described, "warren:ports": nil, "warren:monitoring": true, "warren:tls": tls,
+		"warren:hosts": configuredHosts, "warren:ports": nil, "warren:monitoring": true, "warren:tls": tls,
 	})
 	s.webhook = newWebhook(t, s.lab.RegistryAddress().Addr().String())
 	s.stack.SetSecret("warren:alertReceivers", s.webhook.receivers)
@@ -62,7 +62,7 @@ func newSite(t *testing.T, name string, tls topology.TLS) site {
 	return s
 }
 
-// awaitQuiet waits until the Alertmanagers are a cluster, and no alert fires or is pending.
+// awaitQuiet waits until the Alertmanagers have formed a cluster, and no alert is firing or pending.
 func (s site) awaitQuiet(t *testing.T) {
 	t.Helper()
 	client, err := prometheus.Of(s.cluster.Outputs())
@@ -77,14 +77,14 @@ func (s site) awaitQuiet(t *testing.T) {
 	})
 }
 
-// TestEveryHostLosesItsPower powers off one host after the other. The second comes back with its disk mounted
-// late, and the third without its disk.
+// TestEveryHostLosesItsPower powers off each host in turn. The second host comes back with its disk mounted
+// late, and the third comes back without its disk.
 func TestEveryHostLosesItsPower(t *testing.T) {
 	s := newSite(t, "power", topology.TLSRequired)
 	c := s.cluster
 	fillClassicQueues(t, c)
 	s.stack.Unchanged()
-	assert.Contains(t, warren(t, s.stack, "renew"), "alertmanager-h2, to its peer")
+	assert.Contains(t, runWarren(t, s.stack, "renew"), "alertmanager-h2, to its peer")
 	underTraffic(t, c, "power", func() {
 		for i, host := range s.lab.Hosts {
 			node := c.Nodes()[i]
@@ -95,7 +95,8 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 			if i < len(c.Outputs().Monitors()) {
 				s.webhook.await(t, "PrometheusDown prometheus-"+host.Name)
 			}
-			refused(t, s.stack, "ALERT    NodeDown", "status") // This takes longer than a peer waits to repeat it.
+			// This takes longer than the other Alertmanager would wait before repeating the notification.
+			requireRefused(t, s.stack, "ALERT    NodeDown", "status")
 			require.NoError(t, wait.Sleep(t.Context(), 20*time.Second))
 
 			if i > 0 {
@@ -122,8 +123,8 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 	requireClassicMessages(t, c, c.Nodes()[:2]...)
 
 	t.Log("the disk of the third host was never mounted, and nothing treats its node as lost")
-	refused(t, s.stack, "its disk is not mounted", "up")
-	refused(t, s.stack, "its disk is not mounted", "start", "rabbit3")
+	requireRefused(t, s.stack, "its disk is not mounted", "up")
+	requireRefused(t, s.stack, "its disk is not mounted", "start", "rabbit3")
 	members, _, err := c.Members(t.Context(), c.Nodes()[0])
 	require.NoError(t, err)
 	assert.Len(t, members, 3)
@@ -131,8 +132,8 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 	require.NoError(t, doctor.WaitRecovered(t.Context(), c, timeout))
 	requireClassicMessages(t, c, c.Nodes()...)
 	for _, d := range s.disks {
-		assert.Empty(t, d.glob(t, "*/mnesia/*.removed-*"), "data that were set aside")
-		assert.Empty(t, d.glob(t, "*/mnesia/*.first-boot"), "data that were set aside")
+		assert.Empty(t, d.glob(t, "*/mnesia/*.removed-*"), "no data must be set aside")
+		assert.Empty(t, d.glob(t, "*/mnesia/*.first-boot"), "no data must be set aside")
 	}
 
 	t.Log("the heartbeats never paused for long, and stop with the monitoring")
@@ -159,8 +160,8 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 	}
 }
 
-// requireDiskDiagnosis requires that the doctor names the missing disk of a node, and that the node has not
-// written to the empty mount point.
+// requireDiskDiagnosis requires that `warren doctor` reports the missing disk of a node, and that the node
+// has not written to the empty mount point.
 func (s site) requireDiskDiagnosis(t *testing.T, node int) {
 	t.Helper()
 	eventually(t, "the diagnosis of the missing disk", func() bool {
@@ -171,29 +172,30 @@ func (s site) requireDiskDiagnosis(t *testing.T, node int) {
 	assert.Empty(t, s.disks[node].glob(t, "*/*"))
 }
 
-// TestMaintenanceOfEveryHost stops, reboots and starts one host after the other, as docs/day-two.md says.
+// TestMaintenanceOfEveryHost stops, reboots and starts each host in turn, as docs/day-two.md describes.
 func TestMaintenanceOfEveryHost(t *testing.T) {
 	s := newSite(t, "patch", topology.TLSOff)
 	c := s.cluster
-	channel, done := channelTo(t, c, c.Outputs().AMQPURLs[0])
+	channel, closeConnection := openChannel(t, c, c.Outputs().AMQPURLs[0])
 	for i := range 12 { // All leaders begin on one node.
-		declare(t, channel, fmt.Sprint("quorum-", i), topology.QuorumQueue)
+		declareQueue(t, channel, fmt.Sprint("quorum-", i), topology.QuorumQueue)
 	}
 	_, err := channel.QueueDeclare("stream", true, false, false, false,
 		amqp.Table{topology.QueueTypeArgument: topology.StreamQueue})
 	require.NoError(t, err)
-	done()
+	closeConnection()
 	fillClassicQueues(t, c)
 	s.awaitQuiet(t)
 	s.webhook.reset()
 
-	refused(t, s.stack, `"on-rabbit1"`, "stop", "rabbit1") // Nobody has agreed to that.
+	requireRefused(t, s.stack, `"on-rabbit1"`, "stop", "rabbit1") // Without --yes, the classic queue blocks the stop.
 	var started struct{ Leaders map[string]int }
 	underTraffic(t, c, "maintenance", func() {
 		for i, host := range s.lab.Hosts {
-			node, next := c.Nodes()[i], c.Nodes()[(i+1)%len(c.Nodes())]
-			warren(t, s.stack, "stop", node.Name, "--yes")
-			refused(t, s.stack, node.Name+" is down", "stop", next.Name, "--yes")
+			node := c.Nodes()[i]
+			next := c.Nodes()[(i+1)%len(c.Nodes())]
+			runWarren(t, s.stack, "stop", node.Name, "--yes")
+			requireRefused(t, s.stack, node.Name+" is down", "stop", next.Name, "--yes")
 			require.NoError(t, s.lab.PowerOff(t.Context(), host))
 			if i == 0 { // This host stays off until its alerts would have been sent.
 				s.awaitSilenced(t, node,
@@ -225,8 +227,8 @@ func TestMaintenanceOfEveryHost(t *testing.T) {
 	assert.Equal(t, []string{"LoadBalancerDown haproxy-h1"}, s.webhook.notifications())
 }
 
-// awaitSilenced waits until some alerts fire and are held back by the stop of a node, and then for as long as
-// Alertmanager would take to send them.
+// awaitSilenced waits until the alerts are firing and are suppressed by the silence for a stopped node. It
+// then waits for as long as Alertmanager would take to send them.
 func (s site) awaitSilenced(t *testing.T, node topology.NodeOutput, alerts ...string) {
 	t.Helper()
 	alertmanagers, err := prometheus.AlertmanagersOf(s.cluster.Outputs())

@@ -16,8 +16,9 @@ import (
 	"warren/topology"
 )
 
-// TestTheWholeClusterStopsQuickly stops all nodes under traffic, twenty times with the command and ten times
-// as the shutdown of a machine does, where the nodes get their signals at slightly different times.
+// TestTheWholeClusterStopsQuickly stops all nodes under traffic. It does so twenty times with `warren stop
+// --all`, and ten times as a machine shutdown would, with the nodes receiving their signals at slightly
+// different times.
 func TestTheWholeClusterStopsQuickly(t *testing.T) {
 	s := livestack.New(t, nil)
 	c := livetest.Connect(t, s.MustUp())
@@ -30,9 +31,9 @@ func TestTheWholeClusterStopsQuickly(t *testing.T) {
 	measure := func(name string, times int, stop func(round int)) {
 		var durations []time.Duration
 		for round := range times {
-			began := time.Now()
+			start := time.Now()
 			stop(round)
-			durations = append(durations, time.Since(began).Round(100*time.Millisecond))
+			durations = append(durations, time.Since(start).Round(100*time.Millisecond))
 			t.Logf("%s: %v", name, durations[round])
 			for _, node := range c.Nodes() {
 				condition, err := c.Condition(t.Context(), node.Container)
@@ -43,7 +44,8 @@ func TestTheWholeClusterStopsQuickly(t *testing.T) {
 			run("start", "--all")
 		}
 		slices.Sort(durations)
-		median, longest := durations[times/2], durations[times-1]
+		median := durations[times/2]
+		longest := durations[times-1]
 		t.Logf("%s: median %v, longest %v", name, median, longest)
 		assert.Less(t, longest, 3*median, name)
 	}
@@ -56,13 +58,13 @@ func TestTheWholeClusterStopsQuickly(t *testing.T) {
 			}))
 		})
 		t.Log("the others do not wait for a node that is already stopped")
-		warren(t, s, "stop", "rabbit3", "--yes")
-		warren(t, s, "stop", "--all", "--yes")
+		runWarren(t, s, "stop", "rabbit3", "--yes")
+		runWarren(t, s, "stop", "--all", "--yes")
 		log, err := c.Docker().Logs(t.Context(), c.Nodes()[0].Container, 1)
 		require.NoError(t, err)
 		assert.Regexp(t, `stopped after=\d?\d(\.\d)?s`, log)
-		refused(t, s, "cannot serve without a majority", "start", "rabbit1")
-		warren(t, s, "start", "--all")
+		requireRefused(t, s, "cannot serve without a majority", "start", "rabbit1")
+		runWarren(t, s, "start", "--all")
 	})
 	requireClassicMessages(t, c, c.Nodes()...)
 }

@@ -27,7 +27,8 @@ import (
 	"warren/topology/certificate"
 )
 
-// TestTimersAndAlerts runs the commands of the systemd units on a stack whose certificates live for minutes.
+// TestTimersAndAlerts runs the commands of the systemd units on a stack whose certificates expire within
+// minutes.
 func TestTimersAndAlerts(t *testing.T) {
 	const lifetime = 3 * time.Minute
 	rules := filepath.Join(t.TempDir(), "rules.yml")
@@ -43,7 +44,7 @@ func TestTimersAndAlerts(t *testing.T) {
 		},
 	})
 	writeRule("sum(")
-	refused(t, s, "is refused by Prometheus", "preview")
+	requireRefused(t, s, "is refused by Prometheus", "preview")
 	writeRule(`rabbitmq_detailed_queue_messages{queue="slow"} > 50`)
 	s.MustUp()
 	hook := newWebhook(t, s.Gateway())
@@ -51,8 +52,9 @@ func TestTimersAndAlerts(t *testing.T) {
 	s.SetSecret("warren:alertReceivers", hook.receivers)
 	c := livetest.Connect(t, s.MustUp())
 
-	units, backups := t.TempDir(), t.TempDir()
-	warren(t, s, "timers", "--dir", units, "--backups", backups, "--keep", "1",
+	units := t.TempDir()
+	backups := t.TempDir()
+	runWarren(t, s, "timers", "--dir", units, "--backups", backups, "--keep", "1",
 		"--key", filepath.Join(t.TempDir(), "100% $ecret key"))
 	files, err := filepath.Glob(filepath.Join(units, "*"))
 	require.NoError(t, err)
@@ -65,16 +67,18 @@ func TestTimersAndAlerts(t *testing.T) {
 		return runService(t, s, filepath.Join(units, fmt.Sprintf("warren-%s-%s.service", s.Name, task)))
 	}
 
-	t.Log("a pending change stays pending, and a pruned job is no obstacle")
+	t.Log("a renewal does not deploy a pending change, and works although jobs were pruned")
 	s.Configure(map[string]any{"warren:heartbeatSeconds": 17})
 	s.SetSecret("warren:alertReceivers", hook.receivers)
 	s.Remove("haproxy-config", "rabbit2-join")
 	containers := startTimes(t, s)
 	var renewals int
 	underTraffic(t, c, "renewals", func() {
-		defer holdConnections(t, c)()
-		defer backlogs(t, c)()
-		for began := time.Now(); time.Since(began) < 3*lifetime; {
+		stopConnections := holdConnections(t, c)
+		defer stopConnections()
+		stopBacklogs := createBacklogs(t, c)
+		defer stopBacklogs()
+		for start := time.Now(); time.Since(start) < 3*lifetime; {
 			output := runUnit(topology.TaskRenew)
 			if strings.Contains(output, "renewed") {
 				renewals++
@@ -85,13 +89,13 @@ func TestTimersAndAlerts(t *testing.T) {
 	})
 	assert.GreaterOrEqual(t, renewals, 6)
 	assert.Equal(t, containers, startTimes(t, s), "nothing was restarted")
-	assert.ElementsMatch(t, []string{"QueueBacklog slow", "Own " + ownAlertNode(t, c) + "slow"},
+	assert.ElementsMatch(t, []string{"QueueBacklog slow", "Own " + customAlertNode(t, c) + "slow"},
 		hook.notifications())
 	client, err := prometheus.Of(c.Outputs())
 	require.NoError(t, err)
 	warnings, err := client.Query(t.Context(), `max_over_time(ALERTS{alertname=~"Certificate.*"}[15m])`)
 	require.NoError(t, err)
-	assert.Empty(t, warnings, "not even a pending one")
+	assert.Empty(t, warnings, "no certificate alert may fire or be pending")
 
 	t.Log("backups are pruned and checked, and do not bring an old certificate back")
 	for range 2 {
@@ -105,38 +109,42 @@ func TestTimersAndAlerts(t *testing.T) {
 	t.Log(runUnit(topology.TaskBackupCheck))
 
 	t.Log("a timer that stops running leads to alerts, and a renewal repairs expired certificates")
-	warren(t, s, "renew", "--alert-after", "1s")
+	runWarren(t, s, "renew", "--alert-after", "1s")
 	hook.await(t, "TaskOverdue renew")
-	eventually(t, "a warning of the certificates", func() bool {
+	eventually(t, "a certificate expiry warning", func() bool {
 		return slices.Contains(hook.notifications(), "CertificateEnds")
 	})
 	eventually(t, "the expiry", func() bool { return c.Greet(t.Context(), c.Nodes()[0]) != nil })
 	t.Log(runUnit(topology.TaskRenew))
 	livetest.Healthy(t, c)
-	warren(t, s, "timers", "--remove")
+	runWarren(t, s, "timers", "--remove")
 }
 
-func ownAlertNode(t *testing.T, c *cluster.Cluster) string {
+// customAlertNode returns the node that the custom alert is labeled with, which is the leader of the queue
+// "slow".
+func customAlertNode(t *testing.T, c *cluster.Cluster) string {
 	t.Helper()
 	leader, err := c.Leader(t.Context(), "/", "slow")
 	require.NoError(t, err)
 	return leader.Name
 }
 
-// runService runs the command of a unit as systemd would: in its directory, with its variables only, and
-// without a terminal. The passphrase is what the unit expects in its file of secrets.
+// runService runs the command of a unit as systemd would: in its working directory, with only its
+// environment variables, and without a terminal. It adds the passphrase, which the unit expects to find in
+// its secrets file.
 func runService(t *testing.T, s *livestack.Stack, unit string) string {
 	t.Helper()
 	text, err := os.ReadFile(unit)
 	require.NoError(t, err)
 	command := exec.CommandContext(t.Context(), "sh", "-c")
 	for line := range strings.Lines(strings.ReplaceAll(string(text), "%%", "%")) {
-		switch key, value, _ := strings.Cut(strings.TrimSpace(line), "="); key {
+		key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+		switch key {
 		case "WorkingDirectory":
 			command.Dir = value
 		case "Environment":
 			command.Env = append(command.Env, strings.Trim(value, `"`))
-		case "ExecStart": // The shell reads double quotes as systemd does, but escapes a dollar differently.
+		case "ExecStart": // The shell reads double quotes as systemd does, but escapes a dollar sign differently.
 			command.Args = append(command.Args, "exec "+strings.ReplaceAll(value, "$$", `\$`))
 		}
 	}
@@ -165,14 +173,14 @@ func startTimes(t *testing.T, s *livestack.Stack) map[string]string {
 	return times
 }
 
-// holdConnections keeps a connection to every endpoint open, and opens new ones every second. The function
-// that it returns ends that, and asserts that none was closed or refused.
+// holdConnections keeps a connection to every endpoint open, and opens new TLS connections every second.
+// The returned function stops that, and asserts that no connection was closed or refused.
 func holdConnections(t *testing.T, c *cluster.Cluster) (end func()) {
 	t.Helper()
 	endpoints := slices.Concat(c.Outputs().AMQPURLs, c.Outputs().BalancedAMQPURLs)
 	var closers []func()
 	for _, endpoint := range endpoints {
-		_, closeConnection := channelTo(t, c, endpoint) // Closing one that was lost is an error.
+		_, closeConnection := openChannel(t, c, endpoint) // Closing a lost connection fails the test.
 		closers = append(closers, closeConnection)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -196,23 +204,23 @@ func holdConnections(t *testing.T, c *cluster.Cluster) (end func()) {
 	}
 }
 
-// backlogs gives the queue "slow" a consumer that cannot keep up, and the queue "burst" a backlog for 30 s.
-// The function that it returns ends that.
-func backlogs(t *testing.T, c *cluster.Cluster) (end func()) {
+// createBacklogs gives the queue "slow" a consumer that cannot keep up, and the queue "burst" a backlog for
+// 30 seconds. The returned function stops the consumers.
+func createBacklogs(t *testing.T, c *cluster.Cluster) (end func()) {
 	t.Helper()
-	channel, closeConnection := channelTo(t, c, c.Outputs().AMQPURL)
+	channel, closeConnection := openChannel(t, c, c.Outputs().AMQPURL)
 	for _, queue := range []string{"slow", "burst"} {
-		declare(t, channel, queue, topology.QuorumQueue)
+		declareQueue(t, channel, queue, topology.QuorumQueue)
 		publish(t, channel, "to-"+queue, 200)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var consuming sync.WaitGroup
-	consume := func(queue string, before, each time.Duration) {
+	consume := func(queue string, initialDelay, interval time.Duration) {
 		consuming.Go(func() {
-			_ = wait.Sleep(ctx, before) // The loop sees that ctx has ended.
+			_ = wait.Sleep(ctx, initialDelay) // The loop below checks ctx.
 			deliveries, err := channel.Consume(queue, "", false, false, false, false, nil)
 			assert.NoError(t, err)
-			for wait.Sleep(ctx, each) == nil {
+			for wait.Sleep(ctx, interval) == nil {
 				select {
 				case delivery := <-deliveries:
 					if !assert.NoError(t, delivery.Ack(false)) {
@@ -232,7 +240,7 @@ func backlogs(t *testing.T, c *cluster.Cluster) (end func()) {
 	}
 }
 
-// TestCertbotHook renews a certificate of the operator's as certbot's deploy hook does.
+// TestCertbotHook renews an operator-provided certificate in the way that a certbot deploy hook does.
 func TestCertbotHook(t *testing.T) {
 	pair, err := certificate.NewAuthority("public", time.Now())
 	require.NoError(t, err)
@@ -273,7 +281,8 @@ func TestCertbotHook(t *testing.T) {
 
 	second := issue("mq.example.com", "second")
 	underTraffic(t, c, "certbot", func() {
-		defer holdConnections(t, c)()
+		stopConnections := holdConnections(t, c)
+		defer stopConnections()
 		output, err := hook(issue("www.example.com", ""))
 		require.Error(t, err)
 		assert.Contains(t, string(output), "is not for mq.example.com")
@@ -282,19 +291,19 @@ func TestCertbotHook(t *testing.T) {
 		require.NoError(t, err, "%s", output)
 		t.Logf("%s", output)
 		requirePresented(second)
-		assert.NotContains(t, warren(t, s, "renew"), "renewed")
-		warren(t, s, "up")
+		assert.NotContains(t, runWarren(t, s, "renew"), "renewed")
+		runWarren(t, s, "up")
 		requirePresented(second)
 	})
 
 	t.Log("a stopped node gets the certificate too, here from standard input, and stays stopped")
-	warren(t, s, "stop", "rabbit2")
+	runWarren(t, s, "stop", "rabbit2")
 	third := issue("mq.example.com", "third")
 	command := s.Warren("renew", "--certificate", "-")
 	command.Stdin = strings.NewReader(third.Key + third.Chain)
 	output, err := command.CombinedOutput()
 	require.NoError(t, err, "%s", output)
 	assert.False(t, c.Serves(t.Context(), c.Nodes()[1]))
-	warren(t, s, "start", "rabbit2")
+	runWarren(t, s, "start", "rabbit2")
 	requirePresented(third)
 }

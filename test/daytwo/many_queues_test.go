@@ -18,20 +18,23 @@ import (
 	"warren/topology"
 )
 
-// manyQueues are, by names of longName letters and more, more than fit into one argument of a command (128
-// KiB).
-const manyQueues, longName = 1000, 140
+// Together, the queue names exceed the size limit for a single command-line argument (128 KiB).
+const (
+	manyQueues = 1000
+	// minNameLength is the minimum length of a queue name.
+	minNameLength = 140
+)
 
-// TestManyQueues rolls a cluster with a thousand quorum queues with long names, and replaces the volume of a
-// node: every queue gets its replica back.
+// TestManyQueues performs a rolling restart of a cluster that has a thousand quorum queues with long names.
+// It then replaces the volume of a node, and checks that every queue gets its replica back.
 func TestManyQueues(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:memoryLimit": "1GiB", "warren:monitoring": map[string]any{"queues": []string{".*-0001"}},
 	})
-	c := open(t, s.MustUp())
+	c := openHealthy(t, s.MustUp())
 	names := make([]string, manyQueues)
 	for i := range names {
-		names[i] = fmt.Sprintf("%s-%04d", strings.Repeat("long-name.", longName/10), i)
+		names[i] = fmt.Sprintf("%s-%04d", strings.Repeat("long-name.", minNameLength/10), i)
 	}
 	start := time.Now()
 	importQueues(t, c, topology.QuorumQueue, names)
@@ -39,39 +42,40 @@ func TestManyQueues(t *testing.T) {
 	start = time.Now()
 	_, err := c.Run(t.Context(), c.Nodes()[0].Container, topology.AgentPath, "look")
 	require.NoError(t, err)
-	t.Logf("an agent looks at them in %.1f s", time.Since(start).Seconds())
-	logReadings(t, c)
+	t.Logf("an agent observed them in %.1f s", time.Since(start).Seconds())
+	logScrapeCost(t, c)
 
-	underTraffic(t, c, "many queues roll", scaleGap, func() {
+	underTraffic(t, c, "many queues restart", maxScaleGap, func() {
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 30})
 		requireUp(t, s, 7)
 	})
-	healthy(t, c)
+	requireHealthy(t, c)
 	requireReplicas(t, c, 3, names...)
 
-	underTraffic(t, c, "many queues are replaced", scaleGap, func() {
+	underTraffic(t, c, "many queues are replaced", maxScaleGap, func() {
 		start := time.Now()
 		removeNode(t, c, c.Nodes()[1])
 		s.MustUp()
 		t.Logf("the node was back after %.0f s", time.Since(start).Seconds())
 	})
 	requireReplicas(t, c, 3, names...)
-	healthy(t, c)
+	requireHealthy(t, c)
 	s.Destroy()
 }
 
-// logReadings logs what Prometheus' readings of each kind cost.
-func logReadings(t *testing.T, c *cluster.Cluster) {
+// logScrapeCost logs the number of samples and the duration of each Prometheus scrape job.
+func logScrapeCost(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
-	require.NoError(t, wait.Sleep(t.Context(), time.Minute)) // until all have been read with the queues
+	// Wait until every job has been scraped with the new queues.
+	require.NoError(t, wait.Sleep(t.Context(), time.Minute))
 	client, err := prometheus.Of(c.Outputs())
 	require.NoError(t, err)
 	for _, metric := range []string{"scrape_samples_scraped", "scrape_duration_seconds"} {
 		series, err := client.Query(t.Context(), "max by (job) (max_over_time("+metric+"[45s]))")
 		require.NoError(t, err)
 		assert.NotEmpty(t, series, metric)
-		for _, one := range series {
-			t.Logf("%s of %s: %g at most", metric, one.Metric["job"], one.Value)
+		for _, sample := range series {
+			t.Logf("%s of %s: %g at most", metric, sample.Metric["job"], sample.Value)
 		}
 	}
 }

@@ -1,0 +1,410 @@
+//go:build cluster
+
+package daytwo
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/wait"
+	"warren/operate/cluster"
+	"warren/test/livestack"
+	"warren/test/livetest"
+	"warren/topology"
+	"warren/verify/scenario"
+	"warren/verify/traffic"
+)
+
+// This file contains regression tests for situations that once broke a deployment. They share a stack, so
+// each test must leave the stack as it found it.
+
+// sharedStack is the three-node stack that the tests in this file share.
+type sharedStack struct {
+	*livestack.Stack
+	c         *cluster.Cluster
+	heartbeat int
+}
+
+// changeHeartbeat changes a setting so that the next deployment performs a rolling restart.
+func (s *sharedStack) changeHeartbeat() {
+	s.heartbeat++
+	s.Configure(map[string]any{"warren:heartbeatSeconds": s.heartbeat})
+}
+
+func TestEdgeCasesOnThreeNodes(t *testing.T) {
+	stack := livestack.New(t, nil)
+	s := &sharedStack{Stack: stack, c: openHealthy(t, stack.MustUp()), heartbeat: 30}
+	for _, test := range []struct {
+		name string
+		run  func(*testing.T, *sharedStack)
+	}{
+		{"a node is down when a rolling restart begins", testNodeDownBeforeRestart},
+		{"all nodes are down", testAllNodesDown},
+		{"a queue is half deleted", testHalfDeletedQueue},
+		{"the jobs are pruned", testJobsPruned},
+		{"two nodes are replaced one right after the other", testConsecutiveReplacements},
+		{"one of two replicas is lost", testOneOfTwoReplicasLost},
+		{"two of three nodes are lost", testRecoverFromLastNode},
+		{"the containers are removed before a downgrade", testDowngradeWithoutLabels},
+		{"the last node of a rolling restart has no leaders", testLeadersAfterRestart},
+		{"the administrator is changed", testChangeAdministrator},
+		// This must be last, because it leaves the stack unusable.
+		{"only one node has data", testOnlyOneNodeHasData},
+	} {
+		t.Run(test.name, func(t *testing.T) { test.run(t, s) })
+	}
+	s.Destroy()
+}
+
+// testNodeDownBeforeRestart stops a node whose join job has succeeded, and changes a setting. The
+// deployment must bring that node back before it restarts another node.
+func testNodeDownBeforeRestart(t *testing.T, s *sharedStack) {
+	underTraffic(t, s.c, "a node is down", maxRestartGap, func() {
+		stopNode(t, s.c, 1)
+		s.changeHeartbeat()
+		s.MustUp()
+	})
+	requireHealthy(t, s.c)
+}
+
+// testAllNodesDown stops all nodes. The deployment must start them together, because no node can boot
+// alone, and they must keep their data.
+func testAllNodesDown(t *testing.T, s *sharedStack) {
+	declareQuorumQueue(t, s.c, "kept", 3)
+	for _, change := range []struct {
+		name string
+		do   func()
+	}{
+		{"a changed setting", s.changeHeartbeat},
+		{"no change", func() {}},
+	} {
+		publish(t, s.c, "kept")
+		var stops sync.WaitGroup
+		for i := range s.c.Nodes() {
+			stops.Go(func() { stopNode(t, s.c, i) })
+		}
+		stops.Wait()
+		t.Log("all nodes are down, with " + change.name)
+		change.do()
+		s.MustUp()
+		requireHealthy(t, s.c)
+	}
+	requireReplicas(t, s.c, 3, "kept")
+	requireMessages(t, s.c, "kept", 2)
+}
+
+// requireMessages waits until a queue contains the given number of messages.
+func requireMessages(t *testing.T, c *cluster.Cluster, queue string, messages int) {
+	t.Helper()
+	goal := fmt.Sprintf("%d messages in %s", messages, queue)
+	require.NoError(t,
+		wait.Within(t.Context(), settleTimeout, time.Second, goal, func(ctx context.Context) error {
+			q, err := c.Queue(ctx, traffic.VHost, queue)
+			if err == nil && q.Messages != messages {
+				err = fmt.Errorf("the queue contains %d", q.Messages)
+			}
+			return err
+		}))
+}
+
+// testHalfDeletedQueue creates a queue of which only the metadata record is left. `warren doctor` must
+// report it. It must not block a deployment or cause another queue to lose a replica.
+func testHalfDeletedQueue(t *testing.T, s *sharedStack) {
+	const name = scenario.QueuePrefix + "killed" // This looks like a queue left by `warren verify`.
+	declareQuorumQueue(t, s.c, name, 3)
+	for _, node := range s.c.Nodes() {
+		s.Run(node.Name, "rabbitmqctl", "eval",
+			fmt.Sprintf(`ra:force_delete_server(quorum_queues, {'%%2F_%s', '%s'}).`, name, node.NodeName))
+	}
+	assert.Contains(t, diagnoses(t, s.c)["queue-half-deleted"], name)
+	declareQuorumQueue(t, s.c, "intact", 3)
+	minReplicas := livetest.Lowest(t, memberCounter(s.c, "intact"))
+	underTraffic(t, s.c, "a queue is half deleted", maxRestartGap, func() {
+		s.changeHeartbeat()
+		s.MustUp()
+	})
+	assert.Equal(t, 3, minReplicas(), "minimum number of replicas of the intact queue")
+	requireReplicas(t, s.c, 3, "intact")
+	require.NoError(t, scenario.ClusterRig{Cluster: s.c}.Sweep(t.Context()), "the next run deletes it")
+	requireHealthy(t, s.c)
+}
+
+// testJobsPruned removes all job containers and stops the load balancer. A node that is stopped must still
+// drain, and the next deployment must bring everything back.
+func testJobsPruned(t *testing.T, s *sharedStack) {
+	outputs := s.c.Outputs()
+	jobs := []string{outputs.ReconcileJob, outputs.LoadBalancer.Config}
+	for _, node := range outputs.Nodes {
+		jobs = append(jobs, node.JoinJob)
+	}
+	for _, name := range jobs {
+		require.NoError(t, s.Docker.Remove(t.Context(), name))
+	}
+	first := outputs.Nodes[0].Container
+	underTraffic(t, s.c, "the jobs are pruned", maxRestartGap, func() {
+		require.NoError(t, s.c.Stop(t.Context(), outputs.LoadBalancer.Container, time.Minute))
+		stopTime := time.Now()
+		stopNode(t, s.c, 0)
+		log, err := s.c.Logs(t.Context(), first, stopTime, time.Now())
+		require.NoError(t, err)
+		assert.Contains(t, log, "drain rabbit@rabbit1")
+		assert.NotContains(t, log, "all nodes stop")
+		s.MustUp()
+	})
+	requireHealthy(t, s.c)
+}
+
+// testConsecutiveReplacements replaces two of three nodes and their volumes, the second as soon as the
+// deployment for the first has finished. The queue is large, so the test shows whether a deployment really
+// waits for the new replica to catch up.
+func testConsecutiveReplacements(t *testing.T, s *sharedStack) {
+	const messages, size = 400, 256 << 10
+	declareQuorumQueue(t, s.c, "full", 3)
+	publishMany(t, s.c, "full", messages, size)
+	for _, i := range []int{1, 2} {
+		removeNode(t, s.c, s.c.Nodes()[i])
+		s.MustUp()
+		requireReplicas(t, s.c, 3, "full")
+	}
+	requireHealthy(t, s.c)
+	requireMessages(t, s.c, "full", messages)
+	require.NoError(t, traffic.Queue{Name: "full"}.Delete(t.Context(), s.c))
+}
+
+// testRecoverFromLastNode removes two of three nodes and their volumes, and rebuilds the cluster from the
+// remaining node.
+func testRecoverFromLastNode(t *testing.T, s *sharedStack) {
+	declareQuorumQueue(t, s.c, "saved", 3)
+	publish(t, s.c, "saved")
+	require.NoError(t, wait.Sleep(t.Context(), time.Second)) // A node records a new replica after half a second.
+	for _, node := range s.c.Nodes()[1:] {
+		removeNode(t, s.c, node)
+	}
+	output, err := s.Warren("recover", "--yes", "--key", "backup.key").CombinedOutput()
+	require.NoError(t, err, "%s", output)
+	requireHealthy(t, s.c)
+	requireReplicas(t, s.c, 3, "saved")
+	requireMessages(t, s.c, "saved", 1)
+}
+
+// testOneOfTwoReplicasLost replaces a node that has one of a queue's two replicas. The deployment must
+// refuse, and print the command that preserves the messages. After that command, the node rejoins and the
+// reconcile job adds the replica again.
+func testOneOfTwoReplicasLost(t *testing.T, s *sharedStack) {
+	const name = "pair"
+	declareQuorumQueue(t, s.c, name, 2)
+	publish(t, s.c, name)
+	q, err := s.c.Queue(t.Context(), traffic.VHost, name)
+	require.NoError(t, err)
+	lost := slices.IndexFunc(s.c.Nodes(), func(n topology.NodeOutput) bool {
+		return slices.Contains(q.Members, n.NodeName)
+	})
+	require.NoError(t, wait.Sleep(t.Context(), time.Second)) // A node records a new replica after half a second.
+	removeNode(t, s.c, s.c.Nodes()[lost])
+	_, err = s.Up(t.Context())
+	require.ErrorContains(t, err, "has lost its data and can't join again")
+	var commands int
+	for line := range strings.Lines(err.Error()) {
+		if command := strings.TrimSpace(line); strings.HasPrefix(command, "docker exec ") {
+			output, err := s.Command(t.Context(), "sh", "-c", command).CombinedOutput()
+			require.NoError(t, err, "%s: %s", command, output)
+			commands++
+			break
+		}
+	}
+	require.Equal(t, 1, commands, "commands in: %v", err)
+	s.MustUp()
+	requireHealthy(t, s.c)
+	requireMessages(t, s.c, name, 1)
+	require.NoError(t, traffic.Queue{Name: name}.Delete(t.Context(), s.c))
+}
+
+// testDowngradeWithoutLabels removes containers, which is the usual way to replace a node. That also
+// removes the labels that record which version wrote the data. An image that cannot use the data must still
+// be refused.
+func testDowngradeWithoutLabels(t *testing.T, s *sharedStack) {
+	older := map[string]any{"warren:image": "warren/rabbitmq:4.0"}
+	// A node records its replica of a new queue only after half a second. If a majority is killed before that,
+	// the nodes start new, empty replicas. The queue is therefore declared well in advance.
+	declareQuorumQueue(t, s.c, "wanted", 3)
+	started := startTimes(t, s.c)
+	remove := func(nodes ...topology.NodeOutput) {
+		for _, n := range nodes {
+			require.NoError(t, s.Docker.Remove(t.Context(), n.Container))
+		}
+	}
+
+	t.Log("with one container removed, the labels of the others show the version, and nothing is changed")
+	remove(s.c.Nodes()[1])
+	s.Configure(older)
+	_, err := s.Up(t.Context())
+	require.ErrorContains(t, err, "4.3")
+	require.ErrorContains(t, err, "4.0")
+	state, err := s.c.State(t.Context(), s.c.Nodes()[1].Container)
+	require.NoError(t, err)
+	assert.EqualValues(t, cluster.StateMissing, state)
+	s.Configure(map[string]any{"warren:image": nil})
+	s.MustUp()
+	requireHealthy(t, s.c)
+	now := startTimes(t, s.c)
+	assert.Equal(t, []string{started[0], started[2]}, []string{now[0], now[2]},
+		"the other nodes were not restarted")
+
+	t.Log("with all containers removed, the nodes refuse to start, and their data is unchanged")
+	publish(t, s.c, "wanted")
+	remove(s.c.Nodes()...)
+	s.Configure(older)
+	_, err = s.Up(t.Context())
+	require.ErrorContains(t, err, "4.3")
+	s.Configure(map[string]any{"warren:image": nil})
+	s.MustUp()
+	requireHealthy(t, s.c)
+	requireReplicas(t, s.c, 3, "wanted")
+	requireMessages(t, s.c, "wanted", 1)
+}
+
+// testLeadersAfterRestart checks that the last node of a rolling restart also leads its share of the
+// queues.
+func testLeadersAfterRestart(t *testing.T, s *sharedStack) {
+	const queues = 9
+	for i := range queues {
+		declareQuorumQueue(t, s.c, fmt.Sprint("led-", i), 3)
+	}
+	underTraffic(t, s.c, "leaders after a restart", maxRestartGap, func() {
+		s.changeHeartbeat()
+		s.MustUp()
+	})
+	requireHealthy(t, s.c)
+	leaders := map[string]int{}
+	all, err := s.c.Queues(t.Context(), s.c.Nodes()[0])
+	require.NoError(t, err)
+	for _, q := range all {
+		leaders[string(q.Leader)]++
+	}
+	t.Log("queues that each node leads:", leaders)
+	for _, n := range s.c.Nodes() {
+		assert.GreaterOrEqual(t, leaders[n.NodeName], queues/len(s.c.Nodes())-1, n.Name)
+	}
+	for i := range queues {
+		require.NoError(t, traffic.Queue{Name: fmt.Sprint("led-", i)}.Delete(t.Context(), s.c))
+	}
+}
+
+// testChangeAdministrator changes the administrator's credentials in three ways. First it changes the
+// password manually, which neither a restart nor a deployment may undo. Then it resets the password as
+// `warren doctor` advises. Finally it changes the password and the user name in the settings. That must not
+// restart a node, must delete the previous user, and must keep the management API available through the
+// load balancer.
+func testChangeAdministrator(t *testing.T, s *sharedStack) {
+	old := s.c.Outputs()
+	first := old.Nodes[0]
+	s.Run("rabbit2", "rabbitmqctl", "change_password", old.Username, "by-hand")
+	require.NoError(t, s.c.Restart(t.Context(), first.Container, time.Minute))
+	s.MustUp()
+	require.NoError(t,
+		wait.Within(t.Context(), settleTimeout, time.Second, "the administrator to be able to log in",
+			func(ctx context.Context) error {
+				if status := whoAmI(ctx, first.ManagementPort, old.Username, "by-hand"); status != http.StatusOK {
+					return fmt.Errorf("the status is %d", status)
+				}
+				return nil
+			}), "a password that was changed manually survives a restart")
+	requireAdministrator(t, old, map[string]int{"by-hand": http.StatusOK, old.Password: http.StatusUnauthorized})
+
+	t.Log("the advice of warren doctor restores the stack's password")
+	for _, line := range adviceFor(t, s.c, "management-refuses") {
+		if strings.Contains(line, "change_password") {
+			output, err := s.Command(t.Context(), "sh", "-c", line).CombinedOutput()
+			require.NoError(t, err, "%s: %s", line, output)
+		}
+	}
+	requireAdministrator(t, old, map[string]int{"by-hand": http.StatusUnauthorized, old.Password: http.StatusOK})
+
+	started := startTimes(t, s.c)
+	var unavailable, rounds int
+	stopProbing := livetest.Lowest(t, func(ctx context.Context) (int, error) {
+		rounds++
+		if whoAmI(ctx, old.LoadBalancer.ManagementPort, "nobody", "") == http.StatusServiceUnavailable {
+			unavailable++
+		}
+		return 0, nil
+	})
+	s.SetSecret("warren:adminPassword", "configured")
+	s.MustUp()
+	requireAdministrator(t, old, map[string]int{
+		"configured": http.StatusOK, old.Password: http.StatusUnauthorized,
+	})
+	s.Configure(map[string]any{"warren:username": "other"}) // This also restores the first password.
+	renamed := s.MustUp()
+	stopProbing()
+	assert.Zero(t, unavailable, "503 responses from HAProxy in %d requests", rounds)
+	requireAdministrator(t, renamed, map[string]int{
+		"configured": http.StatusUnauthorized, renamed.Password: http.StatusOK,
+	})
+	requireAdministrator(t, old, map[string]int{
+		"configured": http.StatusUnauthorized, old.Password: http.StatusUnauthorized,
+	})
+	s.Configure(map[string]any{"warren:username": nil})
+	s.MustUp()
+	assert.Equal(t, started, startTimes(t, s.c), "no node was restarted")
+	requireHealthy(t, s.c)
+}
+
+// requireAdministrator requires that every node responds with the expected HTTP status when the stack's
+// administrator logs in with each password.
+func requireAdministrator(t *testing.T, out topology.Outputs, statusByPassword map[string]int) {
+	t.Helper()
+	for _, n := range out.Nodes {
+		for password, status := range statusByPassword {
+			assert.Equal(t, status, whoAmI(t.Context(), n.ManagementPort, out.Username, password), "%s on %s",
+				out.Username, n.Name)
+		}
+	}
+}
+
+// whoAmI requests /api/whoami from the management API, and returns the HTTP status, or 0 if the request
+// fails.
+func whoAmI(ctx context.Context, port int, user, password string) int {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet,
+		fmt.Sprintf("http://127.0.0.1:%d/api/whoami", port), nil)
+	if err != nil {
+		return 0
+	}
+	request.SetBasicAuth(user, password)
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return 0
+	}
+	_ = response.Body.Close()
+	return response.StatusCode
+}
+
+// testOnlyOneNodeHasData stops one node, and removes the other two with their data. The two empty nodes
+// must not form a new cluster next to the only copy of the data.
+func testOnlyOneNodeHasData(t *testing.T, s *sharedStack) {
+	declareQuorumQueue(t, s.c, "kept", 3)
+	publish(t, s.c, "kept")
+	stopNode(t, s.c, 2)
+	for _, i := range []int{0, 1} {
+		removeNode(t, s.c, s.c.Nodes()[i])
+	}
+	last := s.c.Nodes()[2]
+	_, err := s.Up(t.Context())
+	require.ErrorContains(t, err, last.NodeName)
+	t.Log(err)
+	containers, volumes, _ := s.Leftovers(t.Context())
+	assert.Contains(t, containers, last.Container)
+	assert.Contains(t, volumes, last.Container+"-data")
+	assert.NotContains(t, containers, s.c.Nodes()[0].Container, "nothing was changed")
+}

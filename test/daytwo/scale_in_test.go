@@ -1,0 +1,169 @@
+//go:build cluster
+
+package daytwo
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/internal/wait"
+	"warren/operate/cluster"
+	"warren/test/livestack"
+	"warren/verify/checker"
+	"warren/verify/traffic"
+)
+
+func TestEdgeCasesOnFiveNodes(t *testing.T) {
+	s := livestack.New(t, map[string]any{"warren:nodes": 5})
+	c := openHealthy(t, s.MustUp())
+	t.Run("a durable classic queue that is kept empty", func(t *testing.T) { testEmptyClassicQueue(t, s, c) })
+	t.Run("a replica that cannot be restored immediately", func(t *testing.T) { testPostponedReplica(t, s, c) })
+	t.Run("a durable queue that is declared during the scale-in",
+		func(t *testing.T) { testLateClassicQueue(t, s, c) })
+	t.Run("a queue with a majority on the removed nodes",
+		func(t *testing.T) { testMajorityOnRemovedNodes(t, s, c) })
+	s.Destroy()
+}
+
+// testEmptyClassicQueue puts a durable classic queue on a node that is to be removed. A consumer keeps the
+// queue empty, but it may contain a confirmed message at any moment, so the scale-in must be refused.
+func testEmptyClassicQueue(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
+	queue := traffic.Queue{Name: "kept-empty", Type: "classic", Node: "rabbit@rabbit5"}
+	require.NoError(t, queue.Declare(t.Context(), c))
+	started := startTimes(t, c)
+	for _, rate := range []float64{4, 100} {
+		result, usualGap := recordTraffic(t, c, fmt.Sprintf("%v messages a second", rate), traffic.Config{
+			Queue: queue.Name, Paths: []traffic.Path{{Name: "rabbit1", Endpoints: c.Outputs().AMQPURLs[:1]}},
+			Rate: rate, Size: 64,
+		}, func() {
+			s.Configure(map[string]any{"warren:nodes": 3})
+			_, err := s.Up(t.Context())
+			require.ErrorContains(t, err, "rabbit@rabbit5 can't leave")
+			assert.ErrorContains(t, err, queue.Name)
+		})
+		assertNoViolations(t, result, maxRestartGap+checker.Slack(usualGap))
+	}
+	assert.Equal(t, started, startTimes(t, c), "no node was restarted")
+	requireFiveInOutputs(t, s)
+	servers, err := c.Servers(t.Context())
+	require.NoError(t, err)
+	assert.Contains(t, serverNames(servers), "rabbit5")
+	requireHealthy(t, c)
+	require.NoError(t, queue.Delete(t.Context(), c))
+	s.Configure(map[string]any{"warren:nodes": 5})
+}
+
+// testLateClassicQueue declares a durable classic queue on a node that is being removed, after the
+// preflight checks have passed and the reconcile job has started. The job must check again before its first
+// irreversible step, and keep the node.
+func testLateClassicQueue(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
+	queue := traffic.Queue{Name: "comes-late", Type: "classic", Node: "rabbit@rabbit5"}
+	declared := make(chan error, 1)
+	jobStarted := s.ReconcileJobRuns(0)
+	go func() {
+		<-jobStarted
+		declared <- queue.Declare(t.Context(), c)
+	}()
+	s.Configure(map[string]any{"warren:nodes": 3})
+	_, err := s.Up(t.Context())
+	require.NoError(t, <-declared)
+	require.ErrorContains(t, err, "rabbit@rabbit5 can't leave")
+	assert.ErrorContains(t, err, queue.Name)
+	assert.True(t, c.Serves(t.Context(), c.Nodes()[4]), "the node is back in service")
+	requireFiveInOutputs(t, s)
+	s.Configure(map[string]any{"warren:nodes": 5})
+	s.MustUp()
+	requireHealthy(t, c)
+	require.NoError(t, queue.Delete(t.Context(), c))
+}
+
+// requireFiveInOutputs requires that the stack outputs still list five nodes after a refused scale-in.
+func requireFiveInOutputs(t *testing.T, s *livestack.Stack) {
+	t.Helper()
+	outputs, err := s.Pulumi.Outputs(t.Context())
+	require.NoError(t, err)
+	require.Len(t, outputs["nodes"].Value, 5)
+}
+
+// testPostponedReplica replaces a node while RabbitMQ is stopped on another node, so that a queue with five
+// replicas cannot get its replica back immediately. A later deployment must still restore the replica.
+func testPostponedReplica(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
+	// The queue's initial group size is three, so only the record of lost replicas can bring it back to five.
+	declareQuorumQueue(t, c, "of-five", 3)
+	moveReplicas(t, s, c, "of-five", "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3", "rabbit@rabbit4",
+		"rabbit@rabbit5")
+	requireReplicas(t, c, 5, "of-five")
+	s.Run("rabbit5", "rabbitmqctl", "stop_app")
+	removeNode(t, c, c.Nodes()[1])
+	_, err := s.Up(t.Context())
+	t.Log("the deployment while rabbit5 is stopped:", err)
+	s.Run("rabbit5", "rabbitmqctl", "start_app")
+	s.MustUp()
+	requireHealthy(t, c)
+	requireReplicas(t, c, 5, "of-five")
+	require.NoError(t, traffic.Queue{Name: "of-five"}.Delete(t.Context(), c))
+}
+
+// testMajorityOnRemovedNodes scales in while a large queue has two of its three replicas on the nodes that
+// are removed. The new replicas must become voters before the old ones are removed.
+func testMajorityOnRemovedNodes(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
+	const (
+		name     = "moves"
+		messages = 400
+		size     = 256 << 10
+	)
+	declareQuorumQueue(t, c, name, 3)
+	moveReplicas(t, s, c, name, "rabbit@rabbit3", "rabbit@rabbit4", "rabbit@rabbit5")
+	publishMany(t, c, name, messages, size)
+	small := c.Outputs()
+	small.Nodes = small.Nodes[:3]
+	small.AMQPURLs = small.AMQPURLs[:3]
+	remaining, err := cluster.Open(small)
+	require.NoError(t, err)
+	defer remaining.Close()
+	underTraffic(t, remaining, "a majority leaves", maxScaleGap, func() {
+		s.Configure(map[string]any{"warren:nodes": 3})
+		s.MustUp()
+		requireReplicas(t, remaining, 3, name)
+	})
+	scaledIn := openHealthy(t, s.MustUp())
+	requireMessages(t, scaledIn, name, messages)
+	requireNoTrace(t, s, scaledIn, "rabbit4", "rabbit5")
+}
+
+// moveReplicas moves the replicas of a queue to the given nodes, one at a time.
+func moveReplicas(t *testing.T, s *livestack.Stack, c *cluster.Cluster, queue string, nodes ...string) {
+	t.Helper()
+	wanted := map[string]bool{}
+	for _, node := range nodes {
+		wanted[node] = true
+	}
+	before, err := c.Queue(t.Context(), traffic.VHost, queue)
+	require.NoError(t, err)
+	for _, node := range nodes {
+		if !strings.Contains(strings.Join(before.Members, " "), node) {
+			s.Run("rabbit1", "rabbitmq-queues", "add_member", "--vhost", traffic.VHost, queue, node)
+			require.NoError(t, wait.Within(t.Context(), settleTimeout, time.Second, "a new replica to vote",
+				func(ctx context.Context) error {
+					queues, err := c.Queues(ctx, c.Nodes()[0])
+					for _, q := range queues {
+						if err == nil && q.Name == queue && len(q.NonVoters())+len(q.Offline()) > 0 {
+							err = fmt.Errorf("%v do not vote", q.NonVoters())
+						}
+					}
+					return err
+				}))
+		}
+	}
+	for _, node := range before.Members {
+		if !wanted[node] {
+			s.Run("rabbit1", "rabbitmq-queues", "delete_member", "--vhost", traffic.VHost, queue, node)
+		}
+	}
+}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"warren/internal/progress"
 	"warren/operate/cluster"
 	"warren/operate/maintenance"
 	"warren/topology"
@@ -81,7 +82,7 @@ persistent messages in durable queues are kept.`,
 func stopNodes(
 	cmd *cobra.Command, c *cluster.Cluster, args []string, stopOptions maintenance.StopOptions,
 ) (maintenance.Stopped, error) {
-	m := maintenance.Maintenance{Cluster: c, Progress: cmd.ErrOrStderr()}
+	m := maintenance.Maintenance{Cluster: c, Progress: progress.To(cmd.ErrOrStderr())}
 	if len(args) == 0 {
 		err := stopOptions.Confirm(fmt.Sprintf("All queues of stack %s will be unavailable. Classic queues lose "+
 			"their "+
@@ -122,7 +123,7 @@ Nodes that are already running are not restarted.`,
 				}
 				nodes = []topology.NodeOutput{node}
 			}
-			m := maintenance.Maintenance{Cluster: c, Progress: cmd.ErrOrStderr()}
+			m := maintenance.Maintenance{Cluster: c, Progress: progress.To(cmd.ErrOrStderr())}
 			started, err := m.Start(cmd.Context(), nodes)
 			if err != nil {
 				return err
@@ -153,5 +154,6 @@ func (o *options) endMaintenance(cmd *cobra.Command) error {
 	serving := slices.DeleteFunc(slices.Clone(c.Nodes()), func(node topology.NodeOutput) bool {
 		return !c.Serves(cmd.Context(), node)
 	})
-	return maintenance.Maintenance{Cluster: c, Progress: cmd.ErrOrStderr()}.EndSilences(cmd.Context(), serving)
+	return maintenance.Maintenance{Cluster: c,
+		Progress: progress.To(cmd.ErrOrStderr())}.EndSilences(cmd.Context(), serving)
 }

@@ -57,7 +57,6 @@ type MissingDataError struct{ Directory string }
 
 func (e MissingDataError) Error() string {
 	return fmt.Sprintf("the directory %s does not contain the node's data, probably because its disk is not "+
-		"mounted. Mount the disk, and the node will start automatically. If the disk is lost, see \"The data "+
-		"are lost or "+
-		"damaged\" in docs/day-two.md", e.Directory)
+		"mounted. Mount the disk, and the node will start automatically. If the disk is lost, see "+
+		"docs/day-two.md#replace-a-nodes-data", e.Directory)
 }

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -92,4 +94,42 @@ func TestInvalidExamplesAreDetected(t *testing.T) {
 		_, err := parseCommandLine(invocations[0])
 		assert.ErrorContains(t, err, wantErr, example)
 	}
+}
+
+// A code block must contain complete commands. A command in running text may omit its arguments and the
+// value of its last flag.
+func TestCommandsInTheDocumentationAreValid(t *testing.T) {
+	shellBlock := regexp.MustCompile("(?ms)^ *```sh\n(.*?)^ *```")
+	inlineCommand := regexp.MustCompile("`(warren [^`]+)`")
+	omittedArgument := regexp.MustCompile(`accepts .*arg|requires at least|needs an argument`)
+
+	pages, err := filepath.Glob("../../docs/*.md")
+	require.NoError(t, err)
+	pages = append(pages, "../../README.md", "../../CONTRIBUTING.md", "../../verify/README.md")
+
+	checked := 0
+	for _, page := range pages {
+		if filepath.Base(page) == "commands.md" {
+			continue // It is generated from the examples that the other tests check.
+		}
+		text, err := os.ReadFile(page)
+		require.NoError(t, err)
+
+		for _, block := range shellBlock.FindAllStringSubmatch(string(text), -1) {
+			for _, args := range exampleInvocations(block[1]) {
+				checked++
+				_, err := parseCommandLine(args)
+				assert.NoError(t, err, "%s: warren %s", page, strings.Join(args, " "))
+			}
+		}
+		for _, span := range inlineCommand.FindAllStringSubmatch(string(text), -1) {
+			for _, args := range exampleInvocations(span[1]) {
+				checked++
+				if _, err := parseCommandLine(args); err != nil {
+					assert.Regexp(t, omittedArgument, err.Error(), "%s: %s", page, span[0])
+				}
+			}
+		}
+	}
+	assert.Greater(t, checked, 200)
 }

@@ -70,7 +70,7 @@ func startContainerCommands(container, state, host string) []string {
 	if state == cluster.StateUnreachable {
 		return []string{
 			"# Start host " + host + ". If the host is running, start its Docker engine.",
-			`# If the host is permanently lost, replace it: see "Replace a host" in docs/hosts.md.`,
+			`# If the host is permanently lost, replace it: see docs/hosts.md#replace-a-host`,
 			"# If half or more of the hosts are permanently lost, run `warren recover`.",
 		}
 	}

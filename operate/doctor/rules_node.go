@@ -109,7 +109,7 @@ var nodeRules = []rule[NodeStatus]{
 			return means, []string{
 				"# On the node's host, check which file system contains the directory, and mount the correct one:",
 				shellCommand("findmnt", "--target", n.DataDirectory),
-				`# If the disk is permanently lost, see "The data is lost or damaged" in docs/day-two.md.`,
+				`# If the disk is permanently lost, see docs/day-two.md#replace-a-nodes-data`,
 			}
 		},
 	},

@@ -32,7 +32,7 @@ func settings(c *topology.Config) []section {
 		define("plugins", &c.Plugins, nil,
 			"RabbitMQ plugins to enable. The management and Prometheus plugins are always enabled.", checkPlugins),
 		define("pluginFiles", &c.PluginFiles, nil,
-			"Paths of `.ez` archives that contain [third-party plugins](#plugins-of-others).", checkPluginFiles),
+			"Paths of `.ez` archives that contain [third-party plugins](#third-party-plugins).", checkPluginFiles),
 		define("files", &c.Files, nil,
 			"[Additional files](#your-own-files) for the nodes, as a map from the path in the container to the "+
 				"content.",
@@ -59,7 +59,7 @@ func settings(c *topology.Config) []section {
 			"The load balancer's port for the management UI over TLS.").byDefault("the plain-text port plus " +
 			"`tlsOffset`"),
 		define("ports.mqtt", &ports.MQTT, 1883,
-			"The load balancer's MQTT port, if the [plugin](#protocols-of-plugins) is enabled. The nodes use the "+
+			"The load balancer's MQTT port, if the [plugin](#other-protocols) is enabled. The nodes use the "+
 				"ports that follow it."),
 		define("ports.stomp", &ports.STOMP, 61613, "Like `ports.mqtt`, for STOMP."),
 		define("ports.stream", &ports.Stream, 5552, "Like `ports.mqtt`, for the stream protocol."),
@@ -80,7 +80,7 @@ func settings(c *topology.Config) []section {
 			"The number of hosts that run a load balancer.", checkLoadBalancers,
 		).byDefault("`2`"),
 		define("virtualAddress", &c.VirtualAddress, "",
-			"A [virtual IP address](hosts.md#one-address-for-all) for the load balancers. It moves to another host "+
+			"A [virtual IP address](hosts.md#virtual-ip-address) for the load balancers. It moves to another host "+
 				"when its current host fails.",
 			checkVirtualAddress),
 	}}, {"[TLS](tls.md)", []setting{
@@ -127,7 +127,7 @@ func settings(c *topology.Config) []section {
 			checkConnectionMax),
 	}}, {"behaviour", []setting{
 		define("failureDetection", &c.FailureDetection, topology.DetectFast,
-			"How quickly failures are detected. Use `relaxed` for [slow networks](outages.md#on-a-slow-network), "+
+			"How quickly failures are detected. Use `relaxed` for [slow networks](outages.md#slow-networks), "+
 				"or `stock` for the defaults of RabbitMQ and HAProxy.",
 			oneOf(topology.DetectFast, topology.DetectRelaxed, topology.DetectStock)),
 		define("partitionHandling", &c.PartitionHandling, "",
@@ -168,7 +168,7 @@ func settings(c *topology.Config) []section {
 			"The memory limit of the Prometheus container. Alertmanager is always limited to 128 MiB.",
 			minPrometheusSize(128<<20)),
 		define("monitoring.queues", &monitoring.Queues, nil,
-			"Regular expressions for the names of [queues to monitor individually](monitoring.md#chosen-queues).",
+			"Regular expressions for the names of [queues to monitor individually](monitoring.md#monitor-individual-queues).",
 			checkQueuePatterns),
 		define("monitoring.backlogs", &monitoring.Backlogs, nil,
 			"[Backlog alerts](monitoring.md#backlog-alerts), each with the keys `queues`, `messages` and `for`.",
@@ -179,7 +179,7 @@ func settings(c *topology.Config) []section {
 			"The addresses of [your applications](monitoring.md#your-applications) for Prometheus to scrape.",
 			checkTargets),
 		define("monitoring.remote", &monitoring.Remote, "",
-			"The URL of [an existing Prometheus](monitoring.md#a-prometheus-or-grafana-of-your-own) to use instead "+
+			"The URL of [an existing Prometheus](monitoring.md#use-your-own-prometheus-or-grafana) to use instead "+
 				"of running one in the stack.", checkRemote),
 		define("monitoring.prometheusImage", &monitoring.PrometheusImage, topology.DefaultPrometheusImage,
 			"The Prometheus image.", imageReference(topology.DefaultPrometheusImage)),
@@ -189,7 +189,7 @@ func settings(c *topology.Config) []section {
 			"A Grafana image, such as `grafana/grafana:12.2.0`. If it is set, the stack runs Grafana with Warren's "+
 				"dashboards.",
 			imageReference("grafana/grafana:12.2.0")),
-		secret(ReceiversKey, "none", "The [receivers of alerts](monitoring.md#who-is-told). Set it as a secret."),
+		secret(ReceiversKey, "none", "The [receivers of alerts](monitoring.md#send-notifications). Set it as a secret."),
 	}}, {"accounts", []setting{
 		define("username", &c.Username, "admin", "The administrator's username.", checkUsername),
 		secret("adminPassword", "generated", "The administrator's password. Set it as a [secret](#secrets)."),

@@ -11,28 +11,29 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// Locator tells the name of the node that a producer should be connected to, such as "rabbit@rabbit1"; empty
-// if there is none just now. ctx ends after 5 s, and nobody waits any longer. After an error, the producer
-// stays where it is and asks again later.
+// Locator returns the name of the node that a producer should be connected to, such as "rabbit@rabbit1", or
+// an empty string if there is currently no such node. ctx expires after 5 s, and any later result is
+// ignored. If the Locator returns an error, the producer keeps its connection and retries later.
 type Locator func(ctx context.Context) (node string, err error)
 
-// A message for a queue goes to the queue's leader. From any other node it takes an extra hop, which costs
-// the cluster a part of its throughput (docs/benchmarks.md has the figures). Load balancers do not know
-// leaders, and leaders move. So a producer that knows where the leader is looks for a connection to that
-// node, while the current one still serves. It moves there once nothing is on its way over the old
-// connection.
+// Every message for a queue is sent to the queue's leader. Publishing to any other node adds a network hop,
+// which reduces the throughput of the cluster (see docs/benchmarks.md). Load balancers are not aware of
+// leaders, and leaders move between nodes. A producer with a Locator therefore opens a second connection to
+// the leader's node while it continues to use the current connection. It switches over once no messages are
+// in flight on the old connection.
 
 const (
-	// affinityDelay is how long a connection that replaces another must have worked before the leader's node is
-	// looked up. Right after a failure the answer may be the node that failed, and all clients would ask at
-	// once.
+	// affinityDelay is how long the producer waits after a reconnect before it looks up the leader's node.
+	// Immediately after a failure, the lookup could return the failed node, and all clients would send their
+	// queries at the same time.
 	affinityDelay = 2 * time.Second
-	// locateTimeout is how long an answer may take.
+	// locateTimeout is the timeout for a call to the Locator.
 	locateTimeout = 5 * time.Second
 )
 
-// seek looks for a better place than the session's until it is stopped.
-func (p *Producer) seek(s *session, delay time.Duration) (stop func()) {
+// startSeeking starts a goroutine that tries to open a session on the preferred node, to replace s. The
+// returned function stops the goroutine and waits for it to exit.
+func (p *Producer) startSeeking(s *session, delay time.Duration) (stop func()) {
 	if p.cfg.locate == nil {
 		return func() {}
 	}
@@ -45,17 +46,18 @@ func (p *Producer) seek(s *session, delay time.Duration) (stop func()) {
 	}
 }
 
-// seekAffinity looks for a session on the right node until it finds one or ctx ends.
+// seekAffinity periodically tries to open a session on the preferred node, until it succeeds or ctx is
+// done.
 func (p *Producer) seekAffinity(ctx context.Context, s *session, delay time.Duration) {
 	select {
 	case <-ctx.Done():
 		return
-	case <-s.proven:
+	case <-s.firstConfirm:
 	}
 	if nodeName(s.Conn) == "" {
-		p.cfg.logger.Warn("the broker does not tell the names of its nodes: no affinity",
+		p.cfg.logger.Warn("affinity is disabled because the broker does not report its node name",
 			"endpoint", s.Conn.Endpoint,
-			"hint", "set server_properties of application rabbit to [{node, <<\"its name\">>}] "+
+			"hint", "set rabbit.server_properties to [{node, <<\"NODE NAME\">>}] "+
 				"in each node's advanced.config")
 		return
 	}
@@ -66,28 +68,31 @@ func (p *Producer) seekAffinity(ctx context.Context, s *session, delay time.Dura
 			return
 		}
 		if err != nil && ctx.Err() == nil {
-			p.cfg.logger.Info("staying on this node", "node", nodeName(s.Conn), "error", err)
+			p.cfg.logger.Info("cannot move to the preferred node; keeping the current connection", "node",
+				nodeName(s.Conn), "error", err)
 		}
 	}
 }
 
-// jitter draws a time around d, so that clients that began together do not go on together.
+// jitter returns a random duration between d/2 and 3d/2, so that clients that started together do not stay
+// synchronized.
 func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d+1) }
 
-// seekOnce returns a session on the node where it should be; nil if s is there already.
+// seekOnce opens a session on the preferred node. It returns nil if s is already on that node, or if there
+// is no preferred node.
 func (p *Producer) seekOnce(ctx context.Context, s *session) (*session, error) {
 	node, err := p.locate(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("locate the node to be connected to: %w", err)
+		return nil, fmt.Errorf("locating the preferred node: %w", err)
 	}
 	if node == "" || node == nodeName(s.Conn) {
 		return nil, nil
 	}
-	conn, err := p.opener.connector.reach(ctx, node)
+	conn, err := p.opener.connector.dialNode(ctx, node)
 	if err != nil {
 		return nil, err
 	}
-	ch, err := p.opener.open(ctx, conn, confirmMode)
+	ch, err := p.opener.open(ctx, conn, enableConfirms)
 	if err != nil {
 		_ = conn.Close(ctx)
 		return nil, err
@@ -95,29 +100,29 @@ func (p *Producer) seekOnce(ctx context.Context, s *session) (*session, error) {
 	return p.newSession(ch, time.Now()), nil
 }
 
-// locate asks the application. It does not wait longer than ctx allows, so that the application can't hold up
-// a reconnect.
+// locate calls the application's Locator. It returns when ctx is done or locateTimeout expires, even if the
+// Locator is still running, so that the application cannot delay a reconnect.
 func (p *Producer) locate(ctx context.Context) (string, error) {
 	ctx, cancel := transport.WithTimeout(ctx, locateTimeout)
 	defer cancel()
-	type answer struct {
+	type result struct {
 		node string
 		err  error
 	}
-	answers := make(chan answer, 1)
+	results := make(chan result, 1)
 	go func() {
 		node, err := p.cfg.locate(ctx)
-		answers <- answer{node, err}
+		results <- result{node, err}
 	}()
 	select {
-	case a := <-answers:
-		return a.node, a.err
+	case r := <-results:
+		return r.node, r.err
 	case <-ctx.Done():
-		return "", fmt.Errorf("no answer: %w", context.Cause(ctx))
+		return "", fmt.Errorf("the locator did not return: %w", context.Cause(ctx))
 	}
 }
 
-// handOver makes next take the place of the current session as soon as nothing is on its way over that.
+// handOver schedules next to replace the current session as soon as no messages are in flight.
 func (p *Producer) handOver(next *session) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -125,7 +130,7 @@ func (p *Producer) handOver(next *session) {
 	p.tracker.leave()
 }
 
-// takeSuccessor returns the session to go on with, if one was found.
+// takeSuccessor removes and returns the session that was passed to handOver, or nil if there is none.
 func (p *Producer) takeSuccessor() *session {
 	p.mu.Lock()
 	next := p.successor
@@ -141,32 +146,35 @@ func (p *Producer) takeSuccessor() *session {
 }
 
 const (
-	// maxReachAttempts is how many connections are opened at most through one endpoint to reach a certain node.
-	// A load balancer that prefers the node with the fewest connections sends one to each node if all are
-	// equally busy.
+	// maxReachAttempts is the maximum number of connections that are opened through a single endpoint to reach
+	// a specific node. If all nodes are equally busy, a least-connections load balancer routes one connection
+	// to each node.
 	maxReachAttempts = 4
-	// maxDetours is how many connections to other nodes stay open meanwhile. Without them such a load balancer
-	// would choose the same node each time. More of them would burden a cluster with many clients.
+	// maxDetours is the maximum number of connections to other nodes that are kept open during the search.
+	// Without them, a least-connections load balancer would choose the same node every time. Keeping more of
+	// them open would burden a cluster that has many clients.
 	maxDetours = 2
 )
 
-// nodeProperty is the server property by which nodes of Warren's clusters tell clients their names. RabbitMQ
-// itself does that in AMQP 1.0 only.
+// nodeProperty is the server property in which the nodes of a Warren cluster report their names. RabbitMQ
+// itself reports the node name only over AMQP 1.0.
 const nodeProperty = "node"
 
-// nodeName is the name of the node that a connection has led to; empty if it does not tell.
+// nodeName returns the name of the node at the other end of conn, or an empty string if the node does not
+// report it.
 func nodeName(conn *transport.Conn) string { return conn.Property(nodeProperty) }
 
-// reach connects to the named node: through the endpoint that last led there, or one after the other.
-func (c *connector) reach(ctx context.Context, node string) (*transport.Conn, error) {
+// dialNode connects to the named node. It starts with the endpoint that most recently led to that node, and
+// then tries the other endpoints in turn.
+func (c *connector) dialNode(ctx context.Context, node string) (*transport.Conn, error) {
 	var detours []*transport.Conn
 	defer func() {
 		for _, conn := range detours {
 			_ = conn.Close(ctx)
 		}
 	}()
-	route := c.route(node)
-	for _, e := range route {
+	endpoints := c.endpointOrder(node)
+	for _, e := range endpoints {
 		conn, _, _, err := c.dial(ctx, e, c.cfg.connectTimeout, 0)
 		if ctx.Err() != nil {
 			if conn != nil {
@@ -177,11 +185,11 @@ func (c *connector) reach(ctx context.Context, node string) (*transport.Conn, er
 		if err != nil {
 			continue
 		}
-		led := nodeName(conn)
+		reachedNode := nodeName(conn)
 		c.mu.Lock()
-		c.nodes[e.String()] = led
+		c.nodes[e.String()] = reachedNode
 		c.mu.Unlock()
-		if led == node {
+		if reachedNode == node {
 			return conn, nil
 		}
 		detours = append(detours, conn)
@@ -190,19 +198,20 @@ func (c *connector) reach(ctx context.Context, node string) (*transport.Conn, er
 			detours = detours[1:]
 		}
 	}
-	return nil, fmt.Errorf("%d attempts to connect to %s failed or led to other nodes", len(route), node)
+	return nil, fmt.Errorf("%d attempts to connect to %s failed or led to other nodes", len(endpoints), node)
 }
 
-// route is the order of endpoints to try: all once, beginning with the one that last led to the node. If
-// there is only one, which may be a load balancer, it is tried several times.
-func (c *connector) route(node string) []transport.Endpoint {
+// endpointOrder returns the endpoints in the order in which dialNode should try them: each endpoint once,
+// starting with any that most recently led to the node. A single endpoint is repeated several times,
+// because it may be a load balancer.
+func (c *connector) endpointOrder(node string) []transport.Endpoint {
 	if len(c.endpoints) == 1 {
 		return slices.Repeat(c.endpoints, maxReachAttempts)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	route := slices.Concat(c.endpoints[c.next:], c.endpoints[:c.next])
-	known := func(e transport.Endpoint) int {
+	order := slices.Concat(c.endpoints[c.next:], c.endpoints[:c.next])
+	rank := func(e transport.Endpoint) int {
 		switch c.nodes[e.String()] {
 		case node:
 			return 0
@@ -212,6 +221,6 @@ func (c *connector) route(node string) []transport.Endpoint {
 			return 2
 		}
 	}
-	slices.SortStableFunc(route, func(a, b transport.Endpoint) int { return known(a) - known(b) })
-	return route
+	slices.SortStableFunc(order, func(a, b transport.Endpoint) int { return rank(a) - rank(b) })
+	return order
 }

@@ -6,15 +6,16 @@ import (
 	"time"
 )
 
-// backoff is an exponential backoff with full jitter: every wait is drawn evenly from zero to a bound that
-// doubles with each attempt until it reaches the ceiling. Full jitter spreads the clients of a cluster that
-// lost the same node at the same moment better than a fixed wait with some jitter added.
+// backoff is an exponential backoff. The upper bound of the delay starts at base and doubles with each
+// attempt until it reaches ceiling. When many clients lose the same node at the same moment, full jitter (a
+// uniformly random delay between zero and the bound) spreads them out better than a fixed delay with a
+// little jitter added.
 type backoff struct {
 	base    time.Duration
 	ceiling time.Duration
 }
 
-// bound is the longest wait before the given attempt, counted from 0.
+// bound returns the maximum delay before the given attempt. Attempts are numbered from 0.
 func (b backoff) bound(attempt int) time.Duration {
 	bound := b.base
 	for range attempt {
@@ -26,19 +27,19 @@ func (b backoff) bound(attempt int) time.Duration {
 	return min(bound, b.ceiling)
 }
 
-// fullJitter draws the wait before the given attempt, counted from 0.
+// fullJitter returns a random delay between zero and the bound for the given attempt.
 func (b backoff) fullJitter(attempt int) time.Duration {
 	return rand.N(b.bound(attempt) + 1)
 }
 
-// equalJitter draws the wait before the given attempt, counted from 0, from the upper half: for what is to
-// wait.
+// equalJitter returns a random delay between half the bound and the bound for the given attempt. It is for
+// callers that need a minimum delay.
 func (b backoff) equalJitter(attempt int) time.Duration {
 	bound := b.bound(attempt)
 	return bound/2 + rand.N(bound/2+1)
 }
 
-// sleep waits for d, or returns the context's error if that ends first.
+// sleep waits for d. If ctx is done first, it returns the context's error.
 func sleep(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return ctx.Err()

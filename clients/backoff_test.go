@@ -12,13 +12,15 @@ func TestBackoff(t *testing.T) {
 	for attempt, bound := range []time.Duration{20, 40, 80, 160, 320, 640, 1000, 1000} {
 		require.Equal(t, bound*time.Millisecond, b.bound(attempt))
 	}
-	require.Equal(t, time.Second, b.bound(1_000_000), "no overflow")
-	var shortest, longest time.Duration = time.Hour, 0
+	require.Equal(t, time.Second, b.bound(1_000_000), "the bound must not overflow")
+	shortest := time.Hour
+	var longest time.Duration
 	for range 1000 {
 		wait := b.fullJitter(2)
-		shortest, longest = min(shortest, wait), max(longest, wait)
+		shortest = min(shortest, wait)
+		longest = max(longest, wait)
 	}
 	require.LessOrEqual(t, longest, 80*time.Millisecond)
-	require.Less(t, shortest, 8*time.Millisecond, "full jitter reaches down to zero")
+	require.Less(t, shortest, 8*time.Millisecond, "full jitter must include delays close to zero")
 	require.Greater(t, longest, 72*time.Millisecond)
 }

@@ -8,41 +8,41 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// stableAfter is how long a channel has to last before it counts as one that does not fail at once.
+// stableAfter is how long a channel must stay open to be considered stable.
 const stableAfter = 5 * time.Second
 
-// closeTimeout is how long closing the channel and the connection may take together.
+// closeTimeout is the combined timeout for closing a channel and its connection.
 const closeTimeout = 3 * time.Second
 
-// channelOpener opens one channel after the other for a producer or a consumer, and keeps its state.
+// channelOpener opens and reopens the channel of one producer, consumer or requester, and tracks its
+// connection state.
 type channelOpener struct {
-	connector *connector
-	state     *stateTracker
-	silence   time.Duration     // how long the connection may not answer this user while it serves others
-	backoff   backoff           // between channels over one connection that the broker refuses or closes
-	isFatal   func(error) bool  // whether an error ends the attempts
-	classify  func(error) error // gives the reasons of the broker a name
+	connector      *connector
+	state          *stateTracker
+	silenceTimeout time.Duration     // how long to wait for a response before the connection is suspect
+	backoff        backoff           // the delay after the broker refuses or closes a channel
+	isFatal        func(error) bool  // reports whether an error should stop the retries
+	classify       func(error) error // wraps broker exceptions in this package's errors
 
-	failures   int       // channels in a row that were of no use
-	disruptive bool      // whether one of them may have cost the other users their connection
-	opened     time.Time // when the current channel was
+	failures   int       // consecutive channels that failed
+	disruptive bool      // whether one of those failures may have closed a shared connection
+	openedAt   time.Time // when the current channel was opened
 }
 
-// newChannelOpener returns an opener with a state of its own, and with the defaults for its other settings.
+// newChannelOpener returns an opener with its own state tracker and default settings.
 func newChannelOpener(connector *connector, cfg *connectionConfig) *channelOpener {
 	return &channelOpener{
-		connector: connector,
-		state:     newStateTracker(cfg),
-		silence:   defaultConfirmTimeout,
-		backoff:   cfg.reconnect,
-		isFatal:   func(error) bool { return false },
-		classify:  channelError,
+		connector:      connector,
+		state:          newStateTracker(cfg),
+		silenceTimeout: defaultConfirmTimeout,
+		backoff:        cfg.reconnect,
+		isFatal:        func(error) bool { return false },
+		classify:       channelError,
 	}
 }
 
-// connect opens a channel that prepare accepts, over the current connection. It tries until ctx ends or
-// there is no use in it, and returns an error then. Calling it again after such an error goes on where it
-// left off.
+// connect opens a channel on the current connection and initializes it with prepare. It retries until it
+// succeeds, ctx is done, or an error is fatal. The backoff state is preserved between calls.
 func (o *channelOpener) connect(
 	ctx context.Context, prepare func(context.Context, *transport.Channel) error,
 ) (*transport.Channel, error) {
@@ -58,19 +58,19 @@ func (o *channelOpener) connect(
 			continue
 		}
 		if o.failures > 0 {
-			pause := o.backoff.fullJitter(o.failures - 1)
+			delay := o.backoff.fullJitter(o.failures - 1)
 			if o.disruptive {
-				pause = o.backoff.equalJitter(o.failures - 1)
+				delay = o.backoff.equalJitter(o.failures - 1)
 			}
-			if err := sleep(ctx, pause); err != nil {
+			if err := sleep(ctx, delay); err != nil {
 				return nil, err
 			}
 		}
 		o.state.set(Connecting, conn.Endpoint.String(), nil)
-		if blocking, _ := conn.Blocking(); blocking.Active { // by another user's messages
-			o.blocked(conn, blocking)
+		if blocking, _ := conn.Blocking(); blocking.Active { // caused by another user of the connection
+			o.markBlocked(conn, blocking)
 		}
-		over := conn.IsDone()
+		connEnded := conn.IsDone()
 		ch, err := o.open(ctx, conn, prepare)
 		if ctx.Err() != nil {
 			if ch != nil {
@@ -79,7 +79,7 @@ func (o *channelOpener) connect(
 			return nil, ctx.Err()
 		}
 		if err == nil {
-			o.opened = time.Now()
+			o.openedAt = time.Now()
 			o.state.set(Connected, conn.Endpoint.String(), nil)
 			return ch, nil
 		}
@@ -90,23 +90,26 @@ func (o *channelOpener) connect(
 		if o.isFatal(err) {
 			return nil, err
 		}
-		o.countFailure(conn, !over)
+		o.countFailure(conn, !connEnded)
 	}
 }
 
-// blocked records that the broker has blocked the connection.
-func (o *channelOpener) blocked(conn *transport.Conn, b transport.Blocking) {
+// markBlocked records that the broker has blocked the connection.
+func (o *channelOpener) markBlocked(conn *transport.Conn, b transport.Blocking) {
 	o.state.set(Blocked, conn.Endpoint.String(), fmt.Errorf("%w: %s", ErrBlocked, b.Reason))
 }
 
-// countFailure notes that a channel was of no use. asking says whether a call of this user was under way when
-// that turned out. With a connection that is over the backoff is the connector's, unless it is shared and the
-// call may have cost it. A queue without a majority does that each time, to all users.
-func (o *channelOpener) countFailure(conn *transport.Conn, asking bool) {
-	switch over := conn.Ended(); {
-	case !over:
+// countFailure updates the backoff after a channel has failed. callPending reports whether this user was
+// waiting for a response at the time.
+//
+// If the whole connection has ended, the connector's backoff normally applies instead. The exception is a
+// shared connection that the pending call may have closed. A call to a queue without a majority closes the
+// connection every time, which affects all its users.
+func (o *channelOpener) countFailure(conn *transport.Conn, callPending bool) {
+	switch connEnded := conn.Ended(); {
+	case !connEnded:
 		o.failures++
-	case asking && !o.connector.private:
+	case callPending && !o.connector.private:
 		o.failures++
 		o.disruptive = true
 	case !o.disruptive:
@@ -114,47 +117,51 @@ func (o *channelOpener) countFailure(conn *transport.Conn, asking bool) {
 	}
 }
 
-// resetFailures notes that a channel was of use.
-func (o *channelOpener) resetFailures() { o.failures, o.disruptive = 0, false }
+// resetFailures resets the backoff after a channel has worked.
+func (o *channelOpener) resetFailures() {
+	o.failures = 0
+	o.disruptive = false
+}
 
-// open opens one channel.
+// open makes a single attempt to open and prepare a channel.
 func (o *channelOpener) open(
 	ctx context.Context, conn *transport.Conn, prepare func(context.Context, *transport.Channel) error,
 ) (*transport.Channel, error) {
 	release, err := conn.AcquireOpenSlot(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("connected to %s: %w", conn.Endpoint, err)
+		return nil, fmt.Errorf("setting up a channel on %s: %w", conn.Endpoint, err)
 	}
 	defer release()
 	began := time.Now()
 	timeout := o.connector.scaleTimeout(o.connector.cfg.connectTimeout, o.failures)
 	ctx, cancel := transport.WithTimeout(ctx, timeout)
 	defer cancel()
-	ch, err := conn.Open(ctx, o.silence)
+	ch, err := conn.Open(ctx, o.silenceTimeout)
 	if err != nil {
-		return nil, fmt.Errorf("connected to %s: %w", conn.Endpoint, err)
+		return nil, fmt.Errorf("setting up a channel on %s: %w", conn.Endpoint, err)
 	}
 	if err := prepare(ctx, ch); err != nil {
 		o.connector.closeChannel(ctx, ch)
-		return nil, fmt.Errorf("connected to %s: %w", conn.Endpoint, o.classify(err))
+		return nil, fmt.Errorf("setting up a channel on %s: %w", conn.Endpoint, o.classify(err))
 	}
-	ch.Opening = time.Since(began)
+	ch.OpenDuration = time.Since(began)
 	return ch, nil
 }
 
-// lost records that a channel is over. useful says whether it has done what it was for, and asking whether
-// a call was under way at the end that has brought no answer.
-func (o *channelOpener) lost(ch *transport.Channel, useful, asking bool) {
-	again := o.connector.relogin(ch.Conn, ch.Cause())
-	if again || useful || !asking && time.Since(o.opened) > stableAfter {
+// recordLoss records that a channel has ended. wasHealthy reports whether the channel did useful work, and
+// callPending reports whether a call was still waiting for a response.
+func (o *channelOpener) recordLoss(ch *transport.Channel, wasHealthy, callPending bool) {
+	loggedInAgain := o.connector.relogin(ch.Conn, ch.Cause())
+	wasStable := !callPending && time.Since(o.openedAt) > stableAfter
+	if loggedInAgain || wasHealthy || wasStable {
 		o.resetFailures()
 	} else {
-		o.countFailure(ch.Conn, asking)
+		o.countFailure(ch.Conn, callPending)
 	}
 	o.state.set(Disconnected, ch.Conn.Endpoint.String(), o.classify(ch.Cause()))
 }
 
-// confirmMode puts a new channel into confirm mode.
-func confirmMode(ctx context.Context, ch *transport.Channel) error {
-	return ch.Call(ctx, "select confirm mode", func() error { return ch.Confirm(false) })
+// enableConfirms puts a new channel into confirm mode.
+func enableConfirms(ctx context.Context, ch *transport.Channel) error {
+	return ch.Call(ctx, "enable publisher confirms", func() error { return ch.Confirm(false) })
 }

@@ -5,25 +5,27 @@ import (
 	"fmt"
 )
 
-// Client is one connection to a cluster, for any number of producers, consumers and requesters. It connects
-// when the first of them needs it. When the connection is lost, it connects again, to the next endpoint.
+// Client is a connection to a cluster that any number of producers, consumers and requesters can share. It
+// connects on first use. If the connection is lost, it reconnects to the next endpoint.
 //
-// Sharing a connection saves the broker a process, a socket and memory for each of them. Use different
-// Clients to publish and to consume: a broker that is short of memory or disk space stops reading from
-// connections that publish, and then the acknowledgements of a consumer on the same connection wait as well.
-// Where throughput matters, give each busy producer a connection of its own, as NewProducer does. RabbitMQ
-// handles a connection with one process, and a process uses one core at most.
+// Sharing a connection saves the broker an Erlang process, a socket and some memory for each producer or
+// consumer. However, use separate Clients for publishing and consuming. During a memory or disk alarm, the
+// broker stops reading from connections that publish, which also delays the acknowledgements of any
+// consumer on the same connection. If throughput matters, give each busy producer a dedicated connection
+// with [NewProducer]. RabbitMQ handles each connection in a single process, which can use at most one CPU
+// core.
 //
-// If a user of the connection gets no answer, the connection stays open as long as it serves
-// other users, or while the broker has blocked it. If it serves nobody, it is closed for all.
+// If the broker stops responding to one user of the connection, the connection stays open as long as other
+// users still receive responses, or while the broker has blocked it. Otherwise it is closed for all users.
 //
-// What a Client does itself, such as DeclareQueue, is tried until ctx ends. Give it a deadline.
+// The Client's own methods, such as [Client.DeclareQueue], retry until their context is done, so pass a
+// context with a deadline.
 type Client struct{ connector *connector }
 
-// NewClient makes a client for a cluster that is reached at any of the endpoints, AMQP URIs such as
-// "amqp://user:password@host:5672/vhost". They are tried in the given order, and again whenever the
-// connection is lost, until Close. NewClient itself does not connect: its errors are mistakes in its
-// arguments.
+// NewClient creates a client for the cluster at the given endpoints, which are AMQP URIs such as
+// "amqp://user:password@host:5672/vhost". The endpoints are tried in order, both initially and whenever the
+// connection is lost, until Close is called. NewClient does not connect, so it returns an error only if its
+// arguments are invalid.
 func NewClient(endpoints []string, opts ...Option) (*Client, error) {
 	cfg := defaultConnectionConfig("warren-client")
 	for _, opt := range opts {
@@ -39,7 +41,7 @@ func NewClient(endpoints []string, opts ...Option) (*Client, error) {
 	return &Client{connector}, nil
 }
 
-// Close closes the connection. Producers and consumers that still use it end as if they had been closed,
-// without waiting for what is in flight: close them first. The error is that of ctx if it ends before the
-// connection is closed.
+// Close closes the connection. Close all producers and consumers first. Any that still use the connection
+// are stopped without waiting for messages in flight. If ctx is done before the connection is closed, Close
+// returns the context's error.
 func (c *Client) Close(ctx context.Context) error { return c.connector.close(ctx) }

@@ -26,8 +26,8 @@ func newTestClient(t *testing.T, endpoints []string, opts ...Option) *Client {
 	return c
 }
 
-// sharedProducer makes a producer that is closed at the test's end.
-func sharedProducer(t *testing.T, c *Client, opts ...ProducerOption) *Producer {
+// newSharedProducer creates a producer on the client's connection and closes it when the test ends.
+func newSharedProducer(t *testing.T, c *Client, opts ...ProducerOption) *Producer {
 	t.Helper()
 	p, err := c.NewProducer(opts...)
 	require.NoError(t, err)
@@ -39,8 +39,8 @@ func sharedProducer(t *testing.T, c *Client, opts ...ProducerOption) *Producer {
 	return p
 }
 
-// Any number of producers and consumers use one connection, and after it is lost one other.
-func TestOneConnectionForAll(t *testing.T) {
+// All producers and consumers of a client share one connection, also after a reconnect.
+func TestUsersShareOneConnection(t *testing.T) {
 	const users = 20
 	b := startFakeBroker(t, ackAll)
 	b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
@@ -50,7 +50,7 @@ func TestOneConnectionForAll(t *testing.T) {
 	var handled atomic.Int64
 	var producers []*Producer
 	for range users {
-		producers = append(producers, sharedProducer(t, c))
+		producers = append(producers, newSharedProducer(t, c))
 		consumer, err := c.NewConsumer("q", func(context.Context, Delivery) error {
 			handled.Add(1)
 			return nil
@@ -60,28 +60,28 @@ func TestOneConnectionForAll(t *testing.T) {
 	}
 	publish := func() {
 		for _, p := range producers {
-			require.NoError(t, p.Publish(within(t, 10*time.Second), Message{}))
+			require.NoError(t, p.Publish(testContext(t, 10*time.Second), Message{}))
 		}
 	}
 	publish()
-	soon(t, func() bool { return handled.Load() == users })
+	eventually(t, func() bool { return handled.Load() == users })
 	require.Equal(t, 1, b.connections())
 	b.mu.Lock()
 	_ = b.conns[0].Close()
 	b.mu.Unlock()
 	publish()
-	soon(t, func() bool { return handled.Load() == 2*users })
+	eventually(t, func() bool { return handled.Load() == 2*users })
 	require.Equal(t, 2, b.connections())
 	cancel()
 	running.Wait()
-	require.NoError(t, producers[0].Close(within(t, 5*time.Second)))
-	require.NoError(t, producers[1].Publish(within(t, 5*time.Second), Message{}),
-		"closing one leaves the others alone")
+	require.NoError(t, producers[0].Close(testContext(t, 5*time.Second)))
+	require.NoError(t, producers[1].Publish(testContext(t, 5*time.Second), Message{}),
+		"closing one producer must not affect the others")
 	require.Equal(t, 2, b.connections())
 }
 
-// A producer whose confirms are overdue leaves the connection to those whom it serves.
-func TestOverdueConfirmsLeaveTheOthersAlone(t *testing.T) {
+// Overdue confirms of one producer do not close a connection that still works for other producers.
+func TestOverdueConfirmsKeepASharedConnection(t *testing.T) {
 	t.Parallel()
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
 		if m.routingKey != "stuck" {
@@ -89,39 +89,40 @@ func TestOverdueConfirmsLeaveTheOthersAlone(t *testing.T) {
 		}
 	})
 	c := newTestClient(t, []string{b.uri()})
-	// Long enough that a busy machine confirms the good producer's messages meanwhile.
-	stuck, good := sharedProducer(t, c, WithConfirmTimeout(500*time.Millisecond)), sharedProducer(t, c)
+	// The timeout is long enough for the healthy producer to get confirms even on a busy machine.
+	stuck := newSharedProducer(t, c, WithConfirmTimeout(500*time.Millisecond))
+	good := newSharedProducer(t, c)
 	ctx, cancel := context.WithTimeout(context.Background(), 4*time.Second)
 	defer cancel()
 	lost, err := stuck.PublishAsync(ctx, Message{RoutingKey: "stuck"})
 	require.NoError(t, err)
 	for ctx.Err() == nil {
-		require.NoError(t, good.Publish(within(t, 5*time.Second), Message{}))
-		time.Sleep(5 * time.Millisecond) // the pace of an application
+		require.NoError(t, good.Publish(testContext(t, 5*time.Second), Message{}))
+		time.Sleep(5 * time.Millisecond) // simulate a realistic publish rate
 	}
-	require.ErrorIs(t, lost.Wait(within(t, 5*time.Second)), ErrUnconfirmed)
+	require.ErrorIs(t, lost.Wait(testContext(t, 5*time.Second)), ErrUnconfirmed)
 	require.Equal(t, 1, b.connections())
-	require.Greater(t, stuck.Stats().Published, int64(1), "it was sent again, over another channel")
+	require.Greater(t, stuck.Stats().Published, int64(1), "the message must be republished on a new channel")
 }
 
-// Closing the client ends whoever uses it.
+// Closing a client stops its producers and consumers.
 func TestClientCloses(t *testing.T) {
 	b := startFakeBroker(t, func(*fakeChannel, uint64, published) {})
 	b.onConsume = func(*fakeChannel) {}
 	c, err := NewClient([]string{b.uri()})
 	require.NoError(t, err)
-	p := sharedProducer(t, c)
+	p := newSharedProducer(t, c)
 	waiting, err := p.PublishAsync(context.Background(), Message{})
 	require.NoError(t, err)
 	consumer, err := c.NewConsumer("q", succeed)
 	require.NoError(t, err)
-	ran := make(chan error)
-	go func() { ran <- consumer.Run(context.Background()) }()
-	soon(t, func() bool { return len(b.received()) == 1 })
-	require.NoError(t, c.Close(within(t, 5*time.Second)))
-	require.ErrorIs(t, <-ran, ErrClosed)
-	require.ErrorIs(t, waiting.Wait(within(t, 5*time.Second)), ErrClosed)
-	soon(t, func() bool { return errors.Is(p.Publish(context.Background(), Message{}), ErrClosed) })
+	runErr := make(chan error)
+	go func() { runErr <- consumer.Run(context.Background()) }()
+	eventually(t, func() bool { return len(b.received()) == 1 })
+	require.NoError(t, c.Close(testContext(t, 5*time.Second)))
+	require.ErrorIs(t, <-runErr, ErrClosed)
+	require.ErrorIs(t, waiting.Wait(testContext(t, 5*time.Second)), ErrClosed)
+	eventually(t, func() bool { return errors.Is(p.Publish(context.Background(), Message{}), ErrClosed) })
 }
 
 func TestSharedConnectionHasOneConfiguration(t *testing.T) {
@@ -131,11 +132,11 @@ func TestSharedConnectionHasOneConfiguration(t *testing.T) {
 	_, err = c.NewConsumer("q", succeed, WithConnectTimeout(time.Minute))
 	require.ErrorContains(t, err, "the connection is shared")
 	_, err = c.NewProducer(WithAffinity(func(context.Context) (string, error) { return "", nil }))
-	require.ErrorContains(t, err, "needs one of its own")
+	require.ErrorContains(t, err, "requires a dedicated connection")
 }
 
-// The hook sees every message with its outcome, may add headers, and a slow one takes no more memory than the
-// window.
+// The publish hook sees every message and its outcome, and can add headers. A slow hook slows down
+// publishing, so that memory use stays bounded by the window.
 func TestPublishHook(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
@@ -147,7 +148,7 @@ func TestPublishHook(t *testing.T) {
 		})
 		var mu sync.Mutex
 		outcomes := map[string]error{}
-		p := newClosedProducer(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network),
+		p := newTestProducer(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network),
 			WithWindow(3),
 			WithPublishHook(func(_ context.Context, m *Message) func(error) {
 				m.Headers = map[string]any{"traceparent": "00-1-1-01"}
@@ -169,7 +170,7 @@ func TestPublishHook(t *testing.T) {
 			require.NoError(t, err)
 		}
 		require.ErrorIs(t, p.Publish(context.Background(), Message{ID: "bad", Expiration: "x"}), ErrInvalidMessage)
-		require.GreaterOrEqual(t, time.Since(began), 9*time.Second, "the hook has slowed down the publishing")
+		require.GreaterOrEqual(t, time.Since(began), 9*time.Second, "the hook must slow down publishing")
 		require.NoError(t, p.Close(context.Background()))
 		synctest.Wait()
 		time.Sleep(2 * time.Second)
@@ -183,38 +184,38 @@ func TestPublishHook(t *testing.T) {
 	})
 }
 
-// A hook that panics when it is told the outcome does no harm to the program, nor to the next message.
+// A panic in the hook's done function neither crashes the application nor affects later messages.
 func TestPublishHookPanics(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
-	p := newClosedProducer(t, []string{b.uri()}, WithWindow(1),
+	p := newTestProducer(t, []string{b.uri()}, WithWindow(1),
 		WithPublishHook(func(context.Context, *Message) func(error) { return func(error) { panic("bug") } }))
 	for range 3 {
-		require.NoError(t, p.Publish(within(t, 10*time.Second), Message{}))
+		require.NoError(t, p.Publish(testContext(t, 10*time.Second), Message{}))
 	}
-	require.ErrorIs(t, p.Publish(within(t, time.Second), Message{Expiration: "x"}), ErrInvalidMessage)
+	require.ErrorIs(t, p.Publish(testContext(t, time.Second), Message{Expiration: "x"}), ErrInvalidMessage)
 }
 
-// The hook is around the handler, with its context.
+// The handle hook provides the handler's context and receives the handler's result.
 func TestHandleHook(t *testing.T) {
 	type key struct{}
 	b := startFakeBroker(t, nil)
 	b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
 	outcomes := make(chan error, 1)
-	failed := errors.New("failed")
-	_, stop := consumeFrom(t, b, func(ctx context.Context, _ Delivery) error {
+	handlerErr := errors.New("failed")
+	_, stop := startConsumer(t, b, func(ctx context.Context, _ Delivery) error {
 		if ctx.Value(key{}) != "m" {
-			return errors.New("not the hook's context")
+			return errors.New("the handler did not get the hook's context")
 		}
-		return failed
+		return handlerErr
 	}, WithHandleHook(func(ctx context.Context, d Delivery) (context.Context, func(error)) {
 		return context.WithValue(ctx, key{}, d.ID), func(err error) { outcomes <- err }
 	}))
-	require.ErrorIs(t, <-outcomes, failed)
+	require.ErrorIs(t, <-outcomes, handlerErr)
 	require.NoError(t, stop())
 }
 
-// A call that its caller gives up leaves the connection to the others, who may be idle.
-func TestCancelledCallLeavesTheConnection(t *testing.T) {
+// A cancelled call does not close a shared connection, even if its other users are idle.
+func TestCancelledCallKeepsTheConnection(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
 	release := make(chan struct{})
 	b.onSubscribe = func(*fakeChannel) bool {
@@ -224,45 +225,53 @@ func TestCancelledCallLeavesTheConnection(t *testing.T) {
 	subscribed := make(chan struct{}, 1)
 	b.onConsume = func(*fakeChannel) { subscribed <- struct{}{} }
 	c := newTestClient(t, []string{b.uri()})
-	p := sharedProducer(t, c)
-	require.NoError(t, p.Publish(within(t, 5*time.Second), Message{}))
+	p := newSharedProducer(t, c)
+	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{}))
 	consumer, err := c.NewConsumer("q", succeed)
 	require.NoError(t, err)
 	began := time.Now()
-	require.NoError(t, consumer.Run(within(t, 100*time.Millisecond)))
+	require.NoError(t, consumer.Run(testContext(t, 100*time.Millisecond)))
 	require.Less(t, time.Since(began), time.Second)
 	close(release)
 	<-subscribed
-	require.NoError(t, p.Publish(within(t, 5*time.Second), Message{}))
+	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{}))
 	require.Equal(t, 1, b.connections())
 }
 
-// What AMQP cannot express is refused before anything is sent, and so harms nobody on the connection.
-func TestDeclarationsThatCannotBeExpressed(t *testing.T) {
+// Declarations that cannot be encoded in AMQP are rejected before anything is sent, so they cannot affect
+// other users of the connection.
+func TestInvalidDeclarations(t *testing.T) {
 	c := newTestClient(t, []string{"amqp://u:p@127.0.0.1:1/"}) // nothing listens there
-	ctx, long := within(t, 10*time.Second), strings.Repeat("x", 256)
+	ctx := testContext(t, 10*time.Second)
+	long := strings.Repeat("x", 256)
 	large := map[string]any{"x": strings.Repeat("x", 140_000)}
-	declare := func(q Queue) error { _, err := c.DeclareQueue(ctx, q); return err }
-	inspect := func(name string) error { _, err := c.InspectQueue(ctx, name); return err }
+	declare := func(q Queue) error {
+		_, err := c.DeclareQueue(ctx, q)
+		return err
+	}
+	inspect := func(name string) error {
+		_, err := c.InspectQueue(ctx, name)
+		return err
+	}
 	for name, err := range map[string]error{
-		"name of a queue":             declare(Queue{Name: long}),
-		"no name of a queue":          declare(Queue{}),
-		"type of a queue":             declare(Queue{Name: "q", Arguments: map[string]any{"x": struct{}{}}}),
-		"arguments of a queue":        declare(Queue{Name: "q", Arguments: large}),
-		"queue to inspect":            inspect(long),
-		"queue to delete":             c.DeleteQueue(ctx, long),
-		"name of an exchange":         c.DeclareExchange(ctx, Exchange{Name: long}),
-		"no name of an exchange":      c.DeclareExchange(ctx, Exchange{}),
-		"type of an exchange":         c.DeclareExchange(ctx, Exchange{Name: "x", Type: long}),
-		"arguments of an exchange":    c.DeclareExchange(ctx, Exchange{Name: "x", Arguments: large}),
-		"exchange to inspect":         c.InspectExchange(ctx, long),
-		"exchange to delete":          c.DeleteExchange(ctx, long),
-		"routing key of a binding":    c.Bind(ctx, Binding{Exchange: "x", Queue: "q", RoutingKey: long}),
-		"queue of a binding":          c.Unbind(ctx, Binding{Exchange: "x", Queue: long}),
-		"exchange of a binding":       c.Bind(ctx, Binding{Exchange: long, Queue: "q"}),
-		"arguments of a binding":      c.Unbind(ctx, Binding{Exchange: "x", Queue: "q", Arguments: large}),
-		"no queue of a binding":       c.Bind(ctx, Binding{Exchange: "x"}),
-		"name of a queue's arguments": declare(Queue{Name: "q", Arguments: map[string]any{long: 1}}),
+		"long queue name":               declare(Queue{Name: long}),
+		"empty queue name":              declare(Queue{}),
+		"unsupported argument type":     declare(Queue{Name: "q", Arguments: map[string]any{"x": struct{}{}}}),
+		"large queue arguments":         declare(Queue{Name: "q", Arguments: large}),
+		"long queue name in inspect":    inspect(long),
+		"long queue name in delete":     c.DeleteQueue(ctx, long),
+		"long exchange name":            c.DeclareExchange(ctx, Exchange{Name: long}),
+		"empty exchange name":           c.DeclareExchange(ctx, Exchange{}),
+		"long exchange type":            c.DeclareExchange(ctx, Exchange{Name: "x", Type: long}),
+		"large exchange arguments":      c.DeclareExchange(ctx, Exchange{Name: "x", Arguments: large}),
+		"long exchange name in inspect": c.InspectExchange(ctx, long),
+		"long exchange name in delete":  c.DeleteExchange(ctx, long),
+		"long binding key":              c.Bind(ctx, Binding{Exchange: "x", Queue: "q", RoutingKey: long}),
+		"long queue name in binding":    c.Unbind(ctx, Binding{Exchange: "x", Queue: long}),
+		"long exchange name in binding": c.Bind(ctx, Binding{Exchange: long, Queue: "q"}),
+		"large binding arguments":       c.Unbind(ctx, Binding{Exchange: "x", Queue: "q", Arguments: large}),
+		"empty queue name in binding":   c.Bind(ctx, Binding{Exchange: "x"}),
+		"long argument name":            declare(Queue{Name: "q", Arguments: map[string]any{long: 1}}),
 	} {
 		require.Error(t, err, name)
 		require.NotErrorIs(t, err, context.DeadlineExceeded, name)
@@ -270,21 +279,21 @@ func TestDeclarationsThatCannotBeExpressed(t *testing.T) {
 	}
 }
 
-// A declaration over which the broker closes the connection is told, and not made again and again.
-func TestDeclarationThatCostsTheConnection(t *testing.T) {
+// A declaration that causes a connection exception is retried only once, and then the error is returned.
+func TestDeclarationThatClosesTheConnection(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
 	b.onDeclare = func(c *fakeChannel) bool {
 		c.closeConnection(503, "COMMAND_INVALID - unknown exchange type 'nosuch'")
 		return false
 	}
 	c := newTestClient(t, []string{b.uri()})
-	_, err := c.DeclareQueue(within(t, 10*time.Second), Queue{Name: "q"})
+	_, err := c.DeclareQueue(testContext(t, 10*time.Second), Queue{Name: "q"})
 	require.ErrorContains(t, err, "unknown exchange type")
 	require.NotErrorIs(t, err, context.DeadlineExceeded)
 	require.Equal(t, 2, b.connections())
 }
 
-// What the broker says of a declaration has a name only if it means that.
+// Each exception from the broker matches only the error that describes it.
 func TestRefusedDeclarations(t *testing.T) {
 	for text, want := range map[string]error{
 		"PRECONDITION_FAILED - inequivalent arg 'durable' for queue 'q' in vhost '/'": ErrNotEquivalent,
@@ -303,7 +312,7 @@ func TestRefusedDeclarations(t *testing.T) {
 				return false
 			}
 			c := newTestClient(t, []string{b.uri()})
-			_, err := c.DeclareQueue(within(t, 10*time.Second), Queue{Name: "q"})
+			_, err := c.DeclareQueue(testContext(t, 10*time.Second), Queue{Name: "q"})
 			require.ErrorContains(t, err, text)
 			for _, known := range []error{ErrNotEquivalent, ErrExchangeNotFound, ErrQueueNotFound} {
 				require.Equal(t, errors.Is(want, known), errors.Is(err, known), "%v", known)
@@ -312,8 +321,8 @@ func TestRefusedDeclarations(t *testing.T) {
 	}
 }
 
-// A hook that panics is an error of its message, too. If it panics when it is told the result, the message
-// was handled.
+// A panic in the handle hook fails the message. A panic in the hook's done function does not, because the
+// message has already been handled.
 func TestHandleHookPanics(t *testing.T) {
 	for want, hook := range map[string]HandleHook{
 		"1: requeue 1": func(context.Context, Delivery) (context.Context, func(error)) { panic("bug") },
@@ -323,65 +332,68 @@ func TestHandleHookPanics(t *testing.T) {
 	} {
 		b := startFakeBroker(t, nil)
 		b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
-		_, stop := consumeFrom(t, b, succeed, WithRetryByQueue(), WithHandleHook(hook))
-		soon(t, func() bool { return len(b.settlements()) == 1 })
+		_, stop := startConsumer(t, b, succeed, WithRetryByQueue(), WithHandleHook(hook))
+		eventually(t, func() bool { return len(b.settlements()) == 1 })
 		require.NoError(t, stop())
 		require.Equal(t, []string{want}, b.settlements())
 	}
 }
 
-// When there are more users of a connection than the broker allows channels, those who have one go on, and
-// the others wait until there is room.
+// If a connection has more users than the broker allows channels, the users that have a channel keep
+// working, and the others wait until a channel becomes available.
 func TestMoreUsersThanChannels(t *testing.T) {
 	const allowed, users = 3, 6
 	b := startFakeBroker(t, ackAll)
-	b.allowChannels(allowed)
+	b.limitChannels(allowed)
 	c := newTestClient(t, []string{b.uri()})
 	var waiting []*Producer
 	for range users {
-		waiting = append(waiting, sharedProducer(t, c))
+		waiting = append(waiting, newSharedProducer(t, c))
 	}
-	// served publishes with all that are left, and sorts out those who could.
-	served := func() (with, without []*Producer) {
+	// publishWithAll publishes one message with each remaining producer, and splits the producers by whether
+	// they succeeded.
+	publishWithAll := func() (succeeded, failed []*Producer) {
 		outcomes := make([]error, len(waiting))
 		var publishing sync.WaitGroup
 		for i, p := range waiting {
-			publishing.Go(func() { outcomes[i] = p.Publish(within(t, time.Second), Message{}) })
+			publishing.Go(func() { outcomes[i] = p.Publish(testContext(t, time.Second), Message{}) })
 		}
 		publishing.Wait()
 		for i, p := range waiting {
 			if outcomes[i] == nil {
-				with = append(with, p)
+				succeeded = append(succeeded, p)
 			} else {
-				without = append(without, p)
+				failed = append(failed, p)
 			}
 		}
-		return with, without
+		return succeeded, failed
 	}
-	settles := func(want int) {
+	awaitWorkingProducers := func(want int) {
 		t.Helper()
-		require.Eventually(t, func() bool { with, _ := served(); return len(with) == want },
-			30*time.Second, time.Millisecond)
+		require.Eventually(t, func() bool {
+			succeeded, _ := publishWithAll()
+			return len(succeeded) == want
+		}, 30*time.Second, time.Millisecond)
 	}
-	settles(allowed)
+	awaitWorkingProducers(allowed)
 	connections := b.connections()
 	require.LessOrEqual(t, connections, users-allowed+1)
 	for range users / allowed {
-		with, without := served()
-		require.Len(t, with, allowed)
-		for _, p := range with {
-			require.NoError(t, p.Close(within(t, 5*time.Second)))
+		succeeded, failed := publishWithAll()
+		require.Len(t, succeeded, allowed)
+		for _, p := range succeeded {
+			require.NoError(t, p.Close(testContext(t, 5*time.Second)))
 		}
-		waiting = without
-		settles(len(waiting))
+		waiting = failed
+		awaitWorkingProducers(len(waiting))
 	}
 	require.Empty(t, waiting)
-	require.Equal(t, connections, b.connections(), "the others were left alone")
+	require.Equal(t, connections, b.connections(), "waiting users must not cause a reconnect")
 }
 
-// The broker closes a shared connection over what a consumer has asked, just when a producer's message is
-// stored and not confirmed: the message is not to blame.
-func TestAnotherUserCostsTheConnection(t *testing.T) {
+// A consumer's probe makes the broker close the shared connection while a producer's message is
+// unconfirmed. The producer must republish the message rather than treat it as the cause.
+func TestConnectionExceptionCausedByAnotherUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
 		b := serveFakeBroker(t, network.listen("broker:5672"), func(c *fakeChannel, tag uint64, _ published) {
@@ -396,26 +408,26 @@ func TestAnotherUserCostsTheConnection(t *testing.T) {
 		consumer, err := c.NewConsumer("s", succeed)
 		require.NoError(t, err)
 		ctx, cancel := context.WithCancel(t.Context())
-		ran := make(chan error, 1)
-		go func() { ran <- consumer.Run(ctx) }()
-		p := sharedProducer(t, c)
-		time.Sleep(900 * time.Millisecond) // the probe comes after 1 s
+		runErr := make(chan error, 1)
+		go func() { runErr <- consumer.Run(ctx) }()
+		p := newSharedProducer(t, c)
+		time.Sleep(900 * time.Millisecond) // the consumer probes after 1 s
 		require.NoError(t, p.Publish(t.Context(), Message{}))
 		require.Len(t, b.received(), 2)
 		cancel()
-		require.NoError(t, <-ran)
+		require.NoError(t, <-runErr)
 	})
 }
 
-// A call that is given up while its channel is being opened leaves the connection to its only other user, who
-// is in the middle of a message.
-func TestCancelledCallLeavesTheConnectionToOne(t *testing.T) {
+// A call that is cancelled while its channel is being opened does not close the connection, even if the
+// only other user is a consumer that is busy handling a message.
+func TestCancelledOpenKeepsTheConnectionForAnotherUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
 		b := serveFakeBroker(t, network.listen("broker:5672"), nil)
 		b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
 		var channels atomic.Int32
-		b.onChannel = func(*fakeChannel) bool { return channels.Add(1) == 1 } // a busy broker
+		b.onChannel = func(*fakeChannel) bool { return channels.Add(1) == 1 } // only the first channel opens
 		c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 		consumer, err := c.NewConsumer("q", func(context.Context, Delivery) error {
 			time.Sleep(10 * time.Second)
@@ -423,8 +435,8 @@ func TestCancelledCallLeavesTheConnectionToOne(t *testing.T) {
 		})
 		require.NoError(t, err)
 		ctx, cancel := context.WithCancel(t.Context())
-		ran := make(chan error, 1)
-		go func() { ran <- consumer.Run(ctx) }()
+		runErr := make(chan error, 1)
+		go func() { runErr <- consumer.Run(ctx) }()
 		time.Sleep(5 * time.Second)
 		short, cancelShort := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancelShort()
@@ -434,12 +446,12 @@ func TestCancelledCallLeavesTheConnectionToOne(t *testing.T) {
 		require.Equal(t, []string{"1: ack 1"}, b.settlements())
 		require.Equal(t, 1, b.connections())
 		cancel()
-		require.NoError(t, <-ran)
+		require.NoError(t, <-runErr)
 	})
 }
 
-// A user that is closed while it opens its channel leaves the client's connection to the next one. If it has
-// waited in vain instead, and nobody else was served, the next one gets another connection.
+// If the only user of a client is closed while it is opening its channel, the connection stays open for the
+// next user. If that user times out instead, the next user gets a new connection.
 func TestOnlyUserGivesUp(t *testing.T) {
 	for name, test := range map[string]struct {
 		giveUp      func(*testing.T, *Client)
@@ -450,8 +462,8 @@ func TestOnlyUserGivesUp(t *testing.T) {
 			synctest.Wait()
 			require.NoError(t, r.Close(t.Context()))
 		}, 1},
-		"waited in vain": {func(t *testing.T, c *Client) {
-			_, err := c.InspectQueue(within(t, time.Second), "q")
+		"timed out": {func(t *testing.T, c *Client) {
+			_, err := c.InspectQueue(testContext(t, time.Second), "q")
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 		}, 2},
 	} {
@@ -463,7 +475,7 @@ func TestOnlyUserGivesUp(t *testing.T) {
 				b.onChannel = func(*fakeChannel) bool { return channels.Add(1) > 1 }
 				c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 				test.giveUp(t, c)
-				_, err := c.InspectQueue(within(t, time.Second), "q")
+				_, err := c.InspectQueue(testContext(t, time.Second), "q")
 				require.NoError(t, err)
 				require.Equal(t, test.connections, b.connections())
 			})
@@ -471,9 +483,9 @@ func TestOnlyUserGivesUp(t *testing.T) {
 	}
 }
 
-// A connection that the broker has blocked is waited out by all its users: an idle consumer, whose probes get
-// no answer, and a producer that comes later.
-func TestBlockedConnectionIsLeftToItsUsers(t *testing.T) {
+// All users of a blocked connection wait until it is unblocked. That includes an idle consumer whose probes
+// get no response, and a producer that is created while the connection is blocked.
+func TestUsersWaitForABlockedConnection(t *testing.T) {
 	for name, probing := range map[string]bool{"before a probe": false, "during a probe": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { testBlockedConnection(t, probing) })
@@ -486,7 +498,7 @@ func testBlockedConnection(t *testing.T, probing bool) {
 	block := func(c *fakeChannel) {
 		if blocked.CompareAndSwap(false, true) {
 			c.block()
-			time.Sleep(time.Minute) // nothing is read
+			time.Sleep(time.Minute) // the broker reads nothing during this time
 			c.unblock()
 		}
 	}
@@ -507,20 +519,20 @@ func testBlockedConnection(t *testing.T, probing bool) {
 	consumer, err := c.NewConsumer("q", succeed)
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
-	ran := make(chan error, 1)
-	go func() { ran <- consumer.Run(ctx) }()
+	runErr := make(chan error, 1)
+	go func() { runErr <- consumer.Run(ctx) }()
 	if !probing {
-		_, err := sharedProducer(t, c).PublishAsync(t.Context(), Message{})
+		_, err := newSharedProducer(t, c).PublishAsync(t.Context(), Message{})
 		require.NoError(t, err)
 	}
 	time.Sleep(10 * time.Second)
-	late := sharedProducer(t, c)
-	require.ErrorIs(t, late.Publish(within(t, 10*time.Second), Message{}), ErrBlocked)
+	late := newSharedProducer(t, c)
+	require.ErrorIs(t, late.Publish(testContext(t, 10*time.Second), Message{}), ErrBlocked)
 	time.Sleep(30 * time.Second)
 	require.NoError(t, late.Publish(t.Context(), Message{}))
 	time.Sleep(time.Minute)
 	require.EqualValues(t, 1, subscriptions.Load())
 	require.Equal(t, 1, b.connections())
 	cancel()
-	require.NoError(t, <-ran)
+	require.NoError(t, <-runErr)
 }

@@ -16,27 +16,30 @@ import (
 	"pgregory.net/rapid"
 )
 
-// What is received is what was sent, through a quorum and a classic queue of a real broker. This test draws
-// the messages that the fake broker gets. All others on a real cluster are in ../test/clients.
+// Every field of a message survives a round trip through a quorum queue and a classic queue on a real
+// broker. This test is here because it shares its message generator with the tests that use the fake
+// broker. All other cluster tests are in ../test/clients.
 func TestEveryFieldThroughTheBroker(t *testing.T) {
-	const patience = 2 * time.Minute
+	const timeout = 2 * time.Minute
 	data, err := os.ReadFile(os.Getenv("WARREN_TEST_OUTPUTS"))
 	require.NoError(t, err, "set WARREN_TEST_OUTPUTS to a file with the JSON outputs of a running stack")
 	var outputs struct{ AMQPURL, Username, Password string }
 	require.NoError(t, json.Unmarshal(data, &outputs))
 	uri, err := url.Parse(outputs.AMQPURL)
 	require.NoError(t, err)
-	uri.User, uri.Path, uri.RawPath = url.UserPassword(outputs.Username, outputs.Password), "//", "/%2F"
+	uri.User = url.UserPassword(outputs.Username, outputs.Password)
+	uri.Path = "//"
+	uri.RawPath = "/%2F"
 	c, err := NewClient([]string{uri.String()})
 	require.NoError(t, err)
-	defer func() { _ = c.Close(within(t, patience)) }()
+	defer func() { _ = c.Close(testContext(t, timeout)) }()
 
 	for _, kind := range []QueueType{Quorum, Classic} {
 		t.Run(string(kind), func(t *testing.T) {
 			queue := fmt.Sprintf("%s-%d", t.Name(), time.Now().UnixNano())
-			_, err := c.DeclareQueue(within(t, patience), Queue{Name: queue, Type: kind})
+			_, err := c.DeclareQueue(testContext(t, timeout), Queue{Name: queue, Type: kind})
 			require.NoError(t, err)
-			t.Cleanup(func() { require.NoError(t, c.DeleteQueue(within(t, patience), queue)) })
+			t.Cleanup(func() { require.NoError(t, c.DeleteQueue(testContext(t, timeout), queue)) })
 			received := make(chan Delivery, 1)
 			consumer, err := c.NewConsumer(queue, func(_ context.Context, d Delivery) error {
 				received <- d
@@ -44,10 +47,10 @@ func TestEveryFieldThroughTheBroker(t *testing.T) {
 			})
 			require.NoError(t, err)
 			var running sync.WaitGroup
-			running.Go(func() { _ = consumer.Run(t.Context()) }) // it ends with the test
+			running.Go(func() { _ = consumer.Run(t.Context()) }) // runs until the test ends
 			t.Cleanup(running.Wait)
-			p := newClosedProducer(t, []string{uri.String()})
-			setChecks(t, schedules(t, 200))
+			p := newTestProducer(t, []string{uri.String()})
+			setRapidChecks(t, scheduleCount(t, 200))
 			rapid.Check(t, func(rt *rapid.T) {
 				sent := drawMessage(drawHeaders(3)).Draw(rt, "message")
 				sent.RoutingKey = queue
@@ -55,7 +58,7 @@ func TestEveryFieldThroughTheBroker(t *testing.T) {
 					sent.UserID = outputs.Username
 				}
 				require.NoError(rt, p.Publish(context.Background(), sent))
-				checkArrived(rt, sent, (<-received).Message)
+				requireSameMessage(rt, sent, (<-received).Message)
 			})
 		})
 	}

@@ -9,20 +9,20 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// Confirmation is the result, to come, of one message published with PublishAsync.
+// Confirmation is the future outcome of a message that was published with [Producer.PublishAsync].
 type Confirmation struct{ msg pendingMessage }
 
-// MessageID is the message's id, given or generated.
+// MessageID returns the ID of the message, which was either set by the caller or generated.
 func (c *Confirmation) MessageID() string { return c.msg.MessageId }
 
-// Done is closed when the outcome is known.
+// Done returns a channel that is closed when the outcome is known.
 func (c *Confirmation) Done() <-chan struct{} { return c.msg.done }
 
-// errNoOutcome is the error of a message that is still on its way.
+// errNoOutcome is returned for a message that is still in flight.
 var errNoOutcome = fmt.Errorf("%w: no outcome yet", ErrUnconfirmed)
 
-// Err is the outcome: nil for a confirmed message, otherwise a *PublishError. Until Done is closed it is
-// another error that matches ErrUnconfirmed.
+// Err returns nil if the message was confirmed, and a [*PublishError] if it failed. Until Done is closed,
+// it returns a different error that matches [ErrUnconfirmed].
 func (c *Confirmation) Err() error {
 	select {
 	case <-c.msg.done:
@@ -32,22 +32,22 @@ func (c *Confirmation) Err() error {
 	}
 }
 
-// Wait waits for the outcome and returns it. If ctx ends first, it returns an error that matches
-// ErrUnconfirmed and the error of ctx. The message is then still on its way.
+// Wait waits for the outcome and returns it. If ctx is done first, Wait returns an error that matches both
+// [ErrUnconfirmed] and the context's error, and the message remains in flight.
 func (c *Confirmation) Wait(ctx context.Context) error {
 	select {
 	case <-c.msg.done:
 	case <-ctx.Done():
 	}
-	err := c.Err() // the outcome may be known although ctx has ended
+	err := c.Err() // the outcome may be known although ctx is done
 	if errors.Is(err, errNoOutcome) {
 		return fmt.Errorf("%w: %w", err, ctx.Err())
 	}
 	return err
 }
 
-// Latency is the time from the acceptance of the message by PublishAsync to its outcome, with all that came
-// between: reconnecting, blocking, publishing again. It is 0 until Done is closed.
+// Latency returns the time from the call to PublishAsync until the outcome was known, including any time
+// spent reconnecting, blocked or republishing. It returns 0 until Done is closed.
 func (c *Confirmation) Latency() time.Duration {
 	select {
 	case <-c.msg.done:
@@ -57,64 +57,66 @@ func (c *Confirmation) Latency() time.Duration {
 	}
 }
 
-// pendingMessage is a message that was accepted. Whoever hands it to a tracker fills in the fields up to
-// done.
+// pendingMessage is a message that the producer has accepted. The producer sets the fields up to and
+// including done before it passes the message to the tracker.
 type pendingMessage struct {
 	outgoing
-	size     int // of the properties, in bytes
-	accepted time.Time
-	deadline time.Time
-	ctx      context.Context // the message is given up when it ends
-	hook     func(error)     // told the outcome; nil for nobody
-	awaited  bool            // whoever published it will learn the outcome
+	size       int // the size of the properties, in bytes
+	acceptedAt time.Time
+	deadline   time.Time
+	ctx        context.Context // the producer gives up on the message when ctx is done
+	hook       func(error)     // called with the outcome; may be nil
+	awaited    bool            // whether the caller is waiting in Publish
 
 	done chan struct{} // closed by the producer when the outcome is known
 
-	// err and latency are what the application is to know of the outcome. They are set before done is closed.
+	// err and latency describe the outcome. They are set before done is closed.
 	err     error
 	latency time.Duration
 
-	attempts int  // how many times it was sent
-	unknown  bool // some attempt was lost with its connection, neither confirmed nor refused
+	attempts int  // the number of times the message was sent
+	unknown  bool // whether any attempt was neither acked nor nacked
 
-	// confirm is what the client library tells of the latest attempt; nil until it is written. A message that
-	// is given up while it is on its way stays there until that is answered.
+	// confirm is amqp091-go's confirmation for the latest attempt. It is nil until the message has been
+	// written. If the producer gives up on a message in flight, the message stays in the tracker until this
+	// confirmation completes.
 	confirm *amqp.DeferredConfirmation
 
 	phase   phase
 	links   [listKinds]listLinks
 	nacks   int
-	suspect bool        // was in flight when the broker closed a channel over a message
-	timer   *time.Timer // that sends it again, while it is delayed
+	suspect bool        // whether the message was in flight during a channel exception
+	timer   *time.Timer // triggers the retry in phaseDelayed
 
-	// Of the latest attempt.
-	sentAt  time.Time     // when it was written; when that began, as long as confirm is nil
-	writing time.Duration // how long that took
+	// These fields describe the latest attempt.
+	sentAt        time.Time     // when the write finished, or when it started if confirm is nil
+	writeDuration time.Duration // how long the write took
 }
 
-// outgoing is what is written to the broker.
+// outgoing contains the data that is written to the broker.
 type outgoing struct {
 	destination
 	mandatory bool
 	amqp.Publishing
 }
 
-// destination is where messages go.
+// destination is the exchange and routing key of a message.
 type destination struct{ exchange, routingKey string }
 
-// phase is where a message is on its way.
+// phase is the stage that a message has reached in the producer.
 type phase int
 
 const (
-	phaseQueued  phase = iota // to be sent as soon as possible
-	phaseHeld                 // to be sent when another to the same destination has been confirmed
-	phaseSent                 // being written to the current session, or written and not answered
-	phaseDelayed              // nacked, and to be sent again a little later
-	phaseSettled              // its outcome is known
+	phaseQueued  phase = iota // waiting to be sent
+	phaseHeld                 // waiting for the first confirm from its destination (see probation)
+	phaseSent                 // being written, or written and waiting for a confirm
+	phaseDelayed              // nacked, and waiting to be retried
+	phaseSettled              // the outcome is known
 )
 
-// expired is why the message must not be tried any longer; nil if it may.
-func (m *pendingMessage) expired(now time.Time, timeout error) error {
+// checkExpired returns the context's error if the message's context is done, timeout if its deadline has
+// passed, and nil otherwise.
+func (m *pendingMessage) checkExpired(now time.Time, timeout error) error {
 	if err := m.ctx.Err(); err != nil {
 		return err
 	}

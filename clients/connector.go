@@ -9,51 +9,51 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// connector makes one connection after the other, for any number of users: when the first of them needs it,
-// and again, at the next endpoint, when the connection is lost.
+// connector manages a connection for any number of users (producers, consumers and requesters). It connects
+// on first use, and reconnects to the next endpoint when the connection is lost.
 //
-// If a user of the connection gets no answer, the connection stays open as long as it serves
-// other users, or while the broker has blocked it. If it serves nobody, it is closed for all.
+// If the broker stops responding to one user, the connection stays open as long as other users still
+// receive responses, or while the broker has blocked it. Otherwise it is closed for all users.
 type connector struct {
-	private bool // belongs to one producer or consumer
+	private bool // whether the connector belongs to a single producer or consumer
 
-	cfg       connectionConfig
-	endpoints []transport.Endpoint
-	channels  transport.ChannelLimit
-	ctx       context.Context // ends when the connector is closed
-	stop      context.CancelFunc
+	cfg          connectionConfig
+	endpoints    []transport.Endpoint
+	channelLimit transport.ChannelLimit
+	ctx          context.Context // cancelled when the connector is closed
+	stop         context.CancelFunc
 
 	mu              sync.Mutex
-	conn            *transport.Conn   // nil while there is none
-	dialing         *dialAttempt      // the attempt under way; nil if there is none
-	next            int               // the endpoint to try next
-	failures        int               // attempts since a connection last proved useful
-	authenticated   bool              // whether the broker has ever accepted our credentials and virtual host
-	refusals        int               // attempts in a row that endpoints have refused
-	refusal         error             // the last one; nil once an endpoint has accepted us
-	lastErr         error             // why the last attempt failed; nil if it did not
-	futileHedges    int               // attempts in a row that were hedged, and in vain
-	lastRelogin     time.Time         // when a connection was last left for newer credentials
-	credentialsCall *credentialsCall  // nil unless the application is being asked for the credentials
-	nodes           map[string]string // the node that each endpoint has led to last
-	background      sync.WaitGroup    // connections being closed
+	conn            *transport.Conn   // nil while disconnected
+	dialing         *dialAttempt      // the attempt in progress, or nil
+	next            int               // the index of the endpoint to try next
+	failures        int               // attempts since the last healthy connection
+	authenticated   bool              // whether a login has ever succeeded
+	refusals        int               // consecutive refused logins
+	refusalErr      error             // the latest refusal; nil once a login has succeeded
+	lastErr         error             // the error from the latest attempt, or nil
+	futileHedges    int               // consecutive attempts in which the hedge did not win
+	lastRelogin     time.Time         // when a connection was last closed to renew credentials
+	credentialsCall *credentialsCall  // the call in progress, or nil
+	nodes           map[string]string // the node that each endpoint most recently led to
+	background      sync.WaitGroup    // goroutines that are dialing or closing
 }
 
-// dialAttempt is one attempt to connect, which every user that needs a connection meanwhile waits for.
+// dialAttempt is a single attempt to connect. All users that need a connection wait for the same attempt.
 type dialAttempt struct {
 	endpoint transport.Endpoint
 	cancel   context.CancelFunc
-	waiting  int
+	waiters  int
 	done     chan struct{}
 
-	// To be read after done is closed.
+	// These fields may be read after done is closed.
 	conn    *transport.Conn
 	err     error
-	refused bool // there is no use in trying again before someone has changed something
+	refused bool // whether retrying is pointless until the configuration changes
 }
 
-// newConnector makes a connector for a cluster that is reached at any of the endpoints, AMQP URIs. It does
-// not connect. One that is private belongs to a single user, a producer or a consumer.
+// newConnector creates a connector for the given AMQP URIs, without connecting. A private connector belongs
+// to a single producer or consumer.
 func newConnector(uris []string, cfg connectionConfig, private bool) (*connector, error) {
 	endpoints, err := transport.ParseEndpoints(uris)
 	if err != nil {
@@ -64,7 +64,7 @@ func newConnector(uris []string, cfg connectionConfig, private bool) (*connector
 	return c, nil
 }
 
-// close closes the connection for good.
+// close closes the connection permanently.
 func (c *connector) close(ctx context.Context) error {
 	c.stop()
 	c.mu.Lock()
@@ -81,8 +81,8 @@ func (c *connector) close(ctx context.Context) error {
 	return err
 }
 
-// connect returns the connection, and makes one if there is none: one attempt, whose failure it returns.
-// refused says that there is no use in more of them.
+// connect returns the current connection. If there is none, it makes a single attempt to connect and
+// returns the result. refused reports that further attempts are pointless.
 func (c *connector) connect(ctx context.Context, state *stateTracker) (
 	conn *transport.Conn, refused bool, err error,
 ) {
@@ -95,31 +95,31 @@ func (c *connector) connect(ctx context.Context, state *stateTracker) (
 		defer c.mu.Unlock()
 		return c.conn, false, nil
 	}
-	c.forgetLocked()
+	c.dropConnLocked()
 	if c.dialing == nil {
 		c.dialLocked()
 	}
-	d := c.dialing
-	d.waiting++
+	attempt := c.dialing
+	attempt.waiters++
 	c.mu.Unlock()
 
-	state.set(Connecting, d.endpoint.String(), nil)
+	state.set(Connecting, attempt.endpoint.String(), nil)
 	select {
-	case <-d.done:
-		if d.err != nil {
-			state.set(Disconnected, d.endpoint.String(), d.err)
+	case <-attempt.done:
+		if attempt.err != nil {
+			state.set(Disconnected, attempt.endpoint.String(), attempt.err)
 		}
-		return d.conn, d.refused, d.err
+		return attempt.conn, attempt.refused, attempt.err
 	case <-ctx.Done():
-		c.abandonDial(d)
+		c.abandonDial(attempt)
 		return nil, false, ctx.Err()
 	}
 }
 
-// forgetLocked drops a connection that is over, or of no use any more. The count of failures starts again
-// only if the connection did what it was for. A connection that opens well, and then fails at the first
-// message, must not be replaced at once over and over.
-func (c *connector) forgetLocked() {
+// dropConnLocked discards the current connection and closes it in the background. The failure count is
+// reset only if the connection was healthy. Otherwise a connection that opens successfully but fails on the
+// first message would be replaced in a tight loop.
+func (c *connector) dropConnLocked() {
 	if c.conn == nil {
 		return
 	}
@@ -131,13 +131,14 @@ func (c *connector) forgetLocked() {
 	c.background.Go(func() { _ = conn.Close(c.ctx) })
 }
 
-// dialLocked starts an attempt on the next endpoint.
+// dialLocked starts an attempt to connect to the next endpoint.
 func (c *connector) dialLocked() {
 	ctx, cancel := context.WithCancel(c.ctx)
-	d := &dialAttempt{endpoint: c.endpoints[c.next], cancel: cancel, done: make(chan struct{})}
+	attempt := &dialAttempt{endpoint: c.endpoints[c.next], cancel: cancel, done: make(chan struct{})}
 	c.next = (c.next + 1) % len(c.endpoints)
-	c.dialing = d
-	delay, timeout := c.delayLocked(), c.scaleTimeout(c.cfg.connectTimeout, c.failures)
+	c.dialing = attempt
+	delay := c.delayLocked()
+	timeout := c.scaleTimeout(c.cfg.connectTimeout, c.failures)
 	hedgeDelay := c.hedgeDelayLocked(timeout)
 	c.background.Go(func() {
 		defer cancel()
@@ -146,40 +147,40 @@ func (c *connector) dialLocked() {
 		var hedged, hedgeWon bool
 		if err == nil {
 			c.mu.Lock()
-			c.lastErr = nil // whoever gives up from here on does not know what is wrong now
+			c.lastErr = nil // the previous error may no longer apply
 			c.mu.Unlock()
-			conn, hedged, hedgeWon, err = c.dial(ctx, d.endpoint, timeout, hedgeDelay)
+			conn, hedged, hedgeWon, err = c.dial(ctx, attempt.endpoint, timeout, hedgeDelay)
 		}
 		c.mu.Lock()
 		c.recordHedgeLocked(hedged, hedgeWon, err)
-		wanted := c.dialing == d
-		if wanted {
-			c.finishLocked(d, conn, err)
-			c.lastErr = d.err
+		stillWanted := c.dialing == attempt
+		if stillWanted {
+			c.finishLocked(attempt, conn, err)
+			c.lastErr = attempt.err
 		}
 		c.mu.Unlock()
-		if !wanted && conn != nil {
+		if !stillWanted && conn != nil {
 			_ = conn.Close(c.ctx)
 		}
-		close(d.done)
+		close(attempt.done)
 	})
 }
 
-// dial makes one attempt.
+// dial makes a single attempt to connect to e.
 func (c *connector) dial(ctx context.Context, e transport.Endpoint, timeout, hedgeDelay time.Duration) (
 	conn *transport.Conn, hedged, hedgeWon bool, err error,
 ) {
-	if c.cfg.credentials != nil { // before the time of the attempt begins
+	if c.cfg.credentials != nil { // this does not count towards the timeout
 		username, password, err := c.credentials(ctx)
 		if err != nil {
-			return nil, false, false, connectError(e, fmt.Errorf("ask for the credentials: %w", err))
+			return nil, false, false, connectError(e, fmt.Errorf("getting the credentials: %w", err))
 		}
 		e = e.WithCredentials(username, password)
 	}
 	conn, hedged, hedgeWon, err = transport.Dial(ctx, e, transport.Config{
 		Name: c.cfg.name, TLS: c.cfg.tls, Heartbeat: c.cfg.heartbeat, Shared: !c.private,
 		Timeout: timeout, HedgeDelay: hedgeDelay,
-		Network: c.cfg.network, Channels: &c.channels, Limiter: c.cfg.dialLimiter,
+		Network: c.cfg.network, Channels: &c.channelLimit, Limiter: c.cfg.dialLimiter,
 	})
 	if err != nil {
 		return nil, hedged, hedgeWon, connectError(e, err)
@@ -187,65 +188,71 @@ func (c *connector) dial(ctx context.Context, e transport.Endpoint, timeout, hed
 	return conn, hedged, hedgeWon, nil
 }
 
-// finishLocked reports the outcome of an attempt to the connection's users.
+// finishLocked records the outcome of an attempt for the users that are waiting for it.
 //
-// It tells them to stop trying if all endpoints, one after the other, have refused the user or the virtual
-// host, and none has ever accepted them. That is a mistake in the configuration. If only some refuse them,
-// these may be nodes with an empty database, and the attempts go on. The same is true once an endpoint has
-// accepted them. Until then, the errors of other attempts tell of the last refusal, which they would hide.
-func (c *connector) finishLocked(d *dialAttempt, conn *transport.Conn, err error) {
+// It marks the attempt as refused if every endpoint in turn has refused the user or the virtual host, and
+// no login has ever succeeded, because that indicates a configuration error. Retries continue if only some
+// endpoints refuse the login, since those may be nodes with an empty database. They also continue if a
+// login has succeeded before. Until the first successful login, other connection errors include the latest
+// refusal, so that they do not hide it.
+func (c *connector) finishLocked(attempt *dialAttempt, conn *transport.Conn, err error) {
 	c.dialing = nil
-	c.failures++ // until the connection proves useful
-	d.conn, d.err = conn, err
+	c.failures++ // reset once the connection has proved healthy
+	attempt.conn = conn
+	attempt.err = err
 	if err == nil {
 		c.conn = conn
-		c.authenticated, c.refusals, c.refusal = true, 0, nil
+		c.authenticated = true
+		c.refusals = 0
+		c.refusalErr = nil
 		c.nodes[conn.Endpoint.String()] = nodeName(conn)
 		return
 	}
 	if !isLoginRefusal(err) {
 		c.refusals = 0
-		d.err = withReason(err, c.refusal)
+		attempt.err = withReason(err, c.refusalErr)
 		return
 	}
-	if !c.authenticated { // later, an endpoint that refuses may be a node that has just lost its data
-		c.refusal = err
+	if !c.authenticated { // a later refusal may come from a node that has just lost its data
+		c.refusalErr = err
 	}
 	c.refusals++
-	d.refused = !c.authenticated && c.refusals >= len(c.endpoints)
+	attempt.refused = !c.authenticated && c.refusals >= len(c.endpoints)
 }
 
-// lastError is why the last attempt to connect failed; nil if it did not.
+// lastError returns the error from the latest attempt to connect, or nil if the attempt did not fail.
 func (c *connector) lastError() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.lastErr
 }
 
-// abandonDial is called by a user that does not wait for an attempt any longer.
-func (c *connector) abandonDial(d *dialAttempt) {
+// abandonDial is called when a user stops waiting for an attempt. It cancels the attempt if no other user
+// is waiting.
+func (c *connector) abandonDial(attempt *dialAttempt) {
 	c.mu.Lock()
-	d.waiting--
-	last := d.waiting == 0 && c.dialing == d
-	if last {
-		c.dialing, c.refusals = nil, 0
+	attempt.waiters--
+	wasLastWaiter := attempt.waiters == 0 && c.dialing == attempt
+	if wasLastWaiter {
+		c.dialing = nil
+		c.refusals = 0
 	}
 	c.mu.Unlock()
-	if last {
-		d.cancel()
-		<-d.done
+	if wasLastWaiter {
+		attempt.cancel()
+		<-attempt.done
 	}
 }
 
-// closeChannel closes a channel, without waiting for the broker any longer than ctx.
+// closeChannel closes a channel. If ctx is already done, it closes the channel in the background.
 func (c *connector) closeChannel(ctx context.Context, ch *transport.Channel) {
 	if ctx.Err() == nil || !c.closeLater(ch) {
 		_ = ch.Close(ctx)
 	}
 }
 
-// closeLater closes a channel without waiting for the broker at all. It does nothing and returns false if the
-// connector is closed.
+// closeLater closes a channel in the background. If the connector is closed, it does nothing and returns
+// false.
 func (c *connector) closeLater(ch *transport.Channel) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -256,7 +263,7 @@ func (c *connector) closeLater(ch *transport.Channel) bool {
 	return true
 }
 
-// disconnect closes the connection of a private connector, which may connect again.
+// disconnect closes the connection of a private connector. The connector can connect again afterwards.
 func (c *connector) disconnect(ctx context.Context) error {
 	c.mu.Lock()
 	conn := c.conn
@@ -271,7 +278,7 @@ func (c *connector) disconnect(ctx context.Context) error {
 	return conn.Close(ctx)
 }
 
-// adopt makes a connection the current one, and closes the one before.
+// adopt makes conn the current connection and closes the previous connection.
 func (c *connector) adopt(conn *transport.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -281,24 +288,27 @@ func (c *connector) adopt(conn *transport.Conn) {
 	c.conn = conn
 }
 
-// scaleTimeout stretches a deadline after failures in a row, so that a slow broker is not given up again and
-// again. The deadline doubles after a round of all endpoints, of three attempts at least. After another round
-// it is five times its value.
+// scaleTimeout increases a timeout after consecutive failures, so that the client does not repeatedly give
+// up on a slow broker. The timeout doubles after one round of failures, and is five times the original
+// value after two rounds. A round is one attempt per endpoint, but at least three attempts.
 func (c *connector) scaleTimeout(timeout time.Duration, failures int) time.Duration {
-	return timeout * [...]time.Duration{1, 2, 5}[min(failures/max(len(c.endpoints), 3), 2)]
+	factors := [...]time.Duration{1, 2, 5}
+	rounds := failures / max(len(c.endpoints), 3)
+	return timeout * factors[min(rounds, len(factors)-1)]
 }
 
-// A login that is refused for long stays refused until somebody changes something, and each attempt costs the
-// broker and the application a login. So the ceiling of the backoff is at least refusedCeiling after so many
-// refusals in a row. With the default backoff they take about a minute. A password that is being changed may
-// be refused for some seconds.
+// A login that has been refused for a long time is unlikely to succeed until the configuration changes, and
+// every attempt creates work for the broker and the application. After maxQuickRefusals consecutive
+// refusals, the backoff ceiling is therefore raised to at least refusedCeiling. With the default backoff,
+// that happens after about a minute, which allows for a password being refused for a few seconds while it
+// is changed.
 const (
 	maxQuickRefusals = 400
 	refusedCeiling   = 5 * time.Second
 )
 
-// delayLocked is the wait before the next attempt: none until every endpoint has been tried since things last
-// went well.
+// delayLocked returns the delay before the next attempt. There is no delay until every endpoint has been
+// tried since the last healthy connection.
 func (c *connector) delayLocked() time.Duration {
 	if c.failures < len(c.endpoints) {
 		return 0
@@ -310,8 +320,9 @@ func (c *connector) delayLocked() time.Duration {
 	return pause.fullJitter(c.failures - len(c.endpoints))
 }
 
-// hedgeDelayLocked is how long an attempt goes on by itself; 0 for always. It doubles each time that a hedge
-// did not help, for then the broker is slow, and more attempts make it slower.
+// hedgeDelayLocked returns how long to wait before starting a second, parallel attempt (a hedge), or 0 to
+// disable hedging. The delay doubles each time a hedge does not help, because the broker is then slow, and
+// extra attempts would make it slower.
 func (c *connector) hedgeDelayLocked(timeout time.Duration) time.Duration {
 	delay := c.cfg.hedgeDelay << min(c.futileHedges, 16)
 	if delay >= timeout {
@@ -329,62 +340,64 @@ func (c *connector) recordHedgeLocked(hedged, hedgeWon bool, err error) {
 	}
 }
 
-// reloginInterval is how long connections are kept after one was left because of its credentials. It bounds
-// what a program costs that gets no better ones.
+// reloginInterval is the minimum time between two reconnects that are caused by expired credentials. It
+// limits the load from an application that keeps returning an expired token.
 const reloginInterval = time.Minute
 
-// credentialsTimeout is how long the application may take to find the credentials. It may ask a vault.
+// credentialsTimeout is the timeout for the application's credentials function, which may need to query a
+// secret store.
 const credentialsTimeout = 10 * time.Second
 
-// credentialsRetry is after how long the application's function is called again although it has not returned.
-// It may wait for a server that is gone.
+// credentialsRetry is how long to wait before calling the credentials function again if the previous call
+// has not returned. That call may be waiting for a server that no longer exists.
 const credentialsRetry = time.Minute
 
-// credentialsCall is what the application's function says when it is asked for the credentials.
+// credentialsCall is a single call to the application's credentials function.
 type credentialsCall struct {
-	asked              time.Time
-	came               chan struct{} // closed when the rest is there
+	startedAt          time.Time
+	done               chan struct{} // closed when the fields below have been set
 	username, password string
 	err                error
 }
 
-// credentials asks the application for the user and the password. The application's function may ignore its
-// context. So there is one call at a time: an attempt that begins meanwhile waits for the same answer.
+// credentials gets the username and password from the application. The application's function may ignore
+// its context, so only one call runs at a time, and later attempts wait for the result of the same call.
 func (c *connector) credentials(ctx context.Context) (username, password string, err error) {
 	c.mu.Lock()
-	a := c.credentialsCall
-	if a == nil || time.Since(a.asked) > credentialsRetry {
-		a = &credentialsCall{asked: time.Now(), came: make(chan struct{})}
-		c.credentialsCall = a
-		go c.ask(a)
+	call := c.credentialsCall
+	if call == nil || time.Since(call.startedAt) > credentialsRetry {
+		call = &credentialsCall{startedAt: time.Now(), done: make(chan struct{})}
+		c.credentialsCall = call
+		go c.fetchCredentials(call)
 	}
 	c.mu.Unlock()
 	ctx, cancel := transport.WithTimeout(ctx, credentialsTimeout)
 	defer cancel()
 	select {
-	case <-a.came:
-		return a.username, a.password, a.err
+	case <-call.done:
+		return call.username, call.password, call.err
 	case <-ctx.Done():
-		return "", "", fmt.Errorf("no answer: %w", context.Cause(ctx))
+		return "", "", fmt.Errorf("the credentials function did not return: %w", context.Cause(ctx))
 	}
 }
 
-// ask calls the application's function.
-func (c *connector) ask(a *credentialsCall) {
+// fetchCredentials calls the application's credentials function and stores the result in call.
+func (c *connector) fetchCredentials(call *credentialsCall) {
 	ctx, cancel := context.WithTimeout(c.ctx, credentialsTimeout)
 	defer cancel()
-	a.username, a.password, a.err = (*c.cfg.credentials)(ctx)
+	call.username, call.password, call.err = (*c.cfg.credentials)(ctx)
 	c.mu.Lock()
-	if c.credentialsCall == a {
+	if c.credentialsCall == call {
 		c.credentialsCall = nil
 	}
 	c.mu.Unlock()
-	close(a.came)
+	close(call.done)
 }
 
-// relogin leaves the connection if the token that it was opened with has expired, and the application may
-// have a newer one. Up to 4.2.5, RabbitMQ keeps such a connection, and refuses what comes over it. relogin
-// reports whether to repeat over another connection what was refused.
+// relogin closes the connection if refusal shows that its OAuth token has expired and the application may
+// be able to supply a new token. RabbitMQ up to 4.2.5 keeps such a connection open but refuses every
+// operation on it. relogin reports whether the caller should retry the refused operation on a new
+// connection.
 func (c *connector) relogin(conn *transport.Conn, refusal error) bool {
 	if c.cfg.credentials == nil || !isTokenExpired(refusal) {
 		return false
@@ -394,12 +407,12 @@ func (c *connector) relogin(conn *transport.Conn, refusal error) bool {
 	switch {
 	case c.ctx.Err() != nil:
 		return false
-	case c.conn != conn: // another user has left it
+	case c.conn != conn: // another user has already replaced the connection
 		return true
 	case !c.lastRelogin.IsZero() && time.Since(c.lastRelogin) < reloginInterval:
 		return false
 	}
 	c.lastRelogin = time.Now()
-	c.forgetLocked()
+	c.dropConnLocked()
 	return true
 }

@@ -26,36 +26,38 @@ func TestEveryEndpointIsTriedBeforeAWait(t *testing.T) {
 	require.LessOrEqual(t, longest, c.cfg.reconnect.ceiling)
 }
 
-// There is no use in trying again when all endpoints refuse the user. One that does may lack its database.
+// The connector gives up only if all endpoints refuse the login. A single endpoint that refuses it may be a
+// node with an empty database.
 func TestAllEndpointsMustRefuse(t *testing.T) {
 	c, err := newConnector([]string{"amqp://a", "amqp://b"}, connectionConfig{}, false)
 	require.NoError(t, err)
-	refuse, fail := ErrAuthentication, errors.New("connection refused")
+	refusedErr := ErrAuthentication
+	networkErr := errors.New("connection refused")
 	finish := func(err error) bool {
 		d := new(dialAttempt)
 		c.finishLocked(d, nil, err)
 		return d.refused
 	}
 	for range 3 {
-		require.False(t, finish(refuse))
-		require.False(t, finish(fail))
+		require.False(t, finish(refusedErr))
+		require.False(t, finish(networkErr))
 	}
-	require.False(t, finish(refuse))
-	require.True(t, finish(refuse))
-	require.True(t, finish(refuse), "it takes no other round")
+	require.False(t, finish(refusedErr))
+	require.True(t, finish(refusedErr))
+	require.True(t, finish(refusedErr), "every further refusal must be reported immediately")
 	c.authenticated = true
-	require.False(t, finish(refuse))
+	require.False(t, finish(refusedErr))
 }
 
-// An endpoint that can't be reached does not hide that another one refuses the user.
+// An unreachable endpoint does not hide the fact that another endpoint refused the login.
 func TestRefusalIsRemembered(t *testing.T) {
 	c, err := newConnector([]string{"amqp://a", "amqp://b"}, connectionConfig{}, false)
 	require.NoError(t, err)
-	lost := errors.New("connection refused")
+	networkErr := errors.New("connection refused")
 	c.finishLocked(new(dialAttempt), nil, ErrAuthentication)
 	d := new(dialAttempt)
-	c.finishLocked(d, nil, lost)
-	require.ErrorIs(t, d.err, lost)
+	c.finishLocked(d, nil, networkErr)
+	require.ErrorIs(t, d.err, networkErr)
 	require.ErrorIs(t, d.err, ErrAuthentication)
 	require.False(t, d.refused)
 }
@@ -63,14 +65,14 @@ func TestRefusalIsRemembered(t *testing.T) {
 func TestStates(t *testing.T) {
 	reported := make(chan StateChange, 10)
 	s := stateTracker{log: slog.New(slog.DiscardHandler), notify: func(c StateChange) { reported <- c }}
-	lost := errors.New("lost")
-	s.set(Disconnected, "e", nil) // where it starts: no change
+	networkErr := errors.New("lost")
+	s.set(Disconnected, "e", nil) // the initial state, so no change is reported
 	s.set(Connecting, "e", nil)
 	s.set(Connected, "e", nil)
 	require.NoError(t, s.lastError())
-	s.set(Disconnected, "e", lost)
+	s.set(Disconnected, "e", networkErr)
 	s.set(Connecting, "e", nil)
-	require.ErrorIs(t, s.lastError(), lost, "still the reason")
+	require.ErrorIs(t, s.lastError(), networkErr, "the error must be kept while reconnecting")
 	s.set(Closed, "", nil)
 	var to []State
 	for from := Disconnected; from != Closed; {

@@ -13,47 +13,50 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// Handler handles one message. When it returns nil the message is acknowledged. When it returns an error, or
-// panics, the message goes back to the queue after a pause, see WithRetryBackoff, and the queue counts the
-// failure. A quorum queue has a delivery limit, 20 by default since RabbitMQ 4.0. A message that exceeds it
-// goes to the queue's dead-letter exchange, or is discarded if there is none. An error that matches
-// ErrDeadLetter has the queue do so at once.
+// Handler processes one message. If it returns nil, the message is acknowledged. If it returns an error or
+// panics, the message is requeued after a delay (see [WithRetryBackoff]), and the queue counts a failed
+// delivery. Quorum queues have a delivery limit, which is 20 by default since RabbitMQ 4.0. A message that
+// exceeds the limit is sent to the queue's dead-letter exchange, or discarded if there is none. Return an
+// error that matches [ErrDeadLetter] to dead-letter the message immediately.
 //
-// A handler must not call runtime.Goexit, as FailNow of package testing does: its message stays
-// unacknowledged, and the consumer has one handler less.
+// A handler must not call runtime.Goexit, for example through testing.T.FailNow. If it does, its message
+// remains unacknowledged and the consumer loses one of its workers.
 //
-// The context is not done when Run's is, so that a handler can finish its work; it ends when the time for
-// that is over. If the connection is lost in the meantime, the acknowledgement is lost with it, and the
-// message will be delivered again: handlers must tolerate that, or let WithDeduplication take care of it.
+// The handler's context is not cancelled together with the context of [Consumer.Run], so that the handler
+// can finish its work. It is cancelled when the shutdown timeout expires.
+//
+// If the connection is lost while a handler is running, the message cannot be acknowledged and will be
+// delivered again. Handlers must tolerate such duplicates, or use [WithDeduplication].
 type Handler func(ctx context.Context, d Delivery) error
 
-// ErrDeadLetter says, when a Handler returns or wraps it, that the message will never succeed. It is
-// dead-lettered, or discarded by a queue that has no dead-letter exchange.
+// ErrDeadLetter can be returned or wrapped by a [Handler] to indicate that the message can never be
+// processed. The message is dead-lettered, or discarded if the queue has no dead-letter exchange.
 var ErrDeadLetter = errors.New("dead-letter the message")
 
-// Consumer consumes a queue. Nothing is acknowledged before its handler has succeeded.
+// Consumer consumes messages from a queue. It never acknowledges a message before its handler has
+// succeeded.
 type Consumer struct {
 	cfg    consumerConfig
 	queue  string
 	handle Handler
 
 	opener   *channelOpener
-	dedup    *dedup // nil for none
+	dedup    *dedup // nil if deduplication is disabled
 	failures *failureCounts
 	offsets  *streamOffsets // nil unless the queue is a stream
 	counters consumerCounters
 	running  atomic.Bool
-	acksLost atomic.Int64 // of messages that were done
+	acksLost atomic.Int64 // handled messages that could not be acknowledged
 
-	probeRefused   atomic.Bool  // by the broker: not this kind of queue
-	passiveRefused atomic.Bool  // by the broker: this user may not declare the queue, even passively
-	stalls         atomic.Int32 // subscriptions in a row to a stream that grew and brought nothing
-	probeTimeouts  atomic.Int32 // probes in a row that were not answered
-	abandoned      bool         // the queue may still carry out the last attempt to subscribe; only Run uses it
+	probeRefused     atomic.Bool  // the queue does not support basic.get
+	passiveRefused   atomic.Bool  // the user may not declare the queue, even passively
+	stalls           atomic.Int32 // consecutive subscriptions to a growing stream without a delivery
+	probeTimeouts    atomic.Int32 // consecutive probes that timed out
+	subscribePending bool         // the queue may still apply the last basic.consume; used only by Run
 }
 
-// NewConsumer makes a consumer of a queue, with a connection of its own to a cluster that is reached at any
-// of the endpoints, as NewProducer does. Its errors are mistakes in its arguments.
+// NewConsumer creates a consumer for the given queue, with a dedicated connection. The endpoints are used
+// as described for [NewProducer]. NewConsumer returns an error only if its arguments are invalid.
 func NewConsumer(endpoints []string, queue string, h Handler, opts ...ConsumerOption) (*Consumer, error) {
 	cfg, err := newConsumerConfig(defaultConnectionConfig("warren-consumer"), opts)
 	if err != nil {
@@ -66,14 +69,14 @@ func NewConsumer(endpoints []string, queue string, h Handler, opts ...ConsumerOp
 	return newConsumer(connector, cfg, queue, h)
 }
 
-// NewConsumer makes a consumer of a queue that consumes over the client's connection, on a channel of its
-// own. Options of the connection are errors, but for WithLogger and WithStateChange.
+// NewConsumer creates a consumer for the given queue that uses its own channel on the client's connection.
+// Passing a connection [Option] other than [WithLogger] or [WithStateChange] is an error.
 func (c *Client) NewConsumer(queue string, h Handler, opts ...ConsumerOption) (*Consumer, error) {
 	cfg, err := newConsumerConfig(c.connector.cfg, opts)
-	if err == nil {
-		err = cfg.sameConnection(c.connector.cfg)
-	}
 	if err != nil {
+		return nil, fmt.Errorf("new consumer: %w", err)
+	}
+	if err := cfg.checkSameConnection(c.connector.cfg); err != nil {
 		return nil, fmt.Errorf("new consumer: %w", err)
 	}
 	return newConsumer(c.connector, cfg, queue, h)
@@ -81,7 +84,7 @@ func (c *Client) NewConsumer(queue string, h Handler, opts ...ConsumerOption) (*
 
 func newConsumer(connector *connector, cfg consumerConfig, queue string, h Handler) (*Consumer, error) {
 	if queue == "" || h == nil {
-		return nil, errors.New("new consumer: a queue and a handler are needed")
+		return nil, errors.New("new consumer: a queue name and a handler are required")
 	}
 	if err := checkShortString("queue", queue); err != nil {
 		return nil, fmt.Errorf("new consumer: %w", err)
@@ -105,60 +108,68 @@ func newConsumer(connector *connector, cfg consumerConfig, queue string, h Handl
 	return c, nil
 }
 
-// Run consumes until ctx is done, through any number of lost connections, and then shuts down: it takes no
-// more messages, lets the handlers finish and acknowledges their messages, gives back those not begun, and
-// closes the connection, or its channel on a shared one. It returns nil when all of that was done. Otherwise
-// it returns an error: some messages that were handled will be delivered again. The error matches
-// context.DeadlineExceeded if handlers did not finish in time.
+// Run consumes messages until ctx is done, reconnecting as often as necessary. It then shuts down
+// gracefully. It stops accepting deliveries, requeues the messages that no handler has started on, waits
+// for the running handlers and acknowledges their messages. Finally it closes the connection, or only its
+// channel if the connection is shared.
 //
-// Run gives up early only where waiting cannot help: with ErrAuthentication or ErrVhost when the endpoints
-// refuse the user from the start, with ErrQueueNotFound and ErrAccessRefused if WithRequiredQueue was given,
-// and with ErrClosed when the Client was closed. It can be called again afterwards, but not twice at once.
+// Run returns nil if the shutdown completed. An error means that some messages that were already handled
+// will be delivered again. The error matches [context.DeadlineExceeded] if the handlers did not finish in
+// time.
+//
+// Run returns before ctx is done only if retrying cannot help:
+//
+//   - with [ErrAuthentication] or [ErrVhost] if no endpoint has ever accepted the login;
+//   - with [ErrQueueNotFound] or [ErrAccessRefused] if [WithRequiredQueue] is set;
+//   - with [ErrClosed] if the [Client] was closed.
+//
+// Run can be called again after it has returned, but it must not be called concurrently.
 func (c *Consumer) Run(ctx context.Context) error {
 	if !c.running.CompareAndSwap(false, true) {
-		return errors.New("run consumer: it is running already")
+		return errors.New("run consumer: the consumer is already running")
 	}
 	defer c.running.Store(false)
 	defer c.opener.state.set(Closed, "", nil)
 
 	pool := startHandlerPool(ctx, c.cfg.concurrency, c.process)
-	var last, served *subscription // served is the last one that has brought something
+	var last *subscription        // the most recent subscription
+	var lastHealthy *subscription // the most recent subscription that was healthy
 	for {
 		var sub *subscription
-		ch, err := c.opener.connect(ctx, func(attempt context.Context, ch *transport.Channel) (err error) {
-			if c.abandoned && c.mayProbe() {
+		ch, err := c.opener.connect(ctx, func(attemptCtx context.Context, ch *transport.Channel) (err error) {
+			if c.subscribePending && c.mayProbe() {
 				sub, err = c.probeAndSubscribe(ctx, ch)
 			} else {
-				sub, err = c.subscribe(attempt, ch)
+				sub, err = c.subscribe(attemptCtx, ch)
 			}
 			return err
 		})
 		if err != nil {
-			return c.endWithout(ctx, err, pool, served)
+			return c.shutDownUnsubscribed(ctx, err, pool, lastHealthy)
 		}
 		if last != nil && last.Conn != ch.Conn {
 			c.counters.reconnects.Add(1)
 		}
 		last = sub
-		sub.run = ctx
+		sub.runCtx = ctx
 		sub.prober.Go(func() { c.probe(ctx, sub, pool) })
 		began := time.Now()
 		c.deliver(ctx, sub, pool)
-		if sub.served.Load() || time.Since(began) > redeliveryDelay {
-			served = sub
+		if sub.healthy.Load() || time.Since(began) > redeliveryDelay {
+			lastHealthy = sub
 		}
 		if ctx.Err() != nil {
-			return c.shutDown(sub, served, pool)
+			return c.shutDown(sub, lastHealthy, pool)
 		}
-		sub.flushRetries() // what waits for its turn cannot be given back any more
+		sub.flushRetries() // pending retries can no longer be requeued on this channel
 		c.opener.connector.closeChannel(ctx, ch)
 		sub.prober.Wait()
 		c.abandonProbe(ctx, sub)
-		c.opener.lost(ch, sub.served.Load(), sub.asking)
+		c.opener.recordLoss(ch, sub.healthy.Load(), sub.probePending)
 	}
 }
 
-// Stats returns the counts so far.
+// Stats returns a snapshot of the consumer's counters.
 func (c *Consumer) Stats() ConsumerStats {
 	n := &c.counters
 	return ConsumerStats{
@@ -173,14 +184,16 @@ func (c *Consumer) Stats() ConsumerStats {
 	}
 }
 
-// redeliveryDelay is how long a subscription lasts until the queue has delivered what was lost before, here
-// or to another consumer.
+// redeliveryDelay is how long a subscription must last before the consumer assumes that the queue has
+// redelivered the messages from earlier subscriptions, either to this consumer or to another.
 const redeliveryDelay = 5 * time.Second
 
-// endWithout ends Run while there is no subscription: because the application wants it, which is no error, or
-// because of err.
-func (c *Consumer) endWithout(ctx context.Context, err error, pool *handlerPool, served *subscription) error {
-	stopErr := c.stop(pool, served)
+// shutDownUnsubscribed finishes Run when there is no active subscription. It reports err unless ctx is
+// done, which means that the application requested the shutdown.
+func (c *Consumer) shutDownUnsubscribed(
+	ctx context.Context, err error, pool *handlerPool, lastHealthy *subscription,
+) error {
+	stopErr := c.stopHandlers(pool, lastHealthy)
 	if ctx.Err() == nil {
 		stopErr = errors.Join(err, stopErr)
 	}
@@ -193,7 +206,7 @@ func (c *Consumer) endWithout(ctx context.Context, err error, pool *handlerPool,
 	return nil
 }
 
-// subscribe starts to consume over a new channel.
+// subscribe starts consuming on a new channel.
 func (c *Consumer) subscribe(ctx context.Context, ch *transport.Channel) (*subscription, error) {
 	tag := c.cfg.tag
 	if tag == "" {
@@ -203,40 +216,43 @@ func (c *Consumer) subscribe(ctx context.Context, ch *transport.Channel) (*subsc
 	if err != nil {
 		return nil, err
 	}
-	var from any
+	var offset any
 	if c.offsets != nil {
-		from = c.offsets.next()
+		offset = c.offsets.next()
 	}
-	arguments, began := c.cfg.table(from), time.Now()
+	arguments := c.cfg.consumeArguments(offset)
+	began := time.Now()
 	deliveries, err := transport.Await(ctx, ch, "consume "+c.queue, func() (<-chan amqp.Delivery, error) {
 		return ch.Consume(c.queue, tag, false, c.cfg.exclusive, false, false, arguments)
 	})
-	c.abandoned = mayBePending(err)
+	c.subscribePending = mayBePending(err)
 	if err != nil {
 		return nil, err
 	}
 	if c.offsets != nil {
-		c.offsets.subscribed(arguments[streamOffsetKey], began)
+		c.offsets.recordStart(arguments[streamOffsetKey], began)
 	}
-	ch.Conn.Touch() // which proves nothing: a connection may end right after every subscription
+	// The connection is not marked as healthy yet, because it could fail right after every subscription.
+	ch.Conn.Touch()
 	sub := &subscription{Channel: ch, tag: tag, deliveries: deliveries}
 	sub.touch()
 	return sub, nil
 }
 
-// newTag makes a tag of the consumer's name, as much of it as fits, and a random id.
+// newTag returns a consumer tag that consists of the connection name, truncated if necessary, and a random
+// ID.
 func (c *Consumer) newTag() string {
 	id := "-" + newUUID()
 	name := c.cfg.name[:min(len(c.cfg.name), maxShortString-len(id))]
 	return strings.ToValidUTF8(name, "") + id
 }
 
-// deliver hands messages to the pool until ctx is done or the subscription is over. What it was about to hand
-// over then is given back.
+// deliver passes deliveries to the handler pool until ctx is done or the subscription ends. A delivery that
+// is still waiting for a handler at that point goes back to the queue.
 func (c *Consumer) deliver(ctx context.Context, sub *subscription, pool *handlerPool) {
-	if sub.first != nil {
-		sub.served.Store(true)
-		if !c.pass(ctx, sub, *sub.first, pool) {
+	if sub.prefetched != nil {
+		sub.healthy.Store(true)
+		if !c.dispatch(ctx, sub, *sub.prefetched, pool) {
 			return
 		}
 	}
@@ -249,40 +265,41 @@ func (c *Consumer) deliver(ctx context.Context, sub *subscription, pool *handler
 		case d, ok := <-sub.deliveries:
 			if !ok {
 				if !sub.IsClosed() {
-					sub.Fail(c.whyCancelled(ctx, sub))
+					sub.Fail(c.cancellationError(ctx, sub))
 				}
 				<-sub.Done()
 				return
 			}
-			sub.served.Store(true)
+			sub.healthy.Store(true)
 			sub.Conn.MarkHealthy()
-			if !c.pass(ctx, sub, d, pool) {
+			if !c.dispatch(ctx, sub, d, pool) {
 				return
 			}
 		}
 	}
 }
 
-// whyCancelled is why the broker has cancelled the consumer: since RabbitMQ 4.3 that is what a quorum queue
-// does when a delivery was not acknowledged in time, and then the queue is still there.
-func (c *Consumer) whyCancelled(ctx context.Context, sub *subscription) error {
+// cancellationError determines why the broker cancelled the consumer. Since RabbitMQ 4.3, a quorum queue
+// cancels a consumer that does not acknowledge a delivery in time. That case is recognized by the queue
+// still existing.
+func (c *Consumer) cancellationError(ctx context.Context, sub *subscription) error {
 	unsettled := sub.unsettled.Load()
 	if unsettled == 0 {
 		return ErrCancelled
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.connectTimeout)
 	defer cancel()
-	if _, err := c.declarePassive(ctx, sub.Channel, "look at"); err != nil {
+	if _, err := c.declarePassive(ctx, sub.Channel, "inspect"); err != nil {
 		return ErrCancelled
 	}
-	return fmt.Errorf("%w: %w while %d deliveries were not acknowledged",
+	return fmt.Errorf("%w: %w with %d unacknowledged deliveries",
 		ErrDeliveryTimeout, ErrCancelled, unsettled)
 }
 
-// pass hands a message to the pool. It returns false if ctx is done or the subscription over before the pool
-// takes it.
-func (c *Consumer) pass(ctx context.Context, sub *subscription, d amqp.Delivery, pool *handlerPool) bool {
-	sub.take()
+// dispatch passes a delivery to the handler pool. It returns false if ctx is done or the subscription ends
+// before a worker is available.
+func (c *Consumer) dispatch(ctx context.Context, sub *subscription, d amqp.Delivery, pool *handlerPool) bool {
+	sub.beginDelivery()
 	if c.offsets != nil {
 		c.offsets.begin(headerInt(d.Headers[streamOffsetKey]))
 	}
@@ -292,34 +309,40 @@ func (c *Consumer) pass(ctx context.Context, sub *subscription, d amqp.Delivery,
 	case <-sub.Done():
 		return false
 	case <-ctx.Done():
-		c.giveBack(sub, d)
+		c.requeueUnhandled(sub, d)
 		return false
 	}
 }
 
-// shutDown ends a subscription in the order that loses nothing: no more deliveries, handlers to their end,
-// the acknowledgements all the way to the broker.
-func (c *Consumer) shutDown(sub, served *subscription, pool *handlerPool) error {
+// shutDown ends a subscription without losing messages. It first stops new deliveries, then waits for the
+// handlers, and finally makes sure that the acknowledgements have reached the broker.
+func (c *Consumer) shutDown(sub, lastHealthy *subscription, pool *handlerPool) error {
 	ctx, cancel := transport.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
-	if sub.Call(ctx, "cancel", func() error { return sub.Cancel(sub.tag, false) }) == nil {
+	cancelErr := sub.Call(ctx, "cancel the consumer", func() error { return sub.Cancel(sub.tag, false) })
+	if cancelErr == nil {
 		for d := range sub.deliveries {
-			sub.take()
-			c.giveBack(sub, d)
+			sub.beginDelivery()
+			c.requeueUnhandled(sub, d)
 		}
 	}
 	sub.prober.Wait()
-	err := c.stop(pool, served)
-	closing, cancelClosing := context.WithTimeout(context.Background(), closeTimeout)
-	defer cancelClosing()
-	_ = sub.Call(closing, "give back", func() error { sub.flushRetries(); return nil }) // a write may be stuck
-	sub.closeProbe(closing)
-	closeErr := sub.Close(closing)
+	err := c.stopHandlers(pool, lastHealthy)
+
+	closeCtx, cancelClose := context.WithTimeout(context.Background(), closeTimeout)
+	defer cancelClose()
+	// Flush through Call, so that a blocked write cannot delay the shutdown.
+	_ = sub.Call(closeCtx, "requeue", func() error {
+		sub.flushRetries()
+		return nil
+	})
+	sub.closeProbe(closeCtx)
+	closeErr := sub.Close(closeCtx)
 	if c.opener.connector.private {
-		closeErr = errors.Join(closeErr, c.opener.connector.disconnect(closing))
+		closeErr = errors.Join(closeErr, c.opener.connector.disconnect(closeCtx))
 	}
 	if closeErr != nil {
-		err = errors.Join(err, fmt.Errorf("the last acknowledgements may be lost: %w", closeErr))
+		err = errors.Join(err, fmt.Errorf("the last acknowledgements may have been lost: %w", closeErr))
 	}
 	if err != nil {
 		return fmt.Errorf("shut down the consumer of %s: %w", c.queue, err)
@@ -327,18 +350,21 @@ func (c *Consumer) shutDown(sub, served *subscription, pool *handlerPool) error 
 	return nil
 }
 
-// stop lets the handlers finish. It is an error if the broker cannot be told that their messages are done, or
-// could not over served, the last subscription that has brought something; nil if none has. What earlier ones
-// lost has been delivered again since.
-func (c *Consumer) stop(pool *handlerPool, served *subscription) error {
-	acksLost := c.acksLost.Load()
-	if served != nil {
-		acksLost -= served.acksLost.Load()
+// stopHandlers waits for the handlers to finish. It returns an error if they time out or their messages
+// cannot be acknowledged. It also returns an error if acknowledgements were lost on lastHealthy, the most
+// recent healthy subscription, which may be nil. Acknowledgements that were lost on earlier subscriptions
+// are ignored, because those messages have since been redelivered.
+func (c *Consumer) stopHandlers(pool *handlerPool, lastHealthy *subscription) error {
+	alreadyRedelivered := c.acksLost.Load()
+	if lastHealthy != nil {
+		alreadyRedelivered -= lastHealthy.acksLost.Load()
 	}
 	err := pool.stop(c.cfg.shutdownTimeout)
-	if acksLost = c.acksLost.Load() - acksLost; acksLost > 0 && c.offsets == nil {
-		err = errors.Join(err, fmt.Errorf("the connection was lost, and the queue may deliver again what was not "+
-			"acknowledged (messages: %d)", acksLost))
+
+	acksLost := c.acksLost.Load() - alreadyRedelivered
+	if acksLost > 0 && c.offsets == nil {
+		err = errors.Join(err, fmt.Errorf("the connection was lost, so the queue may redeliver handled messages "+
+			"(unacknowledged: %d)", acksLost))
 	}
 	return err
 }

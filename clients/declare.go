@@ -12,69 +12,72 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// QueueType is what kind of queue RabbitMQ makes.
+// QueueType is the type of a RabbitMQ queue.
 type QueueType string
 
-// The types of queues. A quorum queue is replicated and survives the loss of a minority of its nodes; a
-// stream is a replicated log; a classic queue is on one node.
+// These are the queue types. A quorum queue is replicated and survives the loss of a minority of its nodes.
+// A stream is a replicated log. A classic queue is stored on a single node.
 const (
 	Quorum  QueueType = "quorum"
 	Classic QueueType = "classic"
 	Stream  QueueType = "stream"
 )
 
-// Queue says what a queue is to be like.
+// Queue describes a queue to declare.
 //
 // Since RabbitMQ 4.0, a quorum queue discards a message that has failed more than 20 times, which takes a
-// minute or two. To keep it, name a dead-letter exchange in Arguments, as the example of Client does, or set
-// "x-delivery-limit" to -1.
+// minute or two. To keep such messages, set a dead-letter exchange in Arguments, as shown in the example
+// for [Client], or set "x-delivery-limit" to -1.
 type Queue struct {
-	// Name must be given: the broker makes up none.
+	// Name is required. Server-named queues are not supported.
 	Name string
-	// Type is by default Quorum.
+	// Type defaults to Quorum.
 	Type QueueType
-	// Exclusive queues are the connection's own and end with it; AutoDelete queues end with their last
-	// consumer; Transient ones with their node. All three need Type: Classic.
+	// An Exclusive queue belongs to one connection and is deleted when that connection closes. An AutoDelete
+	// queue is deleted when its last consumer is cancelled. A Transient queue is deleted when its node stops.
+	// All three require Type to be Classic.
 	Exclusive, AutoDelete, Transient bool
-	// DelayedRetry has a quorum queue keep a message that is given back for a while, since RabbitMQ 4.3.
+	// DelayedRetry makes a quorum queue wait before it redelivers a failed message. It requires RabbitMQ 4.3
+	// or later.
 	DelayedRetry DelayedRetry
-	// Arguments are further arguments of queue.declare, such as "x-max-length". They take precedence over the
-	// other fields.
+	// Arguments contains additional arguments for queue.declare, such as "x-max-length". They take precedence
+	// over the other fields.
 	Arguments map[string]any
 }
 
-// DelayedRetry is how long a quorum queue keeps a message whose handling has failed before it delivers it
-// again: Min times the number of failures, and Max at most. The zero value means not at all.
+// DelayedRetry specifies how long a quorum queue waits before it redelivers a failed message. The delay is
+// Min multiplied by the number of failures, up to Max. The zero value disables the delay.
 type DelayedRetry struct{ Min, Max time.Duration }
 
-// Exchange says what an exchange is to be like.
+// Exchange describes an exchange to declare.
 type Exchange struct {
 	Name string
-	// Type is "direct" by default; "topic", "fanout" and "headers" are others.
+	// Type defaults to "direct". Other types include "topic", "fanout" and "headers".
 	Type string
-	// Transient exchanges do not survive a restart of the cluster, AutoDelete ones end with their last
-	// binding, and Internal ones take messages from other exchanges only.
+	// A Transient exchange does not survive a cluster restart. An AutoDelete exchange is deleted when its last
+	// binding is removed. An Internal exchange accepts messages only from other exchanges.
 	Transient, AutoDelete, Internal bool
-	// Arguments are further arguments of exchange.declare, such as "alternate-exchange".
+	// Arguments contains additional arguments for exchange.declare, such as "alternate-exchange".
 	Arguments map[string]any
 }
 
-// Binding leads messages from an exchange to a queue.
+// Binding routes messages from an exchange to a queue.
 type Binding struct {
 	Exchange, Queue, RoutingKey string
-	// Arguments are those of queue.bind, which a headers exchange matches.
+	// Arguments contains the arguments for queue.bind. A headers exchange matches messages against them.
 	Arguments map[string]any
 }
 
-// QueueInfo is what the broker tells of a queue.
+// QueueInfo is the state of a queue as reported by the broker.
 type QueueInfo struct {
 	Name string
-	// Messages is how many are ready to be delivered, and Consumers how many consumers the queue has.
+	// Messages is the number of messages that are ready for delivery. Consumers is the number of consumers.
 	Messages, Consumers int
 }
 
-// DeclareQueue makes a queue, or makes sure that it exists as described. It returns ErrNotEquivalent if it
-// exists with other properties, and ErrQueueInUse if it is another connection's own.
+// DeclareQueue creates a queue, or checks that an existing queue matches q. It returns [ErrNotEquivalent]
+// if the queue exists with different properties, and [ErrQueueInUse] if the queue is exclusive to another
+// connection.
 func (c *Client) DeclareQueue(ctx context.Context, q Queue) (QueueInfo, error) {
 	kind := q.Type
 	if kind == "" {
@@ -97,8 +100,9 @@ func (c *Client) DeclareQueue(ctx context.Context, q Queue) (QueueInfo, error) {
 	})
 }
 
-// InspectQueue looks at a queue (a passive declaration). It returns ErrQueueNotFound if there is none. What
-// it tells may be out of date on a node that has been cut off.
+// InspectQueue returns the state of a queue, using a passive declaration. It returns [ErrQueueNotFound] if
+// the queue does not exist. The result can be stale if the node is partitioned from the rest of the
+// cluster.
 func (c *Client) InspectQueue(ctx context.Context, name string) (QueueInfo, error) {
 	if _, err := checkDeclaration("queue", name, "", nil); err != nil {
 		return QueueInfo{}, fmt.Errorf("inspect queue: %w", err)
@@ -109,7 +113,7 @@ func (c *Client) InspectQueue(ctx context.Context, name string) (QueueInfo, erro
 	})
 }
 
-// DeleteQueue deletes a queue with all its messages. That it does not exist is no error.
+// DeleteQueue deletes a queue and all its messages. It is not an error if the queue does not exist.
 func (c *Client) DeleteQueue(ctx context.Context, name string) error {
 	if _, err := checkDeclaration("queue", name, "", nil); err != nil {
 		return fmt.Errorf("delete queue: %w", err)
@@ -120,8 +124,8 @@ func (c *Client) DeleteQueue(ctx context.Context, name string) error {
 	})
 }
 
-// DeclareExchange makes an exchange, or makes sure that it exists as described. It returns ErrNotEquivalent
-// if it exists with other properties.
+// DeclareExchange creates an exchange, or checks that an existing exchange matches x. It returns
+// [ErrNotEquivalent] if the exchange exists with different properties.
 func (c *Client) DeclareExchange(ctx context.Context, x Exchange) error {
 	kind := x.Type
 	if kind == "" {
@@ -136,7 +140,8 @@ func (c *Client) DeclareExchange(ctx context.Context, x Exchange) error {
 	})
 }
 
-// InspectExchange returns ErrExchangeNotFound if there is no such exchange (a passive declaration).
+// InspectExchange checks that an exchange exists, using a passive declaration. It returns
+// [ErrExchangeNotFound] if the exchange does not exist.
 func (c *Client) InspectExchange(ctx context.Context, name string) error {
 	if _, err := checkDeclaration("exchange", name, "", nil); err != nil {
 		return fmt.Errorf("inspect exchange: %w", err)
@@ -146,7 +151,7 @@ func (c *Client) InspectExchange(ctx context.Context, name string) error {
 	})
 }
 
-// DeleteExchange deletes an exchange with its bindings. That it does not exist is no error.
+// DeleteExchange deletes an exchange and its bindings. It is not an error if the exchange does not exist.
 func (c *Client) DeleteExchange(ctx context.Context, name string) error {
 	if _, err := checkDeclaration("exchange", name, "", nil); err != nil {
 		return fmt.Errorf("delete exchange: %w", err)
@@ -156,8 +161,8 @@ func (c *Client) DeleteExchange(ctx context.Context, name string) error {
 	})
 }
 
-// Bind makes a binding, or makes sure that it exists. It returns ErrQueueNotFound or ErrExchangeNotFound if
-// one of its ends does not.
+// Bind creates a binding unless it already exists. It returns [ErrQueueNotFound] or [ErrExchangeNotFound]
+// if the queue or the exchange does not exist.
 func (c *Client) Bind(ctx context.Context, b Binding) error {
 	table, err := b.check()
 	if err != nil {
@@ -168,7 +173,7 @@ func (c *Client) Bind(ctx context.Context, b Binding) error {
 	})
 }
 
-// Unbind removes a binding. That it does not exist is no error.
+// Unbind removes a binding. It is not an error if the binding does not exist.
 func (c *Client) Unbind(ctx context.Context, b Binding) error {
 	table, err := b.check()
 	if err != nil {
@@ -179,17 +184,17 @@ func (c *Client) Unbind(ctx context.Context, b Binding) error {
 	})
 }
 
-// checkDeclaration finds what AMQP cannot express of a queue or an exchange, which would cost the connection,
-// and makes the arguments ready to be sent.
-func checkDeclaration(what, name, kind string, arguments map[string]any) (amqp.Table, error) {
+// checkDeclaration checks that the name, type and arguments of a queue or exchange can be encoded in AMQP,
+// because sending invalid values would close the connection. It returns the arguments as an AMQP table.
+func checkDeclaration(resource, name, kind string, arguments map[string]any) (amqp.Table, error) {
 	table, size, err := normalizeTable(arguments)
-	if err == nil && size > maxHeaderFrame/2 { // the other half is for what stands beside them in the frame
-		err = fmt.Errorf("the arguments take %d bytes, at most %d are possible", size, maxHeaderFrame/2)
+	if err == nil && size > maxHeaderFrame/2 { // leave room for the other fields in the frame
+		err = fmt.Errorf("the arguments are %d bytes long, but the maximum is %d", size, maxHeaderFrame/2)
 	}
 	if name == "" {
-		err = errors.Join(fmt.Errorf("the %s needs a name", what), err)
+		err = errors.Join(fmt.Errorf("the %s name is required", resource), err)
 	}
-	err = errors.Join(checkShortString("the name of the "+what, name), checkShortString("the type", kind), err)
+	err = errors.Join(checkShortString("the "+resource+" name", name), checkShortString("the type", kind), err)
 	if err != nil {
 		return nil, fmt.Errorf("%.40q: %w", name, err)
 	}
@@ -197,92 +202,94 @@ func checkDeclaration(what, name, kind string, arguments map[string]any) (amqp.T
 }
 
 func (b Binding) check() (amqp.Table, error) {
-	if err := errors.Join(checkShortString("the name of the exchange", b.Exchange),
+	if err := errors.Join(checkShortString("the exchange name", b.Exchange),
 		checkShortString("the routing key", b.RoutingKey)); err != nil {
 		return nil, fmt.Errorf("%.40q: %w", b.Queue, err)
 	}
 	return checkDeclaration("queue", b.Queue, "", b.Arguments)
 }
 
-func (c *Client) do(ctx context.Context, what string, f func(*amqp.Channel) error) error {
-	_, err := retryCall(ctx, c.connector, what, func(ch *amqp.Channel) (struct{}, error) {
+// do is retryCall for a call that returns only an error.
+func (c *Client) do(ctx context.Context, operation string, f func(*amqp.Channel) error) error {
+	_, err := retryCall(ctx, c.connector, operation, func(ch *amqp.Channel) (struct{}, error) {
 		return struct{}{}, f(ch)
 	})
 	return err
 }
 
-// maxBlamed is how many connections a call may cost.
-const maxBlamed = 2
+// maxConnectionExceptions is the number of connection exceptions after which a call is no longer retried.
+const maxConnectionExceptions = 2
 
-// callTimeout is how long a node may take to answer a call; one that is cut off from the others may never
-// answer. It grows when it is exceeded again and again, for clusters that are slow.
+// callTimeout is the timeout for a single call. A node that is partitioned from its peers may never
+// respond. The timeout increases after repeated timeouts, to allow for slow clusters.
 const callTimeout = 5 * time.Second
 
-// retryCall makes one call over a channel of its own, connecting first if need be. The call must do the same
-// when it is made twice: if it is not answered, or its connection is lost, it is made again, until ctx ends.
+// retryCall runs f on a temporary channel, connecting first if necessary. f must be idempotent, because it
+// is retried after a timeout or a lost connection until ctx is done.
 func retryCall[T any](
-	ctx context.Context, c *connector, what string, f func(*amqp.Channel) (T, error),
+	ctx context.Context, c *connector, operation string, f func(*amqp.Channel) (T, error),
 ) (value T, err error) {
 	state := &stateTracker{log: c.cfg.logger}
-	var lost error // with the last connection, or attempt to make one
-	blamed := 0    // how often the broker has closed a connection over something that was sent
-	overdue := 0   // how often there was no answer in time
+	var lastErr error // the error from the previous attempt
+	exceptions := 0   // connections that the broker closed because of a client error
+	timeouts := 0     // attempts that timed out
 	for {
 		conn, refused, err := c.connect(ctx, state)
 		if err == nil {
-			value, err = callOnce(ctx, c, conn, what, c.scaleTimeout(callTimeout, overdue), f)
+			value, err = callOnce(ctx, c, conn, operation, c.scaleTimeout(callTimeout, timeouts), f)
 			if err == nil {
 				return value, nil
 			}
 			if ctx.Err() == nil && c.relogin(conn, err) {
-				lost = err
+				lastErr = err
 				continue
 			}
-			over := conn.Ended()
-			if blamesClient(conn.Cause()) {
-				blamed++
+			connEnded := conn.Ended()
+			if isCausedByClient(conn.Cause()) {
+				exceptions++
 			}
-			late := errors.As(err, new(transport.Timeout))
-			if late {
-				overdue++
+			timedOut := errors.As(err, new(transport.Timeout))
+			if timedOut {
+				timeouts++
 			}
-			// The first time it may have been what another user of the connection had sent.
-			if ctx.Err() == nil && (late || over && blamed < maxBlamed) {
-				lost = err
+			// The first connection exception may have been caused by another user of the connection.
+			if ctx.Err() == nil && (timedOut || connEnded && exceptions < maxConnectionExceptions) {
+				lastErr = err
 				continue
 			}
 			return value, declareError(err)
 		}
 		switch {
 		case ctx.Err() != nil:
-			if lost == nil {
-				lost = c.lastError()
+			if lastErr == nil {
+				lastErr = c.lastError()
 			}
-			return value, fmt.Errorf("%s: %w", what, withReason(ctx.Err(), lost))
+			return value, fmt.Errorf("%s: %w", operation, withReason(ctx.Err(), lastErr))
 		case refused:
-			return value, fmt.Errorf("%s: %w", what, err)
+			return value, fmt.Errorf("%s: %w", operation, err)
 		}
-		lost = err
+		lastErr = err
 	}
 }
 
+// callOnce opens a channel on conn, runs f with the given timeout, and closes the channel.
 func callOnce[T any](
-	ctx context.Context, c *connector, conn *transport.Conn, what string, timeout time.Duration,
+	ctx context.Context, c *connector, conn *transport.Conn, operation string, timeout time.Duration,
 	f func(*amqp.Channel) (T, error),
 ) (value T, err error) {
 	release, err := conn.AcquireOpenSlot(ctx)
 	if err != nil {
-		return value, fmt.Errorf("%s: %w", what, err)
+		return value, fmt.Errorf("%s: %w", operation, err)
 	}
 	ctx, cancel := transport.WithTimeout(ctx, timeout)
 	defer cancel()
 	ch, err := conn.Open(ctx, timeout)
 	release()
 	if err != nil {
-		return value, fmt.Errorf("%s: %w", what, err)
+		return value, fmt.Errorf("%s: %w", operation, err)
 	}
 	defer func() { c.closeChannel(ctx, ch) }()
-	value, err = transport.Await(ctx, ch, what, func() (T, error) { return f(ch.Channel) })
+	value, err = transport.Await(ctx, ch, operation, func() (T, error) { return f(ch.Channel) })
 	if err == nil {
 		conn.MarkHealthy()
 	}

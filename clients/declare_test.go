@@ -9,29 +9,28 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A node that does not answer a declaration, because it is cut off from the others, is left for the next.
+// If a partitioned node does not respond to a declaration, the client retries on the next node.
 func TestDeclarationWithoutAnAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
-		cutOff := serveFakeBroker(t, network.listen("a:5672"), ackAll)
-		cutOff.onDeclare = func(*fakeChannel) bool { return false }
+		partitioned := serveFakeBroker(t, network.listen("a:5672"), ackAll)
+		partitioned.onDeclare = func(*fakeChannel) bool { return false }
 		serveFakeBroker(t, network.listen("b:5672"), ackAll)
 		c := newTestClient(t, []string{"amqp://user:password@a:5672/", "amqp://user:password@b:5672/"},
 			withNetwork(network))
-		_, err := c.DeclareQueue(within(t, time.Minute), Queue{Name: "q"})
+		_, err := c.DeclareQueue(testContext(t, time.Minute), Queue{Name: "q"})
 		require.NoError(t, err)
-		require.Equal(t, 1, cutOff.connections())
+		require.Equal(t, 1, partitioned.connections())
 	})
 }
 
-// While the broker has blocked the connection a declaration waits, and does not take one channel after the
-// other.
+// While the connection is blocked, a declaration waits instead of opening more and more channels.
 func TestDeclarationOnABlockedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
 		b := serveFakeBroker(t, network.listen("broker:5672"), func(c *fakeChannel, tag uint64, _ published) {
 			c.block()
-			time.Sleep(time.Minute) // nothing is read
+			time.Sleep(time.Minute) // the broker reads nothing during this time
 			c.unblock()
 			c.ack(tag)
 		})
@@ -41,10 +40,10 @@ func TestDeclarationOnABlockedConnection(t *testing.T) {
 			return true
 		}
 		c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
-		_, err := sharedProducer(t, c).PublishAsync(t.Context(), Message{})
+		_, err := newSharedProducer(t, c).PublishAsync(t.Context(), Message{})
 		require.NoError(t, err)
 		synctest.Wait()
-		_, err = c.DeclareQueue(within(t, 5*time.Minute), Queue{Name: "q"})
+		_, err = c.DeclareQueue(testContext(t, 5*time.Minute), Queue{Name: "q"})
 		require.NoError(t, err)
 		require.EqualValues(t, 2, channels.Load())
 		require.Equal(t, 1, b.connections())

@@ -1,84 +1,99 @@
-// Package clients publishes to and consumes from RabbitMQ clusters, and loses nothing.
+// Package clients provides a RabbitMQ producer and consumer that do not lose messages.
 //
-// The promise: what [Producer.Publish] reports as confirmed is in the queue. What was not confirmed is
-// reported as such. Nothing is acknowledged before its [Handler] has succeeded. All of this holds while nodes
-// die, networks split, load balancers restart and brokers run out of memory.
+// The package makes three guarantees:
 //
-// # Where to begin
+//   - If [Producer.Publish] returns nil, the message is in the queue.
+//   - A message that the broker did not confirm is always reported as an error.
+//   - A message is never acknowledged before its [Handler] has succeeded.
 //
-// [NewProducer] and [NewConsumer] make clients with a connection of their own. [NewClient] shares one
-// connection among any number of them; it also declares queues and exchanges, and a [Requester] asks and
-// awaits replies.
+// These guarantees hold through node failures, network partitions, load balancer restarts and memory alarms.
 //
-// # What it does for that
+// # Getting started
 //
-// Every client takes a list of endpoints, a load balancer or the nodes themselves, and holds one connection
-// at a time. When it is lost they try every endpoint once without a wait, and from then on wait with a
-// backoff of full jitter.
+// [NewProducer] and [NewConsumer] create a producer or a consumer with a dedicated connection. [NewClient]
+// creates a connection that any number of producers and consumers can share. A [Client] can also declare
+// queues and exchanges, and create a [Requester] for request/reply messaging.
 //
-// Every wait has a limit. AMQP 0-9-1 sets no deadlines and neither does amqp091-go once a connection is
-// open, so a connection whose packets vanish in a split network would be waited for until the kernel gives up
-// on it, after minutes. Here connecting, subscribing and closing have deadlines, every write to the socket
-// has one, and heartbeats are short. Every call that takes a context returns when that ends. A node that is
-// cut off from its peers answers heartbeats as if nothing were wrong, so a producer also gives up on a
-// connection over which confirms are overdue, unless the broker has blocked it, and a consumer that hears
-// nothing asks the queue for a sign of life; see [WithConfirmTimeout] and [WithProbe].
+// # Connections and timeouts
 //
-// After a reconnect, a producer waits only briefly for the first confirm. A channel that is opened before a
-// queue has elected its new leader never gets one (seen on RabbitMQ 4.3). So the producer opens new channels
-// on the same connection, with growing waits in between, before it tries the next endpoint.
+// Every client accepts a list of endpoints, which can be load balancers or the nodes themselves, and keeps
+// one connection open at a time. When the connection is lost, the client tries every endpoint once without
+// waiting. After that, it retries with exponential backoff and full jitter.
 //
-// A producer publishes persistent messages with publisher confirms and the mandatory flag, many at a time,
-// and publishes again what a lost connection left unconfirmed or what a full queue refused, until the
-// message's deadline. What was refused through an exchange is published again rarely, since other queues may
-// have it. Its memory is bounded by its window, whatever happens. A consumer acknowledges by hand, subscribes
-// again after whatever ended its subscription, gives failed messages back after growing pauses, and survives
-// panics of its handler.
+// Every network operation has a timeout. AMQP 0-9-1 defines no deadlines, and amqp091-go sets none once a
+// connection is open. During a network partition, a client could therefore wait for minutes, until the
+// kernel drops the connection. This package sets deadlines for connecting, subscribing, closing and every
+// write to the socket, and uses a short heartbeat interval. Every method that accepts a context returns when
+// the context is done.
 //
-// If all messages of a producer go to one queue, it can stay connected to the node that leads the queue, also
-// through a load balancer. That saves a hop, which costs throughput (docs/benchmarks.md has the
-// figures). See [WithAffinity].
+// Heartbeats alone are not enough, because a node that is partitioned from its peers still responds to them.
+// A producer therefore also closes a connection whose confirms are overdue, unless the broker has blocked
+// the connection (see [WithConfirmTimeout]). An idle consumer probes its queue to check that the queue is
+// still available (see [WithProbe]).
 //
-// # What it does not
+// # Publishing
 //
-// Delivery is at least once. A message that was stored, but whose confirm was lost, is published again and is
-// then in the queue twice, with one message id. Handlers must tolerate that; [WithDeduplication] recognises
-// duplicates as far as one consumer's memory reaches. Nothing short of storing ids together with the
-// handler's own effects does it for good.
+// A producer publishes persistent messages with publisher confirms and the mandatory flag, and keeps many
+// messages in flight at once. It republishes messages that were unconfirmed when a connection was lost, and
+// messages that a full queue nacked, until their deadline. A nacked message that was published through an
+// exchange is republished less often, because other queues may already have received it. The producer's
+// memory use is always bounded by its window (see [WithWindow]).
+//
+// After a reconnect, a producer waits only briefly for the first confirm, because a channel that is opened
+// before a queue has elected its new leader never receives one (observed on RabbitMQ 4.3). The producer
+// opens new channels on the same connection, with increasing timeouts, before it tries the next endpoint.
+//
+// If a producer publishes to a single queue, it can stay connected to the node that hosts the queue's leader,
+// even through a load balancer. This avoids an extra network hop, which reduces throughput (see
+// docs/benchmarks.md for measurements). See [WithAffinity].
+//
+// # Consuming
+//
+// A consumer uses manual acknowledgements and resubscribes whenever its subscription ends. It requeues failed
+// messages after an increasing delay, and recovers from panics in its handler.
+//
+// # Limitations
+//
+// Delivery is at least once. If a message was stored but its confirm was lost, the producer republishes it,
+// and the queue then contains two copies with the same message ID. Handlers must tolerate duplicates.
+// [WithDeduplication] detects the duplicates of messages that the same consumer has handled recently. The
+// only complete solution is to store message IDs together with the results of the handler.
 //
 // Since RabbitMQ 4.0, a quorum queue without a dead-letter exchange discards a message whose handler has
-// failed more than 20 times; see [Queue].
+// failed more than 20 times. See [Queue].
 //
-// Order is kept while nothing goes wrong. A message that is published again, redelivered or requeued arrives
-// later than some that followed it. Where order matters more than speed, publish one message at a time, and
-// use one consumer with one handler and a prefetch of one.
+// Message order is preserved only while nothing fails. A message that is republished, redelivered or
+// requeued can arrive after messages that were published later. If order matters more than throughput,
+// publish one message at a time, and use a single consumer with one handler and a prefetch of one.
 //
-// A confirm from a quorum queue means that a majority of its members has the message on disk. A confirm of a
-// message that no queue was bound for would mean nothing, which is why messages are mandatory and
-// [ErrUnroutable] exists. What a confirm is worth with other types of queues is up to them.
+// A confirm from a quorum queue means that a majority of its replicas have written the message to disk. Other
+// queue types define their own guarantees. A confirm for a message that was not routed to any queue would be
+// meaningless, so messages are mandatory by default, and unroutable messages fail with [ErrUnroutable].
 //
-// After a network was split, messages that had been sent towards a connection on the other side may stay away
-// for half a minute after it has healed, until the broker notices that nobody is there. They come back marked
-// as redelivered.
+// After a network partition heals, messages that had been sent to a consumer on the other side of the
+// partition can remain unavailable for half a minute, until the broker detects that the connection is dead.
+// They are then delivered again with the redelivered flag.
 //
-// # Why not the library's own recovery
+// # Comparison with the automatic recovery in amqp091-go
 //
-// amqp091-go has a recovery feature since v1.12, marked experimental. This package does not use it, for these
-// reasons (as of v1.16.0):
+// amqp091-go has had an experimental recovery feature since v1.12. This package does not use it, for the
+// following reasons (as of v1.16.0):
 //
-//   - It redials the one URL it was given (Connection.Reconnect), so with a node's URL it waits for that node
-//     to return, while the other nodes serve.
-//   - It waits before the first attempt, 5 s plus up to 0.5 s by default, and gives up for good after 5
-//     attempts. Both are fixed numbers, without backoff. Here losing a leader costs less than a second.
-//   - It does not publish again. When a connection is lost, the confirms that were outstanding are reported
-//     as negative (confirms.reset closes every DeferredConfirmation unacknowledged), which an application
-//     cannot tell from a full queue, although the messages may have been stored.
-//   - It starts when a connection is seen to be closed. Nothing makes it look sooner: confirms have no
-//     deadline.
-//   - A wrong password cannot be told from a node that died during the handshake: both are ErrCredentials.
-//   - Its merit is redeclaring queues, exchanges and bindings. In a cluster of durable, replicated queues
-//     there is nothing to redeclare, and a client that silently recreates what an operator has deleted is no
-//     help.
+//   - It reconnects only to the URL that it was given (Connection.Reconnect). If that is the URL of a node,
+//     it waits for that node to return although the other nodes are available.
+//   - By default, it waits for 5 s plus up to 0.5 s before the first attempt, and gives up permanently after
+//     5 attempts. Both values are fixed, with no backoff. This package recovers from the loss of a leader in
+//     less than a second.
+//   - It does not republish messages. When a connection is lost, outstanding confirms are reported as nacks
+//     (confirms.reset closes every DeferredConfirmation as unacknowledged). An application cannot
+//     distinguish this from a full queue, although the messages may have been stored.
+//   - It starts only when the connection is detected to be closed. Confirms have no deadline that could
+//     reveal the failure sooner.
+//   - It cannot distinguish a wrong password from a node that failed during the handshake. Both are reported
+//     as ErrCredentials.
+//   - Its main benefit is that it redeclares queues, exchanges and bindings. That is unnecessary with
+//     durable, replicated queues, and a client should not silently recreate a queue that an operator has
+//     deleted.
 //
-// A channel is here used until it fails, and then replaced by a new one: there is no state to repair.
+// This package uses a channel until it fails and then opens a new one, so there is no state to repair.
 package clients

@@ -8,80 +8,85 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// What became of a message that was not confirmed. Match with errors.Is; errors.As with *PublishError tells
-// more.
+// These errors describe why a message was not confirmed. Test for them with errors.Is. For more detail, use
+// errors.As with a [*PublishError].
 var (
-	// ErrUnconfirmed: no confirm came in time. The message may be in the queue or not: its outcome is
-	// unknown, unless PublishError.Attempts is 0, which means that it was never sent. An error that also
-	// matches another of these errors tells what happened last, but some earlier attempt remains unknown. So
-	// ask for ErrChannelException first, then for ErrUnconfirmed, and then for the others.
+	// ErrUnconfirmed means that no confirm arrived in time. The message may or may not be in the queue, unless
+	// PublishError.Attempts is 0, in which case it was never sent. If an error also matches another of these
+	// errors, the other error describes the last attempt, and the outcome of an earlier attempt is unknown.
+	// Test for ErrChannelException first, then for ErrUnconfirmed, and then for the others.
 	ErrUnconfirmed = errors.New("not confirmed")
-	// ErrNacked: the broker refused the message every time it was sent, as a full queue with the overflow
-	// behaviour reject-publish does. Other queues of its exchange may have it.
+	// ErrNacked means that the broker nacked every attempt to publish the message, for example because a queue
+	// with the overflow behaviour reject-publish is full. Other queues that are bound to the same exchange may
+	// have received the message.
 	ErrNacked = errors.New("nacked by the broker")
-	// ErrUnroutable: no queue is bound for the message's exchange and routing key; the broker returned it.
-	// RabbitMQ 3.10 also does so while the node of a classic queue without mirrors is down.
+	// ErrUnroutable means that the broker returned the message because no queue is bound to its exchange and
+	// routing key. RabbitMQ 3.10 also returns messages while the node that hosts an unmirrored classic queue
+	// is down.
 	ErrUnroutable = errors.New("unroutable")
-	// ErrChannelException: the broker closed the channel over this very message: its exchange does not exist,
-	// the user may not write to it, or the message is larger than the broker takes. Correct that before you
-	// publish the message again. If the error also matches ErrUnconfirmed, a copy may be in the queue.
+	// ErrChannelException means that this message caused the broker to close the channel. The exchange does
+	// not exist, the user has no write permission for it, or the message exceeds the broker's size limit. Fix
+	// the cause before you publish the message again. If the error also matches ErrUnconfirmed, a copy may be
+	// in the queue.
 	ErrChannelException = errors.New("refused by the broker with a channel exception")
-	// ErrInvalidMessage: the message cannot be expressed in AMQP 0-9-1, and was not sent.
+	// ErrInvalidMessage means that the message cannot be encoded in AMQP 0-9-1 and was not sent.
 	ErrInvalidMessage = errors.New("invalid message")
-	// ErrClosed: the producer, requester or client is closed. If the error also matches ErrUnconfirmed, the
-	// message may be in the queue.
+	// ErrClosed means that the producer, requester or client is closed. If the error also matches
+	// ErrUnconfirmed, the message may be in the queue.
 	ErrClosed = errors.New("closed")
 )
 
-// Why there is no usable connection.
+// These errors describe why a connection or a subscription is not usable.
 var (
-	// ErrAuthentication: the broker does not accept the user or the password.
+	// ErrAuthentication means that the broker rejected the username or password.
 	ErrAuthentication = errors.New("authentication refused")
-	// ErrVhost: the virtual host does not exist, or the user may not use it.
+	// ErrVhost means that the virtual host does not exist, or that the user has no access to it.
 	ErrVhost = errors.New("virtual host refused")
-	// ErrAccessRefused: the user may not consume from the queue, or may not do what a Client was asked to do.
+	// ErrAccessRefused means that the user does not have permission to consume from the queue, or to perform
+	// the requested Client operation.
 	ErrAccessRefused = errors.New("access refused")
-	// ErrConfirmTimeout: confirms were overdue, so the connection was given up.
+	// ErrConfirmTimeout means that the client closed the connection because confirms were overdue.
 	ErrConfirmTimeout = errors.New("confirms are overdue")
-	// ErrBlocked: the broker is short of memory or disk space and takes no messages.
+	// ErrBlocked means that the broker has blocked publishing because it is low on memory or disk space.
 	ErrBlocked = errors.New("connection blocked by the broker")
-	// ErrQueueNotFound: the queue to consume does not exist.
+	// ErrQueueNotFound means that the queue does not exist.
 	ErrQueueNotFound = errors.New("queue not found")
-	// ErrQueueInUse: another consumer has the queue for itself, or another connection has declared it
-	// exclusive.
+	// ErrQueueInUse means that the queue has an exclusive consumer, or that it is exclusive to another
+	// connection.
 	ErrQueueInUse = errors.New("queue in exclusive use")
-	// ErrDeliveryTimeout: a message was not acknowledged in the time that the broker allows
-	// (consumer_timeout, by default 30 minutes). It took the message back, and closed the channel or
-	// cancelled the consumer.
+	// ErrDeliveryTimeout means that a message was not acknowledged within the broker's consumer_timeout, which
+	// is 30 minutes by default. The broker has requeued the message, and closed the channel or cancelled the
+	// consumer.
 	ErrDeliveryTimeout = errors.New("delivery acknowledgement timed out")
-	// ErrCancelled: the broker cancelled the consumer, as it does when the queue is deleted.
+	// ErrCancelled means that the broker cancelled the consumer, for example because the queue was deleted.
 	ErrCancelled = errors.New("consumer cancelled by the broker")
 )
 
-// Why a declaration is refused.
+// These errors describe why a declaration failed.
 var (
-	// ErrNotEquivalent says that what is to be declared exists with other properties.
-	ErrNotEquivalent = errors.New("exists with other properties")
-	// ErrExchangeNotFound says that an exchange does not exist.
+	// ErrNotEquivalent means that the queue or exchange already exists with different properties.
+	ErrNotEquivalent = errors.New("already exists with different properties")
+	// ErrExchangeNotFound means that the exchange does not exist.
 	ErrExchangeNotFound = errors.New("exchange not found")
 )
 
-// errOldCredentials is added to a refusal that newer credentials may put right.
+// errOldCredentials wraps an access error that new credentials may resolve.
 var errOldCredentials = errors.New("the credentials may have expired")
 
-// PublishError says what is known of a message that was not confirmed.
+// PublishError describes a message that was not confirmed.
 type PublishError struct {
-	// MessageID is the message's id, given or generated.
+	// MessageID is the ID of the message, which was either set by the caller or generated.
 	MessageID string
-	// Attempts is how many times the message was written to a connection. 0: certainly not published.
+	// Attempts is the number of times the message was written to a connection. If it is 0, the message was
+	// definitely not published.
 	Attempts int
-	// Err is one of ErrUnconfirmed, ErrNacked, ErrUnroutable, ErrChannelException, or ErrInvalidMessage for
-	// one whose properties are larger than the frames that the broker takes.
+	// Err is ErrUnconfirmed, ErrNacked, ErrUnroutable or ErrChannelException. It is ErrInvalidMessage if the
+	// message's properties exceed the broker's frame size.
 	Err error
-	// Cause is what stood in the way, where known: the context's end, a connection that could not be made, a
-	// blocked connection, the reply text of a returned message.
+	// Cause is the underlying reason, if known. Examples are a context error, a connection error, ErrBlocked,
+	// and the reply text of a returned message.
 	Cause error
-	// Unknown says that some attempt was neither confirmed nor refused, so that the message may be in the
+	// Unknown reports whether any attempt was neither acked nor nacked. If so, the message may be in the
 	// queue.
 	Unknown bool
 }
@@ -102,7 +107,8 @@ func (e *PublishError) Error() string {
 	return b.String()
 }
 
-// Unwrap makes errors.Is match the outcome, the cause, and ErrUnconfirmed whenever the outcome is unknown.
+// Unwrap lets errors.Is match Err and Cause, and also ErrUnconfirmed if the outcome of any attempt is
+// unknown.
 func (e *PublishError) Unwrap() []error {
 	errs := []error{e.Err}
 	if e.Cause != nil {
@@ -114,30 +120,33 @@ func (e *PublishError) Unwrap() []error {
 	return errs
 }
 
-// UnconfirmedError is what Producer.Close returns when messages were still in flight when its context ended.
+// UnconfirmedError is returned by [Producer.Close] if messages are still in flight when its context is
+// done.
 type UnconfirmedError struct {
-	// MessageIDs are the ids of the messages that were not confirmed, in the order they were published.
+	// MessageIDs contains the IDs of the unconfirmed messages, in the order in which they were published.
 	MessageIDs []string
-	// Cause is why Close did not wait any longer.
+	// Cause is the reason why Close stopped waiting.
 	Cause error
 }
 
-// Error implements error. It names the first few messages; MessageIDs has them all.
+// Error implements error. The text includes only the first few message IDs.
 func (e *UnconfirmedError) Error() string {
 	const shown = 5
-	ids, more := e.MessageIDs, ""
+	ids := e.MessageIDs
+	ellipsis := ""
 	if len(ids) > shown {
-		ids, more = ids[:shown], ", ..."
+		ids = ids[:shown]
+		ellipsis = ", ..."
 	}
-	return fmt.Sprintf("closed with %d messages not confirmed (%s%s): %v",
-		len(e.MessageIDs), strings.Join(ids, ", "), more, e.Cause)
+	return fmt.Sprintf("closed with %d unconfirmed messages (%s%s): %v",
+		len(e.MessageIDs), strings.Join(ids, ", "), ellipsis, e.Cause)
 }
 
 // Unwrap makes errors.Is match ErrUnconfirmed and the cause.
 func (e *UnconfirmedError) Unwrap() []error { return []error{ErrUnconfirmed, e.Cause} }
 
-// brokerReply returns the exception with which the broker has closed a channel or a connection; nil if err is
-// none. The client library reports its own failures with the same type.
+// brokerReply returns the exception with which the broker closed a channel or a connection, or nil if err
+// is not such an exception. amqp091-go uses the same type for its own errors, and those are ignored.
 func brokerReply(err error) *amqp.Error {
 	if reply, ok := errors.AsType[*amqp.Error](err); ok && reply.Server {
 		return reply
@@ -145,30 +154,31 @@ func brokerReply(err error) *amqp.Error {
 	return nil
 }
 
-// connectError names the operation and the endpoint of a failed attempt to connect, and gives the refusals
-// that an application may want to match a name.
+// connectError adds the endpoint to the error from a failed attempt to connect. It wraps refused logins in
+// ErrAuthentication or ErrVhost.
 func connectError(endpoint fmt.Stringer, err error) error {
 	if reply := brokerReply(err); reply != nil {
 		switch reply.Code {
 		case amqp.AccessRefused:
 			return fmt.Errorf("connect to %s: %w: %w", endpoint, ErrAuthentication, err)
 		case amqp.NotAllowed:
-			// RabbitMQ answers so to a connection.open it will not grant, but also when a limit on
-			// connections is reached, which passes.
+			// RabbitMQ uses this code when it denies access to the virtual host, but also when a connection limit is
+			// reached, which is a temporary condition.
 			if !strings.Contains(reply.Reason, "limit") {
 				return fmt.Errorf("connect to %s: %w: %w", endpoint, ErrVhost, err)
 			}
 		}
 	}
 	if errors.Is(err, amqp.ErrCredentials) || errors.Is(err, amqp.ErrVhost) {
-		// The library guesses so when the socket is closed in the middle of the handshake. Since we are told
-		// when we are refused, a silent end is the end of the node or of the path to it.
+		// amqp091-go returns these errors when the socket is closed during the handshake. The broker reports a
+		// refused login explicitly (see withFailureClose), so a silent close means that the node or the network
+		// has failed.
 		return fmt.Errorf("connect to %s: connection lost during the handshake", endpoint)
 	}
 	return fmt.Errorf("connect to %s: %w", endpoint, err)
 }
 
-// channelError gives the reasons for which the broker closes a consumer's channel a name.
+// channelError wraps the exception that closed a consumer's channel in the matching error of this package.
 func channelError(err error) error {
 	reply := brokerReply(err)
 	if reply == nil {
@@ -181,7 +191,8 @@ func channelError(err error) error {
 	case reply.Code == amqp.AccessRefused:
 		return fmt.Errorf("%w: %w", ErrAccessRefused, err)
 	case reply.Code == amqp.NotFound && strings.Contains(reply.Reason, "no queue"):
-		// The code alone may also mean that the queue's node is down, or that it has no leader just now.
+		// The reply code alone could also mean that the queue's node is down, or that the queue currently has no
+		// leader.
 		return fmt.Errorf("%w: %w", ErrQueueNotFound, err)
 	case reply.Code == amqp.PreconditionFailed && strings.Contains(reply.Reason, "timed out"):
 		return fmt.Errorf("%w: %w", ErrDeliveryTimeout, err)
@@ -190,7 +201,7 @@ func channelError(err error) error {
 	}
 }
 
-// declareError gives the reasons for which the broker refuses a declaration a name.
+// declareError wraps the exception from a failed declaration in the matching error of this package.
 func declareError(err error) error {
 	if reply := brokerReply(err); reply != nil {
 		switch {
@@ -203,15 +214,16 @@ func declareError(err error) error {
 	return channelError(err)
 }
 
-// isLoginRefusal reports whether connecting again will help only after someone has changed something.
+// isLoginRefusal reports whether the broker refused the credentials or the virtual host. Reconnecting does
+// not help until the configuration changes.
 func isLoginRefusal(err error) bool {
 	return errors.Is(err, ErrAuthentication) || errors.Is(err, ErrVhost)
 }
 
-// blamesMessage reports whether the broker closed a channel or a connection over a single message, which
-// would happen again whenever that message is published again. Being told to go away (320) and internal
-// errors (541) are not the message's fault.
-func blamesMessage(err error) bool {
+// isCausedByMessage reports whether the broker closed a channel or a connection because of a specific
+// message, in which case republishing that message would have the same effect. A forced close (320) and an
+// internal error (541) are not caused by a message.
+func isCausedByMessage(err error) bool {
 	reply := brokerReply(err)
 	if reply == nil {
 		return false
@@ -225,29 +237,28 @@ func blamesMessage(err error) bool {
 	}
 }
 
-// isTokenExpired reports whether the broker refused access because an OAuth token has expired. It then names
-// the backend that has failed, which it does not if the user lacks a permission. Why the backend failed comes
-// last, and may be cut off.
+// isTokenExpired reports whether the broker refused access because an OAuth token has expired. In that case
+// the reply text names the authorization backend, which it does not for a missing permission. The backend's
+// own error cannot be used, because it comes last and may be truncated.
 func isTokenExpired(err error) bool {
 	reply := brokerReply(err)
 	return reply != nil && reply.Code == amqp.AccessRefused && strings.Contains(reply.Reason, "', backend ")
 }
 
-// isChannelException reports whether the broker has closed one channel, and not the connection with all of
-// them.
+// isChannelException reports whether the broker closed a single channel rather than the whole connection.
 func isChannelException(err error) bool {
 	reply := brokerReply(err)
 	return reply != nil && reply.Recover
 }
 
-// blamesClient reports whether the broker closed a connection over something that came over it. Being told to
-// go away (320) and internal errors (541) are nobody's fault.
-func blamesClient(err error) bool {
+// isCausedByClient reports whether the broker closed a connection because of something that the client
+// sent. A forced close (320) and an internal error (541) are not caused by the client.
+func isCausedByClient(err error) bool {
 	reply := brokerReply(err)
 	return reply != nil && reply.Code != amqp.ConnectionForced && reply.Code != amqp.InternalError
 }
 
-// withReason adds why messages do not flow to a cause, if it is known and new.
+// withReason appends reason to cause, unless reason is nil or cause already contains it.
 func withReason(cause, reason error) error {
 	if reason == nil || errors.Is(cause, reason) {
 		return cause

@@ -13,7 +13,7 @@ import (
 	"warren/clients"
 )
 
-// Publish a message and know what became of it.
+// Publish a message and check its outcome.
 func ExampleProducer_Publish() {
 	producer, err := clients.NewProducer(
 		[]string{"amqp://app:secret@rabbit1:5672/", "amqp://app:secret@rabbit2:5672/",
@@ -33,19 +33,19 @@ func ExampleProducer_Publish() {
 	})
 	switch {
 	case err == nil:
-		fmt.Println("in the queue")
-	case errors.Is(err, clients.ErrChannelException): // first, because it may match ErrUnconfirmed, too
-		fmt.Println("refused: correct the exchange or the user's permissions")
+		fmt.Println("the message is in the queue")
+	case errors.Is(err, clients.ErrChannelException): // test this first; it can also match ErrUnconfirmed
+		fmt.Println("the broker refused the message: check the exchange and the user's permissions")
 	case errors.Is(err, clients.ErrUnconfirmed):
-		fmt.Println("in the queue, or not: publish it again, with the same id")
+		fmt.Println("the outcome is unknown: publish the message again with the same ID")
 	case errors.Is(err, clients.ErrNacked):
-		fmt.Println("not in the queue, which is full")
+		fmt.Println("the message was nacked: the queue is probably full")
 	case errors.Is(err, clients.ErrUnroutable):
-		fmt.Println("not in a queue: none is bound")
+		fmt.Println("the message is unroutable: no queue is bound")
 	}
 }
 
-// Publish many messages at once, and look at the outcomes in another goroutine.
+// Publish many messages without waiting, and check their outcomes in another goroutine.
 func ExampleProducer_PublishAsync() {
 	const window = 1000
 	producer, err := clients.NewProducer([]string{"amqp://app:secret@haproxy:5672/"},
@@ -81,7 +81,7 @@ func ExampleProducer_PublishAsync() {
 	}
 }
 
-// Share one connection, and declare what is needed.
+// Declare queues and publish on a shared connection.
 func ExampleClient() {
 	client, err := clients.NewClient([]string{"amqp://app:secret@rabbit1:5672/",
 		"amqp://app:secret@rabbit2:5672/"}, clients.WithLogger(slog.Default()))
@@ -92,8 +92,8 @@ func ExampleClient() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	defer client.Close(ctx)
-	// Orders that fail too often go to a queue of their own, which needs RabbitMQ 4.0 or later. Until it has
-	// confirmed them, they stay where they are.
+	// Orders that fail too often are dead-lettered to a separate queue, whose arguments require RabbitMQ 4.0
+	// or later. They stay in the original queue until the dead-letter queue has confirmed them.
 	dead := clients.Queue{Name: "orders-dead", Arguments: map[string]any{"x-delivery-limit": -1}}
 	orders := clients.Queue{Name: "orders", Arguments: map[string]any{
 		"x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead.Name,
@@ -116,7 +116,7 @@ func ExampleClient() {
 	}
 }
 
-// Ask, and wait for the reply.
+// Send a request and wait for the reply.
 func ExampleRequester_Request() {
 	client, err := clients.NewClient([]string{"amqp://app:secret@haproxy:5672/"})
 	if err != nil {
@@ -136,7 +136,7 @@ func ExampleRequester_Request() {
 	fmt.Println(string(reply.Body))
 }
 
-// Answer requests.
+// Reply to requests.
 func ExampleRespond() {
 	client, err := clients.NewClient([]string{"amqp://app:secret@haproxy:5672/"})
 	if err != nil {
@@ -164,7 +164,7 @@ func ExampleRespond() {
 	}
 }
 
-// Count outcomes and pass a trace context on, without a dependency of this package on what does it.
+// Count outcomes and propagate a trace context, using any metrics or tracing library.
 func ExampleWithPublishHook() {
 	outcomes := map[bool]int{}
 	hook := func(ctx context.Context, m *clients.Message) func(error) {
@@ -185,12 +185,13 @@ func ExampleWithPublishHook() {
 	defer producer.Close(context.Background())
 }
 
-// traceparent stands for what OpenTelemetry has of a context.
+// traceparent is a placeholder for extracting the trace context with OpenTelemetry.
 func traceparent(context.Context) string {
 	return "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 }
 
-// Stay on the node that leads a queue, which any management API client can tell.
+// Stay connected to the node that hosts the queue's leader. Any management API client can look up the
+// leader.
 func ExampleWithAffinity() {
 	api, err := rabbithole.NewClient("http://rabbit1:15672", "app", "secret")
 	if err != nil {
@@ -214,14 +215,14 @@ func ExampleWithAffinity() {
 	defer producer.Close(context.Background())
 }
 
-// Consume a queue until the context ends.
+// Consume a queue until the context is done.
 func ExampleConsumer_Run() {
 	handle := func(ctx context.Context, d clients.Delivery) error {
 		if len(d.Body) == 0 {
-			return fmt.Errorf("empty order: %w", clients.ErrDeadLetter) // to the dead-letter exchange
+			return fmt.Errorf("empty order: %w", clients.ErrDeadLetter) // dead-letters the message
 		}
 		fmt.Println(d.ID, string(d.Body))
-		return nil // acknowledged
+		return nil // acknowledges the message
 	}
 	consumer, err := clients.NewConsumer([]string{"amqp://app:secret@haproxy:5672/"}, "orders", handle,
 		clients.WithConcurrency(4), clients.WithDeduplication(10_000))

@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// The methods of AMQP 0-9-1 that the fake broker understands and sends, as class<<16 | method.
+// These are the AMQP 0-9-1 methods that the fake broker supports, encoded as class<<16 | method.
 const (
 	connectionStart     = 10<<16 | 10
 	connectionStartOk   = 10<<16 | 11
@@ -52,39 +52,40 @@ const (
 	confirmSelectOk     = 85<<16 | 11
 )
 
-// fakeBroker speaks just enough AMQP to receive confirmed messages and to deliver some, and does so as the
-// test wants: what a real broker cannot be made to do at will.
+// fakeBroker implements just enough AMQP to confirm and deliver messages. Tests control its behaviour
+// through callbacks, so that it can fail in ways that are hard to provoke in a real broker.
 type fakeBroker struct {
 	listener  net.Listener
 	onOpen    func(c *fakeConn) error
 	onConsume func(c *fakeChannel)
-	onGet     func(c *fakeChannel) (empty bool) // nil: the queue is always empty
-	answer    func(c *fakeChannel, tag uint64, m published)
-	// They say whether to go on with a basic.consume, a channel.open or a queue.declare; nil: always.
+	onGet     func(c *fakeChannel) (empty bool) // if nil, the queue is always empty
+	onPublish func(c *fakeChannel, tag uint64, m published)
+	// These callbacks report whether to respond to basic.consume, channel.open and queue.declare. If a
+	// callback is nil, the broker always responds.
 	onSubscribe, onChannel, onDeclare func(c *fakeChannel) bool
 
-	onChannelClose func(c *fakeChannel) // nil: nothing more than answering
-	messages       func() uint32        // that the queue has; nil: none
-	consumers      func() uint32        // that the queue has; nil: one
+	onChannelClose func(c *fakeChannel) // optional
+	messages       func() uint32        // the queue's message count; 0 if nil
+	consumers      func() uint32        // the queue's consumer count; 1 if nil
 
-	onSettle func(c *fakeChannel, what string, tag uint64) // nil: nothing more than taking note
-	mute     atomic.Bool                                   // no heartbeats
-	node     func(connection int) string                   // its name; nil: none
-	version  string                                        // of RabbitMQ; empty: it does not tell
-	password string                                        // that it accepts; empty: any
+	onSettle func(c *fakeChannel, action string, tag uint64) // optional
+	mute     atomic.Bool                                     // disables heartbeats
+	node     func(connection int) string                     // the node name to report; optional
+	version  string                                          // the RabbitMQ version to report; optional
+	password string                                          // if empty, any password is accepted
 	serving  sync.WaitGroup
 	closed   atomic.Int32
 
-	mu    sync.Mutex
-	conns []*fakeConn
-	got   []published
-	told  []string
+	mu               sync.Mutex
+	conns            []*fakeConn
+	receivedMessages []published
+	settlementLog    []string
 }
 
 // published is a message that the fake broker received.
 type published struct {
 	exchange, routingKey, id, body string
-	conn                           int // counted from 1
+	conn                           int // the number of the connection, starting at 1
 }
 
 // fakeConn is one connection to a fake broker.
@@ -95,33 +96,34 @@ type fakeConn struct {
 	mu sync.Mutex
 }
 
-// fakeChannel is a channel on it.
+// fakeChannel is a channel on a fakeConn.
 type fakeChannel struct {
 	*fakeConn
 	id       uint16
-	consumer string // its tag
+	consumer string // the consumer tag
 	table    string // the arguments of basic.consume
 	closed   atomic.Bool
 
-	// Of the message that is being received.
+	// These fields describe the message that is currently being received.
 	tag     uint64
 	message published
-	flags   byte   // of basic.publish: 1 is mandatory
-	header  []byte // its properties, as they came
+	flags   byte   // the flags of basic.publish; bit 0 is mandatory
+	header  []byte // the encoded properties
 	size    int
 }
 
-// startFakeBroker answers every message with answer until the test ends.
-func startFakeBroker(t testing.TB, answer func(c *fakeChannel, tag uint64, m published)) *fakeBroker {
+// startFakeBroker starts a broker on a free TCP port. The broker calls onPublish for every message, and
+// stops when the test ends.
+func startFakeBroker(t testing.TB, onPublish func(c *fakeChannel, tag uint64, m published)) *fakeBroker {
 	t.Helper()
-	return serveFakeBroker(t, listen(t), answer)
+	return serveFakeBroker(t, listen(t), onPublish)
 }
 
-// serveFakeBroker does so on a listener.
-func serveFakeBroker(t testing.TB, l net.Listener, answer func(c *fakeChannel, tag uint64,
+// serveFakeBroker is like startFakeBroker, but uses the given listener.
+func serveFakeBroker(t testing.TB, l net.Listener, onPublish func(c *fakeChannel, tag uint64,
 	m published)) *fakeBroker {
 	t.Helper()
-	b := &fakeBroker{listener: l, answer: answer}
+	b := &fakeBroker{listener: l, onPublish: onPublish}
 	b.serving.Go(b.accept)
 	t.Cleanup(func() {
 		_ = b.listener.Close()
@@ -137,40 +139,42 @@ func serveFakeBroker(t testing.TB, l net.Listener, answer func(c *fakeChannel, t
 
 func (b *fakeBroker) uri() string { return "amqp://user:password@" + b.listener.Addr().String() + "/" }
 
-// received is what was published so far, repetitions included.
+// received returns the messages that have been published so far, including duplicates.
 func (b *fakeBroker) received() []published {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return append([]published(nil), b.got...)
+	return append([]published(nil), b.receivedMessages...)
 }
 
-// settlements is what consumers said of deliveries, such as "1: ack 3" for delivery 3 on connection 1.
+// settlements returns the acks, nacks and rejects that consumers have sent. For example, "1: ack 3" means
+// that delivery 3 was acknowledged on connection 1.
 func (b *fakeBroker) settlements() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return append([]string(nil), b.told...)
+	return append([]string(nil), b.settlementLog...)
 }
 
-func (b *fakeBroker) tell(c *fakeChannel, what string, args []byte) {
+func (b *fakeBroker) recordSettlement(c *fakeChannel, action string, args []byte) {
 	tag := binary.BigEndian.Uint64(args)
 	b.mu.Lock()
-	b.told = append(b.told, fmt.Sprintf("%d: %s %d", c.number, what, tag))
+	b.settlementLog = append(b.settlementLog, fmt.Sprintf("%d: %s %d", c.number, action, tag))
 	b.mu.Unlock()
 	if b.onSettle != nil {
-		b.onSettle(c, what, tag)
+		b.onSettle(c, action, tag)
 	}
 }
 
-// allowChannels has the broker close each connection with more channels than that.
-func (b *fakeBroker) allowChannels(most int) {
+// limitChannels makes the broker close any connection that opens more than limit channels.
+func (b *fakeBroker) limitChannels(limit int) {
 	var mu sync.Mutex
 	open := map[int]int{}
 	b.onChannel = func(c *fakeChannel) bool {
 		mu.Lock()
 		defer mu.Unlock()
-		if open[c.number]++; open[c.number] > most {
+		open[c.number]++
+		if open[c.number] > limit {
 			c.closeConnection(530, "NOT_ALLOWED - number of channels opened for user 'u' has reached the maximum "+
-				"allowed user limit of "+strconv.Itoa(most))
+				"allowed user limit of "+strconv.Itoa(limit))
 			return false
 		}
 		return true
@@ -182,7 +186,7 @@ func (b *fakeBroker) allowChannels(most int) {
 	}
 }
 
-// connections is how many were accepted.
+// connections returns the number of connections that the broker has accepted.
 func (b *fakeBroker) connections() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -199,19 +203,19 @@ func (b *fakeBroker) accept() {
 		c := &fakeConn{Conn: conn, number: len(b.conns) + 1}
 		b.conns = append(b.conns, c)
 		b.mu.Unlock()
-		gone := make(chan struct{})
+		closed := make(chan struct{})
 		b.serving.Go(func() {
 			defer b.closed.Add(1)
-			defer close(gone)
+			defer close(closed)
 			defer c.Close()
-			_ = b.serve(c) // ends with the connection
+			_ = b.serve(c) // returns an error when the connection closes
 		})
-		b.serving.Go(func() { c.beat(gone, &b.mute) })
+		b.serving.Go(func() { c.sendHeartbeats(closed, &b.mute) })
 	}
 }
 
-// beat sends heartbeats.
-func (c *fakeConn) beat(gone <-chan struct{}, mute *atomic.Bool) {
+// sendHeartbeats sends a heartbeat every two seconds until closed is closed.
+func (c *fakeConn) sendHeartbeats(closed <-chan struct{}, mute *atomic.Bool) {
 	ticker := time.NewTicker(2 * time.Second)
 	defer ticker.Stop()
 	for {
@@ -221,15 +225,15 @@ func (c *fakeConn) beat(gone <-chan struct{}, mute *atomic.Bool) {
 				continue
 			}
 			c.mu.Lock()
-			c.frame(8, 0, nil)
+			c.writeFrame(8, 0, nil)
 			c.mu.Unlock()
-		case <-gone:
+		case <-closed:
 			return
 		}
 	}
 }
 
-// serve speaks with one client until it goes away.
+// serve handles one connection until it is closed.
 func (b *fakeBroker) serve(c *fakeConn) error {
 	r := bufio.NewReader(c)
 	if _, err := io.ReadFull(r, make([]byte, len("AMQP\x00\x00\x09\x01"))); err != nil {
@@ -254,9 +258,9 @@ func (b *fakeBroker) serve(c *fakeConn) error {
 		ch.tag++
 		ch.message.conn = c.number
 		b.mu.Lock()
-		b.got = append(b.got, ch.message)
+		b.receivedMessages = append(b.receivedMessages, ch.message)
 		b.mu.Unlock()
-		b.answer(ch, ch.tag, ch.message)
+		b.onPublish(ch, ch.tag, ch.message)
 	}
 	for {
 		kind, id, payload, err := readFrame(r)
@@ -270,11 +274,11 @@ func (b *fakeBroker) serve(c *fakeConn) error {
 		}
 		switch kind {
 		case 1: // method
-			if err := b.method(ch, binary.BigEndian.Uint32(payload), payload[4:]); err != nil {
+			if err := b.handleMethod(ch, binary.BigEndian.Uint32(payload), payload[4:]); err != nil {
 				return err
 			}
 			if m := binary.BigEndian.Uint32(payload); m == channelClose || m == channelCloseOk {
-				ch.closed.Store(true) // nothing more comes over it, as from a real broker
+				ch.closed.Store(true) // like a real broker, send nothing more on this channel
 				delete(channels, id)
 			}
 		case 2: // content header
@@ -293,8 +297,8 @@ func (b *fakeBroker) serve(c *fakeConn) error {
 	}
 }
 
-// method answers one method.
-func (b *fakeBroker) method(ch *fakeChannel, method uint32, args []byte) error {
+// handleMethod responds to one method frame.
+func (b *fakeBroker) handleMethod(ch *fakeChannel, method uint32, args []byte) error {
 	switch method {
 	case connectionStartOk:
 		if b.password != "" && !bytes.Contains(args, []byte("\x00"+b.password)) {
@@ -303,33 +307,33 @@ func (b *fakeBroker) method(ch *fakeChannel, method uint32, args []byte) error {
 		}
 		tune := binary.BigEndian.AppendUint16(nil, 2047)
 		tune = binary.BigEndian.AppendUint32(tune, 131072)
-		ch.method(connectionTune, binary.BigEndian.AppendUint16(tune, 60))
+		ch.sendMethod(connectionTune, binary.BigEndian.AppendUint16(tune, 60))
 	case connectionTuneOk, connectionCloseOk:
 	case connectionOpen:
-		ch.method(connectionOpenOk, []byte{0})
+		ch.sendMethod(connectionOpenOk, []byte{0})
 	case connectionClose:
-		ch.method(connectionCloseOk, nil)
+		ch.sendMethod(connectionCloseOk, nil)
 	case channelOpen:
 		if b.onChannel != nil && !b.onChannel(ch) {
 			return nil
 		}
-		ch.method(channelOpenOk, []byte{0, 0, 0, 0})
+		ch.sendMethod(channelOpenOk, []byte{0, 0, 0, 0})
 	case channelClose:
 		if b.onChannelClose != nil {
 			b.onChannelClose(ch)
 		}
-		ch.method(channelCloseOk, nil)
+		ch.sendMethod(channelCloseOk, nil)
 	case channelCloseOk:
 	case confirmSelect:
 		ch.tag = 0
-		ch.method(confirmSelectOk, nil)
+		ch.sendMethod(confirmSelectOk, nil)
 	case basicPublish:
 		ch.message = published{}
 		ch.message.exchange, args = takeShort(args[2:])
 		ch.message.routingKey, args = takeShort(args)
 		ch.flags = args[0]
 	case basicQos:
-		ch.method(basicQosOk, nil)
+		ch.sendMethod(basicQosOk, nil)
 	case basicConsume:
 		_, args = takeShort(args[2:]) // the queue
 		ch.consumer, args = takeShort(args)
@@ -337,10 +341,10 @@ func (b *fakeBroker) method(ch *fakeChannel, method uint32, args []byte) error {
 		if b.onSubscribe != nil && !b.onSubscribe(ch) {
 			return nil
 		}
-		ch.method(basicConsumeOk, appendShort(nil, ch.consumer))
+		ch.sendMethod(basicConsumeOk, appendShort(nil, ch.consumer))
 		b.onConsume(ch)
 	case basicCancel:
-		ch.method(basicCancelOk, appendShort(nil, ch.consumer))
+		ch.sendMethod(basicCancelOk, appendShort(nil, ch.consumer))
 	case queueDeclare:
 		if b.onDeclare != nil && !b.onDeclare(ch) {
 			return nil
@@ -354,24 +358,24 @@ func (b *fakeBroker) method(ch *fakeChannel, method uint32, args []byte) error {
 		if b.consumers != nil {
 			consumers = b.consumers()
 		}
-		ch.method(queueDeclareOk, binary.BigEndian.AppendUint32(declared, consumers))
+		ch.sendMethod(queueDeclareOk, binary.BigEndian.AppendUint32(declared, consumers))
 	case basicGet:
 		if b.onGet == nil || b.onGet(ch) {
-			ch.method(basicGetEmpty, []byte{0})
+			ch.sendMethod(basicGetEmpty, []byte{0})
 		}
 	case basicAck:
-		b.tell(ch, "ack", args)
+		b.recordSettlement(ch, "ack", args)
 	case basicReject:
-		b.tell(ch, map[byte]string{0: "reject", 1: "requeue"}[args[8]], args)
+		b.recordSettlement(ch, map[byte]string{0: "reject", 1: "requeue"}[args[8]], args)
 	case basicNack:
-		b.tell(ch, "give back", args)
+		b.recordSettlement(ch, "nack", args)
 	default:
 		return errors.New("unexpected method")
 	}
 	return nil
 }
 
-// properties are the server's, which it introduces itself with.
+// properties returns the encoded server properties for connection.start.
 func (b *fakeBroker) properties(c *fakeConn) string {
 	var table []byte
 	if b.node != nil {
@@ -383,10 +387,10 @@ func (b *fakeBroker) properties(c *fakeConn) string {
 	return string(table)
 }
 
-// open is how many connections have not been closed.
-func (b *fakeBroker) open() int { return b.connections() - int(b.closed.Load()) }
+// openConnections returns the number of connections that are still open.
+func (b *fakeBroker) openConnections() int { return b.connections() - int(b.closed.Load()) }
 
-// messageID finds the message id among the properties.
+// messageID extracts the message ID from encoded properties.
 func messageID(properties []byte) (id string) {
 	flags := binary.BigEndian.Uint16(properties)
 	rest := properties[2:]
@@ -410,7 +414,7 @@ func messageID(properties []byte) (id string) {
 func (c *fakeChannel) ack(tag uint64)  { c.confirm(basicAck, tag, false) }
 func (c *fakeChannel) nack(tag uint64) { c.confirm(basicNack, tag, false) }
 
-// confirm answers one message, or all up to it.
+// confirm sends an ack or a nack for one message or, if multiple is true, for all messages up to tag.
 func (c *fakeChannel) confirm(method uint32, tag uint64, multiple bool) {
 	if c.closed.Load() {
 		return
@@ -419,45 +423,45 @@ func (c *fakeChannel) confirm(method uint32, tag uint64, multiple bool) {
 	if multiple {
 		bits = 1
 	}
-	c.method(method, append(binary.BigEndian.AppendUint64(nil, tag), bits))
+	c.sendMethod(method, append(binary.BigEndian.AppendUint64(nil, tag), bits))
 }
 
-// returnUnroutable returns a message, which a broker does before it acks it.
+// returnUnroutable sends basic.return for a message. A real broker does this before it sends the ack.
 func (c *fakeChannel) returnUnroutable(m published) {
 	args := binary.BigEndian.AppendUint16(nil, 312)
 	args = appendShort(appendShort(appendShort(args, "NO_ROUTE"), m.exchange), m.routingKey)
-	c.content(basicReturn, args, m.id)
+	c.sendContent(basicReturn, args, m.id)
 }
 
 // deliver sends a message to the consumer.
 func (c *fakeChannel) deliver(tag uint64, id string) {
 	args := binary.BigEndian.AppendUint64(appendShort(nil, c.consumer), tag)
 	args = append(args, 0, 0, 0) // not redelivered, no exchange, no routing key
-	c.content(basicDeliver, args, id)
+	c.sendContent(basicDeliver, args, id)
 }
 
-// got answers basic.get with a message.
-func (c *fakeChannel) got(tag uint64, id string) {
+// sendGetOk responds to basic.get with a message.
+func (c *fakeChannel) sendGetOk(tag uint64, id string) {
 	args := binary.BigEndian.AppendUint64(nil, tag)
 	args = append(args, 0, 0, 0, 0, 0, 0, 0) // not redelivered, no exchange, no routing key, none left
-	c.content(basicGetOk, args, id)
+	c.sendContent(basicGetOk, args, id)
 }
 
-// relay sends a message with the properties of another to the consumer.
+// relay delivers a message with the given encoded properties and body to the consumer.
 func (c *fakeChannel) relay(tag uint64, properties []byte, body string) {
 	args := binary.BigEndian.AppendUint64(appendShort(nil, c.consumer), tag)
 	args = append(args, 0, 0, 0) // not redelivered, no exchange, no routing key
 	header := binary.BigEndian.AppendUint64([]byte{0, 60, 0, 0}, uint64(len(body)))
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.frame(1, c.id, append(binary.BigEndian.AppendUint32(nil, basicDeliver), args...))
-	c.frame(2, c.id, append(header, properties...))
+	c.writeFrame(1, c.id, append(binary.BigEndian.AppendUint32(nil, basicDeliver), args...))
+	c.writeFrame(2, c.id, append(header, properties...))
 	if body != "" {
-		c.frame(3, c.id, []byte(body))
+		c.writeFrame(3, c.id, []byte(body))
 	}
 }
 
-// redeliver sends a message that the queue says has failed so often.
+// redeliver delivers a message with the header x-delivery-count set to failures.
 func (c *fakeChannel) redeliver(tag uint64, id string, failures int) {
 	const headersAndID = 1<<13 | 1<<7
 	table := append(appendShort(nil, "x-delivery-count"), 'l')
@@ -466,26 +470,26 @@ func (c *fakeChannel) redeliver(tag uint64, id string, failures int) {
 	c.relay(tag, appendShort(properties, id), "")
 }
 
-// content sends a method with a message that has an id and no body.
-func (c *fakeChannel) content(method uint32, args []byte, id string) {
+// sendContent sends a method followed by a message that has an ID and no body.
+func (c *fakeChannel) sendContent(method uint32, args []byte, id string) {
 	header := append([]byte{0, 60, 0, 0}, make([]byte, 8)...) // class, weight, no body
 	header = appendShort(append(header, 0, 1<<7), id)         // only the message id
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.frame(1, c.id, append(binary.BigEndian.AppendUint32(nil, method), args...))
-	c.frame(2, c.id, header)
+	c.writeFrame(1, c.id, append(binary.BigEndian.AppendUint32(nil, method), args...))
+	c.writeFrame(2, c.id, header)
 }
 
-// cancelConsumer is what the broker does when the queue is deleted.
+// cancelConsumer sends basic.cancel, as a real broker does when the queue is deleted.
 func (c *fakeChannel) cancelConsumer() {
-	c.method(basicCancel, append(appendShort(nil, c.consumer), 1))
+	c.sendMethod(basicCancel, append(appendShort(nil, c.consumer), 1))
 }
 
 // closeChannel closes the channel with an exception.
 func (c *fakeChannel) closeChannel(code uint16, text string) {
-	c.closed.Store(true) // what is still on its way is dropped
+	c.closed.Store(true) // drop any messages that are still in flight
 	args := appendShort(binary.BigEndian.AppendUint16(nil, code), text)
-	c.method(channelClose, append(args, 0, 60, 0, 40))
+	c.sendMethod(channelClose, append(args, 0, 60, 0, 40))
 }
 
 // closeConnection closes the connection with an exception.
@@ -497,16 +501,16 @@ func (c *fakeConn) closeConnection(code uint16, text string) {
 func (c *fakeConn) block()   { c.send(0, connectionBlocked, appendShort(nil, "low on memory")) }
 func (c *fakeConn) unblock() { c.send(0, connectionUnblocked, nil) }
 
-func (c *fakeChannel) method(id uint32, args []byte) { c.send(c.id, id, args) }
+func (c *fakeChannel) sendMethod(id uint32, args []byte) { c.send(c.id, id, args) }
 
 func (c *fakeConn) send(channel uint16, id uint32, args []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.frame(1, channel, append(binary.BigEndian.AppendUint32(nil, id), args...))
+	c.writeFrame(1, channel, append(binary.BigEndian.AppendUint32(nil, id), args...))
 }
 
-// frame writes a frame; that the client has gone shows when reading.
-func (c *fakeConn) frame(kind byte, channel uint16, payload []byte) {
+// writeFrame writes a frame. It ignores errors, because the reader detects a closed connection.
+func (c *fakeConn) writeFrame(kind byte, channel uint16, payload []byte) {
 	frame := binary.BigEndian.AppendUint16([]byte{kind}, channel)
 	frame = binary.BigEndian.AppendUint32(frame, uint32(len(payload)))
 	_, _ = c.Write(append(append(frame, payload...), 0xCE))
@@ -517,7 +521,7 @@ func readFrame(r io.Reader) (kind byte, channel uint16, payload []byte, err erro
 	if _, err := io.ReadFull(r, header[:]); err != nil {
 		return 0, 0, nil, err
 	}
-	payload = make([]byte, binary.BigEndian.Uint32(header[3:])+1) // and the frame end
+	payload = make([]byte, binary.BigEndian.Uint32(header[3:])+1) // includes the frame-end byte
 	if _, err := io.ReadFull(r, payload); err != nil {
 		return 0, 0, nil, err
 	}

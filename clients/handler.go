@@ -13,24 +13,25 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// job is one message to handle, and the subscription it came from, which its acknowledgement must go back to.
+// job is a delivery together with the subscription on which it must be acknowledged.
 type job struct {
 	sub      *subscription
 	delivery amqp.Delivery
 }
 
-// handlerPool runs a fixed number of handlers. It outlives sessions, so that a handler that takes long
-// neither delays the next subscription nor adds to the number of handlers.
+// handlerPool runs a fixed number of workers. It outlives individual subscriptions, so that a slow handler
+// neither delays the next subscription nor increases the number of concurrent handlers.
 type handlerPool struct {
-	jobs    chan job
-	kill    context.CancelFunc
-	workers sync.WaitGroup
+	jobs           chan job
+	cancelHandlers context.CancelFunc
+	workers        sync.WaitGroup
 }
 
-// startHandlerPool starts the workers. Their context holds the values of ctx, but goes on after ctx is done.
+// startHandlerPool starts the workers. Their context carries the values of ctx, but is not cancelled with
+// it.
 func startHandlerPool(ctx context.Context, size int, process func(context.Context, job)) *handlerPool {
 	p := &handlerPool{jobs: make(chan job)}
-	ctx, p.kill = context.WithCancel(context.WithoutCancel(ctx))
+	ctx, p.cancelHandlers = context.WithCancel(context.WithoutCancel(ctx))
 	for range size {
 		p.workers.Go(func() {
 			for j := range p.jobs {
@@ -41,11 +42,11 @@ func startHandlerPool(ctx context.Context, size int, process func(context.Contex
 	return p
 }
 
-// stop takes no more jobs and waits for those under way; after the timeout it cancels their context and waits
-// no longer.
+// stop stops accepting jobs and waits for the running jobs to finish. If the timeout expires first, it
+// cancels their context and returns an error.
 func (p *handlerPool) stop(timeout time.Duration) error {
 	close(p.jobs)
-	defer p.kill()
+	defer p.cancelHandlers()
 	idle := make(chan struct{})
 	go func() {
 		p.workers.Wait()
@@ -57,11 +58,11 @@ func (p *handlerPool) stop(timeout time.Duration) error {
 	case <-idle:
 		return nil
 	case <-timer.C:
-		return fmt.Errorf("handlers did not finish %w", transport.Timeout(timeout))
+		return fmt.Errorf("handlers did not finish: %w", transport.Timeout(timeout))
 	}
 }
 
-// process handles one message and tells the broker what became of it.
+// process handles one delivery, and then acknowledges or rejects it.
 func (c *Consumer) process(ctx context.Context, j job) {
 	d := &j.delivery
 	c.counters.delivered.Add(1)
@@ -69,25 +70,25 @@ func (c *Consumer) process(ctx context.Context, j job) {
 		c.counters.redelivered.Add(1)
 	}
 	if c.dedup == nil || d.MessageId == "" {
-		c.settle(j, d, c.call(ctx, j, d))
+		c.settle(j, d, c.runHandler(ctx, j, d))
 		return
 	}
-	first, err := c.dedup.begin(ctx, d.MessageId)
+	isNew, err := c.dedup.begin(ctx, d.MessageId)
 	switch {
-	case err != nil: // the time to shut down is over; the message stays unacknowledged
-	case !first:
+	case err != nil: // the shutdown timeout expired, so the message stays unacknowledged
+	case !isNew:
 		c.counters.duplicates.Add(1)
 		c.finish(j.sub, d, d.Ack(false))
 	default:
-		err := c.call(ctx, j, d)
+		err := c.runHandler(ctx, j, d)
 		c.dedup.end(d.MessageId, err == nil)
 		c.settle(j, d, err)
 	}
 }
 
-// call calls the handler, and with a message of a stream, which cannot go back, calls it until it succeeds or
-// will never.
-func (c *Consumer) call(ctx context.Context, j job, d *amqp.Delivery) error {
+// runHandler calls the handler. A message from a stream cannot be requeued, so in that case it retries
+// until the handler succeeds or returns ErrDeadLetter, or until the subscription ends.
+func (c *Consumer) runHandler(ctx context.Context, j job, d *amqp.Delivery) error {
 	for failures := 0; ; failures++ {
 		err := c.invoke(ctx, d)
 		if err == nil || c.offsets == nil || errors.Is(err, ErrDeadLetter) || j.sub.IsDone() {
@@ -95,18 +96,18 @@ func (c *Consumer) call(ctx context.Context, j job, d *amqp.Delivery) error {
 		}
 		c.counters.failed.Add(1)
 		c.cfg.logger.Warn("handler failed", "queue", c.queue, "message", d.MessageId, "error", err)
-		if sleep(j.sub.run, c.cfg.retry.equalJitter(failures)) != nil || ctx.Err() != nil {
+		if sleep(j.sub.runCtx, c.cfg.retry.equalJitter(failures)) != nil || ctx.Err() != nil {
 			return err
 		}
 	}
 }
 
-// invoke calls the handler. A panic is an error of this message and of no other. A panic of the function that
-// is told the result does not change the result.
+// invoke calls the handle hook and the handler once. A panic in either is converted into an error for this
+// message. A panic in the hook's done function is logged and does not change the result.
 func (c *Consumer) invoke(ctx context.Context, delivery *amqp.Delivery) (err error) {
 	d := newDelivery(c.queue, delivery)
-	logPanic := func(what string, p any) {
-		c.cfg.logger.Error(what, "queue", c.queue, "message", d.ID, "panic", p, "stack", string(debug.Stack()))
+	logPanic := func(message string, p any) {
+		c.cfg.logger.Error(message, "queue", c.queue, "message", d.ID, "panic", p, "stack", string(debug.Stack()))
 	}
 	var done func(error)
 	defer func() {
@@ -131,9 +132,9 @@ func (c *Consumer) invoke(ctx context.Context, delivery *amqp.Delivery) (err err
 	return c.handle(ctx, d)
 }
 
-// settle acknowledges a message whose handler has succeeded, and refuses it otherwise. It does so with
-// basic.reject, never basic.nack: since RabbitMQ 4.3 only a reject counts as a failure against the delivery
-// limit, while a nack means that the message was not tried. Before, both counted.
+// settle acknowledges a message if its handler succeeded, and rejects it otherwise. It uses basic.reject
+// rather than basic.nack. Since RabbitMQ 4.3, only a reject counts against the delivery limit, and a nack
+// means that the message was not attempted. In earlier versions, both counted.
 func (c *Consumer) settle(j job, d *amqp.Delivery, err error) {
 	switch {
 	case err == nil:
@@ -145,27 +146,27 @@ func (c *Consumer) settle(j job, d *amqp.Delivery, err error) {
 		c.counters.deadLettered.Add(1)
 		c.failures.forget(d.MessageId)
 		c.finish(j.sub, d, d.Reject(false))
-	case c.offsets != nil: // not settled: to be delivered again by the next subscription
-		j.sub.settle()
+	case c.offsets != nil: // the next subscription to the stream will read the message again
+		j.sub.endDelivery()
 	default:
 		c.cfg.logger.Warn("handler failed", "queue", c.queue, "message", d.MessageId, "error", err)
 		c.counters.failed.Add(1)
 		failures := c.failures.add(d)
-		pause := c.cfg.retry.equalJitter(failures - 1)
-		if c.cfg.retryByQueue && delaysRetries(j.sub.Conn.Property("version")) {
-			pause = 0
+		delay := c.cfg.retry.equalJitter(failures - 1)
+		if c.cfg.retryByQueue && supportsDelayedRetry(j.sub.Conn.Property("version")) {
+			delay = 0
 		}
-		j.sub.later(pause, func() {
+		j.sub.scheduleRetry(delay, func() {
 			err := d.Reject(true)
-			j.sub.settle()
+			j.sub.endDelivery()
 			c.countLostAck(j.sub, err)
 		})
 	}
 }
 
-// delaysRetries reports whether quorum queues of a RabbitMQ version, such as "4.3.1", can make failed
-// messages wait. One that does not tell its version is taken at the application's word.
-func delaysRetries(version string) bool {
+// supportsDelayedRetry reports whether quorum queues support delayed retry in the given RabbitMQ version,
+// such as "4.3.1". If the version is unknown, it trusts the application's configuration and returns true.
+func supportsDelayedRetry(version string) bool {
 	var major, minor int
 	if n, _ := fmt.Sscanf(version, "%d.%d", &major, &minor); n < 2 {
 		return true
@@ -173,33 +174,34 @@ func delaysRetries(version string) bool {
 	return major > 4 || major == 4 && minor >= 3
 }
 
-// giveBack returns a message that no handler has seen to the queue. It is called when Run is to end, which
-// must not wait for a write that is stuck.
-func (c *Consumer) giveBack(sub *subscription, d amqp.Delivery) {
-	sub.settle()
+// requeueUnhandled requeues a message that no handler has seen. It is called during shutdown, so it does
+// not wait indefinitely for a blocked write.
+func (c *Consumer) requeueUnhandled(sub *subscription, d amqp.Delivery) {
+	sub.endDelivery()
 	if sub.IsDone() {
 		c.counters.acksLost.Add(1)
 		return
 	}
 	ctx, cancel := transport.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
-	c.countLostAck(sub, sub.Call(ctx, "give back", func() error { return d.Nack(false, true) }))
+	c.countLostAck(sub, sub.Call(ctx, "requeue", func() error { return d.Nack(false, true) }))
 }
 
-// finish records that the broker was told that a message is done.
+// finish records that a message has been acknowledged or dead-lettered. err is the result of sending the
+// ack or the reject.
 func (c *Consumer) finish(sub *subscription, d *amqp.Delivery, err error) {
-	sub.settle()
+	sub.endDelivery()
 	if c.offsets != nil {
 		c.offsets.end(headerInt(d.Headers[streamOffsetKey]))
 	}
 	if c.countLostAck(sub, err) {
-		sub.acksLost.Add(1) // first, so that stop misses none
+		sub.acksLost.Add(1) // incremented first, so that stopHandlers cannot miss it
 		c.acksLost.Add(1)
 	}
 }
 
-// countLostAck looks at whether the broker was told something about a message. If not, the subscription is
-// over, and the broker will deliver the message again.
+// countLostAck counts an ack, nack or reject that may not have reached the broker, and reports whether it
+// did so. In that case the subscription has ended, and the broker will redeliver the message.
 func (c *Consumer) countLostAck(sub *subscription, err error) (lost bool) {
 	lost = err != nil || sub.IsDone()
 	if lost {

@@ -12,7 +12,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// drawHeaders draws headers of all types that AMQP 0-9-1 knows, nested, and of those that are made to fit.
+// drawHeaders generates nested headers of every AMQP 0-9-1 type, and of the Go types that are converted to
+// them.
 func drawHeaders(depth int) *rapid.Generator[map[string]any] {
 	return rapid.MapOfN(rapid.StringN(0, 60, 255), drawField(depth), 0, 6)
 }
@@ -41,8 +42,8 @@ func drawField(depth int) *rapid.Generator[any] {
 	return rapid.OneOf(kinds...)
 }
 
-// received is a value as it is to arrive.
-func arrives(value any) any {
+// expectedValue returns the value that a consumer should receive for a published header value.
+func expectedValue(value any) any {
 	switch v := value.(type) {
 	case int:
 		return int64(v)
@@ -51,13 +52,13 @@ func arrives(value any) any {
 	case []byte:
 		return append([]byte{}, v...)
 	case map[string]any:
-		return arrivingTable(v)
+		return expectedTable(v)
 	case amqp.Table:
-		return arrivingTable(v)
+		return expectedTable(v)
 	case []any:
-		var values []any // the library reads an empty array as nil
+		var values []any // amqp091-go decodes an empty array as nil
 		for _, e := range v {
-			values = append(values, arrives(e))
+			values = append(values, expectedValue(e))
 		}
 		return values
 	default:
@@ -65,45 +66,45 @@ func arrives(value any) any {
 	}
 }
 
-func arrivingTable(m map[string]any) amqp.Table {
+func expectedTable(m map[string]any) amqp.Table {
 	table := amqp.Table{}
 	for name, value := range m {
-		table[name] = arrives(value)
+		table[name] = expectedValue(value)
 	}
 	return table
 }
 
-// What is received is what was sent: every property, and every type of header, nested.
+// Every property and every type of header, including nested headers, survives a round trip.
 func TestWhatIsReceivedIsWhatWasSent(t *testing.T) {
 	b := startFakeBroker(t, nil)
 	consumers := make(chan *fakeChannel, 1)
 	b.onConsume = func(c *fakeChannel) { consumers <- c }
 	received := make(chan Delivery, 1)
-	_, stop := consumeFrom(t, b, func(_ context.Context, d Delivery) error {
+	_, stop := startConsumer(t, b, func(_ context.Context, d Delivery) error {
 		received <- d
 		return nil
 	}, WithProbe(0))
 	consumer := <-consumers
 	var tag uint64
-	b.answer = func(c *fakeChannel, publishTag uint64, m published) {
+	b.onPublish = func(c *fakeChannel, publishTag uint64, m published) {
 		tag++
 		consumer.relay(tag, c.header, m.body)
 		c.ack(publishTag)
 	}
-	p := newClosedProducer(t, []string{b.uri()})
-	setChecks(t, schedules(t, 300))
+	p := newTestProducer(t, []string{b.uri()})
+	setRapidChecks(t, scheduleCount(t, 300))
 	rapid.Check(t, func(rt *rapid.T) {
 		sent := drawMessage(drawHeaders(3)).Draw(rt, "message")
 		require.NoError(rt, p.Publish(context.Background(), sent))
-		checkArrived(rt, sent, (<-received).Message)
+		requireSameMessage(rt, sent, (<-received).Message)
 	})
 	require.NoError(t, stop())
 }
 
-// drawMessage draws a message with an id and a time of its own.
+// drawMessage generates a message with an explicit ID and timestamp.
 func drawMessage(headers *rapid.Generator[map[string]any]) *rapid.Generator[Message] {
 	return rapid.Custom(func(t *rapid.T) Message {
-		short := func(what string) string { return rapid.StringN(0, 60, 255).Draw(t, what) }
+		short := func(label string) string { return rapid.StringN(0, 60, 255).Draw(t, label) }
 		m := Message{
 			Body:            rapid.SliceOf(rapid.Byte()).Draw(t, "body"),
 			ID:              "id" + rapid.StringN(0, 60, 253).Draw(t, "id"),
@@ -125,8 +126,9 @@ func drawMessage(headers *rapid.Generator[map[string]any]) *rapid.Generator[Mess
 	})
 }
 
-// checkArrived compares a message with what has arrived of it, but for where it was sent to.
-func checkArrived(t require.TestingT, sent, got Message) {
+// requireSameMessage checks that the received message equals the sent message, ignoring the exchange and
+// the routing key.
+func requireSameMessage(t require.TestingT, sent, got Message) {
 	if sent.Headers == nil {
 		sent.Headers = map[string]any{}
 	}
@@ -134,17 +136,23 @@ func checkArrived(t require.TestingT, sent, got Message) {
 		got.Headers = map[string]any{}
 	}
 	require.Equal(t, string(sent.Body), string(got.Body))
-	require.Equal(t, map[string]any(arrivingTable(sent.Headers)), got.Headers)
+	require.Equal(t, map[string]any(expectedTable(sent.Headers)), got.Headers)
 	require.True(t, sent.Timestamp.Equal(got.Timestamp))
-	sent.Body, sent.Headers, sent.Timestamp = nil, nil, time.Time{}
-	sent.Exchange, sent.RoutingKey = "", ""
-	got.Body, got.Headers, got.Timestamp = nil, nil, time.Time{}
-	got.Exchange, got.RoutingKey = "", ""
+	sent.Body = nil
+	sent.Headers = nil
+	sent.Timestamp = time.Time{}
+	sent.Exchange = ""
+	sent.RoutingKey = ""
+	got.Body = nil
+	got.Headers = nil
+	got.Timestamp = time.Time{}
+	got.Exchange = ""
+	got.RoutingKey = ""
 	require.Equal(t, sent, got)
 }
 
-// Integers arrive whole whatever their type, and what does not fit is refused.
-func TestIntegersArriveWhole(t *testing.T) {
+// Integers of any type are not truncated, and integers that do not fit into an int64 are rejected.
+func TestIntegersAreNotTruncated(t *testing.T) {
 	m := Message{Headers: map[string]any{"int": 5_000_000_000, "uint": uint(7), "uint64": uint64(math.MaxInt64)}}
 	_, err := m.prepare()
 	require.NoError(t, err)
@@ -156,10 +164,10 @@ func TestIntegersArriveWhole(t *testing.T) {
 	require.ErrorIs(t, err, ErrInvalidMessage)
 }
 
-// A message that cannot be expressed is refused at once, and harms no other.
+// A message that cannot be encoded is rejected immediately and does not affect other messages.
 func TestInvalidMessages(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
-	p := newClosedProducer(t, []string{b.uri()})
+	p := newTestProducer(t, []string{b.uri()})
 	long := strings.Repeat("x", 256)
 	nested := any("x")
 	for range 40 {
@@ -171,34 +179,35 @@ func TestInvalidMessages(t *testing.T) {
 		"content type": {ContentType: long}, "content encoding": {ContentEncoding: long},
 		"correlation id": {CorrelationID: long}, "reply-to": {ReplyTo: long}, "type": {Type: long},
 		"user id": {UserID: long}, "app id": {AppID: long},
-		"expiration":              {Expiration: "soon"},
-		"negative expiration":     {Expiration: "-1"},
-		"expiration of centuries": {Expiration: "31536000000000"},
-		"name of a header":        {Headers: map[string]any{long: 1}},
-		"name in a table":         header(map[string]any{long: 1}),
-		"name in an array":        header([]any{amqp.Table{long: 1}}),
-		"function":                header(func() {}),
-		"struct in an array":      header([]any{struct{}{}}),
-		"typed slice":             header([]string{"a"}),
-		"not a number":            header(math.NaN()),
-		"infinite":                header(float32(math.Inf(1))),
-		"too large an integer":    header(uint64(math.MaxUint64)),
-		"too deep":                header(nested),
-		"too many":                header(make([]any, 10_000)),
-		"larger than a frame":     header(strings.Repeat("x", 131072)),
+		"expiration":           {Expiration: "soon"},
+		"negative expiration":  {Expiration: "-1"},
+		"expiration too large": {Expiration: "31536000000000"},
+		"header name":          {Headers: map[string]any{long: 1}},
+		"name in a table":      header(map[string]any{long: 1}),
+		"name in an array":     header([]any{amqp.Table{long: 1}}),
+		"function":             header(func() {}),
+		"struct in an array":   header([]any{struct{}{}}),
+		"typed slice":          header([]string{"a"}),
+		"not a number":         header(math.NaN()),
+		"infinite":             header(float32(math.Inf(1))),
+		"integer too large":    header(uint64(math.MaxUint64)),
+		"too deep":             header(nested),
+		"too many elements":    header(make([]any, 10_000)),
+		"larger than a frame":  header(strings.Repeat("x", 131072)),
 	} {
 		t.Run(name, func(t *testing.T) {
 			require.ErrorIs(t, p.Publish(context.Background(), m), ErrInvalidMessage)
 		})
 	}
-	require.NoError(t, p.Publish(within(t, 5*time.Second), Message{}), "the connection is none the worse for it")
+	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{}), "the connection must still work")
 	require.Equal(t, 1, b.connections())
 }
 
-// One message whose header has a name of 256 bytes, among ten: it alone fails, and the others are sent once.
+// One of ten messages has a header name that is too long. Only that message fails, and the others are sent
+// exactly once.
 func TestInvalidMessageAmongOthers(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
-	p := newClosedProducer(t, []string{b.uri()})
+	p := newTestProducer(t, []string{b.uri()})
 	var confirmations []*Confirmation
 	for i := range 10 {
 		m := Message{}
@@ -214,20 +223,20 @@ func TestInvalidMessageAmongOthers(t *testing.T) {
 		confirmations = append(confirmations, c)
 	}
 	for _, c := range confirmations {
-		require.NoError(t, c.Wait(within(t, 5*time.Second)))
+		require.NoError(t, c.Wait(testContext(t, 5*time.Second)))
 	}
 	require.Len(t, b.received(), 9)
 }
 
-// The application may go on using its map.
+// The application can modify its header map after publishing.
 func TestHeadersAreCopied(t *testing.T) {
 	release := make(chan struct{})
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, _ published) {
 		<-release
 		c.ack(tag)
 	})
-	p := newClosedProducer(t, []string{b.uri()})
-	inner := []byte("as it was")
+	p := newTestProducer(t, []string{b.uri()})
+	inner := []byte("original")
 	headers := map[string]any{"a": inner}
 	var confirmations []*Confirmation
 	for range 2 {
@@ -239,6 +248,6 @@ func TestHeadersAreCopied(t *testing.T) {
 	inner[0] = 'X'
 	close(release)
 	for _, c := range confirmations {
-		require.NoError(t, c.Wait(within(t, 5*time.Second)))
+		require.NoError(t, c.Wait(testContext(t, 5*time.Second)))
 	}
 }

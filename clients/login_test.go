@@ -14,21 +14,20 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// What RabbitMQ says if a user lacks a permission, and if the token has expired.
+// These are RabbitMQ's reply texts for a missing permission and for an expired token.
 const (
-	forbidden = "ACCESS_REFUSED - write access to exchange 'e' in vhost '/' refused for user 'u'"
-	expired   = forbidden + ", backend rabbit_auth_backend_oauth2 returned an error: " +
+	forbiddenReply = "ACCESS_REFUSED - write access to exchange 'e' in vhost '/' refused for user 'u'"
+	expiredReply   = forbiddenReply + ", backend rabbit_auth_backend_oauth2 returned an error: " +
 		`"Provided JWT token has expired at timestamp 1772550131 (validated at 1772550132)"`
 )
 
-// Up to 4.2.5, RabbitMQ keeps a connection whose token has expired, and refuses what comes over it. A client
-// that can get another token logs in again before it blames the message, the queue or the declaration. It
-// does so once if that does not help, and not at all if the user lacks the permission: others may share the
-// connection.
+// RabbitMQ up to 4.2.5 keeps a connection open after its token has expired, but refuses every operation. A
+// client that can get a new token logs in again before it reports an error. It does this only once, and not
+// at all if a permission is missing, because the connection may be shared.
 func TestExpiredToken(t *testing.T) {
 	uses := map[string]struct {
 		use  func(context.Context, *Client) error
-		want error // if it is refused for good
+		want error // the error if the refusal is permanent
 	}{
 		"publish": {func(ctx context.Context, c *Client) error {
 			p, err := c.NewProducer()
@@ -60,19 +59,19 @@ func TestExpiredToken(t *testing.T) {
 	}
 	cases := map[string]struct {
 		text        string
-		forGood     bool
+		permanent   bool
 		connections int
 	}{
-		"expired":          {expired, false, 2},
-		"expired for good": {expired, true, 2},
-		"forbidden":        {forbidden, true, 1},
+		"expired":                {expiredReply, false, 2},
+		"new token also expired": {expiredReply, true, 2},
+		"forbidden":              {forbiddenReply, true, 1},
 	}
 	for name, test := range uses {
-		for why, refusal := range cases {
-			t.Run(name+", "+why, func(t *testing.T) {
+		for refusalName, refusal := range cases {
+			t.Run(name+", "+refusalName, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					allow := func(c *fakeChannel) bool {
-						if refusal.forGood || c.number == 1 {
+						if refusal.permanent || c.number == 1 {
 							c.closeChannel(403, refusal.text)
 							return false
 						}
@@ -88,8 +87,9 @@ func TestExpiredToken(t *testing.T) {
 						}
 					}
 					b := serveFakeBroker(t, network.listen("broker:5672"), answer)
-					b.onDeclare, b.onConsume = allow, func(*fakeChannel) {}
-					if name != "request" { // to receive replies takes no permission
+					b.onDeclare = allow
+					b.onConsume = func(*fakeChannel) {}
+					if name != "request" { // consuming replies requires no permission
 						b.onSubscribe = allow
 					}
 					c := newTestClient(t, []string{"amqp://broker:5672/"}, withNetwork(network),
@@ -97,8 +97,8 @@ func TestExpiredToken(t *testing.T) {
 							return "user", "token", nil
 						}))
 					for range 2 {
-						err := test.use(within(t, 20*time.Second), c)
-						if refusal.forGood {
+						err := test.use(testContext(t, 20*time.Second), c)
+						if refusal.permanent {
 							require.ErrorIs(t, err, test.want)
 						} else {
 							require.NoError(t, err)
@@ -111,13 +111,13 @@ func TestExpiredToken(t *testing.T) {
 	}
 }
 
-// A consumer whose token expires while nothing comes learns that from its probe.
+// An idle consumer detects an expired token through its probe.
 func TestTokenExpiresWhileAConsumerIsIdle(t *testing.T) {
-	b, stats := runInBubble(t, time.Hour, func(b *fakeBroker) {
+	b, stats := runConsumerFor(t, time.Hour, func(b *fakeBroker) {
 		b.onConsume = func(*fakeChannel) {}
 		b.onGet = func(c *fakeChannel) bool {
 			if c.number == 1 {
-				c.closeChannel(403, expired)
+				c.closeChannel(403, expiredReply)
 			}
 			return c.number > 1
 		}
@@ -128,10 +128,9 @@ func TestTokenExpiresWhileAConsumerIsIdle(t *testing.T) {
 	require.EqualValues(t, 1, stats.Reconnects)
 }
 
-// A login that is refused for long stays refused until somebody changes something. So the client tries less
-// often after a minute, whether or not the login was accepted before. Until then, the password may be about
-// to change.
-func TestRefusedLoginIsRepeatedRarely(t *testing.T) {
+// If the login is refused for about a minute, the client retries less often, whether or not a login has
+// succeeded before. Until then it retries quickly, because the password may be in the middle of a change.
+func TestRefusedLoginBacksOff(t *testing.T) {
 	for _, accepted := range []int32{0, 1} {
 		synctest.Test(t, func(t *testing.T) {
 			network := newMemoryNetwork()
@@ -139,11 +138,11 @@ func TestRefusedLoginIsRepeatedRarely(t *testing.T) {
 				_ = c.Close()
 			})
 			b.password = "right"
-			var asked atomic.Int32
-			var soon int32
-			p := newClosedProducer(t, []string{"amqp://broker:5672/"}, withNetwork(network),
+			var calls atomic.Int32
+			var earlyCalls int32
+			p := newTestProducer(t, []string{"amqp://broker:5672/"}, withNetwork(network),
 				WithCredentials(func(context.Context) (username, password string, err error) {
-					if asked.Add(1) <= accepted {
+					if calls.Add(1) <= accepted {
 						return "user", "right", nil
 					}
 					return "user", "wrong", nil
@@ -151,77 +150,79 @@ func TestRefusedLoginIsRepeatedRarely(t *testing.T) {
 			for began := time.Now(); time.Since(began) < 10*time.Minute; {
 				require.ErrorIs(t, p.Publish(t.Context(), Message{}), ErrAuthentication)
 				if time.Since(began) < 45*time.Second {
-					soon = asked.Load()
+					earlyCalls = calls.Load()
 				}
 			}
-			require.Greater(t, soon, int32(100))
-			require.Less(t, asked.Load(), int32(1000), "with the usual pauses there are thousands")
+			require.Greater(t, earlyCalls, int32(100))
+			require.Less(t, calls.Load(), int32(1000), "with the normal backoff there would be thousands of attempts")
 		})
 	}
 }
 
-// A vault may take longer than an endpoint may be silent. It is asked once, also for an attempt with a hedge.
+// Fetching the credentials can take longer than the connect timeout. They are fetched only once, even if
+// the attempt is hedged.
 func TestSlowCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const timeout, vault = 200 * time.Millisecond, 300 * time.Millisecond
+		const timeout, fetchTime = 200 * time.Millisecond, 300 * time.Millisecond
 		network := newMemoryNetwork()
 		silent := network.listen("broker:5672")
-		silent.conns = make(chan net.Conn, 3) // they are accepted, and nobody reads them
-		asked := 0
+		silent.conns = make(chan net.Conn, 3) // accept connections but never read from them
+		calls := 0
 		c := newTestClient(t, []string{"amqp://broker:5672/"}, withNetwork(network),
 			WithCredentials(func(context.Context) (username, password string, err error) {
-				asked++
-				time.Sleep(vault)
+				calls++
+				time.Sleep(fetchTime)
 				return "user", "password", nil
 			}))
 		began := time.Now()
 		_, hedged, _, err := c.connector.dial(t.Context(), c.connector.endpoints[0], timeout, time.Millisecond)
 		require.ErrorIs(t, err, transport.Timeout(timeout))
-		require.Equal(t, vault+timeout, time.Since(began))
+		require.Equal(t, fetchTime+timeout, time.Since(began))
 		require.True(t, hedged)
-		require.Equal(t, 1, asked)
+		require.Equal(t, 1, calls)
 		require.Len(t, silent.conns, 2)
 	})
 }
 
-// A function for the credentials that takes too long, and does not look at its context, is called once at a
-// time. Its answer counts although it is late.
+// A slow credentials function that ignores its context is not called concurrently, and its late result is
+// still used.
 func TestLateCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
 		serveFakeBroker(t, network.listen("broker:5672"), ackAll)
-		asked := 0
+		calls := 0
 		c := newTestClient(t, []string{"amqp://broker:5672/"}, withNetwork(network),
 			WithCredentials(func(context.Context) (username, password string, err error) {
-				asked++
+				calls++
 				time.Sleep(15 * time.Second)
 				return "user", "password", nil
 			}))
 		for range 3 {
 			began := time.Now()
-			_, err := c.DeclareQueue(within(t, time.Second), Queue{Name: "q"})
+			_, err := c.DeclareQueue(testContext(t, time.Second), Queue{Name: "q"})
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 			require.Equal(t, time.Second, time.Since(began))
 		}
-		_, err := c.DeclareQueue(within(t, 20*time.Second), Queue{Name: "q"})
+		_, err := c.DeclareQueue(testContext(t, 20*time.Second), Queue{Name: "q"})
 		require.NoError(t, err)
-		require.Equal(t, 1, asked)
+		require.Equal(t, 1, calls)
 	})
 }
 
-// A declaration whose time ends before there was another attempt to connect says why the last one failed.
-func TestRefusedLoginIsTheReason(t *testing.T) {
+// If a declaration times out during the reconnect backoff, its error includes the reason why the last
+// attempt to connect failed.
+func TestTimeoutIncludesTheRefusedLogin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
 		b := serveFakeBroker(t, network.listen("broker:5672"), ackAll)
 		b.password = "right"
-		const pause = 1_000_000 * time.Hour // at most: it is a random one
+		const pause = 1_000_000 * time.Hour // an upper bound; the actual delay is random
 		c := newTestClient(t, []string{"amqp://user:wrong@broker:5672/"}, withNetwork(network),
 			WithReconnectBackoff(pause, pause))
-		for _, ended := range []bool{false, true} {
-			_, err := c.DeclareQueue(within(t, time.Second), Queue{Name: "q"})
+		for _, timedOut := range []bool{false, true} {
+			_, err := c.DeclareQueue(testContext(t, time.Second), Queue{Name: "q"})
 			require.ErrorIs(t, err, ErrAuthentication)
-			require.Equal(t, ended, errors.Is(err, context.DeadlineExceeded))
+			require.Equal(t, timedOut, errors.Is(err, context.DeadlineExceeded))
 		}
 	})
 }

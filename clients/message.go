@@ -13,64 +13,69 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// Message is a message to publish, or one that was received. The fields are AMQP 0-9-1's basic properties,
-// which are strings of at most 255 bytes where they are strings, and what goes with them in basic.publish.
+// Message is a message to publish, or a message that was received. Its fields correspond to the basic
+// properties of AMQP 0-9-1 and the arguments of basic.publish. String fields are limited to 255 bytes.
 type Message struct {
-	// Exchange and RoutingKey say where the message goes; the empty exchange routes to the queue named
-	// RoutingKey.
+	// Exchange and RoutingKey determine where the message is routed. If Exchange is empty, the message is
+	// routed to the queue whose name is RoutingKey.
 	Exchange   string
 	RoutingKey string
-	// Body must not be changed until the message is confirmed, or the request answered: it may be written
-	// again. After an error it must never be changed: it may still be being written.
+	// Body is the payload. Do not modify it until the message is confirmed or the reply has arrived, because
+	// it may be sent again. After an error, do not modify it at all, because a write may still be in progress.
 	Body []byte
 
-	// ID identifies the message wherever it turns up, also when it is published again (message-id). Generated
-	// when empty: a random UUID.
+	// ID is the message-id property. It stays the same when the message is republished. It defaults to a
+	// random UUID.
 	ID string
-	// ContentType is the MIME type of Body. Default "application/octet-stream".
+	// ContentType is the MIME type of Body. It defaults to "application/octet-stream".
 	ContentType string
-	// ContentEncoding is what was done to Body, such as "gzip".
+	// ContentEncoding is the encoding of Body, such as "gzip".
 	ContentEncoding string
-	// CorrelationID says what the message belongs to, such as the request that it answers.
+	// CorrelationID links the message to another message, such as a reply to its request.
 	CorrelationID string
-	// ReplyTo is the queue that awaits the answer.
+	// ReplyTo is the name of the queue to which a reply should be sent.
 	ReplyTo string
-	// Type is the application's name for what the message is.
+	// Type is an application-defined message type.
 	Type string
-	// UserID is the user that published the message. The broker refuses any but the connection's own.
+	// UserID is the user that published the message. If it is set, the broker requires it to match the user of
+	// the connection.
 	UserID string
 	// AppID is the application that published the message.
 	AppID string
-	// Expiration is how many milliseconds the message may wait in a queue, as a decimal number; empty for
-	// ever.
+	// Expiration is the message TTL in milliseconds, as a decimal number. If it is empty, the message does not
+	// expire.
 	Expiration string
-	// Priority is its priority in queues that have priorities, from 0 upwards.
+	// Priority is the priority of the message in queues that support priorities. The lowest priority is 0.
 	Priority uint8
-	// Timestamp is when the message was made; AMQP carries whole seconds. Default: now.
+	// Timestamp is the time at which the message was created, with a resolution of one second. It defaults to
+	// the current time.
 	Timestamp time.Time
-	// Headers are further properties. Their values may be nil, bool, strings, []byte, integers, finite
-	// floating point numbers, time.Time (whole seconds), amqp091.Decimal, and maps and []any of these. They
-	// arrive with the same type, but int, uint and uint64 as int64, and maps as amqp091.Table.
-	// Streams leave out maps and []any, hand out []byte that are text as strings, and cost the connection for
-	// a Decimal (seen on RabbitMQ 4.3).
+	// Headers contains application-defined properties. A value can be nil, a bool, a string, a []byte, an
+	// integer, a finite floating-point number, a time.Time (whole seconds), an amqp091.Decimal, or a map or
+	// []any of these types. Values are received with the same type, except that int, uint and uint64 become
+	// int64, and maps become amqp091.Table.
+	//
+	// Streams drop map and []any values, and deliver a []byte that contains text as a string. A Decimal sent
+	// to a stream causes the broker to close the connection (observed on RabbitMQ 4.3).
 	Headers map[string]any
 
-	// Transient messages need not survive a restart of the broker (delivery-mode 1). Quorum queues and
-	// streams write them to disk all the same.
+	// Transient marks a message that does not need to survive a broker restart (delivery mode 1). Quorum
+	// queues and streams still write it to disk.
 	Transient bool
-	// NotMandatory has a message for which no queue is bound dropped, and confirmed all the same, instead of
-	// ErrUnroutable (the mandatory flag of basic.publish). It is not set in what is received.
+	// NotMandatory clears the mandatory flag of basic.publish. If no queue is bound, the message is then
+	// dropped and confirmed instead of failing with ErrUnroutable. It is never set on received messages.
 	NotMandatory bool
 }
 
-// maxHeaderFrame is the most bytes that a message's properties may take with RabbitMQ's default frame_max.
+// maxHeaderFrame is the maximum size of a message's properties, in bytes, with RabbitMQ's default
+// frame_max.
 const maxHeaderFrame = 131072 - transport.FrameOverhead
 
-// maxExpiration is the longest expiration that RabbitMQ takes, in milliseconds: ten years.
+// maxExpiration is the largest expiration that RabbitMQ accepts, in milliseconds (ten years).
 const maxExpiration = 315_360_000_000
 
-// complete fills in the defaults.
-func (m *Message) complete(now time.Time) {
+// setDefaults sets the ID, content type and timestamp if they are empty.
+func (m *Message) setDefaults(now time.Time) {
 	if m.ID == "" {
 		m.ID = newUUID()
 	}
@@ -82,38 +87,39 @@ func (m *Message) complete(now time.Time) {
 	}
 }
 
-// prepare finds what cannot be expressed, which the client library or the broker would find only at the cost
-// of the connection, and makes the headers ready to be sent. It returns how many bytes the properties take.
+// prepare validates the message and normalizes its headers. amqp091-go and the broker would detect invalid
+// values only by closing the connection. It returns the encoded size of the properties, in bytes.
 func (m *Message) prepare() (size int, err error) {
-	// The exchange and the routing key are in another frame, and do not count.
+	// The exchange and the routing key are sent in a different frame, so they do not count towards the size.
 	err = errors.Join(checkShortString("exchange", m.Exchange), checkShortString("routing key", m.RoutingKey))
 	size = 1 + 1 + 8 // delivery mode, priority, timestamp
-	short := func(what, s string) {
+	checkField := func(name, s string) {
 		size += 1 + len(s)
-		err = errors.Join(err, checkShortString(what, s))
+		err = errors.Join(err, checkShortString(name, s))
 	}
-	short("id", m.ID)
-	short("content type", m.ContentType)
-	short("content encoding", m.ContentEncoding)
-	short("correlation id", m.CorrelationID)
-	short("reply-to", m.ReplyTo)
-	short("type", m.Type)
-	short("user id", m.UserID)
-	short("app id", m.AppID)
-	short("expiration", m.Expiration)
+	checkField("id", m.ID)
+	checkField("content type", m.ContentType)
+	checkField("content encoding", m.ContentEncoding)
+	checkField("correlation id", m.CorrelationID)
+	checkField("reply-to", m.ReplyTo)
+	checkField("type", m.Type)
+	checkField("user id", m.UserID)
+	checkField("app id", m.AppID)
+	checkField("expiration", m.Expiration)
 	if m.Expiration != "" {
-		if ms, bad := strconv.ParseUint(m.Expiration, 10, 64); bad != nil || ms > maxExpiration {
+		milliseconds, parseErr := strconv.ParseUint(m.Expiration, 10, 64)
+		if parseErr != nil || milliseconds > maxExpiration {
 			err = errors.Join(err, fmt.Errorf(
 				"expiration %q is not a number of milliseconds from 0 to %d", m.Expiration, maxExpiration))
 		}
 	}
 	if len(m.Headers) > 0 {
-		table, n, bad := normalizeTable(m.Headers)
-		if bad != nil {
-			err = errors.Join(err, fmt.Errorf("header %w", bad))
+		table, tableSize, tableErr := normalizeTable(m.Headers)
+		if tableErr != nil {
+			err = errors.Join(err, fmt.Errorf("header %w", tableErr))
 		}
 		m.Headers = table
-		size += n
+		size += tableSize
 	}
 	if err == nil {
 		err = checkFits(size, maxHeaderFrame)
@@ -124,15 +130,16 @@ func (m *Message) prepare() (size int, err error) {
 	return size, nil
 }
 
-// checkFits returns an error if properties of a size are more than a frame takes. A limit of 0 is none.
+// checkFits returns an error if properties of the given size exceed limit bytes. A limit of 0 means no
+// limit.
 func checkFits(size, limit int) error {
 	if limit > 0 && size > limit {
-		return fmt.Errorf("its properties take %d bytes, and must fit into one frame, which takes %d", size, limit)
+		return fmt.Errorf("the properties are %d bytes long, but must fit into one frame of %d bytes", size, limit)
 	}
 	return nil
 }
 
-func (m *Message) publishing() amqp.Publishing {
+func (m *Message) toPublishing() amqp.Publishing {
 	mode := amqp.Persistent
 	if m.Transient {
 		mode = amqp.Transient
@@ -158,15 +165,15 @@ func (m *Message) publishing() amqp.Publishing {
 // Delivery is a message received from a queue.
 type Delivery struct {
 	Message
-	// Queue is the queue it came from.
+	// Queue is the name of the queue from which the message was delivered.
 	Queue string
-	// ConsumerTag is the tag of the consumer that it was delivered to.
+	// ConsumerTag is the tag of the consumer that received the message.
 	ConsumerTag string
-	// Redelivered says that the broker has delivered the message before, to this consumer or another, without
-	// an acknowledgement.
+	// Redelivered reports whether the broker has delivered the message before, to any consumer, without
+	// receiving an acknowledgement.
 	Redelivered bool
-	// DeliveryCount is how often delivering it has failed before, which a quorum queue counts against its
-	// delivery limit; 0 from other queues.
+	// DeliveryCount is the number of previous failed deliveries, which a quorum queue counts against its
+	// delivery limit. It is always 0 for other queue types.
 	DeliveryCount int64
 }
 
@@ -197,11 +204,11 @@ func newDelivery(queue string, d *amqp.Delivery) Delivery {
 	}
 }
 
-// deliveryCount is how often delivering a message has failed before, as quorum queues count it.
+// deliveryCount returns the number of previous failed deliveries, as counted by a quorum queue.
 func deliveryCount(d *amqp.Delivery) int64 { return headerInt(d.Headers["x-delivery-count"]) }
 
-// newUUID returns a random UUID (RFC 9562, version 4). It needs to be unique, not secret. A package for this
-// would be a second dependency, beside amqp091-go, of every program that uses the clients.
+// newUUID returns a random UUID (RFC 9562, version 4). The result must be unique, but need not be
+// unpredictable. It is implemented here so that amqp091-go remains the only dependency of this package.
 func newUUID() string {
 	var b [16]byte
 	binary.LittleEndian.PutUint64(b[:8], rand.Uint64())

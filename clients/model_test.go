@@ -17,51 +17,51 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Random schedules of what a broker may do, against a producer, in virtual time. A schedule is a value that
-// is drawn first and then run, so that what fails can be shrunk and run again.
+// These tests run a producer against random schedules of broker behaviour, in virtual time. Each schedule
+// is generated in full before it runs, so that a failing schedule can be shrunk and replayed.
 
-// schedulesVariable names the environment variable with how many schedules TestSchedules runs.
+// schedulesVariable is the environment variable that sets the number of schedules to run.
 const schedulesVariable = "WARREN_SCHEDULES"
 
-// step is what the fake broker does with one message that it receives.
+// step is the fake broker's reaction to one message.
 type step int
 
 const (
 	stepAck          step = iota
-	stepNack              // as a full queue does
-	stepLate              // ack it after a while
-	stepMultiple          // ack it, and all before it that are not answered, with the next ack
-	stepReturn            // return and ack it: no queue is bound
-	stepCutBefore         // the connection is lost before the message is stored
-	stepCutAfter          // the connection is lost after the message is stored
-	stepCloseChannel      // the channel is closed over this message
-	stepClose             // the connection is closed because the node shuts down
-	stepBlock             // the connection is blocked for a while, and the message acked
-	stepSwallow           // the message gets no answer, and neither does any other on this channel
-	stepNackMultiple      // nack it, and all before it that are not answered
-	stepReturnLate        // return it at once and ack it after a while
-	stepRefuse            // the connection is lost, and for a while there is no other
-	kindsOfSteps
+	stepNack              // nack the message, as a full queue does
+	stepLate              // ack the message after a delay
+	stepMultiple          // after a delay, ack the message and all earlier unconfirmed messages
+	stepReturn            // return the message as unroutable, then ack it
+	stepCutBefore         // drop the connection before storing the message
+	stepCutAfter          // drop the connection after storing the message
+	stepCloseChannel      // raise a channel exception
+	stepClose             // close the connection, as a node does when it shuts down
+	stepBlock             // ack the message, and block the connection temporarily
+	stepSwallow           // never confirm this or any later message on the channel
+	stepNackMultiple      // nack the message and all earlier unconfirmed messages
+	stepReturnLate        // return the message immediately, and ack it after a delay
+	stepRefuse            // drop the connection, and temporarily refuse new connections
+	stepCount
 )
 
-// schedule is one run.
+// schedule describes one test run.
 type schedule struct {
 	Window   int
 	Brokers  int
 	Messages []plannedMessage
-	Steps    []plannedStep // for the messages received, in this order; from then on all are acked
+	Steps    []plannedStep // one step for each received message; any further messages are acked
 }
 
 type plannedMessage struct {
-	Pause   time.Duration // before it is published
-	Timeout time.Duration // of its context; 0 for none
-	Wait    bool          // for the outcome, before the next is published
+	Pause   time.Duration // the delay before publishing
+	Timeout time.Duration // the timeout of the context, or 0
+	Wait    bool          // whether to wait for the outcome before publishing the next message
 	Queue   int
 }
 
 type plannedStep struct {
 	Step step
-	Time time.Duration // how long a while is
+	Time time.Duration // the delay, for steps that have one
 }
 
 var drawDuration = rapid.Map(rapid.IntRange(0, 400), func(n int) time.Duration {
@@ -84,16 +84,16 @@ func drawSchedule(t *rapid.T) schedule {
 			return m
 		}), 1, 12).Draw(t, "messages"),
 		Steps: rapid.SliceOfN(rapid.Custom(func(t *rapid.T) plannedStep {
-			return plannedStep{step(rapid.IntRange(0, int(kindsOfSteps)-1).Draw(t, "step")), drawDuration.Draw(t,
+			return plannedStep{step(rapid.IntRange(0, int(stepCount)-1).Draw(t, "step")), drawDuration.Draw(t,
 				"time")}
 		}), 0, 12).Draw(t, "steps"),
 	}
 }
 
-// ledger is what the brokers know of each message, by id.
+// ledger records what the brokers did with each message, keyed by message ID.
 type ledger struct {
 	mu       sync.Mutex
-	next     int // step
+	next     int // the index of the next step
 	received map[string]int
 	stored   map[string]int
 	acked    map[string]bool // confirmed, and not returned
@@ -103,17 +103,17 @@ type ledger struct {
 	problems []string
 }
 
-func (l *ledger) problem(format string, args ...any) {
+func (l *ledger) addProblem(format string, args ...any) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.problems = append(l.problems, fmt.Sprintf(format, args...))
 }
 
-// modelChannel is what a broker has to answer on a channel.
+// modelChannel is the broker's state for one channel.
 type modelChannel struct {
-	open    map[uint64]string // unanswered
-	deaf    bool
-	waiting map[uint64]bool // to be acked with the next one
+	unconfirmed  map[uint64]string // the IDs of the unconfirmed messages, by delivery tag
+	unresponsive bool
+	waiting      map[uint64]bool // tags to include in the next ack
 }
 
 // modelBroker is a fake broker that follows a schedule.
@@ -126,7 +126,7 @@ type modelBroker struct {
 	channels map[*fakeChannel]*modelChannel
 }
 
-func (b *modelBroker) step() plannedStep {
+func (b *modelBroker) nextStep() plannedStep {
 	b.ledger.mu.Lock()
 	defer b.ledger.mu.Unlock()
 	i := b.ledger.next
@@ -137,48 +137,49 @@ func (b *modelBroker) step() plannedStep {
 	return b.schedule.Steps[i]
 }
 
-// receive does what the schedule says about a message.
+// receive applies the next step of the schedule to a message.
 func (b *modelBroker) receive(c *fakeChannel, tag uint64, m published) {
 	b.mu.Lock()
 	ch := b.channels[c]
 	if ch == nil {
-		ch = &modelChannel{open: make(map[uint64]string), waiting: make(map[uint64]bool)}
+		ch = &modelChannel{unconfirmed: make(map[uint64]string), waiting: make(map[uint64]bool)}
 		b.channels[c] = ch
 	}
-	ch.open[tag] = m.id
-	unanswered, deaf := len(ch.open), ch.deaf
+	ch.unconfirmed[tag] = m.id
+	unanswered := len(ch.unconfirmed)
+	unresponsive := ch.unresponsive
 	b.mu.Unlock()
 	b.ledger.mu.Lock()
 	b.ledger.received[m.id]++
 	b.ledger.mu.Unlock()
 	if unanswered > b.schedule.Window {
-		b.ledger.problem("%d messages were on their way over one channel, with a window of %d", unanswered,
+		b.ledger.addProblem("%d messages were in flight on one channel, with a window of %d", unanswered,
 			b.schedule.Window)
 	}
-	if deaf {
+	if unresponsive {
 		return
 	}
-	s := b.step()
+	s := b.nextStep()
 	switch s.Step {
 	case stepAck:
 		b.store(m.id)
-		b.answer(c, tag, basicAck, false)
+		b.sendConfirm(c, tag, basicAck, false)
 	case stepNack:
-		b.answer(c, tag, basicNack, false)
+		b.sendConfirm(c, tag, basicNack, false)
 	case stepNackMultiple:
-		b.answer(c, tag, basicNack, true)
+		b.sendConfirm(c, tag, basicNack, true)
 	case stepLate:
 		b.store(m.id)
-		time.AfterFunc(s.Time, func() { b.answer(c, tag, basicAck, false) })
+		time.AfterFunc(s.Time, func() { b.sendConfirm(c, tag, basicAck, false) })
 	case stepMultiple:
 		b.store(m.id)
-		time.AfterFunc(s.Time, func() { b.answer(c, tag, basicAck, true) })
+		time.AfterFunc(s.Time, func() { b.sendConfirm(c, tag, basicAck, true) })
 	case stepReturn:
-		b.giveBack(c, m)
-		b.answer(c, tag, basicAck, false)
+		b.returnMessage(c, m)
+		b.sendConfirm(c, tag, basicAck, false)
 	case stepReturnLate:
-		b.giveBack(c, m)
-		time.AfterFunc(s.Time, func() { b.answer(c, tag, basicAck, false) })
+		b.returnMessage(c, m)
+		time.AfterFunc(s.Time, func() { b.sendConfirm(c, tag, basicAck, false) })
 	case stepCutBefore:
 		_ = c.Close()
 	case stepCutAfter:
@@ -200,16 +201,16 @@ func (b *modelBroker) receive(c *fakeChannel, tag uint64, m published) {
 	case stepBlock:
 		b.store(m.id)
 		c.block()
-		b.answer(c, tag, basicAck, false)
+		b.sendConfirm(c, tag, basicAck, false)
 		time.AfterFunc(s.Time, c.unblock)
 	case stepSwallow:
 		b.mu.Lock()
-		ch.deaf = true
+		ch.unresponsive = true
 		b.mu.Unlock()
 	}
 }
 
-// forget drops what is not answered on a channel.
+// forget discards the unconfirmed messages of a channel.
 func (b *modelBroker) forget(c *fakeChannel) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -222,19 +223,19 @@ func (b *modelBroker) store(id string) {
 	b.ledger.stored[id]++
 }
 
-func (b *modelBroker) giveBack(c *fakeChannel, m published) {
+func (b *modelBroker) returnMessage(c *fakeChannel, m published) {
 	b.ledger.mu.Lock()
 	b.ledger.returned[m.id] = true
 	b.ledger.mu.Unlock()
 	c.returnUnroutable(m)
 }
 
-// answer sends an ack or a nack, unless the message has been answered with another. A broker acks and nacks
-// with multiple only what has the same outcome.
-func (b *modelBroker) answer(c *fakeChannel, tag uint64, method uint32, multiple bool) {
+// sendConfirm sends an ack or a nack, unless an earlier confirm has already covered the message. Like a
+// real broker, it sets the multiple flag only for messages that have the same outcome.
+func (b *modelBroker) sendConfirm(c *fakeChannel, tag uint64, method uint32, multiple bool) {
 	b.mu.Lock()
 	ch := b.channels[c]
-	if ch == nil || ch.deaf {
+	if ch == nil || ch.unresponsive {
 		b.mu.Unlock()
 		return
 	}
@@ -242,18 +243,18 @@ func (b *modelBroker) answer(c *fakeChannel, tag uint64, method uint32, multiple
 		multiple = b.allUnstoredLocked(ch, tag)
 	}
 	var answered []string
-	for t, id := range ch.open {
+	for t, id := range ch.unconfirmed {
 		if t == tag || multiple && t < tag {
 			answered = append(answered, id)
 		}
 	}
-	if ch.open[tag] == "" {
+	if ch.unconfirmed[tag] == "" {
 		b.mu.Unlock()
 		return
 	}
-	for t := range ch.open {
+	for t := range ch.unconfirmed {
 		if t == tag || multiple && t < tag {
-			delete(ch.open, t)
+			delete(ch.unconfirmed, t)
 		}
 	}
 	b.mu.Unlock()
@@ -265,18 +266,18 @@ func (b *modelBroker) answer(c *fakeChannel, tag uint64, method uint32, multiple
 		}
 		b.ledger.acked[id] = true
 		if b.ledger.stored[id] == 0 && !b.ledger.returned[id] {
-			b.ledger.stored[id]++ // the outcome of what is acked with another is the same
+			b.ledger.stored[id]++ // a message that is covered by a multiple ack is also stored
 		}
 	}
 	b.ledger.mu.Unlock()
 	c.confirm(method, tag, multiple)
 }
 
-// allUnstoredLocked reports whether nothing up to a tag is in a queue.
+// allUnstoredLocked reports whether none of the unconfirmed messages up to tag has been stored.
 func (b *modelBroker) allUnstoredLocked(ch *modelChannel, tag uint64) bool {
 	b.ledger.mu.Lock()
 	defer b.ledger.mu.Unlock()
-	for t, id := range ch.open {
+	for t, id := range ch.unconfirmed {
 		if t <= tag && b.ledger.stored[id] > 0 {
 			return false
 		}
@@ -284,7 +285,7 @@ func (b *modelBroker) allUnstoredLocked(ch *modelChannel, tag uint64) bool {
 	return true
 }
 
-// run runs a schedule and returns what was wrong.
+// run runs the schedule and returns the violations that it found.
 func (s schedule) run(t *testing.T, opts ...ProducerOption) (problems []string) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &ledger{
@@ -305,19 +306,19 @@ func (s schedule) run(t *testing.T, opts ...ProducerOption) (problems []string) 
 			t.Fatal(err)
 		}
 		outcomes := s.publish(p, l)
-		synctest.Wait() // for whoever has just made the last outcome known
-		if room := len(p.window); room != 0 {
-			l.problem("%d places of the window are taken when nothing is in it", room)
+		synctest.Wait() // let the goroutine that settled the last message release its slot
+		if usedSlots := len(p.window); usedSlots != 0 {
+			l.addProblem("%d window slots are in use although no messages are pending", usedSlots)
 		}
 		checkStats(p.Stats(), len(outcomes), l)
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		if err := p.Close(ctx); err != nil {
-			l.problem("Close: %v", err)
+			l.addProblem("Close: %v", err)
 		}
 		if took := time.Since(began); took > 5*time.Second {
-			l.problem("Close took %v", took)
+			l.addProblem("Close took %v", took)
 		}
 		for id, err := range outcomes {
 			l.check(id, err)
@@ -329,13 +330,13 @@ func (s schedule) run(t *testing.T, opts ...ProducerOption) (problems []string) 
 
 // publish publishes the messages and waits for their outcomes.
 func (s schedule) publish(p *Producer, l *ledger) map[string]error {
-	const bound = 31 * time.Second // the publish timeout, and the reaper's interval
+	const bound = 31 * time.Second // the publish timeout plus a margin for the reaper
 	outcomes := make(map[string]error)
 	confirmations := make(map[string]*Confirmation)
 	for i, m := range s.Messages {
 		time.Sleep(m.Pause)
 		id := strconv.Itoa(i)
-		timeout := 2 * bound // only a producer that has lost places of its window waits for so long
+		timeout := 2 * bound // reached only if the producer has leaked window slots
 		if m.Timeout > 0 {
 			timeout = m.Timeout
 		}
@@ -346,13 +347,13 @@ func (s schedule) publish(p *Producer, l *ledger) map[string]error {
 		if m.Wait {
 			outcomes[id] = p.Publish(ctx, message)
 			if took := time.Since(began); took > timeout || took >= 2*bound {
-				l.problem("Publish of %s with a context of %v took %v", id, timeout, took)
+				l.addProblem("Publish of %s with a timeout of %v took %v", id, timeout, took)
 			}
 			continue
 		}
 		c, err := p.PublishAsync(ctx, message)
 		if took := time.Since(began); took >= 2*bound {
-			l.problem("there was no place in the window for %s for %v", id, took)
+			l.addProblem("%s waited for a window slot for %v", id, took)
 		}
 		if err != nil {
 			outcomes[id] = err
@@ -366,7 +367,7 @@ func (s schedule) publish(p *Producer, l *ledger) map[string]error {
 		case <-c.Done():
 			outcomes[id] = c.Err()
 		case <-time.After(bound):
-			l.problem("%s has no outcome after %v", id, time.Since(began))
+			l.addProblem("%s has no outcome after %v", id, time.Since(began))
 			outcomes[id] = errors.New("no outcome")
 		}
 	}
@@ -376,62 +377,66 @@ func (s schedule) publish(p *Producer, l *ledger) map[string]error {
 func checkStats(s ProducerStats, messages int, l *ledger) {
 	sum := s.Confirmed + s.Returned + s.Nacked + s.ChannelExceptions + s.Unconfirmed + int64(s.InFlight)
 	if s.Accepted != sum || s.Accepted > int64(messages) || s.InFlight != 0 {
-		l.problem("%d messages, but %+v", messages, s)
+		l.addProblem("the counters do not add up for %d messages: %+v", messages, s)
 	}
 }
 
-// check holds an outcome against what the brokers know.
+// check compares the reported outcome of a message with what the brokers recorded.
 func (l *ledger) check(id string, err error) {
-	received, stored, acked := l.received[id], l.stored[id] > 0, l.acked[id]
-	var failed *PublishError
+	received := l.received[id]
+	stored := l.stored[id] > 0
+	acked := l.acked[id]
+	var publishErr *PublishError
 	switch {
 	case err == nil:
 		if !acked || !stored {
-			l.problem("%s is confirmed, and no broker has acked it", id)
+			l.addProblem("%s was reported as confirmed, but no broker acked it", id)
 		}
 		return
-	case !errors.As(err, &failed):
-		l.problem("%s: %v is no PublishError", id, err)
+	case !errors.As(err, &publishErr):
+		l.addProblem("%s: %v is not a PublishError", id, err)
 		return
 	}
 	outcomes := 0
 	for _, outcome := range []error{ErrUnconfirmed, ErrNacked, ErrUnroutable, ErrChannelException} {
-		if errors.Is(failed.Err, outcome) {
+		if errors.Is(publishErr.Err, outcome) {
 			outcomes++
 		}
 	}
 	unknown := errors.Is(err, ErrUnconfirmed)
 	switch {
 	case outcomes != 1:
-		l.problem("%s has %d outcomes: %v", id, outcomes, err)
-	case failed.Attempts < received:
-		l.problem("%s was received %d times: %v", id, received, err)
+		l.addProblem("%s has %d outcomes: %v", id, outcomes, err)
+	case publishErr.Attempts < received:
+		l.addProblem("%s was received %d times: %v", id, received, err)
 	case !unknown && stored:
-		l.problem("%s is said to be in no queue, and is in one: %v", id, err)
-	case errors.Is(failed.Err, ErrNacked) && !l.nacked[id]:
-		l.problem("%s was never nacked: %v", id, err)
-	case errors.Is(failed.Err, ErrUnroutable) && !l.returned[id]:
-		l.problem("%s was never returned: %v", id, err)
-	case errors.Is(failed.Err, ErrChannelException) && !l.blamed[id]:
-		l.problem("%s never closed a channel: %v", id, err)
+		l.addProblem("%s was reported as not stored, but it is in a queue: %v", id, err)
+	case errors.Is(publishErr.Err, ErrNacked) && !l.nacked[id]:
+		l.addProblem("%s was never nacked: %v", id, err)
+	case errors.Is(publishErr.Err, ErrUnroutable) && !l.returned[id]:
+		l.addProblem("%s was never returned: %v", id, err)
+	case errors.Is(publishErr.Err, ErrChannelException) && !l.blamed[id]:
+		l.addProblem("%s never caused a channel exception: %v", id, err)
 	}
 }
 
-// schedules is how many to run: few by default.
-func schedules(t *testing.T, few int) int {
+// scheduleCount returns the number of schedules to run, which is defaultCount unless WARREN_SCHEDULES is
+// set.
+func scheduleCount(t *testing.T, defaultCount int) int {
 	t.Helper()
-	n, err := strconv.Atoi(os.Getenv(schedulesVariable))
-	if os.Getenv(schedulesVariable) == "" {
-		return few
+	value := os.Getenv(schedulesVariable)
+	if value == "" {
+		return defaultCount
 	}
+	n, err := strconv.Atoi(value)
 	if err != nil {
 		t.Fatalf("%s: %v", schedulesVariable, err)
 	}
 	return n
 }
 
-// setChecks tells rapid how many to run.
-func setChecks(t *testing.T, n int) {
+// setRapidChecks sets the number of cases that rapid runs, until the test ends.
+func setRapidChecks(t *testing.T, n int) {
 	t.Helper()
 	before := flag.Lookup("rapid.checks").Value.String()
 	if err := flag.Set("rapid.checks", strconv.Itoa(n)); err != nil {
@@ -440,10 +445,14 @@ func setChecks(t *testing.T, n int) {
 	t.Cleanup(func() { _ = flag.Set("rapid.checks", before) })
 }
 
-// Never confirmed without an ack; every message has one outcome, which is true, by its deadline; the window's
-// places add up; no more than a window is on its way; closing takes no longer than its context.
+// TestSchedules checks the producer's invariants:
+//
+//   - A message is never reported as confirmed without an ack.
+//   - Every message gets exactly one correct outcome by its deadline.
+//   - No window slots are leaked, and no more messages are in flight than the window allows.
+//   - Close returns before its context expires.
 func TestSchedules(t *testing.T) {
-	setChecks(t, schedules(t, 500))
+	setRapidChecks(t, scheduleCount(t, 500))
 	rapid.Check(t, func(rt *rapid.T) {
 		s := drawSchedule(rt)
 		if problems := s.run(t); problems != nil {
@@ -452,51 +461,52 @@ func TestSchedules(t *testing.T) {
 	})
 }
 
-// mostCopies is the documented bound on how often a message is sent after a lost connection to a broker that
-// takes so long to confirm: the wait for the first confirm grows until it is longer than that.
-func mostCopies(latency time.Duration) int {
-	copies := 1 // over the connection that was lost
-	stalls, asked := 0, 0
+// maxCopies returns the documented limit on how often a message is sent after a lost connection, if the
+// broker takes latency to confirm it. The timeout for the first confirm grows until it exceeds the latency.
+func maxCopies(latency time.Duration) int {
+	copies := 1 // the copy on the lost connection
+	stalls := 0
+	attempts := 0
 	for {
 		copies++
-		most := defaultConfirmTimeout * []time.Duration{1, 2, 5}[min(stalls/3, 2)] // of one to three endpoints
-		grown := float64(minFirstConfirmTimeout) * math.Pow(firstConfirmGrowth, float64(asked))
-		wait := time.Duration(min(grown, float64(most)))
+		limit := defaultConfirmTimeout * []time.Duration{1, 2, 5}[min(stalls/3, 2)] // for up to three endpoints
+		grown := float64(minFirstConfirmTimeout) * math.Pow(firstConfirmGrowth, float64(attempts))
+		wait := time.Duration(min(grown, float64(limit)))
 		if wait >= latency {
 			return copies
 		}
-		if wait == most {
+		if wait == limit {
 			stalls++
 		}
-		asked++
+		attempts++
 	}
 }
 
-// A broker that is slow after a failure, but whole, gets a message a bounded number of times, and the message
-// is confirmed.
+// If a broker is slow but healthy after a failure, it receives a bounded number of copies of each message,
+// and every message is confirmed.
 func TestSlowBroker(t *testing.T) {
-	require.LessOrEqual(t, mostCopies(2*time.Second), 13, "as the documentation of WithConfirmTimeout says")
-	require.LessOrEqual(t, mostCopies(11*time.Second), 20, "as the documentation of WithConfirmTimeout says")
-	setChecks(t, schedules(t, 100))
+	require.LessOrEqual(t, maxCopies(2*time.Second), 13, "the limit documented for WithConfirmTimeout")
+	require.LessOrEqual(t, maxCopies(11*time.Second), 20, "the limit documented for WithConfirmTimeout")
+	setRapidChecks(t, scheduleCount(t, 100))
 	rapid.Check(t, func(rt *rapid.T) {
 		latency := time.Duration(rapid.IntRange(0, 10_000).Draw(rt, "latency")) * time.Millisecond
 		messages := rapid.IntRange(1, 6).Draw(rt, "messages")
 		queues := rapid.IntRange(1, 3).Draw(rt, "queues")
-		received, err := slowAfterALoss(t, latency, messages, queues)
+		received, err := publishToSlowBroker(t, latency, messages, queues)
 		if err != nil {
 			rt.Fatalf("confirms after %v: %v", latency, err)
 		}
 		for id, times := range received {
-			if most := mostCopies(latency); times > most {
-				rt.Fatalf("confirms after %v: %s was received %d times, more than %d", latency, id, times, most)
+			if limit := maxCopies(latency); times > limit {
+				rt.Fatalf("confirms after %v: %s was received %d times, more than %d", latency, id, times, limit)
 			}
 		}
 	})
 }
 
-// slowAfterALoss publishes to a broker that loses the first connection and is slow over all others. It
-// returns how often it received each message.
-func slowAfterALoss(t *testing.T, latency time.Duration, messages, queues int) (received map[string]int,
+// publishToSlowBroker publishes to a broker that drops the first connection and confirms slowly on all
+// later connections. It returns the number of times that each message was received.
+func publishToSlowBroker(t *testing.T, latency time.Duration, messages, queues int) (received map[string]int,
 	err error) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()

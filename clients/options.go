@@ -13,18 +13,20 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// How long clients wait before they give up on an endpoint and try the next. AMQP 0-9-1 sets no deadlines of
-// its own.
+// These defaults determine how long a client waits before it gives up on an endpoint and tries the next
+// one. AMQP 0-9-1 defines no timeouts of its own.
 const (
-	// defaultConnectTimeout bounds each wait while connecting: TCP, the AMQP handshake and opening a channel.
-	// Through a healthy node they take milliseconds; an isolated node accepts and then may not answer.
+	// defaultConnectTimeout limits each step of connecting: the TCP connection, the AMQP handshake and opening
+	// a channel. On a healthy node these steps take milliseconds. An isolated node accepts the connection but
+	// may never respond.
 	defaultConnectTimeout = 1500 * time.Millisecond
-	// defaultConfirmTimeout bounds the wait for a publisher confirm. A cluster of Warren's needs 2.25 s to
-	// notice a leader that was cut off, and usually less than 0.1 s to elect another one. This is a little
-	// longer, so that clients of the other nodes wait for the new leader. If they left, they might move to the
-	// node that was cut off. The clients of that node wait for all of this time.
+	// defaultConfirmTimeout limits the wait for a publisher confirm. A Warren cluster needs 2.25 s to detect a
+	// partitioned leader, and usually less than 0.1 s to elect a new one. The timeout is slightly longer, so
+	// that clients on the other nodes wait for the new leader instead of reconnecting, possibly to the
+	// partitioned node. Clients on the partitioned node wait for the full timeout.
 	defaultConfirmTimeout = 2400 * time.Millisecond
-	// defaultHeartbeat is the lowest that RabbitMQ's documentation calls free of false alarms.
+	// defaultHeartbeat is the lowest value that, according to RabbitMQ's documentation, does not cause false
+	// positives.
 	defaultHeartbeat = 5 * time.Second
 )
 
@@ -34,7 +36,7 @@ type ProducerOption interface{ applyProducer(*producerConfig) }
 // ConsumerOption configures a Consumer.
 type ConsumerOption interface{ applyConsumer(*consumerConfig) }
 
-// Option configures a connection: that of a Client, or of a Producer or a Consumer of its own.
+// Option configures a connection. It can be passed to [NewClient], [NewProducer] and [NewConsumer].
 type Option interface {
 	ProducerOption
 	ConsumerOption
@@ -53,22 +55,22 @@ func (o connectionOption) applyConsumer(c *consumerConfig)     { o(&c.connection
 func (o producerOption) applyProducer(c *producerConfig)       { o(c) }
 func (o consumerOption) applyConsumer(c *consumerConfig)       { o(c) }
 
-// credentialsFunc returns the user and the password to log in with.
+// credentialsFunc returns the username and password for a new connection.
 type credentialsFunc = func(ctx context.Context) (username, password string, err error)
 
-// connectionConfig is what the options of a connection set.
+// connectionConfig contains the settings of a connection.
 type connectionConfig struct {
 	name           string
 	logger         *slog.Logger
 	stateChange    func(StateChange)
 	tls            *tls.Config
-	credentials    *credentialsFunc // nil: those of the endpoints
+	credentials    *credentialsFunc // if nil, the credentials in the endpoint URIs are used
 	heartbeat      time.Duration
 	connectTimeout time.Duration
 	hedgeDelay     time.Duration // see transport.Dial
 	reconnect      backoff
 
-	// Both are nil but in tests.
+	// These fields are set only in tests.
 	network     func(ctx context.Context, network, address string) (net.Conn, error)
 	dialLimiter *transport.DialLimiter
 }
@@ -94,26 +96,29 @@ func (c connectionConfig) validate() error {
 	)
 }
 
-// sameConnection says which options cannot differ from those of the client whose connection is shared.
-func (c connectionConfig) sameConnection(client connectionConfig) error {
+// checkSameConnection returns an error if c changes a setting that belongs to the client's shared
+// connection.
+func (c connectionConfig) checkSameConnection(client connectionConfig) error {
 	if c.name != client.name || c.tls != client.tls || c.credentials != client.credentials ||
 		c.heartbeat != client.heartbeat ||
 		c.connectTimeout != client.connectTimeout || c.reconnect != client.reconnect {
-		return errors.New("the connection is shared: give its name, TLS configuration, credentials, " +
+		return errors.New("the connection is shared: pass the connection name, TLS configuration, credentials, " +
 			"heartbeat, connect timeout and reconnect backoff to NewClient")
 	}
 	return nil
 }
 
-// WithStateChange calls f at every change of the connection's state, one call at a time and in order. f runs
-// on a goroutine of its own, without any lock, and may do what it likes. If it falls behind by more than a
-// hundred changes, the oldest are dropped. A producer or a consumer of a Client has its own state. For a
-// Client itself this option is the default of its producers and consumers.
+// WithStateChange registers a function that is called whenever the connection state changes. The calls are
+// made in order, one at a time, on a separate goroutine and with no locks held, so f can safely call any
+// method. If f falls more than 100 changes behind, the oldest changes are dropped.
+//
+// Each producer and consumer of a [Client] has its own state. When this option is passed to [NewClient], it
+// sets the default for the client's producers and consumers.
 func WithStateChange(f func(StateChange)) Option {
 	return connectionOption(func(c *connectionConfig) { c.stateChange = f })
 }
 
-// WithLogger sends the log to l; by default there is none. No message holds a password.
+// WithLogger sets the logger. By default, nothing is logged. Log messages never contain passwords.
 func WithLogger(l *slog.Logger) Option {
 	if l == nil {
 		l = slog.New(slog.DiscardHandler)
@@ -121,68 +126,74 @@ func WithLogger(l *slog.Logger) Option {
 	return connectionOption(func(c *connectionConfig) { c.logger = l })
 }
 
-// WithConnectionName sets the name that the management interface shows for the connection.
-// Default "warren-client", "warren-producer" and "warren-consumer".
+// WithConnectionName sets the connection name that is shown in the management UI. The default is
+// "warren-client", "warren-producer" or "warren-consumer".
 func WithConnectionName(name string) Option {
 	return connectionOption(func(c *connectionConfig) { c.name = name })
 }
 
-// WithTLSConfig sets how amqps:// endpoints are recognised. Connections to amqp:// endpoints ignore it, and
-// are not encrypted. With a client certificate and "?auth_mechanism=external" in the URI the broker takes the
-// user's name from the certificate.
+// WithTLSConfig sets the TLS configuration for amqps:// endpoints. Connections to amqp:// endpoints ignore
+// it and are not encrypted. If the configuration contains a client certificate and the URI contains
+// "?auth_mechanism=external", the broker takes the username from the certificate.
 func WithTLSConfig(config *tls.Config) Option {
 	return connectionOption(func(c *connectionConfig) { c.tls = config })
 }
 
-// WithHeartbeat sets the heartbeat, in whole seconds. A connection on which nothing has been heard for one
-// and a half heartbeats is given up. Default 5 s; the broker's own value wins if it is shorter.
-// A heartbeat in an endpoint's URI takes precedence.
+// WithHeartbeat sets the heartbeat interval, in whole seconds. A connection is closed if nothing is
+// received for one and a half intervals. The default is 5 s. The broker's interval is used if it is
+// shorter, and a heartbeat parameter in an endpoint URI takes precedence over this option.
 func WithHeartbeat(d time.Duration) Option {
 	return connectionOption(func(c *connectionConfig) { c.heartbeat = d })
 }
 
-// WithConnectTimeout limits how long an endpoint may be silent while a connection is made, and how long
-// opening a channel may take. The limit grows with each failed round of all endpoints, of three attempts at
-// least, up to five times the value. The clients of a process make at most 16 attempts on one endpoint at
-// once. The time of each attempt begins with its turn. Default 1.5 s.
+// WithConnectTimeout sets how long an endpoint can be silent while a connection is being established, and
+// how long opening a channel can take. The default is 1.5 s.
+//
+// The timeout increases after each failed round of attempts, up to five times d. A round is one attempt per
+// endpoint, but at least three attempts. A process makes at most 16 concurrent attempts per endpoint, and
+// the timeout of an attempt starts only when it gets its turn.
 func WithConnectTimeout(d time.Duration) Option {
 	return connectionOption(func(c *connectionConfig) { c.connectTimeout = d })
 }
 
-// WithReconnectBackoff sets the backoff between attempts to connect. After a failure every endpoint is tried
-// once without a wait. After that, each wait is a random time between zero and a bound that starts at base
-// and doubles up to ceiling. An outage of all endpoints lasts at most the ceiling longer for the client.
-// Default 20 ms and 0.25 s. With thousands of clients, a higher ceiling protects the endpoints that come back
-// first. When all endpoints have refused the login 400 times in a row, the ceiling is at least 5 s.
+// WithReconnectBackoff sets the backoff between attempts to connect. After a failure, every endpoint is
+// tried once without a delay. After that, each delay is a random duration between zero and a bound that
+// starts at base and doubles up to ceiling. The client therefore reconnects at most ceiling after an outage
+// of all endpoints ends. The defaults are 20 ms and 250 ms.
+//
+// With thousands of clients, a higher ceiling protects the endpoints that recover first. After 400
+// consecutive refused logins, the ceiling is raised to at least 5 s.
 func WithReconnectBackoff(base, ceiling time.Duration) Option {
 	return connectionOption(func(c *connectionConfig) {
 		c.reconnect = backoff{base: base, ceiling: ceiling}
 	})
 }
 
-func atLeast[T int | time.Duration](what string, value, least T) error {
-	if value < least {
-		return fmt.Errorf("%s is %v, must be at least %v", what, value, least)
+func atLeast[T int | time.Duration](name string, value, minimum T) error {
+	if value < minimum {
+		return fmt.Errorf("%s is %v, must be at least %v", name, value, minimum)
 	}
 	return nil
 }
 
-func atMost[T int | time.Duration](what string, value, most T) error {
-	if value > most {
-		return fmt.Errorf("%s is %v, must be at most %v", what, value, most)
+func atMost[T int | time.Duration](name string, value, maximum T) error {
+	if value > maximum {
+		return fmt.Errorf("%s is %v, must be at most %v", name, value, maximum)
 	}
 	return nil
 }
 
-// WithCredentials asks f for the user and the password at every attempt to connect, instead of taking those
-// of the endpoints. So a program can follow a password that changes without a restart: f may read it from a
-// file or from a vault. This time does not count towards WithConnectTimeout. If f fails, the attempt fails,
-// and the next one asks again. The context of f ends after 10 s, and then the attempt fails. If f goes on all
-// the same, the next attempt waits for its answer. Clients that share f may call it at the same time.
+// WithCredentials registers a function that supplies the username and password for every attempt to
+// connect, instead of the credentials in the endpoint URIs. This lets an application pick up a changed
+// password without a restart, for example by reading it from a file or a secret store.
 //
-// f may also return an OAuth token. RabbitMQ up to 4.2.5 keeps a connection whose token has expired, and
-// refuses what comes over it. The client then connects again, once a minute at most, before it blames a
-// message or a queue.
+// The time that f takes does not count towards [WithConnectTimeout]. The attempt fails if f returns an
+// error or its context expires, which happens after 10 s. The next attempt calls f again or, if the
+// previous call is still running, waits for its result. Clients that share f can call it concurrently.
+//
+// f can also return an OAuth token as the password. RabbitMQ up to 4.2.5 keeps a connection open after its
+// token has expired, but refuses every operation on it. In that case the client reconnects, at most once a
+// minute, before it reports an error for a message or a queue.
 func WithCredentials(f func(ctx context.Context) (username, password string, err error)) Option {
 	return connectionOption(func(c *connectionConfig) {
 		c.credentials = nil

@@ -9,7 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// consumerConfig is what the options of a consumer set.
+// consumerConfig contains the settings of a consumer.
 type consumerConfig struct {
 	connectionConfig
 	prefetch        int
@@ -20,11 +20,11 @@ type consumerConfig struct {
 	probeIdle       time.Duration
 	retry           backoff
 	retryByQueue    bool
-	handleHook      HandleHook // nil for none
+	handleHook      HandleHook // may be nil
 
-	tag       string // empty for one of its own each time
+	tag       string // if empty, a tag is generated for each subscription
 	exclusive bool
-	stream    bool // the queue is a stream: an offset was given
+	stream    bool // whether a stream offset was given
 	arguments map[string]any
 }
 
@@ -41,10 +41,11 @@ func newConsumerConfig(connection connectionConfig, opts []ConsumerOption) (cons
 	for _, opt := range opts {
 		opt.applyConsumer(&c)
 	}
-	_, _, badArguments := normalizeTable(c.arguments)
-	from, given := c.arguments[streamOffsetKey]
-	if c.stream = given; given && badArguments == nil {
-		badArguments = checkOffset(from)
+	_, _, argumentsErr := normalizeTable(c.arguments)
+	offset, hasOffset := c.arguments[streamOffsetKey]
+	c.stream = hasOffset
+	if hasOffset && argumentsErr == nil {
+		argumentsErr = checkOffset(offset)
 	}
 	return c, errors.Join(
 		c.validate(),
@@ -57,14 +58,15 @@ func newConsumerConfig(connection connectionConfig, opts []ConsumerOption) (cons
 		atLeast("retry backoff", c.retry.base, 0),
 		atLeast("retry backoff ceiling", c.retry.ceiling, c.retry.base),
 		atMost("length of the consumer tag", len(c.tag), maxShortString),
-		badArguments,
+		argumentsErr,
 	)
 }
 
-// table is the arguments of basic.consume, from the given offset on if the queue is a stream.
-func (c consumerConfig) table(offset any) amqp.Table {
+// consumeArguments returns the arguments for basic.consume. A non-nil offset replaces the configured stream
+// offset.
+func (c consumerConfig) consumeArguments(offset any) amqp.Table {
 	if offset == nil {
-		table, _, _ := normalizeTable(c.arguments) // has been validated
+		table, _, _ := normalizeTable(c.arguments) // validated by newConsumerConfig
 		return table
 	}
 	arguments := maps.Clone(c.arguments)
@@ -73,126 +75,147 @@ func (c consumerConfig) table(offset any) amqp.Table {
 	return table
 }
 
-// WithPrefetch sets how many unacknowledged messages the broker may have with this consumer. Fewer than the
-// number of concurrent handlers leaves some of them idle. Default 32.
+// WithPrefetch sets the maximum number of unacknowledged messages that the broker delivers to this
+// consumer. If it is lower than the number of concurrent handlers, some handlers stay idle. The default is
+// 32.
 //
-// If a message takes seconds or longer, set it to the number of handlers. Otherwise messages wait here while
-// other consumers are idle, and the broker takes back what waits for 30 minutes (see ErrDeliveryTimeout).
+// If handling a message takes seconds or longer, set the prefetch to the number of handlers. Otherwise
+// messages wait in this consumer while other consumers are idle, and the broker requeues any that wait for
+// 30 minutes (see [ErrDeliveryTimeout]).
 func WithPrefetch(messages int) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.prefetch = messages })
 }
 
-// WithConcurrency sets how many handlers may run at once. With 1, the default, messages are handled in the
-// order the broker delivers them. No more run than WithPrefetch allows.
+// WithConcurrency sets the maximum number of handlers that run concurrently. With the default of 1,
+// messages are handled in the order in which the broker delivers them. Concurrency is also limited by
+// [WithPrefetch].
 func WithConcurrency(handlers int) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.concurrency = handlers })
 }
 
-// WithDeduplication remembers the ids of the last messages that were handled and acknowledges another
-// delivery of one of them without handling it. Messages without an id are always handled. The memory is this
-// consumer's own, so it catches what is redelivered or was published twice to this consumer, while it runs
-// and within the window. Choose the window larger than a producer's window plus all consumers' prefetch.
-// Default 0: off.
+// WithDeduplication makes the consumer remember the IDs of the last window messages that it has handled. If
+// one of these messages is delivered again, it is acknowledged without calling the handler. Messages
+// without an ID are always handled. The default is 0, which disables deduplication.
 //
-// If your handler publishes Delivery.Message again, for example to a queue that sends it back later, clear
-// its ID. Otherwise the copy counts as handled.
+// The IDs are kept in this consumer's memory, so only duplicates that reach the same running consumer
+// within the window are detected. Choose a window that is larger than the producer's window plus the
+// prefetch of all consumers.
+//
+// If your handler republishes Delivery.Message, for example to a retry queue, clear its ID. Otherwise the
+// copy is treated as a duplicate.
 func WithDeduplication(window int) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.dedupWindow = window })
 }
 
-// WithShutdownTimeout sets how long handlers may take to finish after Run's context is done; then their
-// contexts are cancelled and Run returns without their acknowledgement. Default 30 s. Run may take some
-// seconds longer, for what it has to tell the broker. So set this well below the time after which your
-// platform kills a program.
+// WithShutdownTimeout sets how long running handlers can take to finish after the context of [Consumer.Run]
+// is done. When the timeout expires, their contexts are cancelled and Run returns without acknowledging
+// their messages. The default is 30 s.
+//
+// Run can take a few more seconds to communicate with the broker, so set this timeout well below the grace
+// period after which your platform kills the process.
 func WithShutdownTimeout(d time.Duration) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.shutdownTimeout = d })
 }
 
-// WithRequiredQueue makes Run return ErrQueueNotFound when the queue does not exist, and ErrAccessRefused
-// when the user may not read it. A queue whose node is down exists, and is waited for. By default the
-// consumer always waits, and asks again over the same connection, ever less often, up to every 5 s.
+// WithRequiredQueue makes [Consumer.Run] return [ErrQueueNotFound] if the queue does not exist, and
+// [ErrAccessRefused] if the user does not have read permission. Run still waits for a queue whose node is
+// down. Without this option, the consumer always retries on the same connection, with a backoff of up to 5
+// s.
 func WithRequiredQueue() ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.requireQueue = true })
 }
 
-// WithProbe sets how long a consumer hears nothing, and has nothing to do, before it asks the queue for a
-// sign of life; without one it moves on to the next endpoint. As long as nothing happens it asks half as
-// often each time, down to a sixteenth. Each probe costs a quorum queue one entry in its log. Queues with a
-// single active consumer cannot be asked. A stream is asked every 10 s whether it has grown. Default 1 s; 0
-// turns both off.
+// WithProbe sets how long a consumer can be idle before it probes the queue to check that the queue is
+// still available. If the probe gets no response, the consumer moves to the next endpoint. While the
+// consumer stays idle, the interval doubles after each probe, up to 16 times idle. Each probe adds one
+// entry to the Raft log of a quorum queue.
 //
-// When a steady flow of deliveries stops, the first probe begins with a passive declaration. If the node
-// can't reach the queue's leader, the consumer waits for the next leader instead of asking the old one.
+// Queues with a single active consumer cannot be probed. For a stream, the consumer instead checks every 10
+// s whether the stream has grown. The default is 1 s. A value of 0 disables both kinds of check.
 //
-// The consumer also probes before it subscribes to a queue that did not answer its last attempt. A message
-// that a probe brings comes on top of the prefetch.
+// When a steady flow of deliveries stops, the first probe starts with a passive declaration. If the node
+// cannot reach the queue's leader, the consumer waits for a new leader instead of probing the old leader.
+//
+// The consumer also sends a probe before it resubscribes to a queue that did not respond to the previous
+// attempt. A message that is fetched by a probe does not count towards the prefetch.
 func WithProbe(idle time.Duration) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.probeIdle = idle })
 }
 
-// WithRetryBackoff sets how long a message whose handler has failed stays with the consumer before it goes
-// back to the queue: a time between a half and all of a bound that starts at base and doubles with every
-// failure of the message up to ceiling. Until then it takes one of the places that WithPrefetch gives. A
-// quorum queue counts the failures, also those of other consumers; for other queues the consumer remembers
-// some. Default 100 ms and 10 s, with which a message takes more than a minute to reach the delivery limit of
-// 20 that quorum queues have by default.
+// WithRetryBackoff sets how long the consumer holds a failed message before it requeues the message. The
+// delay is a random duration between half of a bound and the full bound. The bound starts at base and
+// doubles with each failure of the message, up to ceiling. A delayed message still counts towards the
+// prefetch (see [WithPrefetch]).
+//
+// A quorum queue counts the failures of a message across all consumers. For other queue types, the consumer
+// counts the failures of a limited number of messages itself.
+//
+// The defaults are 100 ms and 10 s. With these values, a message takes more than a minute to reach the
+// default delivery limit of quorum queues, which is 20.
 func WithRetryBackoff(base, ceiling time.Duration) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.retry = backoff{base: base, ceiling: ceiling} })
 }
 
-// WithRetryByQueue leaves the wait before a message is tried again to the queue, and gives it back at once.
-// It is for quorum queues with delayed retry (RabbitMQ 4.3; see Queue.DelayedRetry), which keep messages
-// waiting without taking anything of the consumer's prefetch. AMQP does not tell whether a queue is one of
-// them; a broker tells its version, and with one before 4.3 the wait stays with the consumer, as
-// WithRetryBackoff says.
+// WithRetryByQueue makes the consumer requeue failed messages immediately, and leaves the retry delay to
+// the queue. Use it for quorum queues with delayed retry (see [Queue.DelayedRetry]), which delay messages
+// without using up the consumer's prefetch.
+//
+// The consumer cannot detect through AMQP whether a queue has delayed retry enabled. It does check the
+// broker's version. Before RabbitMQ 4.3, the consumer delays messages itself, as described for
+// [WithRetryBackoff].
 func WithRetryByQueue() ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.retryByQueue = true })
 }
 
-// WithConsumerTag sets the tag by which the broker knows the consumer. By default it is the connection's name
-// with a random UUID, another one for each subscription.
+// WithConsumerTag sets the consumer tag. By default, each subscription gets a new tag that consists of the
+// connection name and a random UUID.
 func WithConsumerTag(tag string) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.tag = tag })
 }
 
-// WithExclusive asks to be the only consumer of a classic queue. While another one has it, the consumer
-// stands by. Quorum queues ignore it (seen on RabbitMQ 4.3): declare them with the argument
-// "x-single-active-consumer" instead, and all their consumers but one stand by.
+// WithExclusive requests exclusive access to a classic queue. While another consumer is using the queue,
+// this consumer waits. Quorum queues ignore the exclusive flag (observed on RabbitMQ 4.3). Declare them
+// with the argument "x-single-active-consumer" instead, so that only one of their consumers is active.
 func WithExclusive() ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.exclusive = true })
 }
 
-// WithConsumerPriority sets the consumer's priority; while consumers with a higher one have room in their
-// prefetch, the others get no messages. Default 0.
+// WithConsumerPriority sets the consumer's priority. A consumer receives messages only while all consumers
+// with a higher priority have reached their prefetch limit. The default is 0.
 func WithConsumerPriority(priority int) ConsumerOption {
 	return WithConsumerArgument("x-priority", priority)
 }
 
-// WithConsumerArgument sets an argument of basic.consume. Its value may be of the types that Message.Headers
-// take.
+// WithConsumerArgument sets an argument for basic.consume. The value can have any type that is allowed in
+// [Message.Headers].
 func WithConsumerArgument(name string, value any) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.arguments[name] = value })
 }
 
-// WithStreamOffset consumes a stream, from the given place on: "first", "last" or "next", an offset (any
-// integer), a time.Time, or an interval such as "1h". Every consumer of a stream needs it: AMQP does not tell
-// that a queue is a stream, and without it what is published while the connection is lost is passed over, and
-// so is a message whose handler fails. After a lost connection the consumer goes on behind the last message
-// before which all were handled. If none has come, it goes on from the time of its first subscription, and
-// may get some that were published shortly before. A stream keeps its messages and takes none back, so that a
-// message whose handler fails is tried again by the same handler, with the pauses of WithRetryBackoff, before
-// any other is.
+// WithStreamOffset consumes a stream, starting at the given position. The position can be "first", "last",
+// "next", a numeric offset of any integer type, a time.Time, or an interval such as "1h".
+//
+// Every consumer of a stream needs this option, because a consumer cannot detect through AMQP that a queue
+// is a stream. Without it, the consumer skips messages that are published while it is disconnected, and
+// messages whose handler fails.
+//
+// After a reconnect, the consumer resumes at the oldest message that it has not finished handling. If it
+// has not received any message yet, it resumes from the time of its first subscription, and may also
+// receive messages that were published shortly before then.
+//
+// A stream cannot requeue messages. If a handler fails, the same worker retries the message, with the
+// delays set by [WithRetryBackoff], before it handles any other message.
 func WithStreamOffset(from any) ConsumerOption {
 	return WithConsumerArgument(streamOffsetKey, from)
 }
 
-// HandleHook observes the messages that a consumer handles, for metrics and tracing. It is called before the
-// Handler, on the same goroutine. It returns the Handler's context, and a function that is called with the
-// Handler's result.
-type HandleHook func(ctx context.Context, d Delivery) (handling context.Context, done func(err error))
+// HandleHook observes the messages that a consumer handles, for metrics and tracing. It is called before
+// the [Handler], on the same goroutine. It returns the context to pass to the Handler, and a function that
+// is called with the Handler's result.
+type HandleHook func(ctx context.Context, d Delivery) (handlerCtx context.Context, done func(err error))
 
-// WithHandleHook has h called for every message that is handled, and not for those that deduplication drops.
-// If it is given twice, only the last one counts.
+// WithHandleHook registers a hook that is called for every handled message. It is not called for messages
+// that are dropped as duplicates. If the option is passed more than once, only the last hook is used.
 func WithHandleHook(h HandleHook) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.handleHook = h })
 }

@@ -6,17 +6,17 @@ import (
 	"time"
 )
 
-// producerConfig is what the options of a producer set.
+// producerConfig contains the settings of a producer.
 type producerConfig struct {
 	connectionConfig
 	window         int
 	confirmTimeout time.Duration
 	publishTimeout time.Duration
 	nackBackoff    backoff
-	publishHook    PublishHook // nil for none
+	publishHook    PublishHook // may be nil
 
-	locate           Locator       // nil for none
-	affinityInterval time.Duration // how often locate is asked
+	locate           Locator       // may be nil
+	affinityInterval time.Duration // the time between calls to locate
 }
 
 func newProducerConfig(connection connectionConfig, opts []ProducerOption) (producerConfig, error) {
@@ -39,67 +39,77 @@ func newProducerConfig(connection connectionConfig, opts []ProducerOption) (prod
 	)
 }
 
-// maxUnconfirmed is how many messages are on their way at most, however large the window: for each there is
-// room for a return.
+// maxUnconfirmed limits the number of messages in flight regardless of the window size, because the
+// producer reserves buffer space for a basic.return for each of them.
 const maxUnconfirmed = 2048
 
-// maxUnconfirmed is how many messages may be on their way.
+// maxUnconfirmed returns the maximum number of messages in flight.
 func (c *producerConfig) maxUnconfirmed() int { return min(c.window, maxUnconfirmed) }
 
-// WithWindow sets how many messages may be unconfirmed at once. Publishing more waits; this is what keeps
-// memory bounded and slows a caller down to the broker's pace. At most 2,048 of them are written and not
-// answered. Default 256.
+// WithWindow sets the maximum number of unconfirmed messages. When the window is full, publishing blocks.
+// This bounds memory use and slows callers down to the speed of the broker. Regardless of the window size,
+// at most 2,048 messages are in flight on the connection. The default is 256.
 func WithWindow(messages int) ProducerOption {
 	return producerOption(func(c *producerConfig) { c.window = messages })
 }
 
-// WithConfirmTimeout sets how long the broker may owe confirms without sending any. Then the producer gives
-// the connection up and tries the next endpoint. While other confirms arrive, a single one may be owed four
-// times as long. The time does not run while the connection is blocked, or for a message that is still being
-// written. It doubles after three connections in a row without a confirm in time, or after as many as there
-// are endpoints, and grows to five times the value after as many more. Default 2.4 s.
+// WithConfirmTimeout sets how long the producer waits without receiving any confirm while confirms are
+// outstanding. When the timeout expires, the producer closes the connection and tries the next endpoint.
+// The default is 2.4 s.
 //
-// After a reconnect, the first confirm gets less time: four times as long as confirms usually take, and at
-// least 25 ms. Then the message is sent again over another channel, which finds a leader that was elected in
-// the meantime. Each further wait is half as long again as the one before. So a broker that takes 2 s to
-// confirm after a failure gets a message 13 times at most, and one that takes 11 s 20 times.
+// As long as other confirms arrive, an individual confirm can take four times as long. The timer does not
+// run while the connection is blocked or the message is still being written. The timeout doubles after one
+// round of consecutive connections has timed out, and is five times d after two rounds. A round is one
+// connection per endpoint, but at least three connections.
+//
+// After a reconnect, the first confirm has a shorter timeout of four times the usual confirm latency, but
+// at least 25 ms. If it expires, the message is republished on a new channel, which finds any leader that
+// has been elected in the meantime. Each further timeout is 50% longer than the previous one. As a result,
+// a broker that takes 2 s to confirm after a failure receives a message at most 13 times, and a broker that
+// takes 11 s receives it at most 20 times.
 func WithConfirmTimeout(d time.Duration) ProducerOption {
 	return producerOption(func(c *producerConfig) { c.confirmTimeout = d })
 }
 
-// WithPublishTimeout sets how long a message is tried when its context has no earlier deadline. The time
-// begins when the message has a place in the window. Default 30 s.
+// WithPublishTimeout sets how long the producer keeps trying to publish a message, unless the message's
+// context has an earlier deadline. The timeout starts when the message is accepted into the window. The
+// default is 30 s.
 func WithPublishTimeout(d time.Duration) ProducerOption {
 	return producerOption(func(c *producerConfig) { c.publishTimeout = d })
 }
 
-// WithAffinity keeps the producer connected to the node that locate names. It is for a producer that
-// publishes to one queue only, and that node is the one that leads the queue. Then no message takes an extra
-// hop. The management API tells the leader of a quorum queue.
+// WithAffinity keeps the producer connected to the node that locate returns. Use it for a producer that
+// publishes to a single queue, and return the node that hosts the queue's leader, so that messages avoid an
+// extra network hop. The management API reports the leader of a quorum queue.
 //
-// The producer asks after the first confirm of a connection, two seconds later if that has replaced another
-// one, and then every half minute. If the connection leads to another node, it looks for one to the right
-// node: through the endpoint that last led there, then through each of the others once, or up to four times
-// through a single load balancer. It moves there when everything published before is answered. Until then,
-// and if there is no such connection, it keeps the old one.
+// The producer calls locate after the first confirm on a connection, or about two seconds later if the
+// connection replaced another, and then about every 30 s. If it is connected to a different node, it tries
+// to open a second connection to the preferred node. It starts with the endpoint that most recently led to
+// that node, and then tries each other endpoint once. If there is only one endpoint, such as a load
+// balancer, it tries up to four times. The producer switches to the new connection once all messages in
+// flight have been acked or nacked. Until then, or if it cannot reach the node, it keeps the old
+// connection.
 //
-// Some endpoint must lead to the node: all nodes, or a load balancer. And the nodes must tell clients their
-// names. Warren's do, by the server property "node".
+// The node must be reachable through the endpoints, so list either all nodes or a load balancer. The nodes
+// must also report their names in the server property "node", as the nodes of a Warren cluster do.
 func WithAffinity(locate Locator) ProducerOption {
 	return producerOption(func(c *producerConfig) { c.locate = locate })
 }
 
-// PublishHook observes the messages of a producer, for metrics and tracing. Publish and PublishAsync call it
-// for every message before it is sent, with the defaults filled in. It may add headers, such as a trace
-// context. It must copy a map that the caller gave before it changes it.
+// PublishHook observes the messages that a producer publishes, for metrics and tracing. Publish and
+// PublishAsync call it for every message, after setting the defaults and before sending the message. The
+// hook can add headers, such as a trace context, but must copy the caller's Headers map before modifying
+// it.
 //
-// The function that it returns, unless that is nil, is called once with the outcome, as Confirmation.Err has
-// it. No lock is held then. The call is on the caller's goroutine if the message was not taken. Otherwise it
-// is on one of the producer's goroutines, one call at a time. A message keeps its place in the window until
-// then, so a slow hook slows down publishing. The hook must not wait for a Publish of the same producer.
+// If the hook returns a non-nil function, that function is called once with the outcome, as returned by
+// [Confirmation.Err]. No locks are held during the call. If the producer did not accept the message, the
+// call is made on the caller's goroutine. Otherwise the calls are made one at a time on one of the
+// producer's goroutines. A message occupies its slot in the window until the call returns, so a slow hook
+// slows down publishing. The hook must not wait for a call to Publish on the same producer.
 type PublishHook func(ctx context.Context, m *Message) (done func(err error))
 
-// WithPublishHook has h called for every message. If it is given twice, only the last one counts.
+// WithPublishHook registers a hook that is called for every message. If the option is passed more than
+// once, only the last hook is used.
 func WithPublishHook(h PublishHook) ProducerOption {
 	return producerOption(func(c *producerConfig) { c.publishHook = h })
 }

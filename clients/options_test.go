@@ -12,17 +12,17 @@ import (
 func TestOptionsAreValidatedTogether(t *testing.T) {
 	_, err := NewProducer([]string{"amqp://h"}, WithWindow(0), WithHeartbeat(time.Millisecond),
 		WithConfirmTimeout(0))
-	for _, what := range []string{"window is 0, must be at least 1", "heartbeat is 1ms",
+	for _, want := range []string{"window is 0, must be at least 1", "heartbeat is 1ms",
 		"confirm timeout is 0s"} {
-		require.ErrorContains(t, err, what)
+		require.ErrorContains(t, err, want)
 	}
 	_, err = NewConsumer([]string{"amqp://h"}, "q", func(context.Context, Delivery) error { return nil },
 		WithPrefetch(70000), WithConcurrency(0))
-	for _, what := range []string{"prefetch is 70000, must be at most 65535", "concurrency is 0"} {
-		require.ErrorContains(t, err, what)
+	for _, want := range []string{"prefetch is 70000, must be at most 65535", "concurrency is 0"} {
+		require.ErrorContains(t, err, want)
 	}
 	_, err = NewConsumer([]string{"amqp://h"}, "", nil)
-	require.ErrorContains(t, err, "a queue and a handler are needed")
+	require.ErrorContains(t, err, "a queue name and a handler are required")
 }
 
 func TestPublishErrorMatches(t *testing.T) {
@@ -34,7 +34,7 @@ func TestPublishErrorMatches(t *testing.T) {
 	require.EqualError(t, err, "publish m: nacked by the broker: cause (sent 2 times)")
 }
 
-// What the broker would refuse with every subscription is refused before.
+// Offsets that the broker would always reject are rejected by NewConsumer.
 func TestStreamOffsets(t *testing.T) {
 	consumerWith := func(opt ConsumerOption) (*Consumer, error) {
 		return NewConsumer([]string{"amqp://h"}, "q", succeed, opt)
@@ -47,7 +47,7 @@ func TestStreamOffsets(t *testing.T) {
 		require.True(t, c.cfg.stream)
 		c, err = consumerWith(WithConsumerArgument("x-stream-offset", from))
 		require.NoError(t, err, "%v", from)
-		require.True(t, c.cfg.stream, "given as an argument it is the same")
+		require.True(t, c.cfg.stream, "the argument must have the same effect as the option")
 	}
 	for _, from := range []any{"soon", "", "1h30m", "-1h", -4, 1.5, true, nil, time.Hour, []byte("first")} {
 		_, err := consumerWith(WithStreamOffset(from))
@@ -55,8 +55,8 @@ func TestStreamOffsets(t *testing.T) {
 	}
 }
 
-// An endpoint that no broker can be reached at is refused, and its password is not told.
-func TestEndpointsThatCannotBe(t *testing.T) {
+// Invalid endpoints are rejected, and the error does not contain the password.
+func TestInvalidEndpoints(t *testing.T) {
 	for uri, want := range map[string]string{
 		"amqp://u:hunter2@h:99999/":                           "port",
 		"amqp://u:hunter2@h:0/":                               "port",
@@ -75,11 +75,11 @@ func TestEndpointsThatCannotBe(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// No logger is the same as none given, and no heartbeat is cut off.
-func TestOddOptions(t *testing.T) {
-	p := newClosedProducer(t, []string{"amqp://u:p@127.0.0.1:1/"}, WithLogger(nil), WithStateChange(nil),
+// Nil options are accepted, and a heartbeat that is too large for AMQP is rejected rather than truncated.
+func TestNilAndOutOfRangeOptions(t *testing.T) {
+	p := newTestProducer(t, []string{"amqp://u:p@127.0.0.1:1/"}, WithLogger(nil), WithStateChange(nil),
 		WithPublishHook(nil), WithAffinity(nil), WithTLSConfig(nil), WithCredentials(nil))
-	require.ErrorIs(t, p.Publish(within(t, 50*time.Millisecond), Message{}), ErrUnconfirmed)
+	require.ErrorIs(t, p.Publish(testContext(t, 50*time.Millisecond), Message{}), ErrUnconfirmed)
 	_, err := NewClient([]string{"amqp://h"}, WithHeartbeat(100_000*time.Second))
 	require.ErrorContains(t, err, "heartbeat")
 }

@@ -10,18 +10,18 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// maxProbeDoublings is how often the pause between probes doubles at most.
+// maxProbeDoublings is the maximum number of times that the interval between probes doubles.
 const maxProbeDoublings = 4
 
-// probe asks the queue for a message, with basic.get, whenever the consumer has had nothing to do for the
-// configured time, and gives the subscription up when there is no answer. As long as nothing happens it asks
-// ever less often.
+// probe sends basic.get to the queue whenever the consumer has been idle for the configured time, and ends
+// the subscription if there is no response. The interval increases while the consumer stays idle.
 //
-// A node that is cut off from the other nodes keeps its clients' connections and answers their heartbeats, so
-// that a consumer connected to it would wait for deliveries until the cut heals. It has to ask something that
-// only a majority of the queue's members can answer. basic.get is the one harmless question of that kind. A
-// passive declaration is not: a node that was the queue's leader when it was cut off goes on answering it,
-// consumers and all (seen on RabbitMQ 4.3). A message that basic.get does bring is handled like any other.
+// A node that is partitioned from its peers keeps its client connections open and still responds to
+// heartbeats, so a consumer on that node would wait for deliveries until the partition heals. To detect
+// this, the consumer needs a request that only a majority of the queue's replicas can answer, and basic.get
+// is the only harmless request of that kind. A passive declaration does not work, because a leader that has
+// been partitioned still answers it, including the consumer count (observed on RabbitMQ 4.3). If basic.get
+// returns a message, the message is handled like any other.
 func (c *Consumer) probe(ctx context.Context, sub *subscription, pool *handlerPool) {
 	if c.cfg.probeIdle == 0 {
 		return
@@ -30,43 +30,48 @@ func (c *Consumer) probe(ctx context.Context, sub *subscription, pool *handlerPo
 		c.watchStream(ctx, sub)
 		return
 	}
-	for quiet, last := 0, sub.touched.Load(); !c.probeRefused.Load(); {
-		pause := c.cfg.probeIdle << min(quiet, maxProbeDoublings)
+	idleProbes := 0 // probes since the last activity
+	lastActivity := sub.lastActivity.Load()
+	for !c.probeRefused.Load() {
+		pause := c.cfg.probeIdle << min(idleProbes, maxProbeDoublings)
 		select {
 		case <-ctx.Done():
 			return
 		case <-sub.Done():
 			return
-		case <-time.After(sub.idleIn(pause)):
+		case <-time.After(sub.timeUntilIdle(pause)):
 		}
-		if touched := sub.touched.Load(); touched != last {
-			quiet, last = 0, touched
+		if activity := sub.lastActivity.Load(); activity != lastActivity {
+			idleProbes = 0
+			lastActivity = activity
 			continue
 		}
-		if sub.idleIn(pause) > 0 {
+		if sub.timeUntilIdle(pause) > 0 {
 			continue
 		}
-		if sub.Conn.IsBlocked() || sub.probing == nil && sub.Conn.IsFull() {
-			sub.touch() // not now
+		if sub.Conn.IsBlocked() || sub.probeChannel == nil && sub.Conn.IsFull() {
+			sub.touch() // postpone the probe
 			continue
 		}
+
 		d, found, err := c.probeOnce(ctx, sub)
-		if c.excused(ctx, sub, err) {
+		if c.discountProbe(ctx, sub, err) {
 			c.abandonProbe(ctx, sub)
 			sub.touch()
 			continue
 		}
 		if err != nil {
-			c.probeFailed(sub, err)
+			c.handleProbeFailure(sub, err)
 			return
 		}
+
 		c.probeTimeouts.Store(0)
-		sub.served.Store(true)
+		sub.healthy.Store(true)
 		sub.Conn.MarkHealthy()
 		sub.touch()
-		quiet++
-		last = sub.touched.Load()
-		if found && !c.pass(ctx, sub, d, pool) {
+		idleProbes++
+		lastActivity = sub.lastActivity.Load()
+		if found && !c.dispatch(ctx, sub, d, pool) {
 			return
 		}
 		if !found {
@@ -75,102 +80,108 @@ func (c *Consumer) probe(ctx context.Context, sub *subscription, pool *handlerPo
 	}
 }
 
-// excused reports whether a probe has failed for a reason that says nothing of the queue. Then it does not
-// count.
-func (c *Consumer) excused(ctx context.Context, sub *subscription, err error) bool {
+// discountProbe reports whether a probe failed for a reason that is unrelated to the health of the queue.
+// If so, it also removes the probe from the count of timeouts.
+func (c *Consumer) discountProbe(ctx context.Context, sub *subscription, err error) bool {
+	if err == nil {
+		return false
+	}
 	postponed := errors.Is(err, errProbeLater) || errors.Is(err, amqp.ErrChannelMax)
-	if err == nil || ctx.Err() == nil && !sub.Conn.IsBlocked() && !postponed {
+	if ctx.Err() == nil && !sub.Conn.IsBlocked() && !postponed {
 		return false
 	}
 	c.probeTimeouts.Add(-1)
 	return true
 }
 
-// probeFailed ends what a probe has shown to be of no use.
-func (c *Consumer) probeFailed(sub *subscription, err error) {
+// handleProbeFailure reacts to a failed probe. Depending on the error, it disables probing, ends the
+// subscription, or reports that the connection is unresponsive.
+func (c *Consumer) handleProbeFailure(sub *subscription, err error) {
 	switch {
-	case cannotProbe(err):
+	case isProbeUnsupported(err):
 		c.cfg.logger.Info("the queue cannot be probed", "queue", c.queue, "error", err)
 		c.probeRefused.Store(true)
 	case brokerReply(err) != nil:
-		sub.asking = true
-		sub.Fail(err) // the queue has something to say: ask again with a subscription
+		sub.probePending = true
+		sub.Fail(err) // the broker responded with an error, so resubscribe
 	case errors.Is(err, errNoLeader):
 		sub.ReportSilence(err, c.cfg.probeIdle)
 	default:
-		sub.asking = true
+		sub.probePending = true
 		timeout := c.probeTimeout(int(c.probeTimeouts.Load()))
 		sub.ReportSilence(err, timeout)
 	}
 }
 
 func (c *Consumer) probeTimeout(timeouts int) time.Duration {
-	return c.opener.connector.scaleTimeout(c.opener.silence, timeouts)
+	return c.opener.connector.scaleTimeout(c.opener.silenceTimeout, timeouts)
 }
 
-// beginProbe counts a probe as unanswered until further notice, and returns how long it may take.
+// beginProbe counts a probe as timed out until it succeeds, and returns the timeout to use for it.
 func (c *Consumer) beginProbe() time.Duration { return c.probeTimeout(int(c.probeTimeouts.Add(1) - 1)) }
 
-// probeOnce makes one probe, over a channel of its own: an exception over it leaves the subscription alone.
+// probeOnce sends one probe. It uses a separate channel, so that a channel exception does not affect the
+// subscription.
 func (c *Consumer) probeOnce(
 	ctx context.Context, sub *subscription,
 ) (d amqp.Delivery, found bool, err error) {
 	timeout := c.beginProbe()
 	ctx, cancel := transport.WithTimeout(ctx, timeout)
 	defer cancel()
-	if sub.probing == nil || sub.probing.IsDone() {
-		if sub.probing, err = sub.Conn.Open(ctx, timeout); err != nil {
-			sub.probing = nil
+	if sub.probeChannel == nil || sub.probeChannel.IsDone() {
+		if sub.probeChannel, err = sub.Conn.Open(ctx, timeout); err != nil {
+			sub.probeChannel = nil
 			return amqp.Delivery{}, false, err
 		}
 	}
-	if !sub.busy.Swap(false) || c.passiveRefused.Load() {
-		return c.get(ctx, sub.probing)
+	if !sub.steadyFlow.Swap(false) || c.passiveRefused.Load() {
+		return c.get(ctx, sub.probeChannel)
 	}
-	if err := c.reachLeader(ctx, sub); err != nil {
+	if err := c.checkLeader(ctx, sub); err != nil {
 		return amqp.Delivery{}, false, err
 	}
-	// Neither this node nor the leader has paused. If the queue is silent all the same, it has no majority,
-	// and has had none since the deliveries stopped. So that time counts.
-	rest := max(timeout-c.cfg.probeIdle, timeout/2)
-	ctx, cancel = transport.WithTimeout(ctx, rest)
+	// Both this node and the leader are responsive. If the queue still does not respond, it has had no
+	// majority since the deliveries stopped, so the idle time counts towards the timeout.
+	remaining := max(timeout-c.cfg.probeIdle, timeout/2)
+	ctx, cancel = transport.WithTimeout(ctx, remaining)
 	defer cancel()
-	return c.get(ctx, sub.probing)
+	return c.get(ctx, sub.probeChannel)
 }
 
-// A node takes 250 ms to say that a leader is silent, and no time to say that it knows none. So these
-// attempts outlast a leader that pauses, but end soon after an election that the node takes no part in.
+// A node takes 250 ms to report an unresponsive leader, but responds immediately if it knows of no leader.
+// These attempts therefore outlast a short pause of the leader, but end soon after an election in which the
+// node does not take part.
 const (
 	leaderAttempts = 16
 	leaderInterval = 25 * time.Millisecond
 )
 
 var (
-	errNoLeader   = errors.New("the node can't reach the leader of the queue")
+	errNoLeader   = errors.New("the node cannot reach the leader of the queue")
 	errProbeLater = errors.New("the probe was postponed")
 )
 
-// reachLeader returns nil if the node reaches the queue's leader at the first attempt, and errProbeLater if
-// it does at a later one or deliveries have resumed.
+// checkLeader checks whether the node can reach the queue's leader. It returns nil if the first attempt
+// succeeds, and errProbeLater if a later attempt succeeds or deliveries resume.
 //
-// When a steady flow of deliveries stops, the leader may have been cut off. The subscription would go on by
-// itself with the next one. But a basic.get that waits for the old leader makes the broker close the whole
-// connection (541) as soon as it gives that leader up. A passive declaration is harmless: without an answer
-// from the leader, it reports no consumers.
-func (c *Consumer) reachLeader(ctx context.Context, sub *subscription) error {
-	ch := sub.probing
+// When a steady flow of deliveries stops, the leader may have been partitioned. The subscription would
+// resume automatically with the next leader. However, if a basic.get is waiting for the old leader, the
+// broker closes the whole connection (541) as soon as it gives up on that leader. A passive declaration is
+// safe, because it simply reports zero consumers if the leader does not respond.
+func (c *Consumer) checkLeader(ctx context.Context, sub *subscription) error {
+	ch := sub.probeChannel
 	for attempt := range leaderAttempts {
-		q, err := c.declarePassive(ctx, ch, "look at")
+		q, err := c.declarePassive(ctx, ch, "inspect")
 		var reply *amqp.Error
 		switch {
-		case errors.As(err, &reply) && reply.Code == amqp.AccessRefused: // older brokers want "configure"
+		case errors.As(err, &reply) && reply.Code == amqp.AccessRefused: // needs "configure" on older brokers
 			c.passiveRefused.Store(true)
 			return errProbeLater
 		case err != nil:
 			return err
 		case q.Consumers > 0 && attempt == 0:
 			return nil
-		case q.Consumers > 0, sub.idleIn(c.cfg.probeIdle) > 0:
+		case q.Consumers > 0, sub.timeUntilIdle(c.cfg.probeIdle) > 0:
 			return errProbeLater
 		}
 		if sleep(ctx, leaderInterval) != nil {
@@ -180,99 +191,103 @@ func (c *Consumer) reachLeader(ctx context.Context, sub *subscription) error {
 	return errNoLeader
 }
 
-// declarePassive asks what the node knows of the queue. what names the purpose in errors.
+// declarePassive declares the queue passively and returns its state. operation describes the call in error
+// messages.
 func (c *Consumer) declarePassive(
-	ctx context.Context, ch *transport.Channel, what string,
+	ctx context.Context, ch *transport.Channel, operation string,
 ) (amqp.Queue, error) {
-	return transport.Await(ctx, ch, what+" "+c.queue, func() (amqp.Queue, error) {
+	return transport.Await(ctx, ch, operation+" "+c.queue, func() (amqp.Queue, error) {
 		return ch.QueueDeclarePassive(c.queue, true, false, false, false, nil)
 	})
 }
 
-// get asks the queue for one message.
+// get fetches one message with basic.get.
 func (c *Consumer) get(ctx context.Context, ch *transport.Channel) (d amqp.Delivery, found bool, err error) {
-	type answer struct {
+	type result struct {
 		delivery amqp.Delivery
 		found    bool
 	}
-	a, err := transport.Await(ctx, ch, "probe "+c.queue, func() (a answer, err error) {
-		a.delivery, a.found, err = ch.Get(c.queue, false)
-		return a, err
+	r, err := transport.Await(ctx, ch, "probe "+c.queue, func() (r result, err error) {
+		r.delivery, r.found, err = ch.Get(c.queue, false)
+		return r, err
 	})
-	return a.delivery, a.found, err
+	return r.delivery, r.found, err
 }
 
-// mayProbe reports whether the consumer may ask for a message before it has subscribed.
+// mayProbe reports whether the consumer is allowed to send basic.get before it subscribes.
 func (c *Consumer) mayProbe() bool {
 	return c.cfg.probeIdle > 0 && !c.cfg.stream && !c.cfg.exclusive && !c.probeRefused.Load()
 }
 
-// probeAndSubscribe subscribes once the queue has answered a probe. It is for a queue that did not answer the
-// last attempt. Each of the two steps has a time limit of its own, which grows while the queue is silent.
+// probeAndSubscribe subscribes only after the queue has responded to a probe. It is used when the previous
+// basic.consume got no response. Each of the two steps has its own timeout, which increases while the queue
+// stays unresponsive.
 //
-// A quorum queue without a majority keeps all such attempts, and carries them out when it has one again. It
-// then finds that their channels are gone, and passes the same messages from one to the next. Each counts as
-// a failed delivery, and at the delivery limit the messages are dropped. A probe that was given up gets no
-// message that another one has given back.
+// A quorum queue without a majority stores every basic.consume and applies them all once the majority is
+// back. It then finds that their channels are closed, and passes the same messages from one dead consumer
+// to the next. Each of these counts as a failed delivery, and the messages are dropped at the delivery
+// limit. Abandoned probes are safer, because they do not receive the messages that other abandoned probes
+// have returned.
 func (c *Consumer) probeAndSubscribe(ctx context.Context, ch *transport.Channel) (*subscription, error) {
 	timeout := c.beginProbe()
-	probing, cancel := transport.WithTimeout(ctx, timeout)
+	probeCtx, cancel := transport.WithTimeout(ctx, timeout)
 	defer cancel()
-	d, found, err := c.get(probing, ch)
-	if cannotProbe(err) {
+	d, found, err := c.get(probeCtx, ch)
+	if isProbeUnsupported(err) {
 		c.probeRefused.Store(true)
 		err = errNoProbe
 	}
 	if err != nil {
 		return nil, err
 	}
-	subscribing, cancel := transport.WithTimeout(ctx, timeout)
+	subscribeCtx, cancel := transport.WithTimeout(ctx, timeout)
 	defer cancel()
-	sub, err := c.subscribe(subscribing, ch)
+	sub, err := c.subscribe(subscribeCtx, ch)
 	if err != nil {
 		return nil, err
 	}
 	c.probeTimeouts.Store(0)
 	if found {
-		sub.first = &d
+		sub.prefetched = &d
 	}
 	return sub, nil
 }
 
-// errNoProbe ends a channel that a probe has cost. The next one subscribes without a probe.
+// errNoProbe is returned when the broker has closed a channel because of a probe. The next channel
+// subscribes without probing.
 var errNoProbe = errors.New("the queue cannot be probed")
 
-// mayBePending reports whether the broker may still carry out a call that has ended with err. It will not if
-// it has refused the call with a channel exception.
+// mayBePending reports whether the broker may still apply a call that failed with err. That is possible
+// unless the broker refused the call with a channel exception.
 func mayBePending(err error) bool {
 	return err != nil && !isChannelException(err)
 }
 
-// closeProbe closes the prober's channel. It must not be called while a message that came over it is not
-// settled.
+// closeProbe closes the probe channel. It must not be called while a message from that channel is
+// unacknowledged.
 func (sub *subscription) closeProbe(ctx context.Context) {
-	if sub.probing != nil {
-		_ = sub.probing.Close(ctx)
-		sub.probing = nil
+	if sub.probeChannel != nil {
+		_ = sub.probeChannel.Close(ctx)
+		sub.probeChannel = nil
 	}
 }
 
-// abandonProbe closes the prober's channel when the answer to a probe does not matter any more. A probe that
-// nobody waits for any longer may still bring a message, and only the end of its channel returns that to the
-// queue. The broker may be busy with the probe, so nothing waits for it to close the channel.
+// abandonProbe closes the probe channel when the result of a probe is no longer needed. An abandoned probe
+// can still fetch a message, and only closing its channel returns that message to the queue. The channel is
+// closed in the background, because the broker may still be busy with the probe.
 func (c *Consumer) abandonProbe(ctx context.Context, sub *subscription) {
-	if sub.probing == nil {
+	if sub.probeChannel == nil {
 		return
 	}
-	if !c.opener.connector.closeLater(sub.probing) {
-		_ = sub.probing.Close(ctx)
+	if !c.opener.connector.closeLater(sub.probeChannel) {
+		_ = sub.probeChannel.Close(ctx)
 	}
-	sub.probing = nil
+	sub.probeChannel = nil
 }
 
-// cannotProbe reports whether the broker refuses basic.get for this queue, because it is a stream, which
-// closes the connection, or has a single active consumer.
-func cannotProbe(err error) bool {
+// isProbeUnsupported reports whether the broker refused basic.get because the queue is a stream (in which
+// case the broker closes the connection) or has a single active consumer.
+func isProbeUnsupported(err error) bool {
 	reply := brokerReply(err)
 	return reply != nil && (reply.Code == amqp.NotImplemented || reply.Code == amqp.ResourceLocked)
 }

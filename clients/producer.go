@@ -9,46 +9,48 @@ import (
 	"time"
 )
 
-// Producer publishes messages and says what became of each. It is safe for concurrent use.
+// Producer publishes messages and reports the outcome of each. It is safe for concurrent use.
 //
-// What Publish reports as confirmed is in the queue: written to disk by a majority of its members, for a
-// quorum queue. A message whose connection was lost before its confirm is published again, with the same id,
-// so that it may be in the queue more than once, but it is never given up silently. Messages that one
-// goroutine publishes reach a queue in that order as long as no connection is lost and none is nacked; after
-// that, repetitions and stragglers may come later. Where order matters more than speed, wait for each Publish
-// before the next.
+// A message that is reported as confirmed is in the queue. For a quorum queue, this means that a majority
+// of the replicas have written it to disk. If the connection is lost before a message is confirmed, the
+// message is republished with the same ID. It can therefore be in the queue more than once, but it is never
+// dropped silently.
 //
-// The broker closes the channel over a message whose exchange is missing or forbidden. What else is on its
-// way is then published again, and may be in the queue twice. If your program takes the names of exchanges
-// from others, use another Producer for these.
+// Messages that are published by one goroutine reach a queue in order, as long as no connection is lost and
+// no message is nacked. Otherwise, republished messages can arrive out of order. If order matters more than
+// throughput, wait for each call to Publish to return before making the next.
+//
+// The broker closes the channel if a message is published to an exchange that does not exist or that the
+// user cannot write to. All other messages in flight are then republished and can be duplicated. If your
+// application accepts exchange names from other sources, use a separate Producer for those messages.
 type Producer struct {
 	cfg    producerConfig
 	opener *channelOpener
 
-	ctx     context.Context // ends when the work is to stop
+	ctx     context.Context // cancelled to stop the producer's goroutines
 	stop    context.CancelFunc
 	stopped chan struct{} // closed when run has returned
-	closing chan struct{} // closed when nothing more is accepted
-	work    chan struct{} // has an element when the sender may have something to do
+	closing chan struct{} // closed when the producer stops accepting messages
+	work    chan struct{} // wakes the sender
 	hooks   callbackQueue
-	// window is held by every message without an outcome, and by every outcome whose hook has not run yet.
+	// Each message holds a permit of window until its outcome is known and its hook has run.
 	window semaphore
 
-	mu        sync.Mutex // guards all that follows; nothing that waits is done while it is held
+	mu        sync.Mutex // guards the fields below; never held while blocking
 	tracker   *confirmTracker
-	closeCtx  context.Context // limits closing the connection at the end
-	current   *session        // nil while there is none
-	successor *session        // to go on with when nothing is owed over the current one; nil if there is none
+	closeCtx  context.Context // limits how long closing the connection can take
+	current   *session        // nil while disconnected
+	successor *session        // replaces current once no confirms are outstanding; may be nil
 	reaper    *time.Timer
-	// Failures that are not logged yet, of messages whose outcome nobody waits for.
+	// failures and firstFailure summarize the PublishAsync failures that have not been logged yet.
 	failures     int
 	firstFailure error
 }
 
-// NewProducer makes a producer with a connection of its own to a cluster that is reached at any of the
-// endpoints, AMQP URIs such as "amqp://user:password@host:5672/vhost". They are tried in the given order, and
-// again whenever a connection is lost, until Close. NewProducer itself does not wait for a connection: its
-// errors are mistakes in its arguments.
+// NewProducer creates a producer with a dedicated connection to the cluster at the given endpoints, which
+// are AMQP URIs such as "amqp://user:password@host:5672/vhost". The endpoints are tried in order, both
+// initially and whenever the connection is lost, until Close is called. NewProducer does not wait for a
+// connection, so it returns an error only if its arguments are invalid.
 func NewProducer(endpoints []string, opts ...ProducerOption) (*Producer, error) {
 	cfg, err := newProducerConfig(defaultConnectionConfig("warren-producer"), opts)
 	if err != nil {
@@ -61,19 +63,19 @@ func NewProducer(endpoints []string, opts ...ProducerOption) (*Producer, error) 
 	return startProducer(connector, cfg), nil
 }
 
-// NewProducer makes a producer that publishes over the client's connection, on a channel of its own.
-// WithAffinity is an error, and so are options of the connection but for WithLogger and WithStateChange.
+// NewProducer creates a producer that uses its own channel on the client's connection. Passing
+// [WithAffinity], or a connection [Option] other than [WithLogger] or [WithStateChange], is an error.
 func (c *Client) NewProducer(opts ...ProducerOption) (*Producer, error) {
 	cfg, err := newProducerConfig(c.connector.cfg, opts)
-	if err == nil {
-		err = cfg.sameConnection(c.connector.cfg)
-	}
-	if err == nil && cfg.locate != nil {
-		err = errors.New("affinity moves the connection, so that it needs one of its own: " +
-			"use the function NewProducer")
-	}
 	if err != nil {
 		return nil, fmt.Errorf("new producer: %w", err)
+	}
+	if err := cfg.checkSameConnection(c.connector.cfg); err != nil {
+		return nil, fmt.Errorf("new producer: %w", err)
+	}
+	if cfg.locate != nil {
+		return nil, errors.New("new producer: WithAffinity requires a dedicated connection: use " +
+			"clients.NewProducer instead of Client.NewProducer")
 	}
 	return startProducer(c.connector, cfg), nil
 }
@@ -87,26 +89,30 @@ func startProducer(connector *connector, cfg producerConfig) *Producer {
 		work:    make(chan struct{}, 1),
 		window:  make(semaphore, cfg.window),
 	}
-	p.opener.silence = cfg.confirmTimeout
-	// A producer's channel exception is about a message, not about a queue.
+	p.opener.silenceTimeout = cfg.confirmTimeout
+	// A producer's channel exceptions are caused by messages, so they must not be mapped to queue errors.
 	p.opener.classify = func(err error) error { return err }
 	p.tracker = newConfirmTracker(&p.cfg, !connector.private, connector.scaleTimeout, p)
 	p.ctx, p.stop = context.WithCancel(connector.ctx)
 	p.closeCtx = p.ctx
 	p.reaper = time.AfterFunc(time.Hour, p.reap)
-	p.reaper.Stop() // runs only while there is something in the window
+	p.reaper.Stop() // the timer runs only while the window contains messages
 	go p.run()
 	return p
 }
 
-// Publish publishes a message and waits for its outcome: nil when the broker has confirmed it, otherwise a
-// *PublishError that matches ErrChannelException, ErrUnconfirmed, ErrNacked or ErrUnroutable, or
-// ErrInvalidMessage or ErrClosed. Check in this order, because an error may match several.
+// Publish publishes a message and waits for the outcome. It returns nil if the broker confirmed the
+// message. Otherwise the error matches [ErrChannelException], [ErrUnconfirmed], [ErrNacked] or
+// [ErrUnroutable], in which case it is a [*PublishError], or it matches [ErrInvalidMessage] or [ErrClosed].
+// Test for the errors in this order, because an error can match more than one of them.
 //
-// Until ctx ends, and at most for the time set with WithPublishTimeout, a message is published again when its
-// connection is lost or the broker nacks it. An exchange nacks it if one of its queues is full, and the
-// others get a copy each time. So through an exchange it is published again a few times only. Publish returns
-// when ctx ends, whatever the broker does. While the window is full, it waits for a place first.
+// If the connection is lost or the broker nacks the message, Publish retries until ctx is done or the
+// timeout set by [WithPublishTimeout] expires. An exchange nacks a message if any of its queues is full,
+// but the other queues receive a copy on every attempt. A nacked message that was published through an
+// exchange is therefore retried only a few times.
+//
+// If the window is full, Publish first waits for a free slot. It always returns when ctx is done, even if
+// the broker is unresponsive.
 func (p *Producer) Publish(ctx context.Context, m Message) error {
 	c, err := p.publish(ctx, m, true)
 	if err != nil {
@@ -122,23 +128,24 @@ func (p *Producer) Publish(ctx context.Context, m Message) error {
 	return c.msg.err
 }
 
-// PublishAsync publishes a message without waiting for its outcome, which the Confirmation will hold. It
-// waits only while the window is full, until ctx ends. The error matches ErrInvalidMessage, ErrClosed, or
-// ErrUnconfirmed if ctx ended before there was room in the window.
+// PublishAsync publishes a message and returns a [Confirmation] without waiting for the outcome. It blocks
+// only while the window is full. The error matches [ErrInvalidMessage], [ErrClosed], or [ErrUnconfirmed] if
+// ctx was done before a slot in the window became free.
 //
-// When ctx ends, the message is given up, as with Publish. The context of an HTTP request ends with the
-// request, and one with a deferred cancel when your function returns. Instead of these, pass
-// context.WithTimeout(context.WithoutCancel(ctx), ...), and cancel it when the Confirmation is done. Without
-// the timeout, PublishAsync would wait for as long as an outage keeps the window full. If nobody looks at the
-// Confirmation, only the log tells of a failure; see WithLogger.
+// As with Publish, the producer gives up on the message when ctx is done. Do not pass the context of an
+// HTTP request, or a context that is cancelled when your function returns. Instead, pass
+// context.WithTimeout(context.WithoutCancel(ctx), ...), and cancel it when the Confirmation is done.
+// Without the timeout, PublishAsync would block for as long as an outage keeps the window full.
+//
+// If you do not check the Confirmation, failures appear only in the log (see [WithLogger]).
 func (p *Producer) PublishAsync(ctx context.Context, m Message) (*Confirmation, error) {
 	return p.publish(ctx, m, false)
 }
 
-// publish publishes a message. awaited says that the caller will learn the outcome.
+// publish implements Publish and PublishAsync. awaited reports whether the caller waits for the outcome.
 func (p *Producer) publish(ctx context.Context, m Message, awaited bool) (*Confirmation, error) {
 	now := time.Now()
-	m.complete(now)
+	m.setDefaults(now)
 	var hook func(error)
 	if p.cfg.publishHook != nil {
 		hook = p.recoverHook(p.cfg.publishHook(ctx, &m), m.ID)
@@ -150,8 +157,8 @@ func (p *Producer) publish(ctx context.Context, m Message, awaited bool) (*Confi
 	return c, err
 }
 
-// recoverHook returns a function that calls done, unless that is nil, and logs a panic. Most calls are on one
-// of the producer's goroutines, where it would end the program.
+// recoverHook wraps done so that a panic is logged. The hook usually runs on one of the producer's
+// goroutines, where a panic would crash the application. It returns nil if done is nil.
 func (p *Producer) recoverHook(done func(error), id string) func(error) {
 	if done == nil {
 		return nil
@@ -166,8 +173,8 @@ func (p *Producer) recoverHook(done func(error), id string) func(error) {
 	}
 }
 
-// accept takes a message into the window, and waits for a place there until ctx ends. The message has all of
-// its time from then on.
+// accept adds a message to the window, waiting for a free slot until ctx is done. The publish timeout
+// starts once the message has a slot.
 func (p *Producer) accept(
 	ctx context.Context, m Message, now time.Time, hook func(error), awaited bool,
 ) (*Confirmation, error) {
@@ -182,14 +189,14 @@ func (p *Producer) accept(
 		return nil, &PublishError{MessageID: m.ID, Err: ErrUnconfirmed, Cause: withReason(err, p.lastError())}
 	}
 	c := &Confirmation{pendingMessage{
-		outgoing: outgoing{destination{m.Exchange, m.RoutingKey}, !m.NotMandatory, m.publishing()},
-		size:     size,
-		accepted: now,
-		deadline: time.Now().Add(p.cfg.publishTimeout),
-		ctx:      ctx,
-		hook:     hook,
-		awaited:  awaited,
-		done:     make(chan struct{}),
+		outgoing:   outgoing{destination{m.Exchange, m.RoutingKey}, !m.NotMandatory, m.toPublishing()},
+		size:       size,
+		acceptedAt: now,
+		deadline:   time.Now().Add(p.cfg.publishTimeout),
+		ctx:        ctx,
+		hook:       hook,
+		awaited:    awaited,
+		done:       make(chan struct{}),
 	}}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -204,11 +211,14 @@ func (p *Producer) accept(
 	return c, nil
 }
 
-// Close accepts no more messages, waits until the outcome of all those in flight is known, or until ctx ends,
-// and closes the connection, or its channel on a shared one. If any are left it returns an *UnconfirmedError
-// that lists them, and their confirmations say so too. Nil does not mean that all messages were confirmed:
-// Close does not report again what Publish or a Confirmation has reported before. Calling it again waits for
-// the first call to be done.
+// Close stops accepting messages and waits until the outcome of every message in flight is known or ctx is
+// done. It then closes the connection, or only its channel if the connection is shared.
+//
+// If any messages are still unconfirmed, Close returns an [*UnconfirmedError] that lists them, and their
+// Confirmations also fail. A nil result does not mean that every message was confirmed, because Close does
+// not repeat errors that Publish or a Confirmation has already reported.
+//
+// A second call to Close waits for the first call to finish.
 func (p *Producer) Close(ctx context.Context) error {
 	p.mu.Lock()
 	if p.isClosing() {
@@ -225,23 +235,23 @@ func (p *Producer) Close(ctx context.Context) error {
 
 	cause := p.window.drain(ctx)
 
-	// Closing takes no longer than ctx, and not long without it either: a write may be stuck.
+	// A write may be blocked, so closing has a timeout even if ctx has no deadline.
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
-	var left []string
+	var unconfirmedIDs []string
 	p.mu.Lock()
 	for m := range p.tracker.window.all() {
-		left = append(left, m.MessageId)
+		unconfirmedIDs = append(unconfirmedIDs, m.MessageId)
 	}
 	p.tracker.failAll(ErrClosed)
 	p.closeCtx = ctx
 	p.stop()
 	p.mu.Unlock()
 	p.awaitStop(ctx)
-	if len(left) == 0 {
+	if len(unconfirmedIDs) == 0 {
 		return nil
 	}
-	return &UnconfirmedError{MessageIDs: left, Cause: cause}
+	return &UnconfirmedError{MessageIDs: unconfirmedIDs, Cause: cause}
 }
 
 func (p *Producer) isClosing() bool {
@@ -253,12 +263,13 @@ func (p *Producer) isClosing() bool {
 	}
 }
 
-// stopTimeout is how long the work may go on after its connection was aborted. The application's log may
-// hang.
+// stopTimeout is how long Close waits for the producer's goroutines after it has aborted the connection.
+// They could be blocked in the application's logger.
 const stopTimeout = time.Second
 
-// awaitStop waits until the work has stopped. When ctx ends it aborts a connection of the producer's own,
-// which ends what still waits for the broker; a shared one ends it later.
+// awaitStop waits for the producer's goroutines to exit. If ctx is done first, it aborts a dedicated
+// connection, which unblocks any call that is waiting for the broker. On a shared connection, it returns
+// and lets the goroutines exit later.
 func (p *Producer) awaitStop(ctx context.Context) {
 	select {
 	case <-p.stopped:
@@ -280,7 +291,7 @@ func (p *Producer) awaitStop(ctx context.Context) {
 	}
 }
 
-// Stats returns the counts so far.
+// Stats returns a snapshot of the producer's counters.
 func (p *Producer) Stats() ProducerStats {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -289,10 +300,10 @@ func (p *Producer) Stats() ProducerStats {
 	return stats
 }
 
-// lastError is why messages do not flow right now; nil while they do.
+// lastError returns the reason why the producer currently cannot publish, or nil if it is connected.
 func (p *Producer) lastError() error { return p.opener.state.lastError() }
 
-// retryAfter has a nacked message sent again later.
+// retryAfter schedules a nacked message to be republished after d.
 func (p *Producer) retryAfter(m *pendingMessage, d time.Duration) *time.Timer {
 	return time.AfterFunc(d, func() {
 		p.mu.Lock()
@@ -301,36 +312,38 @@ func (p *Producer) retryAfter(m *pendingMessage, d time.Duration) *time.Timer {
 	})
 }
 
-// settleLocked tells the application the outcome of a message.
+// settleLocked reports the outcome of a message to the application.
 func (p *Producer) settleLocked(m *pendingMessage, outcome, cause error) {
 	if outcome != nil {
 		m.err = &PublishError{
 			MessageID: m.MessageId, Attempts: m.attempts, Err: outcome, Cause: cause, Unknown: m.unknown,
 		}
 	}
-	m.latency = time.Since(m.accepted)
+	m.latency = time.Since(m.acceptedAt)
 	close(m.done)
 	if m.err != nil && !m.awaited {
 		p.noteFailureLocked(m.err)
 	}
-	hook, err := m.hook, m.err
+	hook := m.hook
+	err := m.err
 	if hook == nil {
 		p.window.release()
 		return
 	}
 	m.hook = nil
 	p.hooks.add(func() {
-		defer p.window.release() // so that a slow hook slows down the callers instead of filling the memory
+		defer p.window.release() // a slow hook applies backpressure instead of accumulating calls
 		hook(err)
 	}, 0)
 }
 
-// failuresInterval is how long failures are gathered for one record in the log.
+// failuresInterval is the period over which failures are combined into one log record.
 const failuresInterval = time.Second
 
-// noteFailureLocked has a failure logged that the application may never look at.
+// noteFailureLocked schedules a failure to be logged, because the application may never check it.
 func (p *Producer) noteFailureLocked(err error) {
-	if p.failures++; p.failures == 1 {
+	p.failures++
+	if p.failures == 1 {
 		p.firstFailure = err
 		time.AfterFunc(failuresInterval, p.logFailures)
 	}
@@ -338,8 +351,10 @@ func (p *Producer) noteFailureLocked(err error) {
 
 func (p *Producer) logFailures() {
 	p.mu.Lock()
-	failures, first := p.failures, p.firstFailure
-	p.failures, p.firstFailure = 0, nil
+	failures := p.failures
+	first := p.firstFailure
+	p.failures = 0
+	p.firstFailure = nil
 	p.mu.Unlock()
 	if failures > 0 {
 		p.cfg.logger.Warn("messages not confirmed", "messages", failures, "error", first)

@@ -21,8 +21,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func ackAll(c *fakeChannel, tag uint64, _ published) { c.ack(tag) }
 
-// newClosedProducer makes a producer that the test's end closes, whatever is left in it.
-func newClosedProducer(t *testing.T, endpoints []string, opts ...ProducerOption) *Producer {
+// newTestProducer creates a producer and closes it when the test ends, ignoring any unconfirmed messages.
+func newTestProducer(t *testing.T, endpoints []string, opts ...ProducerOption) *Producer {
 	t.Helper()
 	p, err := NewProducer(endpoints, opts...)
 	require.NoError(t, err)
@@ -34,7 +34,8 @@ func newClosedProducer(t *testing.T, endpoints []string, opts ...ProducerOption)
 	return p
 }
 
-func within(t testing.TB, timeout time.Duration) context.Context {
+// testContext returns a context that expires after timeout or when the test ends.
+func testContext(t testing.TB, timeout time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	t.Cleanup(cancel)
 	return ctx
@@ -42,17 +43,18 @@ func within(t testing.TB, timeout time.Duration) context.Context {
 
 func TestPublishConfirms(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
-	p := newClosedProducer(t, []string{b.uri()})
-	require.NoError(t, p.Publish(within(t, 5*time.Second), Message{ID: "one", Exchange: "x", RoutingKey: "k",
-		Body: []byte("hello")}))
+	p := newTestProducer(t, []string{b.uri()})
+	require.NoError(t,
+		p.Publish(testContext(t, 5*time.Second), Message{ID: "one", Exchange: "x", RoutingKey: "k",
+			Body: []byte("hello")}))
 	require.Equal(t, []published{{exchange: "x", routingKey: "k", id: "one", body: "hello", conn: 1}},
 		b.received())
-	require.NoError(t, p.Close(within(t, 5*time.Second)))
+	require.NoError(t, p.Close(testContext(t, 5*time.Second)))
 	require.ErrorIs(t, p.Publish(context.Background(), Message{}), ErrClosed)
-	require.NoError(t, p.Close(context.Background()), "closing twice does no harm")
+	require.NoError(t, p.Close(context.Background()), "a second Close must succeed")
 }
 
-func TestNackedIsTriedAgain(t *testing.T) {
+func TestNackedMessageIsRetried(t *testing.T) {
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, _ published) {
 		if tag <= 2 {
 			c.nack(tag)
@@ -60,22 +62,22 @@ func TestNackedIsTriedAgain(t *testing.T) {
 			c.ack(tag)
 		}
 	})
-	p := newClosedProducer(t, []string{b.uri()})
-	require.NoError(t, p.Publish(within(t, 5*time.Second), Message{}))
+	p := newTestProducer(t, []string{b.uri()})
+	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{}))
 	require.EqualValues(t, 2, p.Stats().NegativeConfirms)
 	require.Len(t, b.received(), 3)
 }
 
-func TestNackedToTheEnd(t *testing.T) {
+func TestNackedUntilTheTimeout(t *testing.T) {
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, _ published) { c.nack(tag) })
-	p := newClosedProducer(t, []string{b.uri()}, WithPublishTimeout(300*time.Millisecond))
+	p := newTestProducer(t, []string{b.uri()}, WithPublishTimeout(300*time.Millisecond))
 	err := p.Publish(context.Background(), Message{})
 	require.ErrorIs(t, err, ErrNacked)
 	require.NotErrorIs(t, err, ErrUnconfirmed)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 }
 
-// The return arrives just before the ack. Neither may be matched to another message.
+// A return arrives just before its ack, and must be matched to the right message.
 func TestReturned(t *testing.T) {
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
 		if m.routingKey == "nowhere" {
@@ -83,7 +85,7 @@ func TestReturned(t *testing.T) {
 		}
 		c.ack(tag)
 	})
-	p := newClosedProducer(t, []string{b.uri()})
+	p := newTestProducer(t, []string{b.uri()})
 	var confirmations []*Confirmation
 	for i := range 500 {
 		m := Message{ID: "same"}
@@ -95,7 +97,7 @@ func TestReturned(t *testing.T) {
 		confirmations = append(confirmations, c)
 	}
 	for i, c := range confirmations {
-		err := c.Wait(within(t, 5*time.Second))
+		err := c.Wait(testContext(t, 5*time.Second))
 		if i%3 == 0 {
 			require.ErrorIs(t, err, ErrUnroutable)
 			require.ErrorContains(t, err, "312 NO_ROUTE")
@@ -106,7 +108,7 @@ func TestReturned(t *testing.T) {
 	require.EqualValues(t, 167, p.Stats().Returned)
 }
 
-// A connection that is lost with messages in flight: they are published again, in order, with their ids.
+// Messages that are in flight when the connection is lost are republished in order, with the same IDs.
 func TestRepublishedAfterReconnect(t *testing.T) {
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, _ published) {
 		switch {
@@ -116,7 +118,7 @@ func TestRepublishedAfterReconnect(t *testing.T) {
 			_ = c.Close()
 		}
 	})
-	p := newClosedProducer(t, []string{b.uri()})
+	p := newTestProducer(t, []string{b.uri()})
 	var confirmations []*Confirmation
 	for i := range 5 {
 		c, err := p.PublishAsync(context.Background(), Message{ID: fmt.Sprint(i)})
@@ -124,7 +126,7 @@ func TestRepublishedAfterReconnect(t *testing.T) {
 		confirmations = append(confirmations, c)
 	}
 	for _, c := range confirmations {
-		require.NoError(t, c.Wait(within(t, 5*time.Second)))
+		require.NoError(t, c.Wait(testContext(t, 5*time.Second)))
 	}
 	var first, second []string
 	for _, m := range b.received() {
@@ -140,15 +142,16 @@ func TestRepublishedAfterReconnect(t *testing.T) {
 	require.EqualValues(t, 1, p.Stats().Reconnects)
 }
 
-// A broker that takes messages and never confirms is left for the next endpoint, within the confirm timeout.
+// If a broker accepts messages but never confirms them, the producer moves to the next endpoint after the
+// confirm timeout.
 func TestOverdueConfirm(t *testing.T) {
 	wedged := startFakeBroker(t, func(*fakeChannel, uint64, published) {})
 	good := startFakeBroker(t, ackAll)
 	states := make(chan StateChange, 100)
-	p := newClosedProducer(t, []string{wedged.uri(), good.uri()}, WithConfirmTimeout(200*time.Millisecond),
+	p := newTestProducer(t, []string{wedged.uri(), good.uri()}, WithConfirmTimeout(200*time.Millisecond),
 		WithStateChange(func(c StateChange) { states <- c }))
 	start := time.Now()
-	require.NoError(t, p.Publish(within(t, 5*time.Second), Message{ID: "m"}))
+	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{ID: "m"}))
 	require.Less(t, time.Since(start), 2*time.Second)
 	require.Equal(t, "m", wedged.received()[0].id)
 	require.Equal(t, "m", good.received()[0].id)
@@ -161,8 +164,8 @@ func TestOverdueConfirm(t *testing.T) {
 	}
 }
 
-// After a lost connection the first confirm is not waited for as long as usual: what was sent to a leader
-// that has just died never brings one.
+// After a reconnect, the first confirm has a short timeout, because a message that was sent to a failed
+// leader is never confirmed.
 func TestFirstConfirmAfterALostConnection(t *testing.T) {
 	dying := startFakeBroker(t, func(c *fakeChannel, tag uint64, _ published) {
 		if tag == 1 {
@@ -173,14 +176,15 @@ func TestFirstConfirmAfterALostConnection(t *testing.T) {
 	})
 	wedged := startFakeBroker(t, func(*fakeChannel, uint64, published) {})
 	good := startFakeBroker(t, ackAll)
-	p := newClosedProducer(t, []string{dying.uri(), wedged.uri(), good.uri()}, WithConfirmTimeout(time.Minute))
-	require.NoError(t, p.Publish(within(t, 5*time.Second), Message{ID: "before"}))
-	require.NoError(t, p.Publish(within(t, 5*time.Second), Message{ID: "after"}))
+	p := newTestProducer(t, []string{dying.uri(), wedged.uri(), good.uri()}, WithConfirmTimeout(time.Minute))
+	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{ID: "before"}))
+	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{ID: "after"}))
 	require.Equal(t, "after", wedged.received()[0].id)
 	require.Equal(t, "after", good.received()[0].id)
 }
 
-// A channel that was opened before the queue had a new leader is replaced by another on the same connection.
+// A channel that was opened before the queue had a new leader is replaced by a new channel on the same
+// connection.
 func TestRenewedChannel(t *testing.T) {
 	var after atomic.Int64
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
@@ -193,32 +197,32 @@ func TestRenewedChannel(t *testing.T) {
 			c.ack(tag)
 		}
 	})
-	p := newClosedProducer(t, []string{b.uri()}, WithConfirmTimeout(time.Minute))
-	require.NoError(t, p.Publish(within(t, 5*time.Second), Message{ID: "before"}))
-	require.NoError(t, p.Publish(within(t, 5*time.Second), Message{ID: "after"}))
+	p := newTestProducer(t, []string{b.uri()}, WithConfirmTimeout(time.Minute))
+	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{ID: "before"}))
+	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{ID: "after"}))
 	require.Equal(t, 2, b.connections())
 	require.EqualValues(t, 1, p.Stats().Reconnects)
 	require.EqualValues(t, 5, p.Stats().Published)
 }
 
-// afterALoss starts a broker that loses the first connection with messages in flight on it, and answers those
-// that come again with answer. It returns their confirmations.
-func afterALoss(t *testing.T, messages []Message, answer func(c *fakeChannel, tag uint64,
+// publishAcrossReconnect publishes messages to a broker that drops the first connection while they are in
+// flight. The broker calls onPublish for the republished messages.
+func publishAcrossReconnect(t *testing.T, messages []Message, onPublish func(c *fakeChannel, tag uint64,
 	m published)) (*fakeBroker, []*Confirmation) {
 	t.Helper()
 	var unanswered atomic.Int64
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
 		switch {
 		case c.number > 1:
-			answer(c, tag, m)
+			onPublish(c, tag, m)
 		case m.id == "before":
 			c.ack(tag)
 		case unanswered.Add(1) == int64(len(messages)):
 			c.Close()
 		}
 	})
-	p := newClosedProducer(t, []string{b.uri()}, WithConfirmTimeout(time.Minute))
-	require.NoError(t, p.Publish(within(t, 5*time.Second), Message{ID: "before"}))
+	p := newTestProducer(t, []string{b.uri()}, WithConfirmTimeout(time.Minute))
+	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{ID: "before"}))
 	var confirmations []*Confirmation
 	for _, m := range messages {
 		c, err := p.PublishAsync(t.Context(), m)
@@ -228,33 +232,35 @@ func afterALoss(t *testing.T, messages []Message, answer func(c *fakeChannel, ta
 	return b, confirmations
 }
 
-// Each queue elects its leader by itself: that one confirms says nothing of another.
-func TestEveryDestinationIsToConfirm(t *testing.T) {
+// Each queue elects its own leader, so a confirm from one queue does not end the probation for another
+// queue.
+func TestEveryDestinationNeedsAFirstConfirm(t *testing.T) {
 	var late atomic.Int64
-	_, confirmations := afterALoss(t, []Message{{RoutingKey: "soon"}, {RoutingKey: "late"}},
+	_, confirmations := publishAcrossReconnect(t, []Message{{RoutingKey: "soon"}, {RoutingKey: "late"}},
 		func(c *fakeChannel, tag uint64, m published) {
 			if m.routingKey == "soon" || late.Add(1) == 3 {
 				c.ack(tag)
 			}
 		})
 	for _, c := range confirmations {
-		require.NoError(t, c.Wait(within(t, 5*time.Second)))
+		require.NoError(t, c.Wait(testContext(t, 5*time.Second)))
 	}
 	require.EqualValues(t, 3, late.Load())
 }
 
-// Until the first confirm there is one message on its way, so that asking for a leader does not repeat the
-// whole window.
-func TestOneMessageAsksForTheLeader(t *testing.T) {
-	var asked atomic.Int64
-	b, confirmations := afterALoss(t, []Message{{ID: "0"}, {ID: "1"}, {ID: "2"}}, func(c *fakeChannel,
-		tag uint64, _ published) {
-		if asked.Add(1) >= 3 {
-			c.ack(tag)
-		}
-	})
+// Until the first confirm arrives, only one message is in flight, so that reopening the channel does not
+// duplicate the whole window.
+func TestOneMessageInFlightDuringProbation(t *testing.T) {
+	var calls atomic.Int64
+	b, confirmations := publishAcrossReconnect(t, []Message{{ID: "0"}, {ID: "1"}, {ID: "2"}},
+		func(c *fakeChannel,
+			tag uint64, _ published) {
+			if calls.Add(1) >= 3 {
+				c.ack(tag)
+			}
+		})
 	for _, c := range confirmations {
-		require.NoError(t, c.Wait(within(t, 5*time.Second)))
+		require.NoError(t, c.Wait(testContext(t, 5*time.Second)))
 	}
 	var ids []string
 	for _, m := range b.received() {
@@ -265,8 +271,8 @@ func TestOneMessageAsksForTheLeader(t *testing.T) {
 	require.Equal(t, []string{"0", "0", "0", "1", "2"}, ids)
 }
 
-// A message that is given up does not hold up those behind it.
-func TestGivenUpWhileItAsksForTheLeader(t *testing.T) {
+// If the first message after a reconnect is cancelled, it does not block the messages behind it.
+func TestFirstMessageCancelledDuringProbation(t *testing.T) {
 	ctx, giveUp := context.WithCancel(t.Context())
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
 		switch {
@@ -278,24 +284,24 @@ func TestGivenUpWhileItAsksForTheLeader(t *testing.T) {
 			c.Close()
 		}
 	})
-	p := newClosedProducer(t, []string{b.uri()}, WithConfirmTimeout(time.Minute))
-	require.NoError(t, p.Publish(within(t, 5*time.Second), Message{ID: "before"}))
+	p := newTestProducer(t, []string{b.uri()}, WithConfirmTimeout(time.Minute))
+	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{ID: "before"}))
 	givenUp, err := p.PublishAsync(ctx, Message{ID: "given up"})
 	require.NoError(t, err)
-	require.NoError(t, p.Publish(within(t, 5*time.Second), Message{ID: "behind"}))
-	require.ErrorIs(t, givenUp.Wait(within(t, 5*time.Second)), ErrUnconfirmed)
+	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{ID: "behind"}))
+	require.ErrorIs(t, givenUp.Wait(testContext(t, 5*time.Second)), ErrUnconfirmed)
 }
 
-// Endpoints that accept a connection and say nothing, or die in the handshake, are passed over in time, and
-// are not mistaken for a wrong password.
+// The producer quickly skips endpoints that never respond or that fail during the handshake, and does not
+// report them as a wrong password.
 func TestWedgedEndpoints(t *testing.T) {
-	silent := listen(t) // the kernel accepts, nobody answers
+	silent := listen(t) // the kernel accepts connections, but nothing responds
 	defer silent.Close()
 	dying := startFakeBroker(t, ackAll)
 	dying.onOpen = func(*fakeConn) error { return errors.New("die") }
 	good := startFakeBroker(t, ackAll)
 	var refusals atomic.Int64
-	p := newClosedProducer(t, []string{"amqp://u:p@" + silent.Addr().String(), dying.uri(), good.uri()},
+	p := newTestProducer(t, []string{"amqp://u:p@" + silent.Addr().String(), dying.uri(), good.uri()},
 		WithConnectTimeout(200*time.Millisecond),
 		WithStateChange(func(c StateChange) {
 			if errors.Is(c.Err, ErrAuthentication) {
@@ -303,14 +309,14 @@ func TestWedgedEndpoints(t *testing.T) {
 			}
 		}))
 	start := time.Now()
-	require.NoError(t, p.Publish(within(t, 5*time.Second), Message{}))
+	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{}))
 	require.Less(t, time.Since(start), 2*time.Second)
 	require.Zero(t, refusals.Load())
 	require.Equal(t, 1, dying.connections())
 }
 
-// Nobody may look at the outcome of what was published without waiting. So the log tells of failures, many at
-// a time, and of the last ones before Close returns. What Publish returns is not repeated.
+// The application may never check the outcome of PublishAsync, so failures are logged in batches, and the
+// last batch is logged before Close returns. Errors that Publish returns are not logged.
 func TestFailuresAreLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
@@ -318,14 +324,14 @@ func TestFailuresAreLogged(t *testing.T) {
 			WithLogger(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))))
 		require.NoError(t, err)
 		publish := func(messages int) {
-			ctx, cancel := context.WithCancel(t.Context()) // as that of an HTTP request
+			ctx, cancel := context.WithCancel(t.Context()) // like the context of an HTTP request
 			defer cancel()
 			for i := range messages {
 				_, err := p.PublishAsync(ctx, Message{ID: fmt.Sprint("m", i)})
 				require.NoError(t, err)
 			}
 		}
-		require.ErrorIs(t, p.Publish(within(t, time.Second), Message{}), ErrUnconfirmed)
+		require.ErrorIs(t, p.Publish(testContext(t, time.Second), Message{}), ErrUnconfirmed)
 		publish(3)
 		time.Sleep(2 * time.Second)
 		publish(2)
@@ -337,7 +343,7 @@ func TestFailuresAreLogged(t *testing.T) {
 	})
 }
 
-// stuckLog takes no record until it is closed.
+// stuckLog is a slog.Handler that blocks until the channel is closed.
 type stuckLog chan struct{}
 
 func (l stuckLog) Enabled(context.Context, slog.Level) bool  { return true }
@@ -345,7 +351,7 @@ func (l stuckLog) Handle(context.Context, slog.Record) error { <-l; return nil }
 func (l stuckLog) WithAttrs([]slog.Attr) slog.Handler        { return l }
 func (l stuckLog) WithGroup(string) slog.Handler             { return l }
 
-// A log that hangs does not hold up Close.
+// A blocked logger does not block Close.
 func TestCloseWithAStuckLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := make(stuckLog)
@@ -363,16 +369,17 @@ func TestCloseWithAStuckLog(t *testing.T) {
 	})
 }
 
-// A program that asks for its password at every attempt follows one that changes.
+// With WithCredentials, the producer picks up a changed password.
 func TestCredentialsThatChange(t *testing.T) {
-	before, after := startFakeBroker(t, func(c *fakeChannel, _ uint64, _ published) { c.Close() }),
-		startFakeBroker(t, ackAll)
-	before.password, after.password = "old", "new"
-	var asked atomic.Int64
-	p := newClosedProducer(t, []string{before.uri(), after.uri()},
+	before := startFakeBroker(t, func(c *fakeChannel, _ uint64, _ published) { c.Close() })
+	before.password = "old"
+	after := startFakeBroker(t, ackAll)
+	after.password = "new"
+	var calls atomic.Int64
+	p := newTestProducer(t, []string{before.uri(), after.uri()},
 		WithCredentials(func(context.Context) (string, string, error) {
-			switch asked.Add(1) {
-			case 1, 2: // the second is refused
+			switch calls.Add(1) {
+			case 1, 2: // the second broker refuses the old password
 				return "user", "old", nil
 			case 3:
 				return "", "", errors.New("the vault is sealed")
@@ -380,11 +387,11 @@ func TestCredentialsThatChange(t *testing.T) {
 				return "user", "new", nil
 			}
 		}))
-	require.NoError(t, p.Publish(within(t, 5*time.Second), Message{}))
-	require.GreaterOrEqual(t, asked.Load(), int64(4))
+	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{}))
+	require.GreaterOrEqual(t, calls.Load(), int64(4))
 }
 
-// A blocked connection is waited out: no confirm timeout, no reconnect.
+// While the connection is blocked, the confirm timeout does not run and the producer does not reconnect.
 func TestBlocked(t *testing.T) {
 	var blockedConn atomic.Pointer[fakeChannel]
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, _ published) {
@@ -396,13 +403,13 @@ func TestBlocked(t *testing.T) {
 		c.ack(tag)
 	})
 	states := make(chan StateChange, 100)
-	p := newClosedProducer(t, []string{b.uri()}, WithConfirmTimeout(100*time.Millisecond),
+	p := newTestProducer(t, []string{b.uri()}, WithConfirmTimeout(100*time.Millisecond),
 		WithStateChange(func(c StateChange) { states <- c }))
 	first, err := p.PublishAsync(context.Background(), Message{})
 	require.NoError(t, err)
 	for (<-states).To != Blocked {
 	}
-	err = p.Publish(within(t, 500*time.Millisecond), Message{}) // longer than the confirm timeout
+	err = p.Publish(testContext(t, 500*time.Millisecond), Message{}) // longer than the confirm timeout
 	require.ErrorIs(t, err, ErrBlocked)
 	require.ErrorContains(t, err, "low on memory")
 	require.ErrorContains(t, err, "never sent")
@@ -411,13 +418,13 @@ func TestBlocked(t *testing.T) {
 
 	blockedConn.Load().unblock()
 	blockedConn.Load().ack(1)
-	require.NoError(t, first.Wait(within(t, 5*time.Second)))
-	require.NoError(t, second.Wait(within(t, 5*time.Second)))
+	require.NoError(t, first.Wait(testContext(t, 5*time.Second)))
+	require.NoError(t, second.Wait(testContext(t, 5*time.Second)))
 	require.Zero(t, p.Stats().Reconnects)
 }
 
-// A channel exception over one message: that one is found out and refused, the others get through.
-func TestCulprit(t *testing.T) {
+// If one message causes a channel exception, only that message fails, and the others are confirmed.
+func TestChannelExceptionFailsOnlyOneMessage(t *testing.T) {
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
 		if m.exchange == "missing" {
 			c.closeChannel(404, "NOT_FOUND - no exchange 'missing' in vhost '/'")
@@ -425,7 +432,7 @@ func TestCulprit(t *testing.T) {
 		}
 		c.ack(tag)
 	})
-	p := newClosedProducer(t, []string{b.uri()})
+	p := newTestProducer(t, []string{b.uri()})
 	var confirmations []*Confirmation
 	for i := range 20 {
 		m := Message{ID: fmt.Sprint(i)}
@@ -437,7 +444,7 @@ func TestCulprit(t *testing.T) {
 		confirmations = append(confirmations, c)
 	}
 	for i, c := range confirmations {
-		err := c.Wait(within(t, 10*time.Second))
+		err := c.Wait(testContext(t, 10*time.Second))
 		if i == 7 {
 			require.ErrorIs(t, err, ErrChannelException)
 			require.ErrorContains(t, err, "no exchange 'missing'")
@@ -447,7 +454,7 @@ func TestCulprit(t *testing.T) {
 	}
 }
 
-// What was sent and lost with its connection is of unknown outcome, even if a later attempt was nacked.
+// If an attempt was lost with its connection, the outcome is unknown even if a later attempt was nacked.
 func TestUnknownOutcome(t *testing.T) {
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, _ published) {
 		if c.number == 1 {
@@ -456,7 +463,7 @@ func TestUnknownOutcome(t *testing.T) {
 		}
 		c.nack(tag)
 	})
-	p := newClosedProducer(t, []string{b.uri()}, WithPublishTimeout(500*time.Millisecond))
+	p := newTestProducer(t, []string{b.uri()}, WithPublishTimeout(500*time.Millisecond))
 	require.ErrorIs(t, p.Publish(context.Background(), Message{}), ErrUnconfirmed)
 }
 
@@ -466,15 +473,15 @@ func TestCloseListsTheUnconfirmed(t *testing.T) {
 			c.ack(tag)
 		}
 	})
-	p := newClosedProducer(t, []string{b.uri()})
+	p := newTestProducer(t, []string{b.uri()})
 	var confirmations []*Confirmation
 	for _, id := range []string{"bad-1", "good", "bad-2"} {
 		c, err := p.PublishAsync(context.Background(), Message{ID: id})
 		require.NoError(t, err)
 		confirmations = append(confirmations, c)
 	}
-	require.NoError(t, confirmations[1].Wait(within(t, 5*time.Second)))
-	err := p.Close(within(t, 100*time.Millisecond))
+	require.NoError(t, confirmations[1].Wait(testContext(t, 5*time.Second)))
+	err := p.Close(testContext(t, 100*time.Millisecond))
 	var unconfirmed *UnconfirmedError
 	require.ErrorAs(t, err, &unconfirmed)
 	require.Equal(t, []string{"bad-1", "bad-2"}, unconfirmed.MessageIDs)
@@ -483,28 +490,28 @@ func TestCloseListsTheUnconfirmed(t *testing.T) {
 	require.ErrorIs(t, confirmations[0].Err(), ErrClosed)
 }
 
-// The window bounds what is in flight, and a full one makes the caller wait.
+// The window limits the number of messages in flight, and callers block while it is full.
 func TestWindow(t *testing.T) {
 	b := startFakeBroker(t, func(*fakeChannel, uint64, published) {})
-	p := newClosedProducer(t, []string{b.uri()}, WithWindow(3), WithConfirmTimeout(time.Minute))
+	p := newTestProducer(t, []string{b.uri()}, WithWindow(3), WithConfirmTimeout(time.Minute))
 	for range 3 {
 		_, err := p.PublishAsync(context.Background(), Message{})
 		require.NoError(t, err)
 	}
-	_, err := p.PublishAsync(within(t, 100*time.Millisecond), Message{})
+	_, err := p.PublishAsync(testContext(t, 100*time.Millisecond), Message{})
 	require.ErrorIs(t, err, ErrUnconfirmed)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.Equal(t, 3, p.Stats().InFlight)
 }
 
-// A message that has waited for a place in the window has all of its time from then on.
-func TestWaitForThePlaceDoesNotCount(t *testing.T) {
+// The publish timeout starts only when the message has a slot in the window.
+func TestPublishTimeoutExcludesWaitingForTheWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
 		b := serveFakeBroker(t, network.listen("broker:5672"), func(c *fakeChannel, tag uint64, _ published) {
 			time.AfterFunc(time.Second, func() { c.ack(tag) })
 		})
-		p := newClosedProducer(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network),
+		p := newTestProducer(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network),
 			WithWindow(1), WithPublishTimeout(1500*time.Millisecond))
 		var publishing sync.WaitGroup
 		for range 5 {

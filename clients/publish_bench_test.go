@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// startQuickBroker confirms every message, and makes as little garbage as it can, so that what is measured is
-// the client's.
+// startQuickBroker starts a broker that confirms every message, and returns its URI. It allocates as little
+// as possible, so that the benchmarks measure only the client.
 func startQuickBroker(t testing.TB) string {
 	t.Helper()
 	l := listen(t)
@@ -30,7 +30,10 @@ func startQuickBroker(t testing.TB) string {
 			go quickServe(conn)
 		}
 	}()
-	t.Cleanup(func() { _ = l.Close(); <-done })
+	t.Cleanup(func() {
+		_ = l.Close()
+		<-done
+	})
 	return "amqp://user:password@" + l.Addr().String() + "/"
 }
 
@@ -64,14 +67,15 @@ func quickServe(conn net.Conn) {
 			return
 		}
 		switch header[0] {
-		case 1:
+		case 1: // method
 			if m := binary.BigEndian.Uint32(payload); m != basicPublish {
 				ch := &fakeChannel{fakeConn: c, id: binary.BigEndian.Uint16(header[1:])}
-				_ = b.method(ch, m, payload[4:len(payload)-1])
+				_ = b.handleMethod(ch, m, payload[4:len(payload)-1])
 			}
-		case 2:
-			size, got = binary.BigEndian.Uint64(payload[4:]), 0
-		case 3:
+		case 2: // content header
+			size = binary.BigEndian.Uint64(payload[4:])
+			got = 0
+		case 3: // body
 			got += uint64(len(payload) - 1)
 		}
 		if header[0] > 1 && header[0] != 8 && got == size {
@@ -80,7 +84,8 @@ func quickServe(conn net.Conn) {
 	}
 }
 
-// publishBare publishes with amqp091-go alone, as well as it can be done, with a window of confirms.
+// publishBare is the baseline. It publishes as efficiently as possible with plain amqp091-go and a window
+// of confirms.
 func publishBare(t testing.TB, uri string, messages, window int, body []byte) {
 	conn, err := amqp.Dial(uri)
 	require.NoError(t, err)
@@ -137,7 +142,7 @@ func BenchmarkPublish(b *testing.B) {
 	}
 }
 
-// A message costs at most twice as many allocations as with amqp091-go alone.
+// The producer allocates at most twice as often per message as plain amqp091-go.
 func TestAllocationsPerMessage(t *testing.T) {
 	const messages = 20_000
 	uri := startQuickBroker(t)
@@ -150,7 +155,8 @@ func TestAllocationsPerMessage(t *testing.T) {
 		runtime.ReadMemStats(&after)
 		return float64(after.Mallocs-before.Mallocs) / messages
 	}
-	bare, producer := perMessage(publishBare), perMessage(publishWithProducer)
+	bare := perMessage(publishBare)
+	producer := perMessage(publishWithProducer)
 	t.Logf("allocations per message: bare %.1f, producer %.1f", bare, producer)
 	require.LessOrEqual(t, producer, 2*bare)
 }

@@ -7,12 +7,12 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// dedup remembers which messages have been handled, by id, and which are being handled right now.
+// dedup tracks the IDs of the messages that have been handled recently or are being handled now.
 type dedup struct {
 	mu   sync.Mutex
-	busy map[string]chan struct{} // closed when the handling has ended
+	busy map[string]chan struct{} // each channel is closed when its handler returns
 	done map[string]struct{}
-	ring []string // the keys of done, oldest first from next on; as long as the window
+	ring []string // a ring buffer of the keys of done; the oldest is at index next
 	next int
 }
 
@@ -24,9 +24,11 @@ func newDedup(window int) *dedup {
 	}
 }
 
-// begin reports whether the message is to be handled; if so, end must be called. While the same message is
-// being handled already begin waits, since a duplicate may be acknowledged only when it is certain that the
-// first was handled; it returns the context's error if that ends first.
+// begin reports whether the message should be handled. If so, the caller must call end afterwards.
+//
+// If a message with the same ID is currently being handled, begin waits for the result, because a duplicate
+// can be acknowledged only after the original has succeeded. If ctx is done first, begin returns the
+// context's error.
 func (d *dedup) begin(ctx context.Context, id string) (handle bool, err error) {
 	for {
 		d.mu.Lock()
@@ -49,8 +51,8 @@ func (d *dedup) begin(ctx context.Context, id string) (handle bool, err error) {
 	}
 }
 
-// end ends the handling that begin allowed. Only a message that was handled is remembered; it takes the place
-// of the oldest.
+// end records the result of handling a message. If the handler succeeded, the ID is remembered and replaces
+// the oldest ID in the window.
 func (d *dedup) end(id string, handled bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -67,10 +69,10 @@ func (d *dedup) end(id string, handled bool) {
 	d.next = (d.next + 1) % len(d.ring)
 }
 
-// maxFailureCounts is how many messages whose handling has failed are remembered.
+// maxFailureCounts is the maximum number of messages whose failures are counted.
 const maxFailureCounts = 4096
 
-// failureCounts counts how often handling messages has failed, by id, for queues that do not count it
+// failureCounts counts handler failures by message ID, for queues that do not count failed deliveries
 // themselves.
 type failureCounts struct {
 	mu     sync.Mutex
@@ -79,21 +81,21 @@ type failureCounts struct {
 
 func newFailureCounts() *failureCounts { return &failureCounts{counts: make(map[string]int)} }
 
-// add counts one more failure of a message, and returns how many there were.
+// add records a failure and returns the total number of failures of the message.
 func (f *failureCounts) add(d *amqp.Delivery) int {
 	if count := deliveryCount(d); count > 0 {
-		return int(count) + 1 // the queue counts
+		return int(count) + 1 // use the queue's count
 	}
 	if d.MessageId == "" {
 		if d.Redelivered {
-			return 5 // there is no telling: a second and a half or so
+			return 5 // the count is unknown; this gives a default delay of about 1.5 s
 		}
 		return 1
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if _, known := f.counts[d.MessageId]; !known && len(f.counts) >= maxFailureCounts {
-		for id := range f.counts { // any
+		for id := range f.counts { // evict an arbitrary entry
 			delete(f.counts, id)
 			break
 		}
@@ -102,7 +104,7 @@ func (f *failureCounts) add(d *amqp.Delivery) int {
 	return f.counts[d.MessageId]
 }
 
-// forget drops a message that has been dealt with.
+// forget removes the count of a message that has been acknowledged or dead-lettered.
 func (f *failureCounts) forget(id string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

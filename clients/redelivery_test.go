@@ -22,18 +22,19 @@ func TestDedup(t *testing.T) {
 	require.True(t, handle("a"))
 	require.False(t, handle("a"))
 	require.True(t, handle("b"))
-	require.True(t, handle("c"), "takes the place of a")
+	require.True(t, handle("c"), "c evicts a")
 	require.False(t, handle("b"))
-	require.True(t, handle("a"), "has been forgotten")
+	require.True(t, handle("a"), "a must have been evicted")
 
 	first, err := d.begin(ctx, "failing")
 	require.NoError(t, err)
 	require.True(t, first)
 	d.end("failing", false)
-	require.True(t, handle("failing"), "what failed has not been handled")
+	require.True(t, handle("failing"), "a failed message must be handled again")
 }
 
-// A duplicate of a message that is being handled waits for it: it is a duplicate only if that succeeds.
+// A duplicate of a message that is being handled waits for the result. It is skipped only if the handler
+// succeeds.
 func TestDedupWaitsForTheFirst(t *testing.T) {
 	for _, succeeds := range []bool{true, false} {
 		d := newDedup(10)
@@ -46,7 +47,7 @@ func TestDedupWaitsForTheFirst(t *testing.T) {
 		}()
 		select {
 		case <-second:
-			t.Fatal("it did not wait")
+			t.Fatal("begin did not wait for the first handler")
 		case <-time.After(20 * time.Millisecond):
 		}
 		d.end("m", succeeds)
@@ -61,10 +62,10 @@ func TestDedupWaitsForTheFirst(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 }
 
-// After a lost connection a stream is read on behind what was handled.
-func TestStreamGoesOn(t *testing.T) {
+// After a reconnect, a stream consumer resumes at the oldest message that it has not handled.
+func TestStreamResumeOffset(t *testing.T) {
 	o := newStreamOffsets()
-	require.Nil(t, o.next(), "where the application wants to begin")
+	require.Nil(t, o.next(), "the first subscription must use the configured offset")
 	for offset := range int64(5) {
 		o.begin(10 + offset)
 	}
@@ -76,17 +77,17 @@ func TestStreamGoesOn(t *testing.T) {
 	require.EqualValues(t, 12, o.next())
 }
 
-// As long as nothing was received a stream is read from where the first subscription began.
-func TestStreamBeginsOnce(t *testing.T) {
-	at := time.Unix(1_800_000_000, 0)
-	before := func(d time.Duration) time.Time { return at.Add(-maxClockSkew - d) }
+// Until a message has been received, a stream consumer resumes where its first subscription started.
+func TestStreamKeepsItsFirstStartOffset(t *testing.T) {
+	start := time.Unix(1_800_000_000, 0)
+	before := func(d time.Duration) time.Time { return start.Add(-maxClockSkew - d) }
 	for from, want := range map[any]any{
 		"next": before(0), "last": before(0), "90s": before(90 * time.Second), "2D": before(48 * time.Hour),
-		"first": "first", int64(7): int64(7), at: at, "1000Y": "first", "99999999999999999999s": "first",
+		"first": "first", int64(7): int64(7), start: start, "1000Y": "first", "99999999999999999999s": "first",
 	} {
 		o := newStreamOffsets()
-		o.subscribed(from, at)
-		o.subscribed(from, at.Add(time.Hour))
+		o.recordStart(from, start)
+		o.recordStart(from, start.Add(time.Hour))
 		require.Equal(t, want, o.next(), "%v", from)
 	}
 }
@@ -96,6 +97,6 @@ func TestDelayedRetryByVersion(t *testing.T) {
 		"3.13.7": false, "4.0.5": false, "4.2.9": false, "4.3.0": true, "4.3.0-rc.1": true, "4.10.0": true,
 		"5.0.0": true, "": true, "unknown": true,
 	} {
-		require.Equal(t, delays, delaysRetries(version), version)
+		require.Equal(t, delays, supportsDelayedRetry(version), version)
 	}
 }

@@ -16,50 +16,50 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// directReplyTo is RabbitMQ's pseudo-queue for replies: they come straight over the channel that asked, and
-// no queue is declared for them.
+// directReplyTo is RabbitMQ's pseudo-queue for replies. Replies are delivered directly to the channel that
+// sent the request, so no queue needs to be declared.
 const directReplyTo = "amq.rabbitmq.reply-to"
 
-// ErrNoReply says that a request was sent, and the connection was lost, or the context ended, before a reply
-// came. The request may have been handled.
+// ErrNoReply means that a request was sent, but the connection was lost or the context was done before a
+// reply arrived. The request may have been handled.
 var ErrNoReply = errors.New("no reply")
 
-// Requester sends requests and receives their replies, over RabbitMQ's direct reply-to. It is safe for
-// concurrent use.
+// Requester sends requests and receives replies using RabbitMQ's direct reply-to. It is safe for concurrent
+// use.
 //
-// A request is sent once, as a transient message, and stays in its queue until it is handled or expires. If
-// the connection is lost in the meantime, there is no reply. Repeat a request only if that does no harm. Work
-// that must be done for certain belongs in a queue, through a Producer.
+// Each request is sent once, as a transient message, and stays in its queue until it is handled or expires.
+// If the connection is lost in the meantime, no reply arrives. Retry a request only if it is idempotent.
+// For work that must not be lost, use a [Producer] instead.
 type Requester struct {
 	opener  *channelOpener
 	ctx     context.Context
 	stop    context.CancelFunc
 	stopped chan struct{}
-	writing chan struct{} // holds an element while a request is being written
+	writing chan struct{} // a semaphore that is held while a request is being written
 
-	confirmTimeouts atomic.Int32 // connections in a row that were left because a confirm was overdue
+	confirmTimeouts atomic.Int32 // consecutive connections that were closed because a confirm was overdue
 
-	mu       sync.Mutex // guards all that follows; nothing that waits is done while it is held
-	current  *requestChannel
-	changed  chan struct{} // closed when current changes
-	requests map[string]*request
-	refusal  error // why there is no use in waiting for a channel; nil if there is
+	mu         sync.Mutex // guards the fields below; never held while blocking
+	current    *requestChannel
+	changed    chan struct{} // closed when current changes
+	requests   map[string]*request
+	refusalErr error // if not nil, requests fail with this error instead of waiting for a channel
 }
 
 // requestChannel is a channel for requests and their replies.
 type requestChannel struct {
 	*transport.Channel
 	replies     <-chan amqp.Delivery
-	lastServed  transport.Timestamp // when the broker last confirmed a request or brought a reply
-	unconfirmed map[string]int      // requests to each exchange that are not confirmed; guarded by Requester.mu
+	lastServed  transport.Timestamp // the time of the last confirm or reply
+	unconfirmed map[string]int      // unconfirmed requests by exchange; guarded by Requester.mu
 }
 
-// request is one that awaits its reply.
+// request is a request that is waiting for its reply.
 type request struct {
 	exchange  string
 	channel   *requestChannel
-	reply     chan reply // has room for one
-	confirmed bool       // or nacked; guarded by Requester.mu
+	reply     chan reply // has a buffer of one
+	confirmed bool       // whether the request was acked or nacked; guarded by Requester.mu
 }
 
 type reply struct {
@@ -67,8 +67,8 @@ type reply struct {
 	err      error
 }
 
-// NewRequester makes a requester over the client's connection, on a channel of its own. Use one for many
-// requests, and close it at the end.
+// NewRequester creates a requester that uses its own channel on the client's connection. Reuse it for many
+// requests, and close it when it is no longer needed.
 func (c *Client) NewRequester() *Requester {
 	r := &Requester{
 		opener:   newChannelOpener(c.connector, &c.connector.cfg),
@@ -82,22 +82,27 @@ func (c *Client) NewRequester() *Requester {
 	return r
 }
 
-// Request sends a message and waits for its reply until ctx ends. Give ctx a deadline: a reply may never
-// come. The requester sets ReplyTo and CorrelationID. It also sets Expiration if that is empty, so that the
-// request does not outlive ctx. The error matches ErrUnroutable if no queue is bound for it,
-// ErrInvalidMessage if it can't be expressed, ErrClosed after Close, and ErrNoReply if it was sent but no
-// reply came. Any other error means that nobody got it.
+// Request sends a message and waits for the reply until ctx is done. Pass a context with a deadline,
+// because a reply may never arrive. Request sets ReplyTo and CorrelationID. If Expiration is empty, it also
+// sets Expiration so that the request expires at the deadline of ctx.
 //
-// If the exchange is missing, or the user may not write to it, the error matches ErrChannelException. The
-// broker then closes the channel, to which all replies are tied. So all other requests that wait get
-// ErrNoReply. So does this one if others to the exchange were on their way. If your program takes the names
-// of exchanges from others, use another Requester for these.
+// The error matches [ErrUnroutable] if no queue is bound, [ErrInvalidMessage] if the message cannot be
+// encoded, [ErrClosed] after Close, and [ErrNoReply] if the request was sent but no reply arrived. Any
+// other error means that the request was not delivered.
+//
+// If the exchange does not exist or the user cannot write to it, the error matches [ErrChannelException].
+// The broker then closes the channel on which all replies arrive, so every other pending request fails with
+// ErrNoReply. This request also fails with ErrNoReply if other requests to the same exchange were in
+// flight. If your application accepts exchange names from other sources, use a separate Requester for those
+// requests.
 func (r *Requester) Request(ctx context.Context, m Message) (Delivery, error) {
 	now := time.Now()
-	m.complete(now)
-	m.CorrelationID, m.ReplyTo = newUUID(), directReplyTo
-	m.Transient, m.NotMandatory = true, false
-	if deadline, limited := ctx.Deadline(); limited && m.Expiration == "" {
+	m.setDefaults(now)
+	m.CorrelationID = newUUID()
+	m.ReplyTo = directReplyTo
+	m.Transient = true
+	m.NotMandatory = false
+	if deadline, hasDeadline := ctx.Deadline(); hasDeadline && m.Expiration == "" {
 		m.Expiration = strconv.FormatInt(max(deadline.Sub(now).Milliseconds(), 1), 10)
 	}
 	size, err := m.prepare()
@@ -109,68 +114,71 @@ func (r *Requester) Request(ctx context.Context, m Message) (Delivery, error) {
 		if err != nil {
 			return Delivery{}, fmt.Errorf("request %s: %w", m.ID, err)
 		}
-		answer, err := r.roundTrip(ctx, ch, m, size)
+		delivery, err := r.roundTrip(ctx, ch, m, size)
 		if !errors.Is(err, ErrChannelException) || !r.opener.connector.relogin(ch.Conn, err) {
-			return answer, err
+			return delivery, err
 		}
 	}
 }
 
-// roundTrip sends a request, whose properties have a size in bytes, over a channel, and waits for its reply.
+// roundTrip sends a request on ch and waits for the reply. size is the size of the request's properties, in
+// bytes.
 func (r *Requester) roundTrip(
 	ctx context.Context, ch *requestChannel, m Message, size int,
 ) (Delivery, error) {
 	if err := checkFits(size, ch.Conn.MaxProperties()); err != nil {
 		return Delivery{}, fmt.Errorf("request %s: %w: %w", m.ID, ErrInvalidMessage, err)
 	}
-	asked := &request{exchange: m.Exchange, channel: ch, reply: make(chan reply, 1)}
+	req := &request{exchange: m.Exchange, channel: ch, reply: make(chan reply, 1)}
 	r.mu.Lock()
-	r.requests[m.CorrelationID] = asked
+	r.requests[m.CorrelationID] = req
 	r.mu.Unlock()
 	defer func() {
 		r.mu.Lock()
 		delete(r.requests, m.CorrelationID)
 		r.mu.Unlock()
 	}()
-	if err := r.write(ctx, asked, m); err != nil {
+	if err := r.write(ctx, req, m); err != nil {
 		return Delivery{}, fmt.Errorf("request %s: %w", m.ID, err)
 	}
-	var end error
+	var cause error
 	select {
-	case answer := <-asked.reply:
-		return answer.of(m.ID)
+	case response := <-req.reply:
+		return response.result(m.ID)
 	case <-ch.Done():
-		end = ch.Cause()
+		cause = ch.Cause()
 	case <-ctx.Done():
-		end = ctx.Err()
+		cause = ctx.Err()
 	}
 	select {
-	case answer := <-asked.reply: // it came at the same time
-		return answer.of(m.ID)
+	case response := <-req.reply: // the reply arrived at the same moment
+		return response.result(m.ID)
 	default:
-		return Delivery{}, fmt.Errorf("request %s: %w", m.ID, r.lost(asked, end))
+		return Delivery{}, fmt.Errorf("request %s: %w", m.ID, r.noReplyError(req, cause))
 	}
 }
 
-// of is what the request with an id returns.
-func (r reply) of(id string) (Delivery, error) {
+// result returns the delivery, or the error annotated with the ID of the request.
+func (r reply) result(id string) (Delivery, error) {
 	if r.err != nil {
 		return Delivery{}, fmt.Errorf("request %s: %w", id, r.err)
 	}
 	return r.delivery, nil
 }
 
-// channel returns the channel to use, and waits for one until ctx ends.
+// channel returns the current channel. If there is none, it waits until one is open or ctx is done.
 func (r *Requester) channel(ctx context.Context) (*requestChannel, error) {
 	for {
 		r.mu.Lock()
-		ch, changed, refusal := r.current, r.changed, r.refusal
+		ch := r.current
+		changed := r.changed
+		refusalErr := r.refusalErr
 		r.mu.Unlock()
 		switch {
 		case ch != nil && !ch.IsDone():
 			return ch, nil
-		case refusal != nil:
-			return nil, refusal
+		case refusalErr != nil:
+			return nil, refusalErr
 		}
 		select {
 		case <-changed:
@@ -182,10 +190,10 @@ func (r *Requester) channel(ctx context.Context) (*requestChannel, error) {
 	}
 }
 
-// write writes a request. The write may be stuck, in a connection that the broker has blocked; then it goes
-// on when ctx has ended, and the requests behind it wait.
-func (r *Requester) write(ctx context.Context, asked *request, m Message) error {
-	ch := asked.channel
+// write publishes a request. The write can block if the broker has blocked the connection. In that case it
+// continues in the background after ctx is done, and later requests wait for it.
+func (r *Requester) write(ctx context.Context, req *request, m Message) error {
+	ch := req.channel
 	select {
 	case r.writing <- struct{}{}:
 	case <-ch.Done():
@@ -194,31 +202,31 @@ func (r *Requester) write(ctx context.Context, asked *request, m Message) error 
 		return ctx.Err()
 	}
 	r.mu.Lock()
-	ch.unconfirmed[asked.exchange]++
+	ch.unconfirmed[req.exchange]++
 	r.mu.Unlock()
 	written := make(chan error, 1)
 	go func() {
-		answer, err := ch.PublishWithDeferredConfirm(m.Exchange, m.RoutingKey, true, false, m.publishing())
+		confirmation, err := ch.PublishWithDeferredConfirm(m.Exchange, m.RoutingKey, true, false, m.toPublishing())
 		<-r.writing
 		written <- err
 		if err == nil {
-			r.awaitConfirm(asked, answer)
+			r.awaitConfirm(req, confirmation)
 		}
 	}()
 	select {
 	case err := <-written:
 		if err != nil {
-			return r.lost(asked, err)
+			return r.noReplyError(req, err)
 		}
 		return nil
 	case <-ch.Done():
-		return r.lost(asked, ch.Cause())
+		return r.noReplyError(req, ch.Cause())
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", ErrNoReply, ctx.Err())
 	}
 }
 
-// run keeps a channel open, until Close.
+// run keeps a channel open until the requester is closed.
 func (r *Requester) run() {
 	defer close(r.stopped)
 	defer r.opener.state.set(Closed, "", nil)
@@ -228,24 +236,24 @@ func (r *Requester) run() {
 			next, err = r.subscribe(ctx, ch)
 			return err
 		})
-		r.set(next, err)
+		r.setChannel(next, err)
 		if err != nil {
-			continue // refused: but go on trying, in case someone puts it right
+			continue // the login was refused, but an operator may fix that
 		}
 		r.receive(next)
-		r.set(nil, nil)
-		closing, cancel := context.WithTimeout(context.Background(), closeTimeout)
-		_ = next.Close(closing)
+		r.setChannel(nil, nil)
+		closeCtx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+		_ = next.Close(closeCtx)
 		cancel()
 		if r.ctx.Err() == nil {
-			r.opener.lost(next.Channel, true, false)
+			r.opener.recordLoss(next.Channel, true, false)
 		}
 	}
 }
 
-// subscribe has replies, confirms, and requests that no queue is bound for, come over a new channel.
+// subscribe sets up a new channel to receive replies, confirms and returned requests.
 func (r *Requester) subscribe(ctx context.Context, ch *transport.Channel) (*requestChannel, error) {
-	if err := confirmMode(ctx, ch); err != nil {
+	if err := enableConfirms(ctx, ch); err != nil {
 		return nil, err
 	}
 	replies, err := transport.Await(ctx, ch, "consume replies", func() (<-chan amqp.Delivery, error) {
@@ -264,19 +272,20 @@ func (r *Requester) subscribe(ctx context.Context, ch *transport.Channel) (*requ
 	return &requestChannel{Channel: ch, replies: replies, unconfirmed: make(map[string]int)}, nil
 }
 
-// set makes a channel the current one, or says why there will be none.
-func (r *Requester) set(ch *requestChannel, refusal error) {
+// setChannel sets the current channel, or the error that explains why no channel can be opened.
+func (r *Requester) setChannel(ch *requestChannel, refusalErr error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.ctx.Err() != nil {
-		refusal = ErrClosed
+		refusalErr = ErrClosed
 	}
-	r.current, r.refusal = ch, refusal
+	r.current = ch
+	r.refusalErr = refusalErr
 	close(r.changed)
 	r.changed = make(chan struct{})
 }
 
-// receive hands out replies and returns until the channel is over.
+// receive dispatches replies until the channel is closed.
 func (r *Requester) receive(ch *requestChannel) {
 	for {
 		select {
@@ -293,25 +302,26 @@ func (r *Requester) receive(ch *requestChannel) {
 		case <-ch.Done():
 			return
 		case <-r.ctx.Done():
-			ch.Fail(ErrClosed) // which those learn who wait for a reply
+			ch.Fail(ErrClosed) // pending requests fail with this error
 			return
 		}
 	}
 }
 
-// dispatch gives a request its answer, if it still waits for one.
-func (r *Requester) dispatch(id string, answer reply) {
+// dispatch delivers a reply to the request with the given correlation ID, if that request is still waiting.
+func (r *Requester) dispatch(id string, response reply) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if asked := r.requests[id]; asked != nil {
+	if req := r.requests[id]; req != nil {
 		select {
-		case asked.reply <- answer:
-		default: // it has one
+		case req.reply <- response:
+		default: // the request already has a reply
 		}
 	}
 }
 
-// Close ends the requester. Requests that wait fail. It returns when the channel is closed, or ctx ends.
+// Close stops the requester, which causes pending requests to fail. It returns when the channel is closed
+// or ctx is done.
 func (r *Requester) Close(ctx context.Context) error {
 	r.stop()
 	select {
@@ -322,13 +332,13 @@ func (r *Requester) Close(ctx context.Context) error {
 	}
 }
 
-// Respond makes a Handler of a function that answers requests: what it returns is published to the request's
-// ReplyTo with its CorrelationID, as a transient message, and the request is acknowledged when that is
-// confirmed, or when the one who asked is gone. When the function fails there is no reply, and the request is
-// tried again as with any Handler.
+// Respond returns a [Handler] that replies to requests. The message that answer returns is published to the
+// request's ReplyTo, with the request's CorrelationID, as a transient message. The request is acknowledged
+// when the reply is confirmed, or when the requester turns out to be gone. If answer returns an error, no
+// reply is sent, and the request is retried as with any other Handler.
 //
-// While the node of a classic queue is down, RabbitMQ 3.10 answers as if the queue was gone. A reply to such
-// a queue is lost then. This does not concern a Requester, whose replies need no queue.
+// While the node that hosts a classic queue is down, RabbitMQ 3.10 behaves as if the queue did not exist,
+// so a reply to that queue is lost. This does not affect a [Requester], whose replies do not use a queue.
 func Respond(p *Producer, answer func(ctx context.Context, request Delivery) (Message, error)) Handler {
 	return func(ctx context.Context, request Delivery) error {
 		if request.ReplyTo == "" {
@@ -338,75 +348,79 @@ func Respond(p *Producer, answer func(ctx context.Context, request Delivery) (Me
 		if err != nil {
 			return err
 		}
-		m.Exchange, m.RoutingKey, m.CorrelationID = "", request.ReplyTo, request.CorrelationID
+		m.Exchange = ""
+		m.RoutingKey = request.ReplyTo
+		m.CorrelationID = request.CorrelationID
 		m.Transient = true
 		if strings.HasPrefix(request.ReplyTo, directReplyTo) {
-			m.NotMandatory = true // before 4.2, RabbitMQ returns these as unroutable, and delivers them
+			m.NotMandatory = true // RabbitMQ before 4.2 delivers direct replies but also returns them
 		}
 		err = p.Publish(ctx, m)
 		if errors.Is(err, ErrUnroutable) {
-			return nil // whoever asked is gone
+			return nil // the requester is gone
 		}
 		return err
 	}
 }
 
-// awaitConfirm waits until the broker has confirmed a request, and leaves the connection if it does not. A
-// node that was cut off from the others keeps its connections, and takes requests that no queue gets. Nothing
-// else would show that, because a reply may always take long.
+// awaitConfirm waits for the broker to confirm a request, and closes the connection if the confirm is
+// overdue. A node that is partitioned from its peers keeps its connections open and accepts requests that
+// never reach a queue. The missing confirm is the only sign of this, because a slow reply is normal.
 //
-// If other requests were served meanwhile, or other users of the connection, only the request's queue is in
-// trouble. Then the connection stays.
-func (r *Requester) awaitConfirm(asked *request, answer *amqp.DeferredConfirmation) {
-	ch := asked.channel
+// If other requests or other users of the connection received responses in the meantime, only the request's
+// queue is affected, and the connection stays open.
+func (r *Requester) awaitConfirm(req *request, confirmation *amqp.DeferredConfirmation) {
+	ch := req.channel
 	overdue := false
 	for {
-		timeout := r.opener.connector.scaleTimeout(r.opener.silence, int(r.confirmTimeouts.Load()))
-		var late <-chan time.Time // never while the connection is blocked: the broker reads nothing
+		timeout := r.opener.connector.scaleTimeout(r.opener.silenceTimeout, int(r.confirmTimeouts.Load()))
+		var timeoutC <-chan time.Time // stays nil while the broker has blocked the connection
 		blocking, changed := ch.Conn.Blocking()
 		if !blocking.Active && !overdue {
-			late = time.After(timeout)
+			timeoutC = time.After(timeout)
 		}
 		select {
 		case <-changed:
 			continue
-		case <-answer.Done():
-			if answer.Acked() || !ch.IsClosed() { // the library says no when the channel closes
+		case <-confirmation.Done():
+			if confirmation.Acked() || !ch.IsClosed() { // amqp091-go reports a nack when the channel closes
 				r.markServed(ch)
 				r.mu.Lock()
-				ch.unconfirmed[asked.exchange]--
-				asked.confirmed = true
+				ch.unconfirmed[req.exchange]--
+				req.confirmed = true
 				r.mu.Unlock()
 			}
 			return
 		case <-ch.Done():
 			return
-		case <-late:
+		case <-timeoutC:
 		}
-		cause := fmt.Errorf("%w: a request was not confirmed %w", ErrConfirmTimeout, transport.Timeout(timeout))
+		cause := fmt.Errorf("%w: a request was not confirmed: %w", ErrConfirmTimeout, transport.Timeout(timeout))
 		if ch.lastServed.Since() >= timeout && ch.Conn.ReportSilence(cause, timeout) {
 			r.confirmTimeouts.Add(1)
 		}
-		overdue = true // it may still come, or end with the channel
+		overdue = true // keep waiting until the confirm arrives or the channel closes
 	}
 }
 
-// markServed records that the broker has served a request.
+// markServed records that the broker has sent a confirm or a reply.
 func (r *Requester) markServed(ch *requestChannel) {
 	r.confirmTimeouts.Store(0)
 	ch.lastServed.Touch()
 	ch.Conn.MarkHealthy()
 }
 
-// lost is the error of a request that gets no reply for the given cause. The broker closes the channel over a
-// request to an exchange that is missing or forbidden, and names the exchange. Nobody got such a request. If
-// others to the exchange are not confirmed, any of them may be the one, and the rest may have been handled.
-func (r *Requester) lost(asked *request, cause error) error {
-	exchange := "exchange '" + cmp.Or(asked.exchange, "amq.default") + "'"
+// noReplyError returns the error for a request that will get no reply because of cause.
+//
+// If an exchange is missing or forbidden, the broker closes the channel and names the exchange in the
+// exception. The request that caused this was not delivered. However, if several requests to that exchange
+// are unconfirmed, any of them could be the cause, and the others may have been handled.
+func (r *Requester) noReplyError(req *request, cause error) error {
+	exchange := "exchange '" + cmp.Or(req.exchange, "amq.default") + "'"
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	alone := !asked.confirmed && asked.channel.unconfirmed[asked.exchange] == 1
-	if alone && blamesMessage(cause) && strings.Contains(brokerReply(cause).Reason, exchange) {
+	alone := !req.confirmed && req.channel.unconfirmed[req.exchange] == 1
+	if alone && isCausedByMessage(cause) && strings.Contains(brokerReply(cause).Reason, exchange) {
 		return fmt.Errorf("%w: %w", ErrChannelException, cause)
 	}
 	return fmt.Errorf("%w: %w", ErrNoReply, cause)

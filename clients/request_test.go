@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// withRequester runs a test in virtual time with a requester of a fake broker. The broker confirms what is
-// published, and leaves requests to answer.
-func withRequester(t *testing.T, answer func(c *fakeChannel, m published),
+// withRequester runs a test in virtual time with a requester that is connected to a fake broker. The broker
+// confirms every message, and calls onRequest for each request.
+func withRequester(t *testing.T, onRequest func(c *fakeChannel, m published),
 	test func(t *testing.T, b *fakeBroker, c *Client, r *Requester)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -19,7 +19,7 @@ func withRequester(t *testing.T, answer func(c *fakeChannel, m published),
 		b := serveFakeBroker(t, network.listen("broker:5672"), func(c *fakeChannel, tag uint64, m published) {
 			c.ack(tag)
 			if c.consumer != "" {
-				answer(c, m)
+				onRequest(c, m)
 			}
 		})
 		b.onConsume = func(*fakeChannel) {}
@@ -28,14 +28,14 @@ func withRequester(t *testing.T, answer func(c *fakeChannel, m published),
 	})
 }
 
-// echo replies with the request.
+// echo sends the request back as its own reply.
 func echo(c *fakeChannel, m published) { c.relay(1, c.header, m.body) }
 
-// A request does not stay in its queue for longer than somebody waits for the reply.
+// A request expires at the deadline of its context, unless it has its own expiration.
 func TestRequestExpires(t *testing.T) {
 	withRequester(t, echo, func(t *testing.T, _ *fakeBroker, _ *Client, r *Requester) {
 		for given, want := range map[string]string{"": "5000", "70": "70"} {
-			reply, err := r.Request(within(t, 5*time.Second), Message{Expiration: given})
+			reply, err := r.Request(testContext(t, 5*time.Second), Message{Expiration: given})
 			require.NoError(t, err)
 			require.Equal(t, want, reply.Expiration)
 		}
@@ -45,24 +45,24 @@ func TestRequestExpires(t *testing.T) {
 	})
 }
 
-// Close ends the requests that wait, and says why.
+// Close fails pending requests with ErrClosed.
 func TestCloseEndsRequests(t *testing.T) {
 	withRequester(t, func(*fakeChannel, published) {}, func(t *testing.T, _ *fakeBroker, _ *Client,
 		r *Requester) {
-		asked := make(chan error, 1)
+		requestErr := make(chan error, 1)
 		go func() {
 			_, err := r.Request(t.Context(), Message{})
-			asked <- err
+			requestErr <- err
 		}()
 		synctest.Wait()
 		require.NoError(t, r.Close(t.Context()))
-		err := <-asked
+		err := <-requestErr
 		require.ErrorIs(t, err, ErrClosed)
 		require.ErrorIs(t, err, ErrNoReply)
 	})
 }
 
-// Requests that come back while the requester closes do not hold up the others on its connection.
+// Returns that arrive while a requester is closing do not block other users of the connection.
 func TestReturnsWhileARequesterCloses(t *testing.T) {
 	withRequester(t, echo, func(t *testing.T, b *fakeBroker, c *Client, r *Requester) {
 		b.onChannelClose = func(c *fakeChannel) {
@@ -72,7 +72,7 @@ func TestReturnsWhileARequesterCloses(t *testing.T) {
 				}
 			}
 		}
-		p := sharedProducer(t, c)
+		p := newSharedProducer(t, c)
 		require.NoError(t, p.Publish(t.Context(), Message{}))
 		_, err := r.Request(t.Context(), Message{})
 		require.NoError(t, err)
@@ -83,14 +83,15 @@ func TestReturnsWhileARequesterCloses(t *testing.T) {
 	})
 }
 
-// A node that has lost its peers takes requests and confirms none. The requester leaves it, also if each
-// request waits for a shorter time only. It stays if only one queue does not confirm.
+// A partitioned node accepts requests but never confirms them. The requester must reconnect, even if each
+// request has a shorter timeout than the confirm timeout. It must not reconnect if only one queue fails to
+// confirm.
 func TestRequesterLeavesANodeWithoutPeers(t *testing.T) {
-	for _, cutOff := range []bool{true, false} {
+	for _, partitioned := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			network := newMemoryNetwork()
 			answer := func(c *fakeChannel, tag uint64, m published) {
-				if c.number > 1 || !cutOff && m.routingKey != "dead" {
+				if c.number > 1 || !partitioned && m.routingKey != "dead" {
 					c.ack(tag)
 					echo(c, m)
 				}
@@ -100,12 +101,12 @@ func TestRequesterLeavesANodeWithoutPeers(t *testing.T) {
 			c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 			r := c.NewRequester()
 			for range 10 {
-				_, _ = r.Request(within(t, time.Second), Message{RoutingKey: "dead"})
-				_, _ = r.Request(within(t, time.Second), Message{RoutingKey: "q"})
+				_, _ = r.Request(testContext(t, time.Second), Message{RoutingKey: "dead"})
+				_, _ = r.Request(testContext(t, time.Second), Message{RoutingKey: "q"})
 			}
-			_, err := r.Request(within(t, time.Second), Message{RoutingKey: "q"})
+			_, err := r.Request(testContext(t, time.Second), Message{RoutingKey: "q"})
 			require.NoError(t, err)
-			if cutOff {
+			if partitioned {
 				require.Equal(t, 2, b.connections())
 			} else {
 				require.Equal(t, 1, b.connections())
@@ -114,7 +115,8 @@ func TestRequesterLeavesANodeWithoutPeers(t *testing.T) {
 	}
 }
 
-// A broker that has just unblocked a connection needs time to confirm what it had not read.
+// The confirm timeout restarts when a connection is unblocked, because the broker needs time to process the
+// backlog.
 func TestRequesterStaysWhenUnblocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
@@ -128,13 +130,14 @@ func TestRequesterStaysWhenUnblocked(t *testing.T) {
 		})
 		b.onConsume = func(*fakeChannel) {}
 		c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
-		_, err := c.NewRequester().Request(within(t, time.Minute), Message{})
+		_, err := c.NewRequester().Request(testContext(t, time.Minute), Message{})
 		require.NoError(t, err)
 	})
 }
 
-// A request to a missing exchange costs the others their replies, because the broker closes the channel. Only
-// the culprit, which nobody can have handled, is told that it was refused.
+// A request to a missing exchange closes the channel, so all other pending requests lose their replies.
+// Only the request that caused the exception, which cannot have been handled, fails with
+// ErrChannelException.
 func TestRequestToAMissingExchange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
@@ -161,8 +164,9 @@ func TestRequestToAMissingExchange(t *testing.T) {
 	})
 }
 
-// If an exchange is deleted, the broker refuses the next request to it. One that it took before may have been
-// handled. Which is which shows only if all others were confirmed, also those that nobody waits for.
+// After an exchange is deleted, the broker refuses the next request to it, but an earlier unconfirmed
+// request may have been handled. The requester cannot tell them apart, so both fail with ErrNoReply, even
+// if the earlier request was cancelled.
 func TestRequestsToADeletedExchange(t *testing.T) {
 	for _, gaveUp := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -194,20 +198,21 @@ func TestRequestsToADeletedExchange(t *testing.T) {
 	}
 }
 
-// RabbitMQ before 4.2 routes a direct reply to no queue, and delivers it all the same. That is no failure. A
-// queue for replies that is gone is one, but only for the statistics: nobody waits for the reply any more.
-func TestRepliesThatNoQueueGets(t *testing.T) {
+// RabbitMQ before 4.2 treats a direct reply as unroutable but still delivers it, so this is not a failure.
+// A reply to a deleted queue is counted as returned, but the handler succeeds, because the requester is
+// gone.
+func TestUnroutableReplies(t *testing.T) {
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
 		if c.flags&1 != 0 {
 			c.returnUnroutable(m)
 		}
 		c.ack(tag)
 	})
-	p := newClosedProducer(t, []string{b.uri()})
+	p := newTestProducer(t, []string{b.uri()})
 	respond := Respond(p, func(context.Context, Delivery) (Message, error) { return Message{}, nil })
 	for replyTo, returned := range map[string]int64{directReplyTo + ".g1h2": 0, "replies": 1} {
 		before := p.Stats().Returned
-		require.NoError(t, respond(within(t, 5*time.Second), Delivery{Message: Message{ReplyTo: replyTo}}))
+		require.NoError(t, respond(testContext(t, 5*time.Second), Delivery{Message: Message{ReplyTo: replyTo}}))
 		require.Equal(t, returned, p.Stats().Returned-before, replyTo)
 	}
 }

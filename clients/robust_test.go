@@ -13,29 +13,29 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A callback may ask for the counts, while contexts end and no endpoint can be reached.
+// A state callback can call Stats without a deadlock while messages expire and no endpoint is reachable.
 func TestCallbackUsesItsProducer(t *testing.T) {
 	var p atomic.Pointer[Producer]
-	var asked atomic.Int64
-	producer := newClosedProducer(t, []string{"amqp://u:p@127.0.0.1:1/"}, WithStateChange(func(StateChange) {
+	var calls atomic.Int64
+	producer := newTestProducer(t, []string{"amqp://u:p@127.0.0.1:1/"}, WithStateChange(func(StateChange) {
 		if p := p.Load(); p != nil {
 			p.Stats()
-			asked.Add(1)
+			calls.Add(1)
 		}
 	}))
 	p.Store(producer)
 	for range 5 {
-		require.ErrorIs(t, producer.Publish(within(t, 100*time.Millisecond), Message{}), ErrUnconfirmed)
+		require.ErrorIs(t, producer.Publish(testContext(t, 100*time.Millisecond), Message{}), ErrUnconfirmed)
 	}
-	soon(t, func() bool { return asked.Load() > 3 })
+	eventually(t, func() bool { return calls.Load() > 3 })
 }
 
-// A callback may close its producer.
+// A state callback can close its own producer.
 func TestCallbackClosesItsProducer(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
 	var p atomic.Pointer[Producer]
 	closed := make(chan error, 1)
-	p.Store(newClosedProducer(t, []string{b.uri()}, WithStateChange(func(c StateChange) {
+	p.Store(newTestProducer(t, []string{b.uri()}, WithStateChange(func(c StateChange) {
 		if c.To == Connected {
 			closed <- p.Load().Close(context.Background())
 		}
@@ -43,20 +43,20 @@ func TestCallbackClosesItsProducer(t *testing.T) {
 	require.NoError(t, <-closed)
 }
 
-// A broker that has blocked the connection reads nothing, and a large message is stuck in the middle. Every
-// call returns when its context ends all the same.
+// The broker has blocked the connection in the middle of a large message, so the write is stuck. Every call
+// must still return when its context is done.
 func TestCallsReturnWhileAWriteIsStuck(t *testing.T) {
 	release := make(chan struct{})
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
 		if tag == 1 {
 			c.block()
-			<-release // nothing is read
+			<-release // the broker reads nothing during this time
 		}
 		c.ack(tag)
 	})
 	defer close(release)
 	states := make(chan StateChange, 100)
-	p := newClosedProducer(t, []string{b.uri()}, WithStateChange(func(c StateChange) { states <- c }))
+	p := newTestProducer(t, []string{b.uri()}, WithStateChange(func(c StateChange) { states <- c }))
 	body := make([]byte, 8<<20)
 	for range 8 {
 		_, err := p.PublishAsync(context.Background(), Message{Body: body})
@@ -65,14 +65,15 @@ func TestCallsReturnWhileAWriteIsStuck(t *testing.T) {
 	for (<-states).To != Blocked {
 	}
 	began := time.Now()
-	require.ErrorIs(t, p.Publish(within(t, 200*time.Millisecond), Message{Body: body}), ErrBlocked)
+	require.ErrorIs(t, p.Publish(testContext(t, 200*time.Millisecond), Message{Body: body}), ErrBlocked)
 	var unconfirmed *UnconfirmedError
-	require.ErrorAs(t, p.Close(within(t, 500*time.Millisecond)), &unconfirmed)
+	require.ErrorAs(t, p.Close(testContext(t, 500*time.Millisecond)), &unconfirmed)
 	require.Len(t, unconfirmed.MessageIDs, 8)
 	require.Less(t, time.Since(began), 5*time.Second)
 }
 
-// A node that freezes while it has the connection blocked, in the middle of a message, is left for another.
+// If a node freezes while it has blocked the connection in the middle of a message, the producer moves to
+// another node.
 func TestNodeThatFreezesWhileItBlocks(t *testing.T) {
 	t.Parallel()
 	release := make(chan struct{})
@@ -83,8 +84,8 @@ func TestNodeThatFreezesWhileItBlocks(t *testing.T) {
 	defer close(release)
 	frozen.mute.Store(true)
 	good := startFakeBroker(t, ackAll)
-	p := newClosedProducer(t, []string{frozen.uri(), good.uri()}, WithHeartbeat(2*time.Second),
-		WithConfirmTimeout(time.Minute)) // on a busy machine, the good one takes seconds for such messages
+	p := newTestProducer(t, []string{frozen.uri(), good.uri()}, WithHeartbeat(2*time.Second),
+		WithConfirmTimeout(time.Minute)) // messages of this size take seconds on a busy machine
 	body := make([]byte, 8<<20)
 	var confirmations []*Confirmation
 	for range 3 {
@@ -93,12 +94,13 @@ func TestNodeThatFreezesWhileItBlocks(t *testing.T) {
 		confirmations = append(confirmations, c)
 	}
 	for _, c := range confirmations {
-		require.NoError(t, c.Wait(within(t, 30*time.Second)))
+		require.NoError(t, c.Wait(testContext(t, 30*time.Second)))
 	}
 	require.EqualValues(t, 1, p.Stats().Reconnects)
 }
 
-// However many messages expire, no more than a window of them is kept: unsent, blocked or unanswered.
+// However many messages expire, the producer keeps no more than the window allows, whether they are unsent,
+// blocked or unconfirmed.
 func TestMemoryIsBoundedByTheWindow(t *testing.T) {
 	const window = 10
 	for name, broker := range map[string]func(c *fakeChannel, tag uint64, m published){
@@ -113,7 +115,7 @@ func TestMemoryIsBoundedByTheWindow(t *testing.T) {
 				if broker != nil {
 					serveFakeBroker(t, network.listen("broker:5672"), broker)
 				}
-				p := newClosedProducer(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network),
+				p := newTestProducer(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network),
 					WithWindow(window))
 				var publishers sync.WaitGroup
 				for range 20 {
@@ -127,32 +129,34 @@ func TestMemoryIsBoundedByTheWindow(t *testing.T) {
 				}
 				publishers.Wait()
 				p.mu.Lock()
-				messages, owed := p.tracker.window.length, p.tracker.sent.length
+				messages := p.tracker.window.length
+				inFlight := p.tracker.sent.length
 				p.mu.Unlock()
 				require.LessOrEqual(t, messages, window)
-				require.LessOrEqual(t, owed, window)
+				require.LessOrEqual(t, inFlight, window)
 			})
 		})
 	}
 }
 
-// A broker that owes confirms is left although nobody waits for them any longer.
-func TestOverdueConfirmOfAMessageGivenUp(t *testing.T) {
+// Overdue confirms cause a reconnect even if their messages have already expired.
+func TestOverdueConfirmOfAnExpiredMessage(t *testing.T) {
 	wedged := startFakeBroker(t, func(*fakeChannel, uint64, published) {})
 	good := startFakeBroker(t, ackAll)
-	p := newClosedProducer(t, []string{wedged.uri(), good.uri()}, WithConfirmTimeout(300*time.Millisecond))
-	soon(t, func() bool { return p.Publish(within(t, 100*time.Millisecond), Message{}) == nil })
+	p := newTestProducer(t, []string{wedged.uri(), good.uri()}, WithConfirmTimeout(300*time.Millisecond))
+	eventually(t, func() bool { return p.Publish(testContext(t, 100*time.Millisecond), Message{}) == nil })
 }
 
-// The broker takes 2 s to confirm once it is back from a failure: the message is confirmed, and was not sent
-// dozens of times.
+// If the broker takes 2 s to confirm after a failure, the message is confirmed without being sent dozens of
+// times.
 func TestBrokerThatIsSlowAfterAFailure(t *testing.T) {
-	received, err := slowAfterALoss(t, 2*time.Second, 1, 1)
+	received, err := publishToSlowBroker(t, 2*time.Second, 1, 1)
 	require.NoError(t, err)
-	require.LessOrEqual(t, received["0"], mostCopies(2*time.Second))
+	require.LessOrEqual(t, received["0"], maxCopies(2*time.Second))
 }
 
-// Returns that nobody looks at for longer than the library waits are not forgotten.
+// Returns are not lost even if the producer processes them later than amqp091-go's 5 s notification
+// timeout.
 func TestReturnsAreNotDropped(t *testing.T) {
 	t.Parallel()
 	const messages = 50
@@ -162,37 +166,37 @@ func TestReturnsAreNotDropped(t *testing.T) {
 		c.returnUnroutable(m)
 		c.ack(tag)
 	})
-	p := newClosedProducer(t, []string{b.uri()}, WithWindow(messages), WithConfirmTimeout(time.Minute))
+	p := newTestProducer(t, []string{b.uri()}, WithWindow(messages), WithConfirmTimeout(time.Minute))
 	var confirmations []*Confirmation
 	for range messages {
 		c, err := p.PublishAsync(context.Background(), Message{})
 		require.NoError(t, err)
 		confirmations = append(confirmations, c)
 	}
-	soon(t, func() bool { return p.Stats().Published == messages })
-	p.mu.Lock() // stops all that the producer does
+	eventually(t, func() bool { return p.Stats().Published == messages })
+	p.mu.Lock() // pauses the producer
 	close(release)
-	time.Sleep(6 * time.Second) // more than the 5 s after which the library drops a return
+	time.Sleep(6 * time.Second) // more than the 5 s after which amqp091-go drops a return
 	p.mu.Unlock()
 	for _, c := range confirmations {
-		require.ErrorIs(t, c.Wait(within(t, 10*time.Second)), ErrUnroutable)
+		require.ErrorIs(t, c.Wait(testContext(t, 10*time.Second)), ErrUnroutable)
 	}
 }
 
-// runInBubble runs a consumer of a fake broker in virtual time for so long.
-func runInBubble(t *testing.T, length time.Duration, b func(b *fakeBroker), h Handler,
-	opts ...ConsumerOption) (
-	broker *fakeBroker, stats ConsumerStats,
-) {
+// runConsumerFor runs a consumer against a fake broker for the given duration of virtual time. setUp
+// configures the broker.
+func runConsumerFor(
+	t *testing.T, duration time.Duration, setUp func(*fakeBroker), h Handler, opts ...ConsumerOption,
+) (broker *fakeBroker, stats ConsumerStats) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
 		broker = serveFakeBroker(t, network.listen("broker:5672"), nil)
-		b(broker)
+		setUp(broker)
 		opts := append([]ConsumerOption{withNetwork(network)}, opts...)
 		c, err := NewConsumer([]string{"amqp://user:password@broker:5672/"}, "q", h, opts...)
 		require.NoError(t, err)
-		ctx, cancel := context.WithTimeout(t.Context(), length)
+		ctx, cancel := context.WithTimeout(t.Context(), duration)
 		defer cancel()
 		require.NoError(t, c.Run(ctx))
 		stats = c.Stats()
@@ -202,8 +206,8 @@ func runInBubble(t *testing.T, length time.Duration, b func(b *fakeBroker), h Ha
 
 func succeed(context.Context, Delivery) error { return nil }
 
-// The consumer of a queue that is missing, forbidden or in exclusive use keeps its connection, and asks ever
-// less often until it gets it.
+// If the queue is missing, forbidden or in exclusive use, the consumer keeps its connection and retries
+// with a backoff until it can subscribe.
 func TestQueueThatIsNotAvailableYet(t *testing.T) {
 	for name, refusal := range map[string]struct {
 		code uint16
@@ -217,12 +221,12 @@ func TestQueueThatIsNotAvailableYet(t *testing.T) {
 			ErrQueueInUse},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var asked, handled atomic.Int64
-			var causes sync.Map
-			b, stats := runInBubble(t, 2*time.Minute, func(b *fakeBroker) {
+			var calls, handled atomic.Int64
+			var reasonReported atomic.Bool
+			b, stats := runConsumerFor(t, 2*time.Minute, func(b *fakeBroker) {
 				began := time.Now()
 				b.onSubscribe = func(c *fakeChannel) bool {
-					asked.Add(1)
+					calls.Add(1)
 					if time.Since(began) < time.Minute {
 						c.closeChannel(refusal.code, refusal.text)
 						return false
@@ -235,52 +239,53 @@ func TestQueueThatIsNotAvailableYet(t *testing.T) {
 				return nil
 			}, WithStateChange(func(c StateChange) {
 				if errors.Is(c.Err, refusal.want) {
-					causes.Store("named", true)
+					reasonReported.Store(true)
 				}
 			}))
 			require.Equal(t, 1, b.connections())
 			require.Zero(t, stats.Reconnects)
 			require.EqualValues(t, 1, handled.Load())
-			require.Greater(t, asked.Load(), int64(10))
-			require.Less(t, asked.Load(), int64(100))
-			_, named := causes.Load("named")
-			require.True(t, named)
+			require.Greater(t, calls.Load(), int64(10))
+			require.Less(t, calls.Load(), int64(100))
+			require.True(t, reasonReported.Load())
 		})
 	}
 }
 
-// A user that may have one channel only keeps its connection: there are no probes.
+// If the user is limited to one channel, the consumer stops probing and keeps its connection.
 func TestOneChannelAllowed(t *testing.T) {
-	b, stats := runInBubble(t, time.Hour, func(b *fakeBroker) {
-		b.allowChannels(1)
+	b, stats := runConsumerFor(t, time.Hour, func(b *fakeBroker) {
+		b.limitChannels(1)
 		b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
 	}, succeed)
-	require.Equal(t, 2, b.connections(), "one was lost to find out")
+	require.Equal(t, 2, b.connections(), "learning the limit costs one connection")
 	require.EqualValues(t, 1, stats.Reconnects)
 }
 
-// An outage downstream of half a minute dead-letters nothing: each message is tried a few times, and then
-// handled.
+// A 30 s outage of a downstream service dead-letters no messages. Each message is retried a few times and
+// then handled.
 func TestDownstreamOutage(t *testing.T) {
 	const messages, limit = 20, 20
-	for name, counting := range map[string]bool{"quorum queue": true, "classic queue": false} {
+	for name, countsDeliveries := range map[string]bool{"quorum queue": true, "classic queue": false} {
 		t.Run(name, func(t *testing.T) {
 			var tries, handled, dead atomic.Int64
-			down := time.Time{}
-			runInBubble(t, 3*time.Minute, func(b *fakeBroker) {
-				down = time.Now().Add(30 * time.Second)
+			outageEnd := time.Time{}
+			runConsumerFor(t, 3*time.Minute, func(b *fakeBroker) {
+				outageEnd = time.Now().Add(30 * time.Second)
 				var mu sync.Mutex
-				failures, ids, next := map[string]int{}, map[uint64]string{}, uint64(messages)
+				failures := map[string]int{}
+				ids := map[uint64]string{}
+				next := uint64(messages)
 				b.onConsume = func(c *fakeChannel) {
 					for i := range uint64(messages) {
 						ids[i+1] = fmt.Sprint("m", i)
 						c.deliver(i+1, ids[i+1])
 					}
 				}
-				b.onSettle = func(c *fakeChannel, what string, tag uint64) {
+				b.onSettle = func(c *fakeChannel, action string, tag uint64) {
 					mu.Lock()
 					defer mu.Unlock()
-					if what != "requeue" {
+					if action != "requeue" {
 						return
 					}
 					id := ids[tag]
@@ -291,7 +296,7 @@ func TestDownstreamOutage(t *testing.T) {
 					}
 					next++
 					ids[next] = id
-					if counting {
+					if countsDeliveries {
 						c.redeliver(next, id, failures[id])
 					} else {
 						c.deliver(next, id)
@@ -299,8 +304,8 @@ func TestDownstreamOutage(t *testing.T) {
 				}
 			}, func(context.Context, Delivery) error {
 				tries.Add(1)
-				if time.Now().Before(down) {
-					return errors.New("downstream is away")
+				if time.Now().Before(outageEnd) {
+					return errors.New("the downstream service is unavailable")
 				}
 				handled.Add(1)
 				return nil
@@ -312,11 +317,11 @@ func TestDownstreamOutage(t *testing.T) {
 	}
 }
 
-// A queue is left to make failed messages wait only if its broker can.
-func TestRetryByQueueThatCannot(t *testing.T) {
+// WithRetryByQueue requeues immediately only if the broker's version supports delayed retry.
+func TestRetryByQueueDependsOnTheVersion(t *testing.T) {
 	for version, atOnce := range map[string]bool{"4.2.1": false, "4.3.0": true} {
 		var settled time.Duration
-		runInBubble(t, time.Minute, func(b *fakeBroker) {
+		runConsumerFor(t, time.Minute, func(b *fakeBroker) {
 			b.version = version
 			began := time.Now()
 			b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
@@ -326,23 +331,23 @@ func TestRetryByQueueThatCannot(t *testing.T) {
 	}
 }
 
-// What waits before it goes back does so at once when the consumer stops.
+// Messages that are waiting for a retry are requeued immediately when the consumer stops.
 func TestRetriesEndWithTheConsumer(t *testing.T) {
 	b := startFakeBroker(t, nil)
 	b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
-	c, stop := consumeFrom(t, b, func(context.Context, Delivery) error { return errors.New("no") },
+	c, stop := startConsumer(t, b, func(context.Context, Delivery) error { return errors.New("no") },
 		WithRetryBackoff(time.Hour, time.Hour))
-	soon(t, func() bool { return c.Stats().Failed == 1 })
+	eventually(t, func() bool { return c.Stats().Failed == 1 })
 	require.Empty(t, b.settlements())
 	require.NoError(t, stop())
 	require.Equal(t, []string{"1: requeue 1"}, b.settlements())
 }
 
-// An idle consumer asks its queue less and less, and as often as before when something has happened.
-func TestIdleConsumerAsksLess(t *testing.T) {
+// An idle consumer probes less and less often, and returns to the initial interval after a delivery.
+func TestIdleConsumerProbesLessOften(t *testing.T) {
 	var probes []time.Duration
 	began := time.Time{}
-	runInBubble(t, 10*time.Minute, func(b *fakeBroker) {
+	runConsumerFor(t, 10*time.Minute, func(b *fakeBroker) {
 		began = time.Now()
 		b.onConsume = func(c *fakeChannel) {
 			time.AfterFunc(5*time.Minute, func() { c.deliver(1, "m") })
@@ -352,23 +357,23 @@ func TestIdleConsumerAsksLess(t *testing.T) {
 			return true
 		}
 	}, succeed)
-	var before, after int // the message, in the first minute of silence
-	for _, at := range probes {
-		if at < time.Minute {
+	var before, after int // probes in the first idle minute before and after the delivery
+	for _, probeTime := range probes {
+		if probeTime < time.Minute {
 			before++
 		}
-		if at > 5*time.Minute && at < 6*time.Minute {
+		if probeTime > 5*time.Minute && probeTime < 6*time.Minute {
 			after++
 		}
 	}
-	require.Less(t, len(probes), 60, "in ten minutes")
+	require.Less(t, len(probes), 60, "too many probes in ten minutes")
 	require.Greater(t, before, 4)
 	require.InDelta(t, before, after, 2)
 }
 
-// A delivery that was not acknowledged in time is told as such, by either way in which the broker may tell
-// it.
-func TestDeliveryTimeoutIsNamed(t *testing.T) {
+// An acknowledgement timeout is reported as ErrDeliveryTimeout, whether the broker closes the channel or
+// cancels the consumer.
+func TestDeliveryTimeoutIsReported(t *testing.T) {
 	for name, end := range map[string]func(c *fakeChannel){
 		"channel closed": func(c *fakeChannel) {
 			c.closeChannel(406,
@@ -379,7 +384,7 @@ func TestDeliveryTimeoutIsNamed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			causes := make(chan error, 10)
 			var subscriptions atomic.Int64
-			runInBubble(t, time.Minute, func(b *fakeBroker) {
+			runConsumerFor(t, time.Minute, func(b *fakeBroker) {
 				b.onConsume = func(c *fakeChannel) {
 					if subscriptions.Add(1) == 1 {
 						c.deliver(1, "m")
@@ -399,30 +404,31 @@ func TestDeliveryTimeoutIsNamed(t *testing.T) {
 	}
 }
 
-// A search for a node holds few connections.
+// The search for the preferred node keeps only a few connections open at a time.
 func TestSearchHoldsFewConnections(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
-	b.node = oneOf("a", "b")
-	var most atomic.Int64
+	b.node = roundRobin("a", "b")
+	var maxOpen atomic.Int64
 	b.onOpen = func(*fakeConn) error {
-		most.Store(max(most.Load(), int64(b.open())))
+		maxOpen.Store(max(maxOpen.Load(), int64(b.openConnections())))
 		return nil
 	}
-	var asked atomic.Int32
-	p := newClosedProducer(t, []string{b.uri()}, WithAffinity(at("c", &asked)), lookEvery(time.Hour))
-	keepPublishing(t, p, func() bool { return b.connections() == 1+maxReachAttempts && b.open() == 1 })
-	require.LessOrEqual(t, most.Load(), int64(1+maxDetours+2),
-		"the one in use, the detours, and one that is just closing or opening")
+	var calls atomic.Int32
+	p := newTestProducer(t, []string{b.uri()}, WithAffinity(fixedLocator("c", &calls)),
+		withAffinityInterval(time.Hour))
+	publishUntil(t, p, func() bool { return b.connections() == 1+maxReachAttempts && b.openConnections() == 1 })
+	require.LessOrEqual(t, maxOpen.Load(), int64(1+maxDetours+2),
+		"only the current connection, the detours and connections that are opening or closing may be open")
 }
 
-// A consumer stops although the broker reads nothing from the connection it shares, in the middle of a large
-// message of somebody else's.
+// A consumer can shut down even if its shared connection is blocked in the middle of a producer's large
+// message.
 func TestConsumerStopsWhileAWriteIsStuck(t *testing.T) {
 	t.Parallel()
 	release := make(chan struct{})
 	b := startFakeBroker(t, func(c *fakeChannel, _ uint64, _ published) {
 		c.block()
-		<-release // nothing is read
+		<-release // the broker reads nothing during this time
 	})
 	defer close(release)
 	b.onConsume = func(c *fakeChannel) {
@@ -436,7 +442,8 @@ func TestConsumerStopsWhileAWriteIsStuck(t *testing.T) {
 		}
 	})
 	client := newTestClient(t, []string{b.uri()}, WithHeartbeat(time.Minute), noteBlocked)
-	handling, done := make(chan struct{}), make(chan struct{})
+	handling := make(chan struct{})
+	done := make(chan struct{})
 	consumer, err := client.NewConsumer("q", func(context.Context, Delivery) error {
 		close(handling)
 		<-done
@@ -444,33 +451,33 @@ func TestConsumerStopsWhileAWriteIsStuck(t *testing.T) {
 	}, WithShutdownTimeout(time.Second))
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
-	ran := make(chan error, 1)
-	go func() { ran <- consumer.Run(ctx) }()
+	runErr := make(chan error, 1)
+	go func() { runErr <- consumer.Run(ctx) }()
 	<-handling
-	p := sharedProducer(t, client)
+	p := newSharedProducer(t, client)
 	for range 3 {
 		_, err := p.PublishAsync(context.Background(), Message{Body: make([]byte, 8<<20)})
 		require.NoError(t, err)
 	}
 	<-blocked
-	time.Sleep(100 * time.Millisecond) // until the write is stuck
+	time.Sleep(100 * time.Millisecond) // wait until the write is stuck
 	cancel()
 	close(done)
 	select {
-	case err := <-ran:
-		require.Error(t, err, "the message that was handled will come again")
+	case err := <-runErr:
+		require.Error(t, err, "Run must report that the handled message will be redelivered")
 	case <-time.After(20 * time.Second):
-		t.Fatal("Run has not returned")
+		t.Fatal("Run did not return")
 	}
 }
 
-// A message that takes longer to write than a confirm may take gets through.
+// A message is confirmed even if writing it takes longer than the confirm timeout.
 func TestLargeMessageOnASlowLink(t *testing.T) {
 	t.Parallel()
 	network := newMemoryNetwork()
 	network.rate = 1 << 20
 	serveFakeBroker(t, network.listen("broker:5672"), ackAll)
-	p := newClosedProducer(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network),
-		WithConfirmTimeout(400*time.Millisecond)) // 1.6 s at most
-	require.NoError(t, p.Publish(within(t, 20*time.Second), Message{Body: make([]byte, 2<<20)}))
+	p := newTestProducer(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network),
+		WithConfirmTimeout(400*time.Millisecond)) // a single confirm can take at most 1.6 s
+	require.NoError(t, p.Publish(testContext(t, 20*time.Second), Message{Body: make([]byte, 2<<20)}))
 }

@@ -5,7 +5,7 @@ import "context"
 // semaphore is a counting semaphore. Its capacity is the number of permits.
 type semaphore chan struct{}
 
-// acquire takes a permit, waiting for it until ctx ends or closing is closed.
+// acquire takes a permit. It blocks until a permit is available, ctx is done, or closing is closed.
 func (s semaphore) acquire(ctx context.Context, closing <-chan struct{}) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -25,10 +25,10 @@ func (s semaphore) acquire(ctx context.Context, closing <-chan struct{}) error {
 	}
 }
 
-// release gives a permit back.
+// release returns a permit.
 func (s semaphore) release() { <-s }
 
-// drain takes all permits for good, waiting for them until ctx ends.
+// drain acquires all permits and never releases them. It blocks until it has them all or ctx is done.
 func (s semaphore) drain(ctx context.Context) error {
 	for range cap(s) {
 		if err := s.acquire(ctx, nil); err != nil {

@@ -8,20 +8,20 @@ import (
 )
 
 func TestSemaphoreIsBounded(t *testing.T) {
-	r := make(semaphore, 2)
+	sem := make(semaphore, 2)
 	for range 2 {
-		require.NoError(t, r.acquire(t.Context(), nil))
+		require.NoError(t, sem.acquire(t.Context(), nil))
 	}
-	ended, cancel := context.WithCancel(t.Context())
+	cancelledCtx, cancel := context.WithCancel(t.Context())
 	cancel()
-	require.ErrorIs(t, r.acquire(ended, nil), context.Canceled)
-	require.ErrorIs(t, r.drain(ended), context.Canceled)
+	require.ErrorIs(t, sem.acquire(cancelledCtx, nil), context.Canceled)
+	require.ErrorIs(t, sem.drain(cancelledCtx), context.Canceled)
 	closing := make(chan struct{})
 	close(closing)
-	require.ErrorIs(t, r.acquire(t.Context(), closing), ErrClosed)
-	r.release()
-	require.NoError(t, r.acquire(t.Context(), nil))
-	r.release()
-	r.release()
-	require.NoError(t, r.drain(t.Context()))
+	require.ErrorIs(t, sem.acquire(t.Context(), closing), ErrClosed)
+	sem.release()
+	require.NoError(t, sem.acquire(t.Context(), nil))
+	sem.release()
+	sem.release()
+	require.NoError(t, sem.drain(t.Context()))
 }

@@ -7,8 +7,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// send writes messages until the session is over or has a successor, or the producer is closed. What is
-// written is held back while more is to come at once.
+// send writes messages until the session ends, the session is ready to be replaced, or the producer is
+// closed. While more messages are ready to be sent, the socket is corked so that writes are batched.
 func (p *Producer) send(s *session) {
 	corked := false
 	defer func() {
@@ -17,13 +17,13 @@ func (p *Producer) send(s *session) {
 		}
 	}()
 	var written *pendingMessage
-	var answer *amqp.DeferredConfirmation
+	var confirmation *amqp.DeferredConfirmation
 	var out outgoing
 	for {
-		m, goOn := p.next(s, written, answer, &out)
+		m, ok := p.next(s, written, confirmation, &out)
 		written = nil
 		switch {
-		case !goOn:
+		case !ok:
 			return
 		case m == nil && corked:
 			s.Conn.Uncork()
@@ -37,7 +37,7 @@ func (p *Producer) send(s *session) {
 			corked = true
 		}
 		var err error
-		answer, err = s.PublishWithDeferredConfirm(
+		confirmation, err = s.PublishWithDeferredConfirm(
 			out.exchange, out.routingKey, out.mandatory, false, out.Publishing)
 		if err != nil {
 			s.Abandon(fmt.Errorf("publish: %w", err))
@@ -47,7 +47,7 @@ func (p *Producer) send(s *session) {
 	}
 }
 
-// awaitWork waits until there may be something to do.
+// awaitWork blocks until the sender may have something to do.
 func (p *Producer) awaitWork(s *session) {
 	_, changed := s.Conn.Blocking()
 	p.mu.Lock()
@@ -63,7 +63,7 @@ func (p *Producer) awaitWork(s *session) {
 	}
 }
 
-// wakeSender wakes the sender.
+// wakeSender signals the sender that there may be work. It never blocks.
 func (p *Producer) wakeSender() {
 	select {
 	case p.work <- struct{}{}:
@@ -71,18 +71,20 @@ func (p *Producer) wakeSender() {
 	}
 }
 
-// next notes that a message has been written and will be answered, and returns another to be sent over the
-// session, if there is one, which is marked as sent. It returns false when the session is over or can be
-// left, or the producer is closed. What to write is copied to out, because the message may be settled, and
-// its body dropped, while it is being written.
+// next records that the previous message, if any, has been written. It then returns the next message to
+// send, or nil if there is none, and marks that message as sent. ok is false if the sender should stop
+// using the session.
+//
+// The data to write is copied to out, because the message can be settled and its body released while the
+// write is in progress.
 func (p *Producer) next(
-	s *session, written *pendingMessage, answer *amqp.DeferredConfirmation, out *outgoing,
-) (m *pendingMessage, goOn bool) {
+	s *session, written *pendingMessage, confirmation *amqp.DeferredConfirmation, out *outgoing,
+) (m *pendingMessage, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
 	if written != nil {
-		p.tracker.written(written, answer, now)
+		p.tracker.markWritten(written, confirmation, now)
 		s.wakeLocked()
 	}
 	if s.IsDone() || p.tracker.lost > 0 || p.ctx.Err() != nil ||
@@ -99,44 +101,45 @@ func (p *Producer) next(
 // noteBlockingLocked records whether the broker has blocked or unblocked the connection.
 func (p *Producer) noteBlockingLocked(s *session) {
 	blocking, _ := s.Conn.Blocking()
-	if !p.tracker.block(blocking.Active, time.Now()) {
+	if !p.tracker.setBlocked(blocking.Active, time.Now()) {
 		return
 	}
 	if blocking.Active {
-		p.opener.blocked(s.Conn, blocking)
+		p.opener.markBlocked(s.Conn, blocking)
 	} else {
 		p.opener.state.set(Connected, s.Conn.Endpoint.String(), nil)
 	}
 }
 
-// scanInterval is how often answers out of order are looked for while the oldest one is awaited. Confirms
-// from one queue come in order, but one queue may be electing a leader while others confirm.
+// scanInterval is how often the collector checks for out-of-order confirms while it waits for the oldest
+// confirm. Each queue confirms in order, but one queue may be electing a leader while others continue to
+// confirm.
 const scanInterval = 5 * time.Millisecond
 
-// collect handles the broker's answers on a session until all messages are answered and no more will be sent.
-// It always ends, because the library closes every open answer when the session ends. The exception is a
-// session that was abandoned.
+// collect processes the confirms of a session until the sender has stopped and no confirms are outstanding.
+// It always terminates, because amqp091-go completes all outstanding confirmations when the channel closes.
+// If the channel cannot be closed, the caller closes abandoned instead.
 //
-// The collector sleeps only when it has nothing to wait for. A switch between goroutines for every message
-// would cost more than everything else.
+// The collector sleeps only when no confirms are outstanding. A goroutine switch for every message would
+// cost more than all the other work combined.
 func (p *Producer) collect(s *session, abandoned <-chan struct{}) {
-	look := time.NewTicker(scanInterval)
-	defer look.Stop()
+	scanTicker := time.NewTicker(scanInterval)
+	defer scanTicker.Stop()
 	for {
-		answer, goOn := p.oldest(s)
+		confirmation, ok := p.oldestConfirm(s)
 		switch {
-		case !goOn:
+		case !ok:
 			return
-		case answer == nil:
-			look.Stop()
-			<-s.asleep
-			look.Reset(scanInterval)
+		case confirmation == nil:
+			scanTicker.Stop()
+			<-s.wakeup
+			scanTicker.Reset(scanInterval)
 			continue
 		}
 		select {
-		case <-answer.Done():
+		case <-confirmation.Done():
 			p.collectConfirms(s, false)
-		case <-look.C:
+		case <-scanTicker.C:
 			p.collectConfirms(s, true)
 		case <-abandoned:
 			p.collectConfirms(s, true)
@@ -145,9 +148,9 @@ func (p *Producer) collect(s *session, abandoned <-chan struct{}) {
 	}
 }
 
-// oldest returns the answer that is awaited for the longest time. Without one it returns false if none will
-// come any more, and otherwise the collector is to sleep.
-func (p *Producer) oldest(s *session) (answer *amqp.DeferredConfirmation, goOn bool) {
+// oldestConfirm returns the oldest outstanding confirmation. If there is none, it returns nil, and ok
+// reports whether more messages may be sent. In that case the collector must sleep until it is woken.
+func (p *Producer) oldestConfirm(s *session) (confirmation *amqp.DeferredConfirmation, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if m := p.tracker.sent.front; m != nil && m.confirm != nil {
@@ -160,16 +163,16 @@ func (p *Producer) oldest(s *session) (answer *amqp.DeferredConfirmation, goOn b
 	return nil, true
 }
 
-// wakeLocked wakes the collector if it sleeps.
+// wakeLocked wakes the collector if it is sleeping.
 func (s *session) wakeLocked() {
 	if s.idle {
 		s.idle = false
-		s.asleep <- struct{}{}
+		s.wakeup <- struct{}{}
 	}
 }
 
-// collectConfirms takes the broker's answers into account: those before the first message that is not
-// answered, or all.
+// collectConfirms processes the confirms that have arrived. It stops at the first unconfirmed message
+// unless all is true.
 func (p *Producer) collectConfirms(s *session, all bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -183,9 +186,10 @@ func (p *Producer) collectConfirms(s *session, all bool) {
 		}
 		p.confirmLocked(s, m, now)
 	}
-	p.wakeSender() // there may be room, the next suspect may go, or the next session take over
+	p.wakeSender() // it may now be able to send another message or switch sessions
 }
 
+// isAnswered reports whether the latest attempt to publish m has been acked or nacked.
 func isAnswered(m *pendingMessage) bool {
 	if m.confirm == nil {
 		return false
@@ -198,28 +202,31 @@ func isAnswered(m *pendingMessage) bool {
 	}
 }
 
-// confirmLocked takes one answer into account.
+// confirmLocked processes the ack or nack for one message.
 func (p *Producer) confirmLocked(s *session, m *pendingMessage, now time.Time) {
 	acked := m.confirm.Acked()
 	if !acked && s.IsClosed() {
-		p.tracker.lose(m)
-		return // the library says no for a broker that cannot answer any more; requeue sees to the message
+		// amqp091-go reports a nack for every outstanding message when the channel closes. This is not a real
+		// nack, and requeue will send the message again.
+		p.tracker.markLost(m)
+		return
 	}
 	s.Conn.MarkHealthy()
 	if !p.tracker.confirmed {
-		close(s.proven)
+		close(s.firstConfirm)
 	}
 	p.tracker.confirm(m, acked, s.takeReturnLocked(m), now)
 }
 
-// takeReturnLocked returns what the broker said when it returned a message that it has answered; nil if it
-// did not return it. The broker sends a return before the ack, so the return has arrived by now. Two messages
-// in flight with the same id, exchange and routing key can't be told apart.
+// takeReturnLocked returns the broker's reason for returning a confirmed message, or nil if the message was
+// not returned. The broker sends a return before the ack, so any return has already arrived. Two messages
+// in flight with the same ID, exchange and routing key cannot be distinguished.
 func (s *session) takeReturnLocked(m *pendingMessage) error {
 	for more := true; more; {
 		select {
 		case r, open := <-s.returns:
-			if more = open; open {
+			more = open
+			if open {
 				s.returned = append(s.returned, r)
 			}
 		default:

@@ -12,28 +12,28 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// session is a channel in confirm mode, and what the broker returns over it. What is on its way over it is in
-// the tracker.
+// session is a producer's channel in confirm mode, together with the messages that the broker has returned
+// on it. The messages in flight are kept in the confirmTracker.
 type session struct {
 	*transport.Channel
-	began   time.Time        // when the connection was taken into use
-	returns chan amqp.Return // has room for as many as can be on their way
-	asleep  chan struct{}    // wakes the collector
-	proven  chan struct{}    // closed when a confirm has come
+	connectedAt  time.Time        // when the producer started using the connection
+	returns      chan amqp.Return // buffered for the maximum number of messages in flight
+	wakeup       chan struct{}    // wakes the collector
+	firstConfirm chan struct{}    // closed when the first confirm arrives
 
-	// Guarded by the producer's mutex.
-	returned []amqp.Return // returns whose acks have not been looked at
-	idle     bool          // the collector waits on asleep
-	ended    bool          // nothing more will be sent
+	// These fields are guarded by Producer.mu.
+	returned []amqp.Return // returns whose acks have not been processed yet
+	idle     bool          // whether the collector is waiting on wakeup
+	ended    bool          // whether the sender has stopped
 }
 
-// These errors end a session for which another channel or connection may help.
+// These errors end a session when a new channel or connection may solve the problem.
 var (
-	errNoFirstConfirm = errors.New("the channel brought no confirm")
-	errOnlyNacks      = errors.New("the broker refused all messages to a queue or an exchange")
+	errNoFirstConfirm = errors.New("no confirm arrived on the new channel")
+	errOnlyNacks      = errors.New("the broker nacked all messages to a queue or an exchange")
 )
 
-// run works through one session after the other, until Close.
+// run opens and serves sessions until the producer is closed.
 func (p *Producer) run() {
 	defer close(p.stopped)
 	defer p.reaper.Stop()
@@ -42,10 +42,10 @@ func (p *Producer) run() {
 	defer p.failAll(ErrClosed)
 	var last *transport.Conn
 	for p.ctx.Err() == nil {
-		ch, err := p.opener.connect(p.ctx, confirmMode)
+		ch, err := p.opener.connect(p.ctx, enableConfirms)
 		if err != nil {
-			// The endpoints refuse us. No use in letting the callers wait; but go on trying, in case someone
-			// puts it right.
+			// The login was refused. Fail the pending messages instead of making callers wait, but keep retrying in
+			// case an operator fixes the problem.
 			if p.ctx.Err() == nil {
 				p.failAll(err)
 			}
@@ -69,15 +69,16 @@ func (p *Producer) run() {
 	}
 }
 
-func (p *Producer) newSession(ch *transport.Channel, began time.Time) *session {
+func (p *Producer) newSession(ch *transport.Channel, connectedAt time.Time) *session {
 	s := &session{
-		Channel: ch,
-		began:   began,
-		asleep:  make(chan struct{}, 1),
-		proven:  make(chan struct{}),
+		Channel:      ch,
+		connectedAt:  connectedAt,
+		wakeup:       make(chan struct{}, 1),
+		firstConfirm: make(chan struct{}),
 	}
-	// The broker sends the return of an unroutable message before its ack. The library drops a return that
-	// nobody takes for 5 s; but here there is room for one for each message on its way, and so always.
+	// The broker sends the return for an unroutable message before its ack. amqp091-go drops a return that is
+	// not received within 5 s. That cannot happen here, because the buffer has room for every message in
+	// flight.
 	s.returns = ch.NotifyReturn(make(chan amqp.Return, p.cfg.maxUnconfirmed()))
 	return s
 }
@@ -94,18 +95,20 @@ func (p *Producer) failAll(cause error) {
 	p.tracker.failAll(cause)
 }
 
-// closeContext limits closing a channel or a connection: it is that of Close, once that was called.
+// closeContext returns the context to use for closing a channel or a connection. After Close has been
+// called, this is derived from the context that was passed to Close.
 func (p *Producer) closeContext() context.Context {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.closeCtx
 }
 
-// serve sends messages over a session until it is over, or the producer is closed. It returns the session to
-// go on with, over the same connection or on a better node, if there is one.
+// serve sends messages on a session until the session ends or the producer is closed. It returns the next
+// session, which is either on the same connection or on the preferred node. It returns nil if the caller
+// has to open the next session.
 func (p *Producer) serve(s *session) *session {
 	delay := p.begin(s)
-	stopSeeking := p.seek(s, delay)
+	stopSeeking := p.startSeeking(s, delay)
 	abandoned := make(chan struct{})
 	var collector sync.WaitGroup
 	collector.Go(func() { p.collect(s, abandoned) })
@@ -119,8 +122,8 @@ func (p *Producer) serve(s *session) *session {
 	if s.Abandoned() {
 		close(abandoned)
 	}
-	collector.Wait() // every answer that was read counts before anything is called unknown
-	useful := p.requeue(s)
+	collector.Wait() // process all received confirms before marking any message as unknown
+	gotConfirm := p.requeue(s)
 	switch {
 	case next != nil && p.ctx.Err() != nil:
 		next.Conn.Abort(ErrClosed)
@@ -139,12 +142,13 @@ func (p *Producer) serve(s *session) *session {
 		_ = p.opener.connector.disconnect(p.closeContext())
 	}
 	if p.ctx.Err() == nil {
-		p.opener.lost(s.Channel, useful, false)
+		p.opener.recordLoss(s.Channel, gotConfirm, false)
 	}
 	return nil
 }
 
-// nextRecovery is what may help after a session that brought no confirms. It ends one that was left for that.
+// nextRecovery returns the recovery step to take after a session has ended. If the session is being
+// replaced because of nacks, it also records that as the cause.
 func (p *Producer) nextRecovery(s *session) recovery {
 	p.mu.Lock()
 	step := p.tracker.nackRecovery()
@@ -158,18 +162,18 @@ func (p *Producer) nextRecovery(s *session) recovery {
 	return step
 }
 
-// begin makes a session the current one. It returns how long to wait before looking for a better node.
+// begin makes s the current session. It returns how long to wait before looking up the preferred node.
 func (p *Producer) begin(s *session) (delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.current = s
-	if p.tracker.begin(s.began, s.Opening, time.Now()) {
+	if p.tracker.begin(s.connectedAt, s.OpenDuration, time.Now()) {
 		return affinityDelay
 	}
 	return 0
 }
 
-// end tells the collector that nothing more will be sent.
+// end notifies the collector that the sender has stopped.
 func (p *Producer) end(s *session) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -177,8 +181,9 @@ func (p *Producer) end(s *session) {
 	s.wakeLocked()
 }
 
-// requeue takes back what was in flight when a session ended. It reports whether that had brought a confirm.
-func (p *Producer) requeue(s *session) (useful bool) {
+// requeue queues the messages that were in flight when the session ended, so that they are sent again. It
+// reports whether the session received any confirm.
+func (p *Producer) requeue(s *session) (gotConfirm bool) {
 	cause := s.Cause()
 	if p.opener.connector.relogin(s.Conn, cause) {
 		cause = fmt.Errorf("%w: %w", errOldCredentials, cause)
@@ -190,34 +195,35 @@ func (p *Producer) requeue(s *session) (useful bool) {
 	return p.tracker.confirmed
 }
 
-// reopen opens another channel instead of one that brought no confirm; nil if the connection has to go.
+// reopen replaces a session that received no confirms with a new channel on the same connection. It returns
+// nil if that fails.
 func (p *Producer) reopen(s *session) *session {
-	p.cfg.logger.Debug("opening another channel", "endpoint", s.Conn.Endpoint, "reason", s.Cause())
+	p.cfg.logger.Debug("opening a new channel", "endpoint", s.Conn.Endpoint, "reason", s.Cause())
 	if s.Conn.IsDone() {
 		return nil
 	}
 	ctx, cancel := transport.WithTimeout(p.ctx, p.cfg.connectTimeout)
 	defer cancel()
-	ch, err := p.opener.open(ctx, s.Conn, confirmMode)
+	ch, err := p.opener.open(ctx, s.Conn, enableConfirms)
 	if err != nil {
 		return nil
 	}
-	began := s.began
-	if errors.Is(s.Cause(), errOnlyNacks) { // the connection has served until now
-		began = time.Now()
+	connectedAt := s.connectedAt
+	if errors.Is(s.Cause(), errOnlyNacks) { // the connection was responsive until now
+		connectedAt = time.Now()
 	}
-	return p.newSession(ch, began)
+	return p.newSession(ch, connectedAt)
 }
 
 const (
-	// reapInterval is how often the messages in flight are looked over for deadlines, contexts and overdue
-	// confirms.
+	// reapInterval is how often pending messages are checked for expired deadlines, cancelled contexts and
+	// overdue confirms.
 	reapInterval = 25 * time.Millisecond
-	// probationReapInterval is the interval while first confirms may be waited for.
+	// probationReapInterval replaces reapInterval while a session is on probation.
 	probationReapInterval = 5 * time.Millisecond
 )
 
-// reap gives up the messages whose time is over, and the session when its confirms are overdue.
+// reap fails the messages that have expired, and ends the session if its confirms are overdue.
 func (p *Producer) reap() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -235,7 +241,7 @@ func (p *Producer) reap() {
 	}
 }
 
-// checkConfirmsLocked ends a session over which confirms are overdue.
+// checkConfirmsLocked ends the session if its confirms are overdue.
 func (p *Producer) checkConfirmsLocked(s *session, now time.Time) {
 	if s.IsDone() {
 		return
@@ -245,7 +251,7 @@ func (p *Producer) checkConfirmsLocked(s *session, now time.Time) {
 		s.Fail(errNoFirstConfirm)
 		p.wakeSender()
 	case confirmsOverdue:
-		s.ReportSilence(fmt.Errorf("%w: none came %w", ErrConfirmTimeout, transport.Timeout(waited)), waited)
+		s.ReportSilence(fmt.Errorf("%w: %w", ErrConfirmTimeout, transport.Timeout(waited)), waited)
 		p.wakeSender()
 	}
 }

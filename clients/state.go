@@ -9,24 +9,24 @@ import (
 // State is the state of a producer's or a consumer's connection.
 type State int
 
-// The states of a connection. It starts out Disconnected and ends up Closed; a consumer that is run again
-// leaves that.
+// These are the connection states. The initial state is Disconnected and the final state is Closed. A
+// consumer leaves the Closed state if Run is called again.
 const (
-	// Disconnected: there is no connection; the next attempt follows by itself.
+	// Disconnected means that there is no connection. The client will reconnect automatically.
 	Disconnected State = iota
-	// Connecting: an endpoint is being tried.
+	// Connecting means that the client is trying to connect to an endpoint.
 	Connecting
-	// Connected: messages flow.
+	// Connected means that the client can send or receive messages.
 	Connected
-	// Blocked: the broker has stopped reading from the connection because it is short of memory or disk
-	// space. Only publishing is affected. It is waited out, not reconnected: a new connection would be
-	// blocked as well.
+	// Blocked means that the broker has stopped reading from the connection because it is low on memory or
+	// disk space. Only connections that publish are blocked. The client waits instead of reconnecting, because
+	// a new connection would also be blocked.
 	Blocked
-	// Closed: closed for good, by the application.
+	// Closed means that the application has closed the client.
 	Closed
 )
 
-// String is the state's name in lower case.
+// String returns the name of the state in lower case.
 func (s State) String() string {
 	switch s {
 	case Disconnected:
@@ -44,23 +44,24 @@ func (s State) String() string {
 	}
 }
 
-// StateChange is one change of state.
+// StateChange describes a transition between two states.
 type StateChange struct {
 	From, To State
-	// Endpoint is the endpoint concerned, without credentials; empty for Closed.
+	// Endpoint is the URI of the endpoint, without credentials. It is empty if To is Closed.
 	Endpoint string
-	// Err says why, for Disconnected and Blocked.
+	// Err is the reason for the change if To is Disconnected or Blocked.
 	Err error
 	At  time.Time
 }
 
-// maxPendingChanges is how many changes of state may wait for a callback that is slow.
+// maxPendingChanges is the maximum number of state changes that are queued for a slow callback.
 const maxPendingChanges = 100
 
-// stateTracker holds a user's state, and reports its changes in order, one at a time.
+// stateTracker holds the state of one producer, consumer or requester, and reports changes in order, one at
+// a time.
 type stateTracker struct {
 	log    *slog.Logger
-	notify func(StateChange) // nil for nobody
+	notify func(StateChange) // may be nil
 
 	calls   callbackQueue
 	mu      sync.Mutex
@@ -72,7 +73,7 @@ func newStateTracker(cfg *connectionConfig) *stateTracker {
 	return &stateTracker{log: cfg.logger, notify: cfg.stateChange}
 }
 
-// set changes the state; setting the same state again is no change.
+// set changes the state. Setting the current state again has no effect.
 func (s *stateTracker) set(to State, endpoint string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,14 +96,14 @@ func (s *stateTracker) set(to State, endpoint string, err error) {
 	}, maxPendingChanges)
 }
 
-// lastError is why messages do not flow right now; nil while they do.
+// lastError returns the most recent reason for not being connected, or nil while connected.
 func (s *stateTracker) lastError() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.lastErr
 }
 
-// report logs a change: what goes wrong as a warning, what is normal as information.
+// report logs a state change. Problems are logged as warnings, and normal changes at lower levels.
 func (s *stateTracker) report(change StateChange) {
 	switch change.To {
 	case Disconnected:
@@ -118,19 +119,20 @@ func (s *stateTracker) report(change StateChange) {
 	}
 }
 
-// callbackQueue calls functions of the application one at a time and in order, on a goroutine of its own that
-// lasts as long as there are any. No lock is held meanwhile, so that they may call whatever they want.
+// callbackQueue runs application callbacks in order, one at a time, on a goroutine that exits when the
+// queue is empty. No lock is held during a callback, so callbacks can safely call any method.
 type callbackQueue struct {
 	mu      sync.Mutex
 	waiting []func()
 	running bool
 }
 
-// add has f called. If there are most waiting already, and most is not 0, the oldest of them is dropped.
-func (q *callbackQueue) add(f func(), most int) {
+// add queues a call to f. If limit is positive and that many calls are already waiting, the oldest call is
+// dropped.
+func (q *callbackQueue) add(f func(), limit int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if most > 0 && len(q.waiting) >= most {
+	if limit > 0 && len(q.waiting) >= limit {
 		q.waiting[0] = nil
 		q.waiting = q.waiting[1:]
 	}
@@ -145,7 +147,8 @@ func (q *callbackQueue) run() {
 	for {
 		q.mu.Lock()
 		if len(q.waiting) == 0 {
-			q.running, q.waiting = false, nil
+			q.running = false
+			q.waiting = nil
 			q.mu.Unlock()
 			return
 		}

@@ -5,32 +5,32 @@ import (
 	"sync/atomic"
 )
 
-// ProducerStats counts what a producer has done. Accepted is the sum of Confirmed, Returned, Nacked,
+// ProducerStats contains the counters of a producer. Accepted is the sum of Confirmed, Returned, Nacked,
 // ChannelExceptions, Unconfirmed and InFlight.
 type ProducerStats struct {
-	// Accepted counts messages taken into the window.
-	Accepted int64 `json:"accepted" help:"Messages taken into the window."`
-	// Confirmed counts messages the broker has confirmed, each once.
+	// Accepted is the number of messages that were accepted into the window.
+	Accepted int64 `json:"accepted" help:"Messages accepted into the window."`
+	// Confirmed is the number of distinct messages that the broker has confirmed.
 	Confirmed int64 `json:"confirmed" help:"Messages that the broker has confirmed."`
-	// Returned, Nacked, ChannelExceptions and Unconfirmed count messages given up as ErrUnroutable, ErrNacked,
-	// ErrChannelException and ErrUnconfirmed.
-	Returned          int64 `json:"returned" help:"Messages given up because no queue is bound for them."`
-	Nacked            int64 `json:"nacked" help:"Messages given up after negative confirms."`
-	ChannelExceptions int64 `json:"channelExceptions" help:"Messages given up after channel exceptions."`
-	Unconfirmed       int64 `json:"unconfirmed" help:"Messages given up without a confirm."`
+	// Returned, Nacked, ChannelExceptions and Unconfirmed are the numbers of messages that failed with
+	// ErrUnroutable, ErrNacked, ErrChannelException and ErrUnconfirmed, respectively.
+	Returned          int64 `json:"returned" help:"Messages that failed because they were unroutable."`
+	Nacked            int64 `json:"nacked" help:"Messages that failed because they were nacked."`
+	ChannelExceptions int64 `json:"channelExceptions" help:"Messages that caused a channel exception."`
+	Unconfirmed       int64 `json:"unconfirmed" help:"Messages that failed without a confirm."`
 	// InFlight is the number of messages whose outcome is not known yet.
 	InFlight int `json:"inFlight" help:"Messages whose outcome is not known yet."`
-	// Published counts messages written to a connection, repetitions included.
-	Published int64 `json:"published" help:"Messages written to a connection, repetitions included."`
-	// NegativeConfirms counts those followed by another attempt as well.
-	NegativeConfirms int64 `json:"negativeConfirms" help:"Negative confirms, also before another attempt."`
-	// Reconnects counts connections made after one was lost.
-	Reconnects int64 `json:"reconnects" help:"Connections made after one was lost."`
-	// Moves counts connections left for one to the node that WithAffinity asks for.
-	Moves int64 `json:"moves" help:"Connections left for one to the node that leads the queue."`
+	// Published is the number of messages that were written to a connection, including retries.
+	Published int64 `json:"published" help:"Messages written to a connection, including retries."`
+	// NegativeConfirms is the number of nacks received, including nacks that were followed by a retry.
+	NegativeConfirms int64 `json:"negativeConfirms" help:"Nacks received, including for retried messages."`
+	// Reconnects is the number of times that the producer reconnected after losing a connection.
+	Reconnects int64 `json:"reconnects" help:"Reconnects after a lost connection."`
+	// Moves is the number of times that the producer switched to the node selected by WithAffinity.
+	Moves int64 `json:"moves" help:"Switches to the node that hosts the queue's leader."`
 }
 
-// count counts an outcome.
+// count increments the counter for an outcome.
 func (s *ProducerStats) count(outcome error) {
 	switch {
 	case outcome == nil:
@@ -46,29 +46,30 @@ func (s *ProducerStats) count(outcome error) {
 	}
 }
 
-// ConsumerStats counts what a consumer has done. Delivered is the sum of Handled, Failed, DeadLettered,
-// Duplicates and what is being handled; of a stream Failed counts each time that a handler has failed, with
-// one delivery.
+// ConsumerStats contains the counters of a consumer. Delivered is the sum of Handled, Failed, DeadLettered,
+// Duplicates and the messages that are currently being handled. Streams are an exception, because Failed
+// counts every handler failure, and a single delivery can be retried many times.
 type ConsumerStats struct {
-	// Delivered counts messages taken on, repetitions included.
-	Delivered int64 `json:"delivered" help:"Messages taken on, repetitions included."`
-	// Handled counts messages whose handler succeeded, Failed those that went back to the queue, and
-	// DeadLettered those that were dead-lettered at once.
+	// Delivered is the number of messages that were passed to a worker, including redeliveries.
+	Delivered int64 `json:"delivered" help:"Messages received, including redeliveries."`
+	// Handled is the number of messages whose handler succeeded. Failed is the number of messages that were
+	// requeued after a failure. DeadLettered is the number of messages whose handler returned ErrDeadLetter.
 	Handled      int64 `json:"handled" help:"Messages whose handler succeeded."`
-	Failed       int64 `json:"failed" help:"Messages put back, or tried again, after a failure."`
-	DeadLettered int64 `json:"deadLettered" help:"Messages that were dead-lettered at once."`
-	// Duplicates counts messages acknowledged without being handled because they had been before.
-	Duplicates int64 `json:"duplicates" help:"Messages not handled because they had been before."`
-	// Redelivered counts messages that the broker marked as delivered before.
-	Redelivered int64 `json:"redelivered" help:"Messages that the broker marked as delivered before."`
-	// AcksLost counts messages whose acknowledgement or refusal could not be sent since the connection was
+	Failed       int64 `json:"failed" help:"Messages requeued or retried after a handler failure."`
+	DeadLettered int64 `json:"deadLettered" help:"Messages that a handler dead-lettered."`
+	// Duplicates is the number of messages that were acknowledged without being handled, because they had
+	// already been handled.
+	Duplicates int64 `json:"duplicates" help:"Messages skipped as duplicates."`
+	// Redelivered is the number of messages that the broker marked as redelivered.
+	Redelivered int64 `json:"redelivered" help:"Messages that the broker marked as redelivered."`
+	// AcksLost is the number of messages that could not be acknowledged or rejected because the connection was
 	// lost.
 	AcksLost int64 `json:"acksLost" help:"Messages whose acknowledgement was lost with the connection."`
-	// Reconnects counts connections made after one was lost.
-	Reconnects int64 `json:"reconnects" help:"Connections made after one was lost."`
+	// Reconnects is the number of times that the consumer reconnected after losing a connection.
+	Reconnects int64 `json:"reconnects" help:"Reconnects after a lost connection."`
 }
 
-// consumerCounters count what a consumer has done; ConsumerStats tells what they mean.
+// consumerCounters contains the live counters behind ConsumerStats.
 type consumerCounters struct {
 	delivered, handled, failed, deadLettered, duplicates, redelivered, acksLost, reconnects atomic.Int64
 }

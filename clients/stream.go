@@ -13,186 +13,197 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// streamOffsetKey is the argument that says where in a stream to begin, and the header that says where a
-// message is.
+// streamOffsetKey is both the consumer argument that sets the starting position in a stream, and the header
+// that contains the offset of a message.
 const streamOffsetKey = "x-stream-offset"
 
-// streamInterval is an interval as RabbitMQ reads it.
+// streamInterval matches an interval in RabbitMQ's syntax, such as "1h".
 var streamInterval = regexp.MustCompile(`^([0-9]+)([YMDhms])$`)
 
-// intervalUnits are the units of intervals, in seconds.
+// intervalUnits maps each interval unit to its length in seconds.
 var intervalUnits = map[string]int64{
 	"Y": 365 * 24 * 3600, "M": 30 * 24 * 3600, "D": 24 * 3600, "h": 3600, "m": 60, "s": 1,
 }
 
-// maxClockSkew is how far the consumer's clock may be ahead of the broker's, so that nothing is missed.
+// maxClockSkew is how far the consumer's clock can be ahead of the broker's clock without messages being
+// skipped.
 const maxClockSkew = 2 * time.Second
 
-// checkOffset finds offsets that RabbitMQ would refuse with every subscription.
-func checkOffset(from any) error {
-	known := false
-	switch from := from.(type) {
+// checkOffset returns an error for a stream offset that RabbitMQ would always reject.
+func checkOffset(offset any) error {
+	valid := false
+	switch offset := offset.(type) {
 	case string:
-		known = from == "first" || from == "last" || from == "next" || streamInterval.MatchString(from)
+		valid = offset == "first" || offset == "last" || offset == "next" || streamInterval.MatchString(offset)
 	case time.Time:
-		known = true
+		valid = true
 	default:
-		v := reflect.ValueOf(from)
-		known = v.CanInt() && v.Int() >= 0 || v.CanUint()
+		v := reflect.ValueOf(offset)
+		valid = v.CanInt() && v.Int() >= 0 || v.CanUint()
 	}
-	if !known {
-		return fmt.Errorf(`stream offset is %v (%T), must be "first", "last", "next", an integer that is not `+
-			`negative, a time.Time, or an interval such as "1h" in Y, M, D, h, m or s`, from, from)
+	if !valid {
+		return fmt.Errorf(`stream offset is %v (%T), must be "first", "last", "next", a non-negative integer, `+
+			`a time.Time, or an interval such as "1h" with the unit Y, M, D, h, m or s`, offset, offset)
 	}
 	return nil
 }
 
-// absoluteOffset is the place in a stream that an offset means at the given time, in a form that means the
-// same later on. "next", for example, would pass over what is published until then.
-func absoluteOffset(from any, at time.Time) any {
-	text, _ := from.(string)
+// absoluteOffset converts an offset that is relative to the given time into an offset that still refers to
+// the same position later. For example, reusing "next" after a reconnect would skip the messages that were
+// published in between.
+func absoluteOffset(offset any, now time.Time) any {
+	text, _ := offset.(string)
 	interval := streamInterval.FindStringSubmatch(text)
-	at = at.Add(-maxClockSkew)
+	now = now.Add(-maxClockSkew)
 	switch {
 	case text == "next" || text == "last":
-		return at
+		return now
 	case interval != nil:
 		n, err := strconv.ParseInt(interval[1], 10, 64)
 		unit := intervalUnits[interval[2]]
-		if err != nil || n > at.Unix()/unit {
+		if err != nil || n > now.Unix()/unit {
 			return "first"
 		}
-		return time.Unix(at.Unix()-n*unit, 0)
+		return time.Unix(now.Unix()-n*unit, 0)
 	default:
-		return from
+		return offset
 	}
 }
 
-// streamOffsets knows from where on a stream has to be read again.
+// streamOffsets tracks the position at which a consumer must resume reading a stream.
 type streamOffsets struct {
-	mu       sync.Mutex
-	start    any                // where to begin as long as none was received; nil before a first subscription
-	begun    map[int64]struct{} // being handled
-	behind   int64              // the highest offset seen, plus 1
-	received bool
+	mu         sync.Mutex
+	start      any                // where to resume if no message was received; nil until the first subscription
+	inProgress map[int64]struct{} // the offsets of the messages that are being handled
+	nextOffset int64              // the highest offset seen, plus 1
+	received   bool
 }
 
-func newStreamOffsets() *streamOffsets { return &streamOffsets{begun: make(map[int64]struct{})} }
+func newStreamOffsets() *streamOffsets { return &streamOffsets{inProgress: make(map[int64]struct{})} }
 
-// subscribed notes from where on a subscription that has begun at the given time reads.
-func (o *streamOffsets) subscribed(from any, at time.Time) {
+// recordStart records the starting offset and time of the first subscription. Later calls have no effect.
+func (o *streamOffsets) recordStart(from any, startedAt time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.start == nil {
-		o.start = absoluteOffset(from, at)
+		o.start = absoluteOffset(from, startedAt)
 	}
 }
 
-// begin notes that a message is about to be handled.
+// begin records that a message is about to be handled.
 func (o *streamOffsets) begin(offset int64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.begun[offset] = struct{}{}
+	o.inProgress[offset] = struct{}{}
 	o.received = true
-	o.behind = max(o.behind, offset+1)
+	o.nextOffset = max(o.nextOffset, offset+1)
 }
 
-// end notes that it was dealt with.
+// end records that a message has been handled.
 func (o *streamOffsets) end(offset int64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	delete(o.begun, offset)
+	delete(o.inProgress, offset)
 }
 
-// next is where to go on: behind the last message before which all were dealt with, or where the first
-// subscription began if none was received; nil if there was none. What is being handled is then going to be
-// delivered again.
+// next returns the offset at which the next subscription should start. This is the oldest message that has
+// not been handled, so messages that are still being handled will be delivered again. If no message has
+// been received, it is the start of the first subscription, or nil if there has been no subscription.
 func (o *streamOffsets) next() any {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if !o.received {
 		return o.start
 	}
-	from := o.behind
-	for offset := range o.begun {
+	from := o.nextOffset
+	for offset := range o.inProgress {
 		from = min(from, offset)
 	}
-	clear(o.begun)
-	o.behind = from
+	clear(o.inProgress)
+	o.nextOffset = from
 	return from
 }
 
-// streamCountInterval is how long after its last message a stream is asked how many it has. The node that
-// leads the stream counts them every five seconds.
+// streamCountInterval is how long a stream consumer must be idle before it queries the stream's message
+// count. The stream's leader updates the count every five seconds.
 const streamCountInterval = 10 * time.Second
 
-// maxStreamDoublings is how often that time doubles at most while subscribing again brings nothing either,
-// which makes a week. With a filter, a node may read for a long time until a message passes. It begins from
-// the start when the consumer subscribes again.
+// maxStreamDoublings is the maximum number of times that streamCountInterval doubles while resubscribing
+// yields no messages. The resulting limit is about a week. The interval has to grow because, with a filter,
+// a node can read for a long time before a message matches, and it starts over when the consumer
+// resubscribes.
 const maxStreamDoublings = 16
 
-var errStalled = errors.New("the stream has new messages, and brings none")
+var errStalled = errors.New("the stream has new messages, but none are being delivered")
 
-// watchStream subscribes to a stream again that has grown and brings nothing, and leaves a node that can't
-// reach the stream's leader.
+// watchStream ends the subscription if the stream grows but delivers nothing, so that the consumer
+// resubscribes. It also disconnects from a node that cannot reach the stream's leader.
 //
-// RabbitMQ reads a stream for a consumer when the replica on the node says that there is more. While the node
-// is frozen or cut off from the others, that replica may be replaced, and the consumer is not told of the new
-// one: it hears nothing any more (seen on 4.3.6). A stream can't be asked by basic.get. But a passive
-// declaration asks its leader for the number of messages.
+// RabbitMQ reads from a stream when the local replica signals that there is new data. If that replica is
+// replaced while the node is frozen or partitioned, the consumer is not attached to the new replica and
+// receives no more messages (observed on 4.3.6). Streams do not support basic.get, but a passive
+// declaration queries the leader for the message count.
 func (c *Consumer) watchStream(ctx context.Context, sub *subscription) {
 	const unknown = -1
 	idle := streamCountInterval << min(c.stalls.Load(), maxStreamDoublings)
-	last, before, pause := sub.touched.Load(), unknown, idle
-	unreachable := 0 // how often in a row
+	lastActivity := sub.lastActivity.Load()
+	previousCount := unknown // the message count at the previous check
+	pause := idle
+	unreachable := 0 // consecutive checks in which the leader was unreachable
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-sub.Done():
 			return
-		case <-time.After(max(sub.idleIn(idle), pause)):
+		case <-time.After(max(sub.timeUntilIdle(idle), pause)):
 		}
 		pause = time.Second
-		if touched := sub.touched.Load(); touched != last {
-			last, before, idle = touched, unknown, streamCountInterval
+		if activity := sub.lastActivity.Load(); activity != lastActivity {
+			lastActivity = activity
+			previousCount = unknown
+			idle = streamCountInterval
 			c.stalls.Store(0)
 		}
-		if sub.idleIn(idle) > 0 || sub.Conn.IsBlocked() || sub.Conn.IsFull() {
+		if sub.timeUntilIdle(idle) > 0 || sub.Conn.IsBlocked() || sub.Conn.IsFull() {
 			continue
 		}
+
 		messages, err := c.countMessages(ctx, sub)
-		if c.excused(ctx, sub, err) {
+		if c.discountProbe(ctx, sub, err) {
 			continue
 		}
 		if err != nil {
-			c.probeFailed(sub, err)
+			c.handleProbeFailure(sub, err)
 			return
 		}
 		c.probeTimeouts.Store(0)
 		if ctx.Err() != nil || sub.Conn.IsBlocked() {
 			continue
 		}
-		if before != unknown && messages > before && sub.touched.Load() == last {
+
+		if previousCount != unknown && messages > previousCount && sub.lastActivity.Load() == lastActivity {
 			c.stalls.Add(1)
 			sub.Fail(errStalled)
 			return
 		}
 		pause = idle
-		// A new leader has not counted yet, or there is none.
-		if messages == 0 && (before > 0 || sub.served.Load()) {
-			if unreachable++; unreachable == 2 {
+		// A count of zero means that there is no leader, or that a new leader has not counted the messages yet.
+		if messages == 0 && (previousCount > 0 || sub.healthy.Load()) {
+			unreachable++
+			if unreachable == 2 {
 				sub.ReportSilence(errNoLeader, streamCountInterval)
 				return
 			}
 			continue
 		}
-		before, unreachable = messages, 0
+		previousCount = messages
+		unreachable = 0
 	}
 }
 
-// countMessages asks how many messages the stream has, over a channel of its own. It is 0 if the node can't
-// reach the stream's leader.
+// countMessages queries the number of messages in the stream, using a temporary channel. The result is 0 if
+// the node cannot reach the stream's leader.
 func (c *Consumer) countMessages(ctx context.Context, sub *subscription) (int, error) {
 	timeout := c.beginProbe()
 	ctx, cancel := transport.WithTimeout(ctx, timeout)
@@ -202,6 +213,6 @@ func (c *Consumer) countMessages(ctx context.Context, sub *subscription) (int, e
 		return 0, err
 	}
 	defer func() { _ = ch.Close(ctx) }()
-	q, err := c.declarePassive(ctx, ch, "count the messages of")
+	q, err := c.declarePassive(ctx, ch, "count the messages in")
 	return q.Messages, err
 }

@@ -11,62 +11,62 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// subscription is a channel that consumes the queue.
+// subscription is a channel with an active basic.consume.
 type subscription struct {
 	*transport.Channel
-	tag        string
-	deliveries <-chan amqp.Delivery // closed when the channel is over or the broker cancels the consumer
-	first      *amqp.Delivery       // what a probe has brought right before it; nil if nothing
-	run        context.Context      // of Consumer.Run
-	served     atomic.Bool          // whether it has brought a message or another sign of life
-	prober     sync.WaitGroup
-	probing    *transport.Channel // the prober's; nil while it has none
-	asking     bool               // whether it ended during a probe
+	tag          string
+	deliveries   <-chan amqp.Delivery // closed when the channel closes or the broker cancels the consumer
+	prefetched   *amqp.Delivery       // a message that was fetched by a probe before subscribing, or nil
+	runCtx       context.Context      // the context of Consumer.Run
+	healthy      atomic.Bool          // whether a message has arrived or a probe has succeeded
+	prober       sync.WaitGroup
+	probeChannel *transport.Channel // the channel for probes, or nil
+	probePending bool               // whether the subscription ended during a probe
 
-	unsettled atomic.Int64        // deliveries that were taken and not settled yet
-	touched   transport.Timestamp // when the last one was taken or settled
-	taken     transport.Timestamp // when the last one was taken
-	busy      atomic.Bool         // whether that was soon after the one before, and no probe has followed
-	acksLost  atomic.Int64        // those that were done, but the broker could not be told
+	unsettled    atomic.Int64        // deliveries that have not been acknowledged or rejected yet
+	lastActivity transport.Timestamp // the time of the last activity
+	lastDelivery transport.Timestamp // the time of the last delivery
+	steadyFlow   atomic.Bool         // whether deliveries were flowing steadily since the last probe
+	acksLost     atomic.Int64        // handled messages that could not be acknowledged
 
 	mu      sync.Mutex
-	retries map[*time.Timer]func() // messages that wait before they go back
-	flushed bool                   // nothing waits any more
+	retries map[*time.Timer]func() // failed messages that are waiting to be requeued
+	flushed bool                   // whether flushRetries has been called
 }
 
-// touch notes that the subscription is alive.
-func (sub *subscription) touch() { sub.touched.Touch() }
+// touch records activity on the subscription.
+func (sub *subscription) touch() { sub.lastActivity.Touch() }
 
-// busyInterval is the longest time between two deliveries of a steady flow.
-const busyInterval = 250 * time.Millisecond
+// steadyFlowInterval is the maximum time between two deliveries that still counts as a steady flow.
+const steadyFlowInterval = 250 * time.Millisecond
 
-// take notes that a delivery is being worked on.
-func (sub *subscription) take() {
-	sub.busy.Store(sub.taken.Since() < busyInterval)
-	sub.taken.Touch()
+// beginDelivery records that a delivery has been received and is being processed.
+func (sub *subscription) beginDelivery() {
+	sub.steadyFlow.Store(sub.lastDelivery.Since() < steadyFlowInterval)
+	sub.lastDelivery.Touch()
 	sub.unsettled.Add(1)
 	sub.touch()
 }
 
-// settle notes that a delivery needs no more work.
-func (sub *subscription) settle() {
+// endDelivery records that a delivery has been processed.
+func (sub *subscription) endDelivery() {
 	sub.unsettled.Add(-1)
 	sub.touch()
 }
 
-// idleIn is how long it takes at least until there has been nothing to do for the given time; 0 or less if
-// that is so now.
-func (sub *subscription) idleIn(idle time.Duration) time.Duration {
+// timeUntilIdle returns the minimum time until the subscription has been idle for the given duration. The
+// result is zero or negative if it has already been idle for that long.
+func (sub *subscription) timeUntilIdle(idle time.Duration) time.Duration {
 	if sub.unsettled.Load() > 0 {
 		return idle
 	}
-	return idle - sub.touched.Since()
+	return idle - sub.lastActivity.Since()
 }
 
-// later calls f after a pause, or at once when the subscription is in a hurry.
-func (sub *subscription) later(pause time.Duration, f func()) {
+// scheduleRetry calls f after the given delay, or immediately if flushRetries has been called.
+func (sub *subscription) scheduleRetry(delay time.Duration, f func()) {
 	sub.mu.Lock()
-	if sub.flushed || pause <= 0 {
+	if sub.flushed || delay <= 0 {
 		sub.mu.Unlock()
 		f()
 		return
@@ -76,7 +76,7 @@ func (sub *subscription) later(pause time.Duration, f func()) {
 		sub.retries = make(map[*time.Timer]func())
 	}
 	var timer *time.Timer
-	timer = time.AfterFunc(pause, func() {
+	timer = time.AfterFunc(delay, func() {
 		sub.mu.Lock()
 		_, waiting := sub.retries[timer]
 		delete(sub.retries, timer)
@@ -88,11 +88,12 @@ func (sub *subscription) later(pause time.Duration, f func()) {
 	sub.retries[timer] = f
 }
 
-// flushRetries ends all pauses, now and later.
+// flushRetries runs all scheduled retries now, and makes future retries run without a delay.
 func (sub *subscription) flushRetries() {
 	sub.mu.Lock()
 	retries := sub.retries
-	sub.retries, sub.flushed = nil, true
+	sub.retries = nil
+	sub.flushed = true
 	sub.mu.Unlock()
 	for timer, f := range retries {
 		timer.Stop()

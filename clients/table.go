@@ -8,22 +8,21 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// AMQP 0-9-1 has fewer types than Go, and neither the client library nor the broker catches all that does not
-// fit: the library cuts off integers, finds out about names that are too long only in the middle of a frame,
-// at the cost of the connection, and does not read back what is nested deeper than 32 levels; RabbitMQ's
-// decoder does not take floating point numbers that are not finite. So field tables are checked here.
+// This file validates AMQP field tables. AMQP 0-9-1 has fewer types than Go, and neither amqp091-go nor the
+// broker handles every invalid value safely. amqp091-go truncates integers, detects overlong names only in
+// the middle of a frame (which closes the connection), and cannot decode tables that are nested more than
+// 32 levels deep. RabbitMQ cannot decode floating-point numbers that are not finite.
 
 const (
-	// maxShortString is how many bytes a short string has at most, such as the name of a field.
+	// maxShortString is the maximum length in bytes of an AMQP short string, such as a field name.
 	maxShortString = 255
-	// maxTableDepth and maxTableElements are what amqp091-go reads at most.
+	// maxTableDepth and maxTableElements are the limits of amqp091-go's decoder.
 	maxTableDepth    = 32
 	maxTableElements = 8192
 )
 
-// normalizeTable returns headers as a table of the library's, with values that the library encodes
-// faithfully, and the size of the encoded table in bytes. The table is a copy, so that the caller may go on
-// using the map.
+// normalizeTable converts headers to an amqp.Table whose values amqp091-go encodes without loss. It also
+// returns the encoded size in bytes. The table is a copy, so the caller can continue to use the map.
 func normalizeTable(headers map[string]any) (amqp.Table, int, error) {
 	if len(headers) == 0 {
 		return nil, 4, nil
@@ -39,7 +38,7 @@ func normalizeMap(headers map[string]any, depth int) (amqp.Table, int, error) {
 	size := 4
 	for name, value := range headers {
 		if len(name) > maxShortString {
-			return nil, 0, fmt.Errorf("the name %.20q... is %d bytes long, at most %d are possible",
+			return nil, 0, fmt.Errorf("the name %.20q... is %d bytes long, but the maximum is %d",
 				name, len(name), maxShortString)
 		}
 		v, n, err := normalizeField(value, depth)
@@ -71,15 +70,16 @@ func normalizeArray(values []any, depth int) ([]any, int, error) {
 
 func checkNesting(elements, depth int) error {
 	if depth > maxTableDepth {
-		return fmt.Errorf("it is nested deeper than %d levels", maxTableDepth)
+		return fmt.Errorf("the value is nested more than %d levels deep", maxTableDepth)
 	}
 	if elements > maxTableElements {
-		return fmt.Errorf("it has %d elements, at most %d are possible", elements, maxTableElements)
+		return fmt.Errorf("the value has %d elements, but the maximum is %d", elements, maxTableElements)
 	}
 	return nil
 }
 
-// normalizeField returns a value as the library encodes it faithfully, and the encoded size.
+// normalizeField converts a value to a type that amqp091-go encodes without loss. It also returns the
+// encoded size in bytes.
 func normalizeField(value any, depth int) (any, int, error) {
 	switch v := value.(type) {
 	case nil:
@@ -93,7 +93,7 @@ func normalizeField(value any, depth int) (any, int, error) {
 	case int64:
 		return v, 9, nil
 	case int:
-		return int64(v), 9, nil // the library would make 32 bits of it
+		return int64(v), 9, nil // amqp091-go would truncate an int to 32 bits
 	case uint:
 		return toSigned(uint64(v))
 	case uint64:
@@ -117,28 +117,29 @@ func normalizeField(value any, depth int) (any, int, error) {
 	case []any:
 		return withTypeTag(normalizeArray(v, depth+1))
 	default:
-		return nil, 0, fmt.Errorf("a %T cannot be expressed in AMQP 0-9-1", value)
+		return nil, 0, fmt.Errorf("type %T cannot be encoded in AMQP 0-9-1", value)
 	}
 }
 
+// withTypeTag adds the one-byte type tag to the size of a table or an array.
 func withTypeTag[T any](value T, size int, err error) (any, int, error) { return value, 1 + size, err }
 
 func toSigned(v uint64) (any, int, error) {
 	if v > math.MaxInt64 {
-		return nil, 0, fmt.Errorf("%d does not fit into 64 bits with a sign, "+
-			"the longest integer that RabbitMQ takes", v)
+		return nil, 0,
+			fmt.Errorf("%d does not fit into an int64, the largest integer type that RabbitMQ accepts", v)
 	}
 	return int64(v), 9, nil
 }
 
 func checkFinite(v float64) error {
 	if math.IsNaN(v) || math.IsInf(v, 0) {
-		return fmt.Errorf("%v is not finite, and RabbitMQ takes no such number", v)
+		return fmt.Errorf("%v is not allowed, because RabbitMQ accepts only finite numbers", v)
 	}
 	return nil
 }
 
-// headerInt is the value of a header that holds an integer of any size; 0 if it holds none.
+// headerInt returns the value of an integer header of any size, or 0 if the value is not an integer.
 func headerInt(value any) int64 {
 	switch v := value.(type) {
 	case int64:
@@ -160,10 +161,10 @@ func headerInt(value any) int64 {
 	}
 }
 
-// checkShortString checks what AMQP carries with a length of one byte.
-func checkShortString(what, s string) error {
+// checkShortString returns an error if s is too long for an AMQP short string.
+func checkShortString(name, s string) error {
 	if len(s) > maxShortString {
-		return fmt.Errorf("%s is %d bytes long, at most %d are possible", what, len(s), maxShortString)
+		return fmt.Errorf("%s is %d bytes long, but the maximum is %d", name, len(s), maxShortString)
 	}
 	return nil
 }

@@ -9,54 +9,57 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// trackerEvents is the producer as its tracker sees it. The producer's lock is held during each call.
+// trackerEvents is the interface through which the tracker calls the producer. Producer.mu is held during
+// every call.
 type trackerEvents interface {
-	// wakeSender says that there may be something to send.
+	// wakeSender signals that there may be a message to send.
 	wakeSender()
-	// settleLocked says that the outcome of a message is known: nil for a confirmed one, and otherwise what
-	// PublishError.Err may be. The cause is what stood in the way, if that is known.
+	// settleLocked reports the outcome of a message. outcome is nil if the message was confirmed, and
+	// otherwise a value for PublishError.Err. cause is the underlying reason, if known.
 	settleLocked(m *pendingMessage, outcome, cause error)
-	// retryAfter asks for a timer that calls confirmTracker.retry.
+	// retryAfter starts a timer that calls confirmTracker.retry.
 	retryAfter(*pendingMessage, time.Duration) *time.Timer
-	// lastError is why messages do not flow right now; nil while they do.
+	// lastError returns the reason why the producer currently cannot publish, or nil.
 	lastError() error
 }
 
-// confirmTracker keeps account of the messages that a producer has accepted: which is to be sent next, what
-// is in flight, and what became of each. It is a state machine: it waits for nothing, has no goroutine and no
-// clock, and knows of the broker what it is told. The producer holds its lock around every call.
+// confirmTracker tracks the messages that a producer has accepted. It decides which message to send next,
+// which messages are in flight, and what the outcome of each message is.
+//
+// It is a pure state machine that never blocks, starts goroutines, reads the clock or communicates with the
+// broker. The producer holds its lock during every call.
 type confirmTracker struct {
 	cfg    *producerConfig
-	shared bool // the connection has other users
-	// scale stretches a timeout after failures in a row.
+	shared bool // whether the connection is shared
+	// scale increases a timeout after consecutive failures.
 	scale  func(timeout time.Duration, failures int) time.Duration
 	events trackerEvents
-	stats  ProducerStats // but for InFlight, which is the length of the window
+	stats  ProducerStats // InFlight is not set here; it is the length of window
 
-	window   messageList // without an outcome, in the order in which they were accepted
-	queue    messageList // what is to be sent, in that order
-	sent     messageList // what is not answered on the current session, oldest first
-	suspects int         // how many are suspected of having closed a channel
+	window   messageList // all messages without an outcome, in the order of acceptance
+	queue    messageList // messages that are waiting to be sent, in order
+	sent     messageList // messages in flight on the current session, oldest first
+	suspects int         // the number of messages that may have caused a channel exception
 
-	// Of the current session.
-	open      bool
-	began     time.Time     // when its connection was taken into use
-	opening   time.Duration // how long it took to open its channel
-	confirmed bool          // whether a confirm has come
-	lost      int           // how many were closed without an answer
-	blocked   bool          // by the broker, right now
-	leaving   bool          // nothing more is to be sent over it, or was, because there is a better one
-	probation *probation    // nil for one that is trusted
+	// These fields describe the current session.
+	open         bool
+	connectedAt  time.Time     // when the producer started using the connection
+	openDuration time.Duration // how long it took to open the channel
+	confirmed    bool          // whether any ack or nack has arrived
+	lost         int           // messages that were in flight when the channel closed
+	blocked      bool          // whether the broker has blocked the connection
+	leaving      bool          // whether sending has stopped so that the producer can switch nodes
+	probation    *probation    // nil unless the session is on probation
 
-	progress        time.Time           // when the broker last answered, or began to owe, or was unblocked
-	stalls          int                 // sessions in a row that were given up because confirms were overdue
-	smoothedLatency time.Duration       // how long a confirm takes these days, smoothed; 0 before the first
-	peakLatency     time.Duration       // how long the slowest of the last confirms took, fading
-	firstAttempts   map[destination]int // how often a first confirm was asked for in vain
+	lastProgress    time.Time           // when the confirm timeout last restarted
+	stalls          int                 // consecutive sessions that ended with overdue confirms
+	smoothedLatency time.Duration       // the moving average of the confirm latency; initially 0
+	peakLatency     time.Duration       // the decaying maximum of the confirm latency
+	firstAttempts   map[destination]int // attempts to get a first confirm, by destination
 	nacks           nackStreaks
 }
 
-// newConfirmTracker makes an empty tracker.
+// newConfirmTracker returns an empty tracker.
 func newConfirmTracker(
 	cfg *producerConfig, shared bool, scale func(time.Duration, int) time.Duration, events trackerEvents,
 ) *confirmTracker {
@@ -73,50 +76,58 @@ func newConfirmTracker(
 	}
 }
 
-// accept takes a message into the window.
+// accept adds a message to the window and queues it for sending.
 func (t *confirmTracker) accept(m *pendingMessage) {
 	t.window.push(m)
 	t.enqueue(m)
 	t.stats.Accepted++
 }
 
-// enqueue puts a message at the end of those to be sent.
+// enqueue appends a message to the send queue.
 func (t *confirmTracker) enqueue(m *pendingMessage) {
 	m.phase = phaseQueued
 	t.queue.push(m)
 	t.events.wakeSender()
 }
 
-// begin starts a session, on a connection that was taken into use at the given time and on a channel that
-// took opening to open. It reports whether the session replaces another one. If it does, the session is on
-// probation, unless everything on the old one was answered: then nothing was lost, and a probation would only
-// change the order of messages.
-func (t *confirmTracker) begin(began time.Time, opening time.Duration, now time.Time) (replaces bool) {
+// begin starts a session. connectedAt is when the producer started using the connection, and openDuration
+// is how long it took to open the channel. begin reports whether the session replaces an earlier session.
+//
+// A replacement session is put on probation, unless the producer left the previous session voluntarily with
+// no confirms outstanding. In that case nothing was lost, and probation would only reorder messages.
+func (t *confirmTracker) begin(
+	connectedAt time.Time, openDuration time.Duration, now time.Time,
+) (replaces bool) {
 	replaces = t.smoothedLatency > 0
 	if replaces && !t.leaving {
 		t.probation = newProbation(now.Add(t.cfg.confirmTimeout))
 	}
-	t.open, t.began, t.opening, t.confirmed, t.lost, t.leaving = true, began, opening, false, 0, false
+	t.open = true
+	t.connectedAt = connectedAt
+	t.openDuration = openDuration
+	t.confirmed = false
+	t.lost = 0
+	t.leaving = false
 	t.nacks.begin()
 	return replaces
 }
 
-// leave has nothing more sent over the current session.
+// leave stops sending on the current session, so that the producer can switch to another node.
 func (t *confirmTracker) leave() {
 	t.leaving = true
 	t.events.wakeSender()
 }
 
-// mayLeave reports whether the current session can be left: there is a better one, and nothing is owed.
+// mayLeave reports whether leave has been called and no confirms are outstanding.
 func (t *confirmTracker) mayLeave() bool { return t.leaving && t.sent.length == 0 }
 
-// block records whether the broker has blocked the connection, and reports whether that is new.
-func (t *confirmTracker) block(blocked bool, now time.Time) (changed bool) {
+// setBlocked records whether the broker has blocked the connection, and reports whether that has changed.
+func (t *confirmTracker) setBlocked(blocked bool, now time.Time) (changed bool) {
 	if blocked == t.blocked {
 		return false
 	}
 	t.blocked = blocked
-	t.progress = now // the broker owes nothing for the time it was blocked
+	t.lastProgress = now // time spent blocked does not count towards the confirm timeout
 	for m := range t.sent.all() {
 		m.sentAt = now
 	}
@@ -125,14 +136,16 @@ func (t *confirmTracker) block(blocked bool, now time.Time) (changed bool) {
 	return true
 }
 
-// next takes the first of the messages to be sent, if it may be sent now; nil if not. Its properties must fit
-// into limit bytes, unless that is not positive.
+// next removes the next message from the send queue and marks it as sent. It returns nil if no message can
+// be sent now. If limit is positive, messages whose properties exceed limit bytes fail with
+// ErrInvalidMessage.
 func (t *confirmTracker) next(limit int, now time.Time) *pendingMessage {
-	// What was given up while it was on its way is still owed an answer, so that it counts.
+	// Expired messages count towards the limit for as long as their confirms are outstanding.
 	if t.blocked || t.leaving || t.nacks.recovery != keepChannel || t.sent.length >= t.cfg.maxUnconfirmed() {
 		return nil
 	}
-	// While there are suspects one message at a time is in flight, so that the culprit gives itself away.
+	// While there are suspects, only one message is in flight at a time, so that the message that caused the
+	// channel exception can be identified.
 	if t.suspects > 0 && t.sent.length > 0 {
 		return nil
 	}
@@ -145,7 +158,8 @@ func (t *confirmTracker) next(limit int, now time.Time) *pendingMessage {
 			continue
 		}
 		m.phase = phaseSent
-		m.sentAt, m.confirm = now, nil
+		m.sentAt = now
+		m.confirm = nil
 		m.attempts++
 		t.sent.push(m)
 		t.stats.Published++
@@ -154,31 +168,35 @@ func (t *confirmTracker) next(limit int, now time.Time) *pendingMessage {
 	return nil
 }
 
-// written records that a message has been written, and of what the client library will tell of it. Only
-// from now on does the broker owe an answer: to write a large message may take long.
-func (t *confirmTracker) written(m *pendingMessage, answer *amqp.DeferredConfirmation, now time.Time) {
-	m.confirm, m.writing, m.sentAt = answer, now.Sub(m.sentAt), now
+// markWritten records that a message has been written, and stores its confirmation. The confirm timeout
+// starts only now, because writing a large message can take a long time.
+func (t *confirmTracker) markWritten(
+	m *pendingMessage, confirmation *amqp.DeferredConfirmation, now time.Time,
+) {
+	m.confirm = confirmation
+	m.writeDuration = now.Sub(m.sentAt)
+	m.sentAt = now
 	if t.sent.front == m {
-		t.progress = now
+		t.lastProgress = now
 	}
 }
 
-// lose records that a message will not be answered on this session, because the channel is closed. requeue
-// sees to it.
-func (t *confirmTracker) lose(m *pendingMessage) {
+// markLost records that a message will not be confirmed because the channel has closed. requeue later
+// queues the message again.
+func (t *confirmTracker) markLost(m *pendingMessage) {
 	t.sent.remove(m)
 	t.lost++
 }
 
-// confirm takes the broker's answer to a message into account: an ack, or a nack. returned is what the broker
-// said when it returned the message before; nil if it did not.
+// confirm processes an ack or a nack. returned is the broker's reason for returning the message, or nil if
+// the message was not returned.
 func (t *confirmTracker) confirm(m *pendingMessage, acked bool, returned error, now time.Time) {
 	t.sent.remove(m)
 	t.confirmed = true
 	t.stalls = 0
-	t.progress = now
+	t.lastProgress = now
 	t.recordLatency(now.Sub(m.sentAt))
-	t.prove(m.destination)
+	t.markProven(m.destination)
 	t.clearSuspect(m)
 	if acked {
 		t.nacks.ack(m.destination)
@@ -199,8 +217,9 @@ func (t *confirmTracker) confirm(m *pendingMessage, acked bool, returned error, 
 	}
 }
 
-// nackDelay is how long a refused message waits until it is sent again. An exchange refuses it if one of its
-// queues does, and the others get another copy each time. So through an exchange the pauses go on growing.
+// nackDelay returns how long to wait before republishing a nacked message. An exchange nacks a message if
+// any of its queues does, and the other queues receive another copy on every attempt. The delay for a
+// message that is published through an exchange therefore keeps growing.
 func (t *confirmTracker) nackDelay(m *pendingMessage) time.Duration {
 	if m.exchange == "" {
 		return t.cfg.nackBackoff.fullJitter(m.nacks)
@@ -209,14 +228,14 @@ func (t *confirmTracker) nackDelay(m *pendingMessage) time.Duration {
 	return slow.equalJitter(m.nacks)
 }
 
-// retry has a nacked message sent again.
+// retry queues a nacked message again, unless it has been settled in the meantime.
 func (t *confirmTracker) retry(m *pendingMessage) {
 	if m.phase == phaseDelayed {
 		t.enqueue(m)
 	}
 }
 
-// expire gives up the messages whose time is over.
+// expire fails the messages whose deadline has passed or whose context is done.
 func (t *confirmTracker) expire(now time.Time) {
 	if t.probation != nil && now.After(t.probation.until) {
 		t.endProbation()
@@ -224,34 +243,38 @@ func (t *confirmTracker) expire(now time.Time) {
 	t.limitDrain(now)
 	timeout := transport.Timeout(t.cfg.publishTimeout)
 	for m := range t.window.all() {
-		if err := m.expired(now, timeout); err != nil {
+		if err := m.checkExpired(now, timeout); err != nil {
 			t.giveUp(m, err)
 		}
 	}
 }
 
-// requeue ends the current session and queues again what was in flight, ahead of anything newer. If the cause
-// blames a message, all messages in flight become suspects, and are sent one at a time. A message that was
-// alone is the culprit. The exception is a shared connection that was closed as a whole: the first time,
-// another user may have sent the culprit. Nobody is the culprit if the credentials may have expired.
+// requeue ends the current session and queues the messages that were in flight again, ahead of newer
+// messages.
+//
+// If the broker closed the channel because of a message, all messages in flight become suspects and are
+// then sent one at a time. A message that was the only one in flight is the cause, and fails with
+// ErrChannelException. There are two exceptions. If a whole shared connection was closed, another user may
+// have been the cause, so this must happen to the message twice. And no message fails if the credentials
+// may have expired.
 func (t *confirmTracker) requeue(cause error) {
 	t.open = false
-	blame := blamesMessage(cause)
+	messageAtFault := isCausedByMessage(cause)
 	alone := t.sent.length+t.lost == 1
 	t.leaving = t.leaving && t.sent.length+t.lost == 0
-	certain := !t.shared || isChannelException(cause)
-	old := errors.Is(cause, errOldCredentials)
+	causedByUs := !t.shared || isChannelException(cause)
+	tokenExpired := errors.Is(cause, errOldCredentials)
 	for m := range t.sent.all() {
 		t.sent.remove(m)
 	}
 	for m := range t.window.all() {
 		if m.phase == phaseSent {
-			if blame && alone && !old && (certain || m.suspect) {
+			if messageAtFault && alone && !tokenExpired && (causedByUs || m.suspect) {
 				t.settle(m, ErrChannelException, cause)
 				continue
 			}
 			m.unknown = true
-			if blame && !m.suspect {
+			if messageAtFault && !m.suspect {
 				m.suspect = true
 				t.suspects++
 			}
@@ -265,15 +288,16 @@ func (t *confirmTracker) requeue(cause error) {
 	t.probation = nil
 }
 
-// failAll gives up everything.
+// failAll fails every message in the window.
 func (t *confirmTracker) failAll(cause error) {
 	for m := range t.window.all() {
 		t.giveUp(m, cause)
 	}
 }
 
-// giveUp settles a message that has run out of time. The outcome is nacked if the broker has refused every
-// attempt. A message on its way stays in the tracker until it is answered.
+// giveUp fails a message that will not be retried. The outcome is ErrNacked if the broker nacked every
+// attempt, and ErrUnconfirmed otherwise. A message that is in flight stays in the sent list until it is
+// acked or nacked.
 func (t *confirmTracker) giveUp(m *pendingMessage, cause error) {
 	if m.phase == phaseSettled {
 		return
@@ -284,13 +308,13 @@ func (t *confirmTracker) giveUp(m *pendingMessage, cause error) {
 	}
 	if m.phase == phaseSent {
 		m.unknown = true
-		t.passFirst(m)
+		t.replaceFirst(m)
 	}
 	t.settle(m, ErrUnconfirmed, withReason(cause, t.events.lastError()))
 }
 
-// clearSuspect clears a message of suspicion: it was answered, so it has not closed a channel, or it is
-// settled.
+// clearSuspect removes a message from the suspects. It is called when the message is settled, or when an
+// ack or nack shows that the message did not cause a channel exception.
 func (t *confirmTracker) clearSuspect(m *pendingMessage) {
 	if m.suspect {
 		m.suspect = false
@@ -299,7 +323,7 @@ func (t *confirmTracker) clearSuspect(m *pendingMessage) {
 	}
 }
 
-// settle makes the outcome known; nil means confirmed.
+// settle records and reports the outcome of a message. A nil outcome means that the message was confirmed.
 func (t *confirmTracker) settle(m *pendingMessage, outcome, cause error) {
 	t.stats.count(outcome)
 	t.clearSuspect(m)
@@ -311,7 +335,11 @@ func (t *confirmTracker) settle(m *pendingMessage, outcome, cause error) {
 	}
 	m.phase = phaseSettled
 	t.window.remove(m)
-	// The caller may keep the message for long. What it takes to recognise an answer stays.
-	m.Body, m.Headers, m.ctx, m.timer = nil, nil, nil, nil
+	// The caller may keep the Confirmation for a long time, so release everything that is not needed to match
+	// a late confirm or return.
+	m.Body = nil
+	m.Headers = nil
+	m.ctx = nil
+	m.timer = nil
 	t.events.settleLocked(m, outcome, cause)
 }

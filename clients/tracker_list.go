@@ -2,31 +2,32 @@ package clients
 
 import "iter"
 
-// A message without an outcome is on the list of all of them, and on one of the lists of a stage on its way
-// unless it is between two of them. Each kind has links of its own.
+// A message can be on two lists at once, and has separate links for each kind of list. Every message
+// without an outcome is on the window list. It is usually also on one stage list (queued, held or sent).
 const (
 	inWindow = iota
 	inStage
 	listKinds
 )
 
-// messageList holds messages in order. It is not safe for concurrent use.
+// messageList is an intrusive doubly linked list of messages. It is not safe for concurrent use.
 type messageList struct {
 	kind        int
 	front, back *pendingMessage
 	length      int
 }
 
-// listLinks are a message's place on a list.
+// listLinks is the position of a message in a list.
 type listLinks struct {
-	in         *messageList // nil while it is on none
+	list       *messageList // nil if the message is not on a list
 	prev, next *pendingMessage
 }
 
-// push adds a message, which must not be on another list of this kind, at the end.
+// push appends a message. The message must not be on another list of the same kind.
 func (l *messageList) push(m *pendingMessage) {
-	at := &m.links[l.kind]
-	at.in, at.prev = l, l.back
+	links := &m.links[l.kind]
+	links.list = l
+	links.prev = l.back
 	if l.back == nil {
 		l.front = m
 	} else {
@@ -36,7 +37,7 @@ func (l *messageList) push(m *pendingMessage) {
 	l.length++
 }
 
-// pop takes the first message out; nil if there is none.
+// pop removes and returns the first message, or returns nil if the list is empty.
 func (l *messageList) pop() *pendingMessage {
 	m := l.front
 	if m != nil {
@@ -45,24 +46,24 @@ func (l *messageList) pop() *pendingMessage {
 	return m
 }
 
-// remove takes a message out that is on the list.
+// remove removes a message, which must be on the list.
 func (l *messageList) remove(m *pendingMessage) {
-	at := &m.links[l.kind]
-	if at.prev == nil {
-		l.front = at.next
+	links := &m.links[l.kind]
+	if links.prev == nil {
+		l.front = links.next
 	} else {
-		at.prev.links[l.kind].next = at.next
+		links.prev.links[l.kind].next = links.next
 	}
-	if at.next == nil {
-		l.back = at.prev
+	if links.next == nil {
+		l.back = links.prev
 	} else {
-		at.next.links[l.kind].prev = at.prev
+		links.next.links[l.kind].prev = links.prev
 	}
-	*at = listLinks{}
+	*links = listLinks{}
 	l.length--
 }
 
-// prepend moves all messages of another list to the front, in their order.
+// prepend moves all messages from other to the front of l, preserving their order.
 func (l *messageList) prepend(other *messageList) {
 	for m := l.pop(); m != nil; m = l.pop() {
 		other.push(m)
@@ -72,7 +73,7 @@ func (l *messageList) prepend(other *messageList) {
 	}
 }
 
-// all yields the messages in order. The one yielded may be removed.
+// all iterates over the messages in order. The loop body may remove the current message.
 func (l *messageList) all() iter.Seq[*pendingMessage] {
 	return func(yield func(*pendingMessage) bool) {
 		for m := l.front; m != nil; {
@@ -85,9 +86,9 @@ func (l *messageList) all() iter.Seq[*pendingMessage] {
 	}
 }
 
-// leaveStage takes a message off the list of the stage that it is in, if it is on one.
+// leaveStage removes a message from its stage list, if it is on one.
 func (m *pendingMessage) leaveStage() {
-	if in := m.links[inStage].in; in != nil {
-		in.remove(m)
+	if list := m.links[inStage].list; list != nil {
+		list.remove(m)
 	}
 }

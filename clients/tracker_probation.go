@@ -5,38 +5,43 @@ import (
 	"time"
 )
 
-// After a failure a queue takes some tenths of a second to elect a new leader. What RabbitMQ sends to the old
-// leader in that time is lost. Only channels that the queue knows send it again, because the new leader
-// announces itself to these. A channel that was opened during the election is not one of them, and would wait
-// forever (seen on RabbitMQ 4.3). So after a reconnect, the producer waits only briefly for the first
-// confirm. If it does not come, a new channel looks the leader up again. That is much cheaper than a new
-// connection, which a load balancer might send to the very node that failed.
+// After a failure, a queue takes a few tenths of a second to elect a new leader. Messages that RabbitMQ
+// sends to the old leader during that time are lost. The new leader announces itself only to channels that
+// the queue already knows, and only those channels resend their messages. A channel that was opened during
+// the election would wait forever (observed on RabbitMQ 4.3).
 //
-// A broker that is merely slow gets the same message again each time. So each wait is half as long again as
-// the one before, also on the next connection, until a confirm has come.
+// After a reconnect, the producer therefore waits only briefly for the first confirm. If none arrives, it
+// opens a new channel, which looks up the leader again. That is much cheaper than a new connection, which a
+// load balancer might route to the node that has just failed.
+//
+// A broker that is merely slow receives another copy of the message each time. To limit the copies, each
+// timeout is 50% longer than the previous one, even across connections, until a confirm arrives.
 
 const (
-	// minFirstConfirmTimeout is the shortest wait for a first confirm. It is also how long a new leader may go
-	// unnoticed.
+	// minFirstConfirmTimeout is the minimum timeout for a first confirm. It also determines how quickly a new
+	// leader is detected.
 	minFirstConfirmTimeout = 25 * time.Millisecond
-	// firstConfirmGrowth is by how much the wait grows each time.
+	// firstConfirmGrowth is the factor by which the timeout grows after each attempt.
 	firstConfirmGrowth = 1.5
-	// reopenPeriod is how long a connection gets new channels before it is given up, because its node may have
-	// no majority. It is longer than nearly all elections.
+	// reopenPeriod is how long the producer keeps opening new channels before it gives up on the connection,
+	// whose node may be in a minority. Almost all elections finish within this time.
 	reopenPeriod = 800 * time.Millisecond
-	// reopenFactor makes that longer on a busy broker: at least so many times as long as it took to open a
-	// channel. Another broker would be just as busy once all clients had moved there.
+	// reopenFactor extends reopenPeriod on a busy broker to at least this multiple of the time that it took to
+	// open a channel. Moving all clients to another broker would only make that broker equally busy.
 	reopenFactor = 8
 )
 
-// probation is the first phase of a session that replaces a lost one. Each queue elects its own leader, so
-// every destination must bring its own first confirm. Until then, only one message at a time is sent there,
-// so that little is sent twice. Other destinations are not held up.
+// probation is the initial phase of a session that replaces a lost session. Each queue elects its own
+// leader, so the producer needs a first confirm from every destination. Until that confirm arrives, only
+// one message at a time is sent to the destination, to limit duplicates. Other destinations are not
+// affected.
 type probation struct {
-	until  time.Time                       // others notice longer elections, and keep their channels
-	proven map[destination]bool            // that have brought a confirm
-	first  map[destination]*pendingMessage // the message whose confirm is awaited
-	held   messageList                     // those that wait for it, in the order in which to send them
+	// until is the end of the probation. Channels that exist by then are notified of the new leader after a
+	// longer election, and do not need to be reopened.
+	until  time.Time
+	proven map[destination]bool            // destinations that have sent a confirm
+	first  map[destination]*pendingMessage // the message in flight to each unproven destination
+	held   messageList                     // messages that are waiting for a first confirm, in order
 }
 
 func newProbation(until time.Time) *probation {
@@ -48,7 +53,7 @@ func newProbation(until time.Time) *probation {
 	}
 }
 
-// admit reports whether a message may be sent now, and keeps one that may not.
+// admit reports whether a message can be sent now. If not, it moves the message to the held list.
 func (t *confirmTracker) admit(m *pendingMessage, now time.Time) bool {
 	p := t.probation
 	if p == nil || now.After(p.until) {
@@ -72,7 +77,8 @@ func (t *confirmTracker) admit(m *pendingMessage, now time.Time) bool {
 	}
 }
 
-// pruneFirstAttempts forgets destinations that nothing is on its way to: there may be any number of them.
+// pruneFirstAttempts removes the destinations that have no message in flight, because the number of
+// destinations is unbounded.
 func (t *confirmTracker) pruneFirstAttempts() {
 	for d := range t.firstAttempts {
 		if t.probation.first[d] == nil {
@@ -81,8 +87,9 @@ func (t *confirmTracker) pruneFirstAttempts() {
 	}
 }
 
-// prove notes that a destination has answered, so that the messages held back for it may be sent.
-func (t *confirmTracker) prove(d destination) {
+// markProven records that a destination has sent an ack or a nack, and releases the messages that were held
+// for it.
+func (t *confirmTracker) markProven(d destination) {
 	delete(t.firstAttempts, d)
 	if t.probation == nil || t.probation.proven[d] {
 		return
@@ -92,8 +99,9 @@ func (t *confirmTracker) prove(d destination) {
 	t.releaseHeld()
 }
 
-// passFirst lets another message be the first to a destination when the current first one is given up.
-func (t *confirmTracker) passFirst(m *pendingMessage) {
+// replaceFirst lets another message take the place of m as the first message to its destination. It is
+// called when the producer gives up on m.
+func (t *confirmTracker) replaceFirst(m *pendingMessage) {
 	if t.probation == nil || t.probation.first[m.destination] != m {
 		return
 	}
@@ -101,7 +109,8 @@ func (t *confirmTracker) passFirst(m *pendingMessage) {
 	t.releaseHeld()
 }
 
-// releaseHeld queues what was held, before anything newer. What still has to wait will be held again.
+// releaseHeld moves the held messages to the front of the send queue. admit holds them again if they still
+// have to wait.
 func (t *confirmTracker) releaseHeld() {
 	for m := range t.probation.held.all() {
 		m.phase = phaseQueued
@@ -110,7 +119,7 @@ func (t *confirmTracker) releaseHeld() {
 	t.events.wakeSender()
 }
 
-// endProbation trusts the session from now on.
+// endProbation ends the probation, if any, and releases the held messages.
 func (t *confirmTracker) endProbation() {
 	if t.probation != nil {
 		t.releaseHeld()
@@ -118,41 +127,41 @@ func (t *confirmTracker) endProbation() {
 	}
 }
 
-// overdueFirst reports whether the first confirm of some destination is overdue. A message that took long to
-// write may take as long again to be confirmed.
-func (t *confirmTracker) overdueFirst(now time.Time, limit time.Duration) bool {
+// isFirstConfirmOverdue reports whether the first confirm from any destination is overdue. A message that
+// was slow to write is allowed the same amount of time to be confirmed.
+func (t *confirmTracker) isFirstConfirmOverdue(now time.Time, limit time.Duration) bool {
 	timeout := t.firstConfirmTimeout(limit)
 	for _, m := range t.probation.first {
-		if m.confirm != nil && now.Sub(m.sentAt) > max(timeout, m.writing) {
+		if m.confirm != nil && now.Sub(m.sentAt) > max(timeout, m.writeDuration) {
 			return true
 		}
 	}
 	return false
 }
 
-// firstConfirmTimeout is how long to wait for a first confirm: several times the usual time of a confirm, and
-// at least twice the time that opening the channel took. It grows each time that a destination was asked in
-// vain.
+// firstConfirmTimeout returns the timeout for a first confirm, up to limit. It starts at four times the
+// usual confirm latency, but at least twice the time that it took to open the channel, and grows with each
+// unsuccessful attempt.
 func (t *confirmTracker) firstConfirmTimeout(limit time.Duration) time.Duration {
-	asked := 1
+	attempts := 1
 	for d := range t.probation.first {
-		asked = max(asked, t.firstAttempts[d])
+		attempts = max(attempts, t.firstAttempts[d])
 	}
-	base := float64(max(minFirstConfirmTimeout, 4*t.smoothedLatency, 2*t.opening))
-	return time.Duration(min(base*math.Pow(firstConfirmGrowth, float64(asked-1)), float64(limit)))
+	base := float64(max(minFirstConfirmTimeout, 4*t.smoothedLatency, 2*t.openDuration))
+	return time.Duration(min(base*math.Pow(firstConfirmGrowth, float64(attempts-1)), float64(limit)))
 }
 
-// recordLatency records how long a confirm took.
-func (t *confirmTracker) recordLatency(took time.Duration) {
+// recordLatency updates the average and peak confirm latency.
+func (t *confirmTracker) recordLatency(latency time.Duration) {
 	if t.smoothedLatency == 0 {
-		t.smoothedLatency = max(took, 1)
+		t.smoothedLatency = max(latency, 1)
 	}
-	t.smoothedLatency += (took - t.smoothedLatency) / 8
-	t.peakLatency = max(took, t.peakLatency-t.peakLatency/8)
+	t.smoothedLatency += (latency - t.smoothedLatency) / 8
+	t.peakLatency = max(latency, t.peakLatency-t.peakLatency/8)
 }
 
-// testConfirmTimeout is how long the broker may owe confirms without sending any. It is longer after sessions
-// that were given up for that reason, and if confirms have been slow recently.
+// confirmTimeout returns how long the producer waits without receiving any confirm. The timeout is longer
+// if previous sessions timed out, or if recent confirms were slow.
 func (t *confirmTracker) confirmTimeout() time.Duration {
 	timeout := t.scale(t.cfg.confirmTimeout, t.stalls)
 	return max(timeout, min(2*t.peakLatency, 5*t.cfg.confirmTimeout))

@@ -2,31 +2,31 @@ package clients
 
 import "time"
 
-// recovery is the step that gets confirms flowing again over the current session.
+// recovery is the action to take when a session stops receiving acks.
 type recovery int
 
 const (
-	// keepChannel: nothing is wrong.
+	// keepChannel means that no action is needed.
 	keepChannel recovery = iota
-	// reopenChannel: another channel over the same connection may bring the confirms that this one does not.
+	// reopenChannel means that the producer should open a new channel on the same connection.
 	reopenChannel
-	// reconnect: another connection may, and several channels over this one have not.
+	// reconnect means that the producer should open a new connection, because new channels have not helped.
 	reconnect
-	// confirmsOverdue: the broker is silent, so that the connection itself is suspect.
+	// confirmsOverdue means that the broker is not responding, so the connection itself may be broken.
 	confirmsOverdue
 )
 
-// checkOverdue reports whether the oldest confirm, or the first one of a destination, is overdue, and how
-// long it was waited for. An owed confirm counts even if nobody waits for the message any more. A message
-// that is still being written is not owed a confirm yet.
+// checkOverdue checks whether the oldest confirm, or the first confirm from any destination, is overdue. It
+// returns the action to take and the timeout that expired. Confirms for expired messages still count, but a
+// message that is still being written does not.
 func (t *confirmTracker) checkOverdue(now time.Time) (step recovery, waited time.Duration) {
 	oldest := t.sent.front
 	if !t.open || oldest == nil || oldest.confirm == nil || t.blocked {
 		return keepChannel, 0
 	}
 	timeout := t.confirmTimeout()
-	if t.probation != nil && t.overdueFirst(now, timeout) {
-		if now.Sub(t.began) < max(reopenPeriod, reopenFactor*t.opening) {
+	if t.probation != nil && t.isFirstConfirmOverdue(now, timeout) {
+		if now.Sub(t.connectedAt) < max(reopenPeriod, reopenFactor*t.openDuration) {
 			return reopenChannel, 0
 		}
 		if !t.confirmed {
@@ -37,9 +37,9 @@ func (t *confirmTracker) checkOverdue(now time.Time) (step recovery, waited time
 			return confirmsOverdue, waited
 		}
 	}
-	owing := now.Sub(t.progress)
-	silent := owing > timeout
-	overdue := now.Sub(oldest.sentAt) > 4*timeout && owing < timeout
+	sinceProgress := now.Sub(t.lastProgress)
+	silent := sinceProgress > timeout
+	overdue := now.Sub(oldest.sentAt) > 4*timeout && sinceProgress < timeout
 	if silent || overdue {
 		t.stalls++
 		return confirmsOverdue, timeout
@@ -47,50 +47,53 @@ func (t *confirmTracker) checkOverdue(now time.Time) (step recovery, waited time
 	return keepChannel, 0
 }
 
-// A channel may refuse messages that another one would get confirmed. When a channel first publishes to a
-// quorum queue, RabbitMQ asks the queue's leader about it. If that node has just died, RabbitMQ 3.10 nacks
-// everything to that queue over this channel until the node is back. A channel that was told that a queue is
-// full can also miss the news that it has room again. So a session that has only refusals for a destination
-// is left for another channel. If it has no confirm at all and that did not help, it is left for another
-// connection.
+// A channel can nack messages that a new channel would get confirmed. When a channel first publishes to a
+// quorum queue, RabbitMQ queries the queue's leader. If that node has just failed, RabbitMQ 3.10 nacks
+// every message to that queue on this channel until the node is back. A channel that was notified that a
+// queue is full can also miss the notification that the queue has room again.
 //
-// A queue that really is full refuses messages over every channel. So each time takes twice as long as the
-// one before.
+// If a destination returns only nacks, the producer therefore opens a new channel. If that does not help
+// and the session has received no acks at all, it opens a new connection.
+//
+// A queue that really is full nacks messages on every channel, so the timeout doubles with each
+// replacement.
 
 const (
-	// minNackTimeout is how long a destination may answer with nothing but nacks, the first time.
+	// minNackTimeout is the initial time for which a destination can return only nacks before the session is
+	// replaced.
 	minNackTimeout = 250 * time.Millisecond
-	// maxNackDoublings bounds how far that grows: to 16 s.
+	// maxNackDoublings limits the timeout to 16 s.
 	maxNackDoublings = 6
-	// nackTimeoutReset is how long after the last such session the timeout is the shortest again.
+	// nackTimeoutReset is the time after the last replacement at which the timeout returns to minNackTimeout.
 	nackTimeoutReset = time.Minute
-	// minDrainTimeout is how long the answers to what is on its way may take, at least. If they take longer,
-	// the session stays: other destinations must not wait for one that is silent.
+	// minDrainTimeout is the minimum time to wait for outstanding confirms before a replacement. If they take
+	// longer, the session is kept, so that one unresponsive destination does not delay the others.
 	minDrainTimeout = 100 * time.Millisecond
 )
 
-// nackStreaks are the nacks of the current session, and what follows from them.
+// nackStreaks tracks consecutive nacks and decides when to replace the session.
 type nackStreaks struct {
-	since     map[destination]time.Time // those that have answered with nothing but nacks since then
-	confirmed bool                      // whether any destination has confirmed a message
-	recovery  recovery                  // keepChannel unless the session is to be left
-	decided   time.Time                 // when a session was last to be left
-	left      int                       // how many were
+	since        map[destination]time.Time // the start of each destination's current run of nacks
+	acked        bool                      // whether the session has received any ack
+	recovery     recovery                  // keepChannel unless the session should be replaced
+	decidedAt    time.Time                 // when the last replacement was decided
+	replacements int                       // the number of recent replacements
 }
 
-// begin forgets what the last session has brought.
+// begin resets the state for a new session.
 func (n *nackStreaks) begin() {
 	clear(n.since)
-	n.confirmed, n.recovery = false, keepChannel
+	n.acked = false
+	n.recovery = keepChannel
 }
 
 // ack records an ack.
 func (n *nackStreaks) ack(d destination) {
-	n.confirmed = true
+	n.acked = true
 	delete(n.since, d)
 }
 
-// nack records a nack, and decides whether the session is to be left. It remembers at most so many
+// nack records a nack and decides whether the session should be replaced. It tracks at most limit
 // destinations.
 func (n *nackStreaks) nack(d destination, now time.Time, limit int) {
 	if _, known := n.since[d]; !known {
@@ -99,22 +102,23 @@ func (n *nackStreaks) nack(d destination, now time.Time, limit int) {
 		}
 		n.since[d] = now
 	}
-	if now.Sub(n.decided) > nackTimeoutReset {
-		n.left = 0
+	if now.Sub(n.decidedAt) > nackTimeoutReset {
+		n.replacements = 0
 	}
-	timeout := minNackTimeout << min(n.left, maxNackDoublings)
-	if n.recovery != keepChannel || now.Sub(n.since[d]) < timeout || now.Sub(n.decided) < timeout {
+	timeout := minNackTimeout << min(n.replacements, maxNackDoublings)
+	if n.recovery != keepChannel || now.Sub(n.since[d]) < timeout || now.Sub(n.decidedAt) < timeout {
 		return
 	}
-	n.recovery, n.decided = reopenChannel, now
-	n.left++
-	if n.left%2 == 0 && !n.confirmed {
+	n.recovery = reopenChannel
+	n.decidedAt = now
+	n.replacements++
+	if n.replacements%2 == 0 && !n.acked {
 		n.recovery = reconnect
 	}
 }
 
-// nackRecovery is what may help a session over which the broker refuses messages: reopenChannel or reconnect.
-// It is keepChannel if there is no need, or as long as something is owed.
+// nackRecovery returns reopenChannel or reconnect if the session should be replaced because of nacks. It
+// returns keepChannel if that is unnecessary, or while confirms are still outstanding.
 func (t *confirmTracker) nackRecovery() recovery {
 	switch {
 	case t.blocked || t.sent.length > 0 || t.lost > 0:
@@ -125,11 +129,10 @@ func (t *confirmTracker) nackRecovery() recovery {
 	return t.nacks.recovery
 }
 
-// limitDrain goes on with a session that was to be left for its refusals, if what is on its way takes too
-// long.
+// limitDrain cancels a pending replacement of the session if the outstanding confirms take too long.
 func (t *confirmTracker) limitDrain(now time.Time) {
 	if t.nacks.recovery != keepChannel && t.sent.length > 0 &&
-		now.Sub(t.nacks.decided) > max(minDrainTimeout, 4*t.smoothedLatency) {
+		now.Sub(t.nacks.decidedAt) > max(minDrainTimeout, 4*t.smoothedLatency) {
 		t.nacks.recovery = keepChannel
 		t.events.wakeSender()
 	}

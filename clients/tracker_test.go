@@ -13,11 +13,11 @@ import (
 	"pgregory.net/rapid"
 )
 
-// eventLog records what a tracker tells its producer.
+// eventLog implements trackerEvents and records the calls.
 type eventLog struct {
 	settled map[string][]error
 	delayed []*pendingMessage
-	pause   time.Duration // of the latest one
+	pause   time.Duration // the delay of the most recent retry
 }
 
 func (events *eventLog) wakeSender()      {}
@@ -27,16 +27,17 @@ func (events *eventLog) settleLocked(m *pendingMessage, outcome, _ error) {
 }
 
 func (events *eventLog) retryAfter(m *pendingMessage, pause time.Duration) *time.Timer {
-	events.delayed, events.pause = append(events.delayed, m), pause
+	events.delayed = append(events.delayed, m)
+	events.pause = pause
 	return time.NewTimer(time.Hour)
 }
 
 const testConfirmTimeout = 3 * time.Second
 
-func newTestTracker(unanswered int) (*confirmTracker, *eventLog) {
+func newTestTracker(inFlight int) (*confirmTracker, *eventLog) {
 	events := &eventLog{settled: make(map[string][]error)}
 	cfg := &producerConfig{
-		window: unanswered, confirmTimeout: testConfirmTimeout, publishTimeout: time.Hour,
+		window: inFlight, confirmTimeout: testConfirmTimeout, publishTimeout: time.Hour,
 		nackBackoff: backoff{base: time.Second, ceiling: time.Second},
 	}
 	scale := func(timeout time.Duration, failures int) time.Duration { return timeout << min(failures, 2) }
@@ -47,8 +48,8 @@ var epoch = time.Now()
 
 func newPending(id, key string) *pendingMessage {
 	return &pendingMessage{
-		outgoing: outgoing{destination: destination{routingKey: key}, Publishing: amqp.Publishing{MessageId: id}},
-		accepted: epoch, deadline: epoch.Add(time.Hour), ctx: context.Background(),
+		outgoing:   outgoing{destination: destination{routingKey: key}, Publishing: amqp.Publishing{MessageId: id}},
+		acceptedAt: epoch, deadline: epoch.Add(time.Hour), ctx: context.Background(),
 	}
 }
 
@@ -58,10 +59,10 @@ func accept(tr *confirmTracker, ids ...string) {
 	}
 }
 
-// sendAll sends what may be sent, and returns it.
+// sendAll sends every message that the tracker allows, and returns those messages.
 func sendAll(tr *confirmTracker, now time.Time) (sent []*pendingMessage) {
 	for m := tr.next(0, now); m != nil; m = tr.next(0, now) {
-		tr.written(m, new(amqp.DeferredConfirmation), now)
+		tr.markWritten(m, new(amqp.DeferredConfirmation), now)
 		sent = append(sent, m)
 	}
 	return sent
@@ -76,7 +77,7 @@ func messageIDs(entries []*pendingMessage) (ids []string) {
 
 func TestListKeepsOrder(t *testing.T) {
 	l := messageList{kind: inWindow}
-	made := make(map[string]*pendingMessage)
+	messages := make(map[string]*pendingMessage)
 	all := func() (all string) {
 		for m := range l.all() {
 			all += m.MessageId
@@ -84,35 +85,36 @@ func TestListKeepsOrder(t *testing.T) {
 		return all
 	}
 	for _, id := range []string{"a", "b", "c", "d"} {
-		made[id] = newPending(id, "")
-		l.push(made[id])
+		messages[id] = newPending(id, "")
+		l.push(messages[id])
 	}
 	require.Equal(t, "abcd", all())
 	for _, step := range []struct{ remove, left string }{{"b", "acd"}, {"d", "ac"}, {"a", "c"}, {"c", ""}} {
-		l.remove(made[step.remove])
+		l.remove(messages[step.remove])
 		require.Equal(t, step.left, all())
 	}
-	l.push(made["a"])
-	l.push(made["b"])
-	for m := range l.all() { // while iterating
+	l.push(messages["a"])
+	l.push(messages["b"])
+	for m := range l.all() { // removing during iteration must be safe
 		l.remove(m)
 	}
 	require.Zero(t, l.length)
 }
 
-// What was lost with its session is sent again before anything newer, in its order, and is of unknown outcome
-// when it is given up.
+// Messages that were lost with their session are resent in order, before newer messages. If they later
+// fail, their outcome is unknown.
 func TestRequeuedInOrder(t *testing.T) {
 	tr, events := newTestTracker(3)
 	accept(tr, "0", "1", "2", "3")
 	tr.begin(epoch, 0, epoch)
 	first := sendAll(tr, epoch)
-	require.Equal(t, []string{"0", "1", "2"}, messageIDs(first), "no more than may be unanswered")
+	require.Equal(t, []string{"0", "1", "2"}, messageIDs(first), "only a window of messages may be in flight")
 	tr.confirm(first[1], true, nil, epoch)
 	accept(tr, "4")
 	tr.requeue(errors.New("lost"))
 	tr.begin(epoch, 0, epoch)
-	require.Equal(t, []string{"0"}, messageIDs(sendAll(tr, epoch)), "one message asks for the leader")
+	require.Equal(t, []string{"0"}, messageIDs(sendAll(tr, epoch)),
+		"only one message may be in flight during probation")
 	tr.confirm(tr.sent.front, true, nil, epoch)
 	require.Equal(t, []string{"2", "3", "4"}, messageIDs(sendAll(tr, epoch)))
 	tr.requeue(errors.New("lost"))
@@ -126,7 +128,8 @@ func TestRequeuedInOrder(t *testing.T) {
 	}, events.settled)
 }
 
-// A broker that owes confirms is left after the confirm timeout, which grows, and not while it blocks.
+// Confirms become overdue after the confirm timeout, which grows with each stall and does not run while the
+// connection is blocked.
 func TestOverdueConfirmsAreDetected(t *testing.T) {
 	tr, _ := newTestTracker(10)
 	accept(tr, "0")
@@ -145,26 +148,30 @@ func TestOverdueConfirmsAreDetected(t *testing.T) {
 	}
 	tr.begin(now, 0, now)
 	sendAll(tr, now)
-	require.True(t, tr.block(true, now))
+	require.True(t, tr.setBlocked(true, now))
 	now = now.Add(time.Hour)
 	step, _ := tr.checkOverdue(now)
 	require.Equal(t, keepChannel, step)
-	require.True(t, tr.block(false, now))
+	require.True(t, tr.setBlocked(false, now))
 	step, _ = tr.checkOverdue(now.Add(time.Millisecond))
-	require.Equal(t, keepChannel, step, "the answers are on their way")
+	require.Equal(t, keepChannel, step, "the timeout must restart after unblocking")
 }
 
-// A large message may take long to write. The broker owes nothing before that is done.
-func TestWritingIsNotOwed(t *testing.T) {
+// The confirm timeout does not start until a message has been written, which can take a long time for a
+// large message.
+func TestConfirmTimeoutExcludesWriting(t *testing.T) {
 	tr, _ := newTestTracker(10)
 	accept(tr, "0", "1", "2")
-	step := func(now time.Time) recovery { v, _ := tr.checkOverdue(now); return v }
+	step := func(now time.Time) recovery {
+		action, _ := tr.checkOverdue(now)
+		return action
+	}
 	answer := new(amqp.DeferredConfirmation)
 	tr.begin(epoch, 0, epoch)
 	m := tr.next(0, epoch)
 	now := epoch.Add(10 * testConfirmTimeout)
 	require.Equal(t, keepChannel, step(now))
-	tr.written(m, answer, now)
+	tr.markWritten(m, answer, now)
 	require.Equal(t, keepChannel, step(now.Add(testConfirmTimeout)))
 	require.Equal(t, confirmsOverdue, step(now.Add(testConfirmTimeout+1)))
 
@@ -175,13 +182,14 @@ func TestWritingIsNotOwed(t *testing.T) {
 	m = tr.next(0, now)
 	require.Equal(t, "1", m.MessageId)
 	now = now.Add(testConfirmTimeout)
-	require.Equal(t, keepChannel, step(now), "a first message neither")
-	tr.written(m, answer, now)
-	require.Equal(t, keepChannel, step(now.Add(testConfirmTimeout)), "it may be as long on its way")
+	require.Equal(t, keepChannel, step(now), "the first-confirm timeout must not run during the write")
+	tr.markWritten(m, answer, now)
+	require.Equal(t, keepChannel, step(now.Add(testConfirmTimeout)), "the confirm may take as long as the write")
 	require.Equal(t, confirmsOverdue, step(now.Add(testConfirmTimeout+1)))
 }
 
-// After a loss another channel is asked for soon, and another connection when that has not helped.
+// If no first confirm arrives after a reconnect, the tracker first requests new channels, and then a new
+// connection.
 func TestOverdueFirstConfirms(t *testing.T) {
 	tr, _ := newTestTracker(10)
 	accept(tr, "0")
@@ -190,7 +198,9 @@ func TestOverdueFirstConfirms(t *testing.T) {
 	accept(tr, "1")
 	sendAll(tr, epoch)
 	tr.requeue(errors.New("lost"))
-	began, now, renewed := epoch, epoch, 0
+	began := epoch
+	now := epoch
+	renewed := 0
 	for {
 		tr.begin(began, 0, now)
 		sendAll(tr, now)
@@ -204,23 +214,26 @@ func TestOverdueFirstConfirms(t *testing.T) {
 		}
 		renewed++
 	}
-	require.Equal(t, 6, renewed, "25 ms, and half as long again each time")
+	require.Equal(t, 6, renewed, "the timeout must start at 25 ms and grow by half each time")
 	require.InDelta(t, reopenPeriod.Seconds(), now.Sub(epoch).Seconds(), 0.5)
 }
 
-// Random events: every message has one outcome, no more than may be are on their way, nothing is lost.
-func TestTrackerAddsUp(t *testing.T) {
+// For any sequence of events, every message gets exactly one outcome, and the limit on messages in flight
+// is respected.
+func TestTrackerInvariants(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		most := rapid.IntRange(1, 4).Draw(t, "most")
-		tr, events := newTestTracker(most)
-		now, accepted, open := epoch, 0, false
+		window := rapid.IntRange(1, 4).Draw(t, "window")
+		tr, events := newTestTracker(window)
+		now := epoch
+		accepted := 0
+		open := false
 		inFlight := func() (entries []*pendingMessage) { return slices.Collect(tr.sent.all()) }
 		t.Repeat(map[string]func(*rapid.T){
 			"accept": func(t *rapid.T) {
 				tr.accept(newPending(fmt.Sprint(accepted), fmt.Sprint(accepted%2)))
 				accepted++
 			},
-			"pass": func(t *rapid.T) {
+			"advance time": func(t *rapid.T) {
 				now = now.Add(time.Duration(rapid.IntRange(1, 5000).Draw(t, "ms")) * time.Millisecond)
 				tr.expire(now)
 				if open {
@@ -238,22 +251,22 @@ func TestTrackerAddsUp(t *testing.T) {
 					return
 				}
 				if m := tr.next(0, now); m != nil {
-					tr.written(m, new(amqp.DeferredConfirmation), now)
+					tr.markWritten(m, new(amqp.DeferredConfirmation), now)
 				}
 			},
 			"answer": func(t *rapid.T) {
-				if flying := inFlight(); len(flying) > 0 {
+				if messages := inFlight(); len(messages) > 0 {
 					var returned error
 					if rapid.IntRange(0, 3).Draw(t, "returned") == 0 {
 						returned = errors.New("no route")
 					}
-					m := flying[rapid.IntRange(0, len(flying)-1).Draw(t, "which")]
+					m := messages[rapid.IntRange(0, len(messages)-1).Draw(t, "which")]
 					tr.confirm(m, rapid.Bool().Draw(t, "acked"), returned, now)
 				}
 			},
 			"lose": func(t *rapid.T) {
-				if flying := inFlight(); len(flying) > 0 {
-					tr.lose(flying[0])
+				if messages := inFlight(); len(messages) > 0 {
+					tr.markLost(messages[0])
 				}
 			},
 			"end": func(t *rapid.T) {
@@ -275,9 +288,9 @@ func TestTrackerAddsUp(t *testing.T) {
 					break
 				}
 			},
-			"block": func(t *rapid.T) { tr.block(rapid.Bool().Draw(t, "blocked"), now) },
+			"block": func(t *rapid.T) { tr.setBlocked(rapid.Bool().Draw(t, "blocked"), now) },
 			"": func(t *rapid.T) {
-				require.LessOrEqual(t, tr.sent.length, most)
+				require.LessOrEqual(t, tr.sent.length, window)
 				require.Equal(t, accepted, tr.window.length+len(events.settled))
 				for id, outcomes := range events.settled {
 					require.Len(t, outcomes, 1, id)
@@ -292,8 +305,8 @@ func TestTrackerAddsUp(t *testing.T) {
 	})
 }
 
-// A message that is alone when the broker closes a channel is the culprit. When it closes the whole of a
-// shared connection, that has to happen to the message twice.
+// A message that is the only one in flight during a channel exception is the cause. If a whole shared
+// connection is closed instead, that must happen to the message twice.
 func TestCulpritOnASharedConnection(t *testing.T) {
 	closes := map[bool]error{
 		true:  &amqp.Error{Code: amqp.NotFound, Server: true, Recover: true},
@@ -301,7 +314,7 @@ func TestCulpritOnASharedConnection(t *testing.T) {
 	}
 	for _, test := range []struct {
 		shared, onlyChannel bool
-		want                int // sessions
+		want                int // the number of sessions until the message fails
 	}{{false, false, 1}, {false, true, 1}, {true, true, 1}, {true, false, 2}} {
 		tr, events := newTestTracker(10)
 		tr.shared = test.shared
@@ -317,8 +330,8 @@ func TestCulpritOnASharedConnection(t *testing.T) {
 	}
 }
 
-// A message may be stored when its channel closes. If somebody deletes its exchange, the next attempt is
-// refused, and the first one stays unknown.
+// A message may already be stored when its channel closes. If its exchange is then deleted, the next
+// attempt causes an exception, but the outcome of the first attempt remains unknown.
 func TestCulpritMayBeStored(t *testing.T) {
 	tr, events := newTestTracker(10)
 	accept(tr, "0", "1")
@@ -332,7 +345,8 @@ func TestCulpritMayBeStored(t *testing.T) {
 	require.True(t, culprit.unknown)
 }
 
-// Any answer proves that a message did not close the channel. So one that is nacked holds up nobody.
+// Even a nack proves that a message did not cause the channel exception, so a nacked suspect does not delay
+// other messages.
 func TestNackedSuspectIsCleared(t *testing.T) {
 	tr, _ := newTestTracker(10)
 	accept(tr, "0", "1", "2", "3")
@@ -341,41 +355,41 @@ func TestNackedSuspectIsCleared(t *testing.T) {
 	tr.requeue(&amqp.Error{Code: amqp.NotFound, Server: true, Recover: true})
 	tr.begin(epoch, 0, epoch)
 	for _, id := range []string{"0", "1", "2", "3"} {
-		require.Equal(t, []string{id}, messageIDs(sendAll(tr, epoch)), "one suspect at a time")
+		require.Equal(t, []string{id}, messageIDs(sendAll(tr, epoch)), "suspects must be sent one at a time")
 		tr.confirm(tr.sent.front, false, nil, epoch)
 	}
 	accept(tr, "4", "5")
 	require.Equal(t, []string{"4", "5"}, messageIDs(sendAll(tr, epoch)))
 }
 
-// An exchange refuses a message if one of its queues is full. Each time the others get another copy, so there
-// are few.
+// An exchange nacks a message if any of its queues is full. The other queues receive a copy on every
+// attempt, so the number of attempts must be small.
 func TestRefusedByAnExchange(t *testing.T) {
 	tr, events := newTestTracker(1)
 	m := newPending("0", "q")
 	m.exchange = "x"
 	tr.accept(m)
 	tr.begin(epoch, 0, epoch)
-	var passed time.Duration
+	var elapsed time.Duration
 	times := 0
-	for ; passed < 30*time.Second; times++ {
+	for ; elapsed < 30*time.Second; times++ {
 		require.Len(t, sendAll(tr, epoch), 1)
 		tr.confirm(tr.sent.front, false, nil, epoch)
-		passed += events.pause
+		elapsed += events.pause
 		tr.retry(m)
 	}
 	require.LessOrEqual(t, times, 8)
 }
 
-// A session that is left for a better one, with nothing on its way, is no loss: what follows keeps its order.
+// Switching nodes with no messages in flight does not start a probation, so later messages stay in order.
 func TestMoveKeepsTheOrder(t *testing.T) {
-	for unanswered, want := range map[int][]string{0: {"1", "2", "3"}, 1: {"0", "3"}} {
+	for inFlight, want := range map[int][]string{0: {"1", "2", "3"}, 1: {"0", "3"}} {
 		tr, _ := newTestTracker(10)
 		accept(tr, "before", "0")
 		tr.begin(epoch, 0, epoch)
 		sent := sendAll(tr, epoch)
 		tr.leave()
-		for _, m := range sent[:2-unanswered] {
+		for _, m := range sent[:2-inFlight] {
 			tr.confirm(m, true, nil, epoch.Add(time.Millisecond))
 		}
 		accept(tr, "1", "2")
@@ -387,9 +401,9 @@ func TestMoveKeepsTheOrder(t *testing.T) {
 	}
 }
 
-// A session that has only refusals for a destination is left: for another channel, the next time for another
-// connection. Each time takes twice as long. One confirm ends that.
-func TestSessionWithOnlyRefusalsIsLeft(t *testing.T) {
+// A session that gets only nacks from a destination is replaced, alternately by a new channel and a new
+// connection. The timeout doubles each time, and an ack ends the run of nacks.
+func TestSessionWithOnlyNacksIsReplaced(t *testing.T) {
 	for _, shared := range []bool{false, true} {
 		tr, events := newTestTracker(10)
 		tr.shared = shared
@@ -422,7 +436,8 @@ func TestSessionWithOnlyRefusalsIsLeft(t *testing.T) {
 	}
 }
 
-// A destination that is silent does not hold up the others for long while the session is to be left.
+// An unresponsive destination does not delay other destinations for long while the session is waiting to be
+// replaced.
 func TestSessionStaysIfADestinationIsSilent(t *testing.T) {
 	tr, events := newTestTracker(10)
 	tr.begin(epoch, 0, epoch)
@@ -436,24 +451,25 @@ func TestSessionStaysIfADestinationIsSilent(t *testing.T) {
 		now = now.Add(minNackTimeout / 2)
 		require.Less(t, now.Sub(epoch), time.Second)
 	}
-	require.Equal(t, keepChannel, tr.nackRecovery(), "something is owed")
+	require.Equal(t, keepChannel, tr.nackRecovery(), "a confirm is still outstanding")
 	tr.accept(newPending("healthy", "healthy"))
 	require.Empty(t, sendAll(tr, now))
 	tr.expire(now.Add(minDrainTimeout + 1))
 	require.Contains(t, messageIDs(sendAll(tr, now)), "healthy")
 }
 
-// Queues that really are full cost few channels, however many routing keys lead to them.
-func TestManyRefusalsCostFewSessions(t *testing.T) {
+// Queues that really are full cause only a few session replacements, however many routing keys lead to
+// them.
+func TestManyNacksReplaceFewSessions(t *testing.T) {
 	r := nackStreaks{since: make(map[destination]time.Time)}
-	left := 0
+	replacements := 0
 	for now := epoch; now.Before(epoch.Add(10 * time.Minute)); now = now.Add(10 * time.Millisecond) {
-		key := now.Sub(epoch).Truncate(20 * time.Second).String() // each is refused for 20 s
+		key := now.Sub(epoch).Truncate(20 * time.Second).String() // each key is nacked for 20 s
 		r.nack(destination{routingKey: key}, now, 100)
 		if r.recovery != keepChannel {
-			left++
+			replacements++
 			r.begin()
 		}
 	}
-	require.Less(t, left, 50)
+	require.Less(t, replacements, 50)
 }

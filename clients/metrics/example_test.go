@@ -17,7 +17,7 @@ var (
 	handle    = func(context.Context, clients.Delivery) error { return nil }
 )
 
-// Show Prometheus what a program publishes and consumes.
+// Export the metrics of a producer and a consumer to Prometheus.
 func Example() {
 	m := metrics.NewCollector()
 	prometheus.MustRegister(m)

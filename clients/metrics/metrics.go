@@ -1,5 +1,5 @@
-// Package metrics exports to Prometheus what the producers and consumers of a program have done. It is a
-// package of its own so that package clients does not depend on client_golang.
+// Package metrics exports the statistics of producers and consumers to Prometheus. It is a separate package
+// so that package clients does not depend on client_golang.
 package metrics
 
 import (
@@ -15,7 +15,7 @@ import (
 	"warren/clients"
 )
 
-// Collector is a [prometheus.Collector] for the producers and consumers of a program. It is safe for
+// Collector is a [prometheus.Collector] for the producers and consumers of an application. It is safe for
 // concurrent use.
 //
 // There is a metric for each field of [clients.ProducerStats] and [clients.ConsumerStats], such as
@@ -27,36 +27,38 @@ type Collector struct {
 	confirms, handling prometheus.Histogram
 }
 
-// buckets are in seconds. A confirm takes milliseconds, and an outage seconds.
+// buckets are the histogram bounds, in seconds. They cover both normal confirms, which take milliseconds,
+// and outages, which take seconds.
 var buckets = []float64{0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30}
 
-// NewCollector returns a collector without producers and consumers. The caller registers it.
+// NewCollector returns an empty collector. The caller must register it with Prometheus.
 func NewCollector() *Collector {
 	return &Collector{
 		producers: newStatsCollector[clients.ProducerStats]("producer"),
 		consumers: newStatsCollector[clients.ConsumerStats]("consumer"),
 		confirms: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "warren_producer_confirm_seconds", Buckets: buckets,
-			Help: "From publishing to the confirm, with all attempts.",
+			Help: "Time from publishing a message to its confirm, including retries.",
 		}),
 		handling: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "warren_consumer_handle_seconds", Buckets: buckets,
-			Help: "How long handlers take, whatever they return.",
+			Help: "Time spent in the handler, whether it succeeds or fails.",
 		}),
 	}
 }
 
-// AddProducer exports what a producer counts, with its name as the label "producer". Those of the same name
-// are added up. Producers stay when they are closed, so add those that last.
+// AddProducer exports the statistics of a producer, with name as the value of the label "producer". The
+// statistics of producers with the same name are summed. A producer is not removed when it is closed, so
+// add only long-lived producers.
 func (c *Collector) AddProducer(name string, p *clients.Producer) { c.producers.add(name, p.Stats) }
 
-// AddConsumer is AddProducer for a consumer, with the label "consumer".
+// AddConsumer is like AddProducer, but for a consumer. It uses the label "consumer".
 func (c *Collector) AddConsumer(name string, consumer *clients.Consumer) {
 	c.consumers.add(name, consumer.Stats)
 }
 
-// TimeConfirms is a [clients.PublishHook]. It measures how long messages take until they are confirmed, with
-// all attempts. Those that are not confirmed are in the counters only.
+// TimeConfirms is a [clients.PublishHook] that measures the time until each message is confirmed, including
+// retries. Messages that are not confirmed appear only in the counters.
 func (c *Collector) TimeConfirms(context.Context, *clients.Message) (done func(error)) {
 	began := time.Now()
 	return func(err error) {
@@ -66,7 +68,8 @@ func (c *Collector) TimeConfirms(context.Context, *clients.Message) (done func(e
 	}
 }
 
-// TimeHandling is a [clients.HandleHook]. It measures how long the handler takes, whatever it returns.
+// TimeHandling is a [clients.HandleHook] that measures how long the handler takes, whether it succeeds or
+// fails.
 func (c *Collector) TimeHandling(ctx context.Context, _ clients.Delivery) (context.Context, func(error)) {
 	began := time.Now()
 	return ctx, func(error) { c.handling.Observe(time.Since(began).Seconds()) }
@@ -88,13 +91,13 @@ func (c *Collector) Collect(metrics chan<- prometheus.Metric) {
 	c.handling.Collect(metrics)
 }
 
-// statsCollector exports each field of the struct S as a metric. The tags json and help give it its name and
-// its help, so that a new field needs no change here.
+// statsCollector exports each field of the struct S as a metric. The name and the help text come from the
+// struct tags json and help, so adding a field requires no change here.
 type statsCollector[S any] struct {
 	fields []statsField
 
 	mu      sync.Mutex
-	sources map[string][]func() S // by the value of the label
+	sources map[string][]func() S // keyed by label value
 }
 
 type statsField struct {
@@ -109,9 +112,11 @@ func newStatsCollector[S any](subsystem string) *statsCollector[S] {
 	c := &statsCollector[S]{sources: make(map[string][]func() S)}
 	for field := range reflect.TypeFor[S]().Fields() {
 		snakeCase := strings.ToLower(capital.ReplaceAllString(field.Tag.Get("json"), "_$0"))
-		name, kind := prometheus.BuildFQName("warren", subsystem, snakeCase), prometheus.GaugeValue
-		if field.Type.Kind() == reflect.Int64 { // the others go down as well
-			name, kind = name+"_total", prometheus.CounterValue
+		name := prometheus.BuildFQName("warren", subsystem, snakeCase)
+		kind := prometheus.GaugeValue
+		if field.Type.Kind() == reflect.Int64 { // int64 fields are counters, and other fields are gauges
+			name += "_total"
+			kind = prometheus.CounterValue
 		}
 		desc := prometheus.NewDesc(name, field.Tag.Get("help"), []string{subsystem}, nil)
 		c.fields = append(c.fields, statsField{desc, kind})
@@ -120,7 +125,7 @@ func newStatsCollector[S any](subsystem string) *statsCollector[S] {
 }
 
 func (c *statsCollector[S]) add(name string, stats func() S) {
-	name = strings.ToValidUTF8(name, "\uFFFD") // or Prometheus would refuse the label
+	name = strings.ToValidUTF8(name, "\uFFFD") // Prometheus rejects labels that are not valid UTF-8
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.sources[name] = append(c.sources[name], stats)

@@ -17,19 +17,19 @@ import (
 	"warren/clients"
 )
 
-// scrape is what Prometheus is answered.
+// scrape returns the text that Prometheus would receive from the collector.
 func scrape(t *testing.T, c *Collector) string {
 	t.Helper()
 	registry := prometheus.NewPedanticRegistry()
 	require.NoError(t, registry.Register(c))
-	answer := httptest.NewRecorder()
+	response := httptest.NewRecorder()
 	promhttp.HandlerFor(registry, promhttp.HandlerOpts{}).
-		ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
-	require.Equal(t, http.StatusOK, answer.Code, answer.Body.String())
-	return answer.Body.String()
+		ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/metrics", nil))
+	require.Equal(t, http.StatusOK, response.Code, response.Body.String())
+	return response.Body.String()
 }
 
-func TestCountersAreShownByName(t *testing.T) {
+func TestCountersAreExportedByName(t *testing.T) {
 	m := NewCollector()
 	for _, negative := range []int64{2, 3} {
 		m.producers.add("orders", func() clients.ProducerStats {
@@ -50,14 +50,14 @@ func TestEveryMetricHasHelp(t *testing.T) {
 	m.producers.add("p", func() clients.ProducerStats { return clients.ProducerStats{} })
 	m.consumers.add("not UTF-8: \xff", func() clients.ConsumerStats { return clients.ConsumerStats{} })
 	text := scrape(t, m)
-	helped := regexp.MustCompile(`(?m)^# HELP (\w+) [A-Z].+\.\n# TYPE (\w+) `).FindAllStringSubmatch(text, -1)
-	assert.Len(t, helped, strings.Count(text, "# TYPE "))
-	for _, names := range helped {
+	withHelp := regexp.MustCompile(`(?m)^# HELP (\w+) [A-Z].+\.\n# TYPE (\w+) `).FindAllStringSubmatch(text, -1)
+	assert.Len(t, withHelp, strings.Count(text, "# TYPE "))
+	for _, names := range withHelp {
 		assert.Equal(t, names[1], names[2])
 	}
 }
 
-func TestARealProducerIsShown(t *testing.T) {
+func TestARealProducerIsExported(t *testing.T) {
 	m := NewCollector()
 	p, err := clients.NewProducer([]string{"amqp://u:p@127.0.0.1:1/"}, clients.WithPublishHook(m.TimeConfirms))
 	require.NoError(t, err)

@@ -15,13 +15,14 @@ import (
 	"warren/topology"
 )
 
-// Producers end up on the node that leads their queue, whichever node they began with and also through the
-// load balancer, and follow when another node leads. Nothing that they publish meanwhile goes unconfirmed.
+// Producers move to the node that hosts their queue's leader, whichever node they started on, and also
+// through the load balancer. They follow when the leader changes, and every message is confirmed in the
+// meantime.
 func TestAffinityFollowsTheLeader(t *testing.T) {
 	outputs := readOutputs(t)
 	engine := newEngine(t)
 	queue := declareQueue(t, outputs.AMQPURL, nil)
-	locate := leaderOf(outputs, queue)
+	locate := leaderLocator(outputs, queue)
 	options := []ProducerOption{WithConnectionName(queue), WithAffinity(locate)}
 	producers := []*Producer{newTestProducer(t, []string{outputs.AMQPURL}, options...)}
 	for i := range outputs.AMQPURLs {
@@ -37,29 +38,29 @@ func TestAffinityFollowsTheLeader(t *testing.T) {
 				if err := p.Publish(context.Background(), Message{RoutingKey: queue}); err != nil {
 					return err
 				}
-				time.Sleep(5 * time.Millisecond) // the pace of an application
+				time.Sleep(5 * time.Millisecond) // simulate a realistic publish rate
 			}
 			return nil
 		})
 	}
-	// gathered waits until the queue is led by another node than before, and has all producers' connections
-	// there. A producer looks for the leader about every 30 s, and may need several looks.
-	gathered := func(before string) (leader string) {
+	// awaitAllOnLeader waits until the queue has a leader other than previous, and all producers are connected
+	// to that node. A producer looks up the leader about every 30 s, and may need several attempts.
+	awaitAllOnLeader := func(previous string) (leader string) {
 		require.Eventually(t, func() bool {
 			var err error
 			leader, err = locate(ctx)
 			nodes := connectedNodes(outputs, queue)
-			return err == nil && leader != "" && leader != before && len(nodes) == len(producers) &&
+			return err == nil && leader != "" && leader != previous && len(nodes) == len(producers) &&
 				nodes[0] == leader && nodes[len(nodes)-1] == leader
-		}, 2*testTimeout, 20*time.Millisecond, "the producers did not gather where the leader is")
+		}, 2*testTimeout, 20*time.Millisecond, "the producers did not all move to the leader's node")
 		return leader
 	}
-	leader := gathered("")
+	leader := awaitAllOnLeader("")
 	var moves int64
 	for _, p := range producers {
 		moves += p.Stats().Moves
 		require.Zero(t, p.Stats().Reconnects)
-		require.Equal(t, p.Stats().Published, p.Stats().Accepted, "moving publishes nothing again")
+		require.Equal(t, p.Stats().Published, p.Stats().Accepted, "moving must not republish messages")
 	}
 	require.GreaterOrEqual(t, moves, int64(len(outputs.Nodes)-1))
 
@@ -68,10 +69,10 @@ func TestAffinityFollowsTheLeader(t *testing.T) {
 	engine.kill(container)
 	func() {
 		defer engine.start(container)
-		gathered(leader)
+		awaitAllOnLeader(leader)
 	}()
 	stop()
 	require.NoError(t, publishing.Wait())
-	eventually(t, func() bool { return onlineMembers(outputs, queue) == len(outputs.Nodes) },
+	eventually(t, func() bool { return onlineReplicas(outputs, queue) == len(outputs.Nodes) },
 		"the killed node did not come back")
 }

@@ -16,21 +16,21 @@ import (
 	. "warren/clients"
 )
 
-// benchSeconds is how long each load lasts.
+// benchSeconds is the duration of each load, in seconds.
 const benchSeconds = 10
 
-// load is what the clients of a benchmark do.
+// load describes a benchmark case: the message size in bytes, the window, and the number of publishers of
+// each kind.
 type load struct{ size, window, pairs int }
 
 func (l load) String() string {
 	return fmt.Sprintf("size=%d/window=%d/clients=%d", l.size, l.window, l.pairs)
 }
 
-// BenchmarkProducerAgainstBare publishes persistent messages to quorum queues, directly to their leaders'
-// node, with Producers and, at the same time, with as many loops that are as good as amqp091-go alone makes
-// them, all with the same window and the same properties. It reports both rates and their ratio. Running at
-// the same time they find the same conditions, so that the ratio means something even on a machine that does
-// other things.
+// BenchmarkProducerAgainstBare compares Producer with an optimal publish loop in plain amqp091-go. Both
+// publish persistent messages with the same window and properties to quorum queues, directly on the
+// leader's node. The benchmark reports both rates and their ratio. The two run concurrently under the same
+// conditions, so the ratio is meaningful even on a busy machine.
 func BenchmarkProducerAgainstBare(b *testing.B) {
 	for _, l := range []load{
 		{1 << 10, 256, 3}, {1 << 10, 256, 1}, {1 << 10, 1, 1}, {1 << 10, 1, 8},
@@ -52,9 +52,9 @@ func (l load) run(b *testing.B) {
 			loops = append(loops, l.bareLoop(b, node, declareQueue(b, node, args), body, &bare))
 			p := newTestProducer(b, []string{node}, WithWindow(l.window))
 			queue := declareQueue(b, node, args)
-			require.NoError(b, p.Publish(ctx, Message{RoutingKey: queue})) // connected
+			require.NoError(b, p.Publish(ctx, Message{RoutingKey: queue})) // wait for the connection
 			loops = append(loops, func(stop <-chan struct{}) {
-				l.inFlight(stop, &producer, func() func() bool {
+				l.publishLoop(stop, &producer, func() func() bool {
 					c, err := p.PublishAsync(ctx, Message{RoutingKey: queue, Body: body})
 					if err != nil {
 						return func() bool { return false }
@@ -82,7 +82,7 @@ func (l load) bareLoop(b *testing.B, node, queue string, body []byte,
 	ch := dialBroker(b, node)
 	require.NoError(b, ch.Confirm(false))
 	return func(stop <-chan struct{}) {
-		l.inFlight(stop, confirmed, func() func() bool {
+		l.publishLoop(stop, confirmed, func() func() bool {
 			c, err := ch.PublishWithDeferredConfirm("", queue, true, false, amqp.Publishing{
 				MessageId:   "00000000-0000-0000-0000-000000000000",
 				ContentType: "application/octet-stream", Timestamp: time.Now(),
@@ -96,8 +96,8 @@ func (l load) bareLoop(b *testing.B, node, queue string, body []byte,
 	}
 }
 
-// inFlight publishes with a window of confirms, and counts the confirmed messages until it is stopped.
-func (l load) inFlight(stop <-chan struct{}, confirmed *atomic.Int64, publish func() (wait func() bool)) {
+// publishLoop publishes with a window of confirms until stop is closed, and counts the confirmed messages.
+func (l load) publishLoop(stop <-chan struct{}, confirmed *atomic.Int64, publish func() (wait func() bool)) {
 	window := make([]func() bool, l.window)
 	for i := 0; ; i++ {
 		select {

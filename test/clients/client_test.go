@@ -17,8 +17,8 @@ import (
 	. "warren/clients"
 )
 
-// clusterClient makes a client of the cluster that is closed at the test's end.
-func clusterClient(t *testing.T, endpoints []string) *Client {
+// newClusterClient creates a client and closes it when the test ends.
+func newClusterClient(t *testing.T, endpoints []string) *Client {
 	t.Helper()
 	c, err := NewClient(endpoints)
 	require.NoError(t, err)
@@ -26,7 +26,7 @@ func clusterClient(t *testing.T, endpoints []string) *Client {
 	return c
 }
 
-// declareForTest declares a queue that is deleted at the test's end.
+// declareForTest declares a queue with a unique name and deletes it when the test ends.
 func declareForTest(t *testing.T, c *Client, q Queue) string {
 	t.Helper()
 	q.Name = fmt.Sprintf("%s-%d", t.Name(), time.Now().UnixNano())
@@ -47,22 +47,22 @@ func runConsumer(t *testing.T, c *Client, queue string, h Handler,
 	consumer, err := c.NewConsumer(queue, h, opts...)
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
-	ran := make(chan error, 1)
-	go func() { ran <- consumer.Run(ctx) }()
+	runErr := make(chan error, 1)
+	go func() { runErr <- consumer.Run(ctx) }()
 	stop = sync.OnceValue(func() error {
 		cancel()
-		return <-ran
+		return <-runErr
 	})
 	t.Cleanup(func() { _ = stop() })
 	return stop
 }
 
 func TestDeclarations(t *testing.T) {
-	c := clusterClient(t, []string{readOutputs(t).AMQPURL})
+	c := newClusterClient(t, []string{readOutputs(t).AMQPURL})
 	ctx := testContext(t, testTimeout)
 	queue := declareForTest(t, c, Queue{Arguments: map[string]any{"x-max-length": 100}})
 	_, err := c.DeclareQueue(ctx, Queue{Name: queue, Arguments: map[string]any{"x-max-length": 100}})
-	require.NoError(t, err, "declaring the same again")
+	require.NoError(t, err, "an identical declaration must succeed")
 	_, err = c.DeclareQueue(ctx, Queue{Name: queue, Type: Classic})
 	require.ErrorIs(t, err, ErrNotEquivalent)
 	_, err = c.InspectQueue(ctx, "no such queue")
@@ -94,7 +94,7 @@ func TestDeclarations(t *testing.T) {
 
 func TestRequestAndReply(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
-	c := clusterClient(t, []string{uri})
+	c := newClusterClient(t, []string{uri})
 	queue := declareForTest(t, c, Queue{Type: Classic})
 	p := newTestProducer(t, []string{uri})
 	stop := runConsumer(t, c, queue, Respond(p, func(_ context.Context, d Delivery) (Message, error) {
@@ -105,15 +105,15 @@ func TestRequestAndReply(t *testing.T) {
 	}), WithConcurrency(8))
 	r := c.NewRequester()
 	defer func() { require.NoError(t, r.Close(testContext(t, testTimeout))) }()
-	var asking sync.WaitGroup
+	var requests sync.WaitGroup
 	for i := range 100 {
-		asking.Go(func() {
+		requests.Go(func() {
 			d, err := r.Request(testContext(t, testTimeout), Message{RoutingKey: queue, Body: fmt.Append(nil, i)})
 			require.NoError(t, err)
 			require.Equal(t, fmt.Sprint("re: ", i), string(d.Body))
 		})
 	}
-	asking.Wait()
+	requests.Wait()
 	_, err := r.Request(testContext(t, testTimeout), Message{RoutingKey: "no such queue"})
 	require.ErrorIs(t, err, ErrUnroutable)
 	_, err = r.Request(testContext(t, time.Second), Message{RoutingKey: queue, Body: []byte("silence")})
@@ -122,10 +122,10 @@ func TestRequestAndReply(t *testing.T) {
 	require.NoError(t, stop())
 }
 
-// A quorum queue with delayed retry keeps what was given back for a while.
+// A quorum queue with delayed retry waits before it redelivers a failed message.
 func TestDelayedRetry(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
-	c := clusterClient(t, []string{uri})
+	c := newClusterClient(t, []string{uri})
 	queue := declareForTest(t, c, Queue{DelayedRetry: DelayedRetry{Min: time.Second, Max: 10 * time.Second}})
 	publishAll(t, uri, queue, "m")
 	var mu sync.Mutex
@@ -133,21 +133,26 @@ func TestDelayedRetry(t *testing.T) {
 	runConsumer(t, c, queue, func(context.Context, Delivery) error {
 		mu.Lock()
 		defer mu.Unlock()
-		if tries = append(tries, time.Now()); len(tries) < 3 {
+		tries = append(tries, time.Now())
+		if len(tries) < 3 {
 			return errors.New("not yet")
 		}
 		return nil
 	}, WithRetryByQueue())
-	eventually(t, func() bool { mu.Lock(); defer mu.Unlock(); return len(tries) == 3 }, "three tries")
+	eventually(t, func() bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return len(tries) == 3
+	}, "the message should be delivered three times")
 	require.Greater(t, tries[1].Sub(tries[0]), 900*time.Millisecond)
 	require.Greater(t, tries[2].Sub(tries[1]), 1900*time.Millisecond)
 }
 
-// A stream is read from the beginning, and after a lost connection from where it was left.
+// A stream consumer starts at the beginning, and resumes where it left off after a reconnect.
 func TestStream(t *testing.T) {
 	const messages = 500
 	outputs := readOutputs(t)
-	c := clusterClient(t, outputs.AMQPURLs)
+	c := newClusterClient(t, outputs.AMQPURLs)
 	queue := declareForTest(t, c, Queue{Type: Stream})
 	p := newTestProducer(t, []string{outputs.AMQPURL})
 	for i := range messages {
@@ -157,11 +162,11 @@ func TestStream(t *testing.T) {
 	u, err := url.Parse(outputs.AMQPURL)
 	require.NoError(t, err)
 	proxy := startProxy(t, u.Host)
-	through := changeURI(t, outputs.AMQPURL, func(u *url.URL) { u.Host = proxy.address() })
+	proxyURI := changeURI(t, outputs.AMQPURL, func(u *url.URL) { u.Host = proxy.address() })
 	var mu sync.Mutex
 	var order []string
 	failed := false
-	consumer, _ := startConsumer(t, []string{through}, queue, func(_ context.Context, d Delivery) error {
+	consumer, _ := startConsumer(t, []string{proxyURI}, queue, func(_ context.Context, d Delivery) error {
 		mu.Lock()
 		defer mu.Unlock()
 		if len(order) == 100 && !failed {
@@ -178,9 +183,9 @@ func TestStream(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		return len(order) > 0 && order[len(order)-1] == fmt.Sprint(messages-1)
-	}, "the end of the stream")
+	}, "the consumer should reach the end of the stream")
 	require.EqualValues(t, 1, consumer.Stats().Reconnects)
-	require.LessOrEqual(t, len(order), messages+1, "no more than what was being handled is read again")
+	require.LessOrEqual(t, len(order), messages+1, "only the message that was being handled may be read again")
 	seen := map[string]bool{}
 	for _, body := range order {
 		seen[body] = true
@@ -188,43 +193,52 @@ func TestStream(t *testing.T) {
 	require.Len(t, seen, messages)
 }
 
-// With a single active consumer the second one stands by, and is not disturbed by probes.
+// countInto returns a handler that counts its messages.
+func countInto(count *atomic.Int64) Handler {
+	return func(context.Context, Delivery) error {
+		count.Add(1)
+		return nil
+	}
+}
+
+// On a queue with a single active consumer, the second consumer waits, and probes do not disturb either
+// consumer.
 func TestSingleActiveConsumer(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
-	c := clusterClient(t, []string{uri})
+	c := newClusterClient(t, []string{uri})
 	queue := declareForTest(t, c, Queue{Arguments: map[string]any{"x-single-active-consumer": true}})
 	var first, second atomic.Int64
-	stopFirst := runConsumer(t, c, queue, func(context.Context, Delivery) error { first.Add(1); return nil },
+	stopFirst := runConsumer(t, c, queue, countInto(&first),
 		WithProbe(200*time.Millisecond))
 	publishAll(t, uri, queue, "1")
-	eventually(t, func() bool { return first.Load() == 1 }, "the first message")
-	runConsumer(t, c, queue, func(context.Context, Delivery) error { second.Add(1); return nil },
+	eventually(t, func() bool { return first.Load() == 1 }, "the first message should be handled")
+	runConsumer(t, c, queue, countInto(&second),
 		WithProbe(200*time.Millisecond))
 	require.Never(t, func() bool { return second.Load() > 0 }, time.Second, 100*time.Millisecond)
 	publishAll(t, uri, queue, "2", "3")
-	eventually(t, func() bool { return first.Load() == 3 }, "the first consumer is the active one")
+	eventually(t, func() bool { return first.Load() == 3 }, "the first consumer should be active")
 	require.NoError(t, stopFirst())
 	publishAll(t, uri, queue, "4")
-	eventually(t, func() bool { return second.Load() == 1 }, "the second one takes over")
+	eventually(t, func() bool { return second.Load() == 1 }, "the second consumer should take over")
 }
 
-// An exclusive consumer keeps others waiting, who take over when it stops.
+// While an exclusive consumer is running, other consumers wait. They take over when it stops.
 func TestExclusiveConsumer(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
-	c := clusterClient(t, []string{uri})
+	c := newClusterClient(t, []string{uri})
 	queue := declareForTest(t, c, Queue{Type: Classic})
 	var first, second atomic.Int64
-	stopFirst := runConsumer(t, c, queue, func(context.Context, Delivery) error { first.Add(1); return nil },
+	stopFirst := runConsumer(t, c, queue, countInto(&first),
 		WithExclusive())
 	publishAll(t, uri, queue, "1")
-	eventually(t, func() bool { return first.Load() == 1 }, "the first message")
+	eventually(t, func() bool { return first.Load() == 1 }, "the first message should be handled")
 	var states stateLog
-	runConsumer(t, c, queue, func(context.Context, Delivery) error { second.Add(1); return nil },
+	runConsumer(t, c, queue, countInto(&second),
 		WithExclusive(),
 		WithStateChange(states.record))
-	eventually(t, func() bool { return errors.Is(states.last(Disconnected), ErrQueueInUse) },
-		"it should say why it waits")
+	eventually(t, func() bool { return errors.Is(states.lastError(Disconnected), ErrQueueInUse) },
+		"the consumer should report why it is waiting")
 	require.NoError(t, stopFirst())
 	publishAll(t, uri, queue, "2")
-	eventually(t, func() bool { return second.Load() == 1 }, "the second one takes over")
+	eventually(t, func() bool { return second.Load() == 1 }, "the second consumer should take over")
 }

@@ -25,11 +25,12 @@ import (
 	"warren/topology"
 )
 
-// outputsFile names the environment variable with the path of a JSON file of the outputs of the stack to test
-// against.
-const outputsFile = "WARREN_TEST_OUTPUTS"
+// outputsVariable is the environment variable that contains the path to the JSON outputs of the stack under
+// test.
+const outputsVariable = "WARREN_TEST_OUTPUTS"
 
-// testTimeout is how long tests wait for what should happen soon, on a machine that may be busy.
+// testTimeout is the timeout for operations that should finish quickly. It is generous because the machine
+// may be busy.
 const testTimeout = 2 * time.Minute
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -37,8 +38,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // readOutputs returns the outputs of the stack to test against, with the administrator's endpoints.
 func readOutputs(t testing.TB) topology.Outputs {
 	t.Helper()
-	path := os.Getenv(outputsFile)
-	require.NotEmpty(t, path, "set %s to a file with the JSON outputs of a running stack", outputsFile)
+	path := os.Getenv(outputsVariable)
+	require.NotEmpty(t, path, "set %s to a file with the JSON outputs of a running stack", outputsVariable)
 	data, err := os.ReadFile(path)
 	require.NoError(t, err)
 	var outputs topology.Outputs
@@ -46,7 +47,7 @@ func readOutputs(t testing.TB) topology.Outputs {
 	return outputs.AsAdministrator()
 }
 
-// changeURI returns the URI after a change to it.
+// changeURI parses a URI, applies change to it, and returns the result.
 func changeURI(t testing.TB, uri string, change func(*url.URL)) string {
 	t.Helper()
 	u, err := url.Parse(uri)
@@ -55,7 +56,7 @@ func changeURI(t testing.TB, uri string, change func(*url.URL)) string {
 	return u.String()
 }
 
-// dialBroker connects with the bare library, for what a test needs besides the clients under test.
+// dialBroker opens a channel with plain amqp091-go, for test setup and assertions.
 func dialBroker(t testing.TB, uri string) *amqp.Channel {
 	t.Helper()
 	conn, err := amqp.Dial(uri)
@@ -66,7 +67,7 @@ func dialBroker(t testing.TB, uri string) *amqp.Channel {
 	return ch
 }
 
-// declareQueue declares a quorum queue of the test's own, and deletes it in the end.
+// declareQueue declares a quorum queue with a unique name and deletes it when the test ends.
 func declareQueue(t testing.TB, uri string, args amqp.Table) string {
 	t.Helper()
 	name := fmt.Sprintf("%s-%d", t.Name(), time.Now().UnixNano())
@@ -86,7 +87,8 @@ func redeclareQueue(t testing.TB, uri, name string, args amqp.Table) {
 	require.NoError(t, err)
 }
 
-// newTestProducer makes a producer that is closed at the end of the test, with nothing unconfirmed.
+// newTestProducer creates a producer. When the test ends, it closes the producer and checks that no
+// messages are unconfirmed.
 func newTestProducer(t testing.TB, endpoints []string, opts ...ProducerOption) *Producer {
 	t.Helper()
 	p, err := NewProducer(endpoints, opts...)
@@ -99,18 +101,19 @@ func newTestProducer(t testing.TB, endpoints []string, opts ...ProducerOption) *
 	return p
 }
 
-// startConsumer runs a consumer until the test ends, or stop is called, which returns what Run returned.
+// startConsumer runs a consumer until the test ends or the returned function is called. That function
+// returns the result of Run.
 func startConsumer(t testing.TB, endpoints []string, queue string, h Handler,
 	opts ...ConsumerOption) (*Consumer, func() error) {
 	t.Helper()
 	c, err := NewConsumer(endpoints, queue, h, opts...)
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
-	ran := make(chan error, 1)
-	go func() { ran <- c.Run(ctx) }()
+	runErr := make(chan error, 1)
+	go func() { runErr <- c.Run(ctx) }()
 	stop := sync.OnceValue(func() error {
 		cancel()
-		return <-ran
+		return <-runErr
 	})
 	t.Cleanup(func() { _ = stop() })
 	return c, stop
@@ -131,7 +134,7 @@ func testContext(t testing.TB, timeout time.Duration) context.Context {
 	return ctx
 }
 
-// stateLog records changes of state.
+// stateLog records state changes.
 type stateLog struct {
 	mu      sync.Mutex
 	changes []StateChange
@@ -143,7 +146,7 @@ func (l *stateLog) record(c StateChange) {
 	l.changes = append(l.changes, c)
 }
 
-// count is how many changes led to a state.
+// count returns the number of transitions to the given state.
 func (l *stateLog) count(to State) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -155,8 +158,8 @@ func (l *stateLog) count(to State) (n int) {
 	return n
 }
 
-// last is the error of the latest change to a state.
-func (l *stateLog) last(to State) (err error) {
+// lastError returns the error from the most recent transition to the given state.
+func (l *stateLog) lastError(to State) (err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range l.changes {
@@ -167,10 +170,10 @@ func (l *stateLog) last(to State) (err error) {
 	return err
 }
 
-// eventually waits for a condition.
-func eventually(t testing.TB, condition func() bool, what string) {
+// eventually waits up to testTimeout for condition to become true.
+func eventually(t testing.TB, condition func() bool, message string) {
 	t.Helper()
-	require.Eventually(t, condition, testTimeout, 20*time.Millisecond, what)
+	require.Eventually(t, condition, testTimeout, 20*time.Millisecond, message)
 }
 
 // testEngine is the Docker engine that the stack's containers run on.
@@ -212,35 +215,34 @@ func (e *testEngine) exec(name string, command ...string) string {
 	return strings.TrimSpace(result.Stdout)
 }
 
-// onlineMembers is how many of a queue's members are up, as any node that answers tells.
-func onlineMembers(outputs topology.Outputs, queue string) int {
-	var answer struct {
+// onlineReplicas returns the number of online replicas of a queue, or 0 if no node responds.
+func onlineReplicas(outputs topology.Outputs, queue string) int {
+	var info struct {
 		Online []string `json:"online"`
 	}
-	_ = ask(context.Background(), outputs, "queues/%2F/"+url.PathEscape(queue),
-		&answer) // none, if nobody answers
-	return len(answer.Online)
+	_ = getFromAPI(context.Background(), outputs, "queues/%2F/"+url.PathEscape(queue), &info)
+	return len(info.Online)
 }
 
-// leaderOf is a Locator of a queue's leader.
-func leaderOf(outputs topology.Outputs, queue string) Locator {
+// leaderLocator returns a Locator that looks up the leader of a queue.
+func leaderLocator(outputs topology.Outputs, queue string) Locator {
 	return func(ctx context.Context) (string, error) {
-		var answer struct {
+		var info struct {
 			Leader string `json:"leader"`
 		}
-		err := ask(ctx, outputs, "queues/%2F/"+url.PathEscape(queue), &answer)
-		return answer.Leader, err
+		err := getFromAPI(ctx, outputs, "queues/%2F/"+url.PathEscape(queue), &info)
+		return info.Leader, err
 	}
 }
 
-// connectedNodes are the nodes of all connections of a name, sorted.
+// connectedNodes returns the sorted node names of all connections with the given name, or nil if no node
+// responds.
 func connectedNodes(outputs topology.Outputs, name string) (nodes []string) {
 	var connections []struct {
 		Node string `json:"node"`
 		Name string `json:"user_provided_name"`
 	}
-	_ = ask(context.Background(), outputs, "connections?columns=node,user_provided_name",
-		&connections) // none, if nobody answers
+	_ = getFromAPI(context.Background(), outputs, "connections?columns=node,user_provided_name", &connections)
 	for _, c := range connections {
 		if c.Name == name {
 			nodes = append(nodes, c.Node)
@@ -250,8 +252,9 @@ func connectedNodes(outputs topology.Outputs, name string) (nodes []string) {
 	return nodes
 }
 
-// ask decodes what the management API of the first node that answers has to GET /api/{path}.
-func ask(ctx context.Context, outputs topology.Outputs, path string, into any) (err error) {
+// getFromAPI sends GET /api/{path} to each node in turn, and decodes the first successful response into
+// result.
+func getFromAPI(ctx context.Context, outputs topology.Outputs, path string, result any) (err error) {
 	client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	for _, node := range outputs.Nodes {
 		uri := fmt.Sprintf("http://127.0.0.1:%d/api/%s", node.ManagementPort, path)
@@ -264,11 +267,11 @@ func ask(ctx context.Context, outputs topology.Outputs, path string, into any) (
 		if response, err = client.Do(request); err != nil {
 			continue
 		}
-		err = json.NewDecoder(response.Body).Decode(into)
+		err = json.NewDecoder(response.Body).Decode(result)
 		_ = response.Body.Close()
 		if err == nil && response.StatusCode == http.StatusOK {
 			return nil
 		}
 	}
-	return fmt.Errorf("no node answers: %w", err)
+	return fmt.Errorf("no node responded: %w", err)
 }

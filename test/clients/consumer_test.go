@@ -29,16 +29,17 @@ func TestDeletedQueue(t *testing.T) {
 		return nil
 	}, WithStateChange(states.record))
 	publishAll(t, uri, queue, "before")
-	eventually(t, func() bool { return handled.Load() == 1 }, "the first message")
+	eventually(t, func() bool { return handled.Load() == 1 }, "the first message should be handled")
 
 	_, err := dialBroker(t, uri).QueueDelete(queue, false, false, false)
 	require.NoError(t, err)
-	eventually(t, func() bool { return errors.Is(states.last(Disconnected), ErrQueueNotFound) },
-		"it should say why it waits")
+	eventually(t, func() bool { return errors.Is(states.lastError(Disconnected), ErrQueueNotFound) },
+		"the consumer should report why it is waiting")
 
 	redeclareQueue(t, uri, queue, nil)
 	publishAll(t, uri, queue, "after")
-	eventually(t, func() bool { return handled.Load() == 2 }, "the message after the queue was declared again")
+	eventually(t, func() bool { return handled.Load() == 2 },
+		"the consumer should resume after the queue is recreated")
 	require.NoError(t, stop())
 }
 
@@ -48,7 +49,8 @@ func TestRequiredQueue(t *testing.T) {
 	require.ErrorIs(t, c.Run(testContext(t, testTimeout)), ErrQueueNotFound)
 }
 
-// Poison goes to the dead-letter queue: what always fails after the delivery limit, what is rejected at once.
+// Poison messages are dead-lettered. A message that always fails is dead-lettered at the delivery limit,
+// and a message that fails with ErrDeadLetter is dead-lettered immediately.
 func TestPoison(t *testing.T) {
 	const limit = 3
 	uri := readOutputs(t).AMQPURL
@@ -65,11 +67,11 @@ func TestPoison(t *testing.T) {
 		tries[body]++
 		switch body {
 		case "fails":
-			return errors.New("no good")
+			return errors.New("simulated failure")
 		case "panics":
-			panic("no good")
+			panic("simulated failure")
 		case "rejected":
-			return fmt.Errorf("hopeless: %w", ErrDeadLetter)
+			return fmt.Errorf("permanent failure: %w", ErrDeadLetter)
 		case "fails once":
 			if tries[body] == 1 {
 				return errors.New("not yet")
@@ -80,38 +82,39 @@ func TestPoison(t *testing.T) {
 	publishAll(t, uri, queue, "fails", "panics", "rejected", "fails once", "good")
 
 	dlq := dialBroker(t, uri)
-	found := make(map[string]bool)
+	deadLettered := make(map[string]bool)
 	eventually(t, func() bool {
 		if d, ok, err := dlq.Get(dead, true); err == nil && ok {
-			found[string(d.Body)] = true
+			deadLettered[string(d.Body)] = true
 		}
-		return len(found) == 3
-	}, "dead letters")
-	require.Equal(t, map[string]bool{"fails": true, "panics": true, "rejected": true}, found)
+		return len(deadLettered) == 3
+	}, "three messages should be dead-lettered")
+	require.Equal(t, map[string]bool{"fails": true, "panics": true, "rejected": true}, deadLettered)
 	eventually(t, func() bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return tries["fails once"] == 2 && tries["good"] == 1
-	}, "the others should be handled")
+	}, "the other messages should be handled")
 	require.NoError(t, stop())
 	require.Equal(t, 1, tries["rejected"])
 	for _, poison := range []string{"fails", "panics"} {
 		require.Equal(t, limit+1, tries[poison],
-			"%s: the first delivery and as many more as the limit allows", poison)
+			"%s: expected the first delivery plus as many redeliveries as the limit allows", poison)
 	}
-	left, err := dlq.QueueDeclarePassive(queue, true, false, false, false, nil)
+	remaining, err := dlq.QueueDeclarePassive(queue, true, false, false, false, nil)
 	require.NoError(t, err)
-	require.Zero(t, left.Messages)
+	require.Zero(t, remaining.Messages)
 }
 
-// Shutting down waits for the handlers under way and acknowledges their messages; the rest goes back, and
-// counts as delivered before but not as failed.
+// Shutdown waits for the running handlers and acknowledges their messages. The remaining messages are
+// requeued, and count as redelivered but not as failed.
 func TestGracefulShutdown(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
 	queue := declareQueue(t, uri, nil)
 	publishAll(t, uri, queue, "1", "2", "3", "4", "5", "6", "7", "8", "9", "10")
 
-	started, release := make(chan struct{}, 10), make(chan struct{})
+	started := make(chan struct{}, 10)
+	release := make(chan struct{})
 	c, stop := startConsumer(t, []string{uri}, queue, func(ctx context.Context, _ Delivery) error {
 		started <- struct{}{}
 		select {
@@ -127,7 +130,7 @@ func TestGracefulShutdown(t *testing.T) {
 	go func() { stopped <- stop() }()
 	select {
 	case err := <-stopped:
-		t.Fatalf("it did not wait for the handlers: %v", err)
+		t.Fatalf("Run did not wait for the handlers: %v", err)
 	case <-time.After(200 * time.Millisecond):
 	}
 	close(release)
@@ -141,17 +144,18 @@ func TestGracefulShutdown(t *testing.T) {
 		handled.Add(1)
 		return nil
 	})
-	eventually(t, func() bool { return handled.Load() == 8 }, "those not begun should be delivered again")
+	eventually(t, func() bool { return handled.Load() == 8 }, "the unhandled messages should be delivered again")
 	require.NoError(t, stop())
 	require.ElementsMatch(t, []string{"3", "4", "5", "6", "7", "8", "9", "10"}, bodies)
 }
 
-// A handler that does not end within the shutdown timeout has its context cancelled, and Run says so.
+// If a handler exceeds the shutdown timeout, its context is cancelled and Run returns an error.
 func TestShutdownTimeout(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
 	queue := declareQueue(t, uri, nil)
 	publishAll(t, uri, queue, "endless")
-	started, cancelled := make(chan struct{}, 1), make(chan struct{})
+	started := make(chan struct{}, 1)
+	cancelled := make(chan struct{})
 	_, stop := startConsumer(t, []string{uri}, queue, func(ctx context.Context, _ Delivery) error {
 		started <- struct{}{}
 		<-ctx.Done()
@@ -159,6 +163,6 @@ func TestShutdownTimeout(t *testing.T) {
 		return ctx.Err()
 	}, WithShutdownTimeout(100*time.Millisecond))
 	<-started
-	require.ErrorContains(t, stop(), "did not finish within 100ms")
+	require.ErrorContains(t, stop(), "did not finish: timed out after 100ms")
 	<-cancelled
 }

@@ -1,3 +1,3 @@
-// Package clients has the tests of the client library on a real cluster. They need Docker, which the
-// library's own module must not require.
+// Package clients tests the client library against a real cluster. The tests are kept here because they
+// need the Docker client, which the library's own module must not depend on.
 package clients

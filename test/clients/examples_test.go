@@ -13,14 +13,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The example programs, built as a module of their own, do what they say.
+// The example applications build as a separate module and produce the expected output.
 func TestExamples(t *testing.T) {
 	outputs := readOutputs(t)
 	bin := t.TempDir()
 	build := exec.CommandContext(t.Context(), "go", "-C", "../../examples/clients", "build", "-o", bin, "./...")
 	output, err := build.CombinedOutput()
 	require.NoError(t, err, string(output))
-	c := clusterClient(t, outputs.AMQPURLs)
+	c := newClusterClient(t, outputs.AMQPURLs)
 	queue := t.Name() + time.Now().Format("150405.000000")
 	prices := queue + "-prices"
 	defer func() {

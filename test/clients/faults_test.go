@@ -19,16 +19,15 @@ import (
 	. "warren/clients"
 )
 
-// soak is how long TestMemoryStaysFlat watches.
+// soak is the duration of TestMemoryStaysFlat.
 var soak = flag.Duration("soak", 30*time.Second, "how long to watch the clients' memory")
 
-// 100,000 messages go through the load balancer while one node after another is killed and comes back, and
-// the load balancer is restarted. All are confirmed, all that are confirmed are consumed, and none is handled
-// twice.
-func TestNothingLostNothingTwice(t *testing.T) {
+// The test publishes 100,000 messages through the load balancer while each node is killed and restarted in
+// turn, and the load balancer is restarted. Every message must be confirmed, and handled exactly once.
+func TestEveryMessageIsHandledOnceUnderFaults(t *testing.T) {
 	const (
 		messages = 100_000
-		interval = time.Second / 1000 // between messages while there are faults, to last through them
+		interval = time.Second / 1000 // paces the messages so that publishing outlasts the faults
 	)
 	outputs := readOutputs(t)
 	endpoint := []string{outputs.AMQPURL}
@@ -44,8 +43,8 @@ func TestNothingLostNothingTwice(t *testing.T) {
 	}, WithDeduplication(messages), WithConcurrency(4), WithPrefetch(256))
 	p := newTestProducer(t, endpoint, WithPublishTimeout(5*time.Minute))
 
-	// Distinct numbers in the bodies tell messages apart independently of the ids that deduplication goes by.
-	published := publishSteadily(t, p, interval, messages, func(n int) Message {
+	// Each body contains a unique number, so that the test does not rely on the IDs that deduplication uses.
+	finish := publishSteadily(t, p, interval, messages, func(n int) Message {
 		return Message{RoutingKey: queue, Body: binary.BigEndian.AppendUint64(nil, uint64(n))}
 	})
 
@@ -53,11 +52,11 @@ func TestNothingLostNothingTwice(t *testing.T) {
 	for _, node := range outputs.Nodes {
 		e.kill(node.Container)
 		e.start(node.Container)
-		require.Eventually(t, func() bool { return onlineMembers(outputs, queue) == len(outputs.Nodes) },
+		require.Eventually(t, func() bool { return onlineReplicas(outputs, queue) == len(outputs.Nodes) },
 			5*time.Minute, time.Second, "%s should come back", node.Name)
 	}
 	e.restart(outputs.LoadBalancer.Container)
-	confirmations := published()
+	confirmations := finish()
 	for i, c := range confirmations {
 		require.NoError(t, c.Wait(testContext(t, testTimeout)), "message %d", i)
 	}
@@ -81,16 +80,17 @@ func TestNothingLostNothingTwice(t *testing.T) {
 	require.Equal(t, stats.Accepted, stats.Confirmed)
 	require.Zero(t, stats.Returned+stats.Nacked+stats.ChannelExceptions+stats.Unconfirmed+int64(stats.InFlight))
 	require.EqualValues(t, stats.Confirmed, consumer.Stats().Handled)
-	require.Positive(t, stats.Reconnects, "the faults should have been felt")
+	require.Positive(t, stats.Reconnects, "the faults should have caused reconnects")
 }
 
-// publishSteadily publishes one message at every interval until the returned function is called, and from
-// then on without waiting until there are at least so many. That function returns their confirmations.
+// publishSteadily publishes one message per interval until finish is called. It then publishes without
+// waiting until the total is at least atLeast. finish returns the confirmations of all messages.
 func publishSteadily(t *testing.T, p *Producer, interval time.Duration, atLeast int,
-	message func(n int) Message) (published func() []*Confirmation) {
+	message func(n int) Message) (finish func() []*Confirmation) {
 	t.Helper()
 	var confirmations []*Confirmation
-	enough, done := make(chan struct{}), make(chan struct{})
+	finishing := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		ticker := time.NewTicker(interval)
@@ -100,7 +100,7 @@ func publishSteadily(t *testing.T, p *Producer, interval time.Duration, atLeast 
 			case <-t.Context().Done():
 				return
 			case <-ticker.C:
-			case <-enough:
+			case <-finishing:
 				if n >= atLeast {
 					return
 				}
@@ -112,35 +112,37 @@ func publishSteadily(t *testing.T, p *Producer, interval time.Duration, atLeast 
 			confirmations = append(confirmations, c)
 		}
 	}()
-	t.Cleanup(func() { <-done }) // a test that fails ends it by its context
+	t.Cleanup(func() { <-done }) // if the test fails early, its context stops the goroutine
 	return func() []*Confirmation {
-		close(enough)
+		close(finishing)
 		<-done
 		return confirmations
 	}
 }
 
-// Queues whose leaders die together elect new ones each by itself. A producer of all of them finds every new
-// leader, though the confirms of some queues say that the connection is good.
+// When the leaders of many queues fail together, each queue holds its own election. A producer that
+// publishes to all of them must find every new leader, even though confirms from some queues suggest that
+// the channel is healthy.
 func TestEveryQueueFindsItsNewLeader(t *testing.T) {
 	const (
-		queues   = 12
-		interval = time.Millisecond
-		// longestWait is for a message that no new channel has saved: the producer would wait four times its
-		// confirm timeout.
-		confirmTimeout, longestWait = time.Minute, 30 * time.Second
+		queues         = 12
+		interval       = time.Millisecond
+		confirmTimeout = time.Minute
+		// longestWait is much shorter than the four confirm timeouts for which a message would wait if the
+		// producer did not open a new channel.
+		longestWait = 30 * time.Second
 	)
 	outputs := readOutputs(t)
 	var names []string
 	for range queues {
-		names = append(names, declareQueue(t, outputs.AMQPURLs[0], nil)) // led by the node that declares it
+		names = append(names, declareQueue(t, outputs.AMQPURLs[0], nil)) // the leader is on the declaring node
 	}
 	p := newTestProducer(t, outputs.AMQPURLs, WithConfirmTimeout(confirmTimeout))
 	for _, name := range names {
 		require.NoError(t, p.Publish(testContext(t, testTimeout), Message{RoutingKey: name}))
 	}
 
-	published := publishSteadily(t, p, interval, 0,
+	finish := publishSteadily(t, p, interval, 0,
 		func(n int) Message { return Message{RoutingKey: names[n%queues]} })
 
 	e := newEngine(t)
@@ -148,7 +150,7 @@ func TestEveryQueueFindsItsNewLeader(t *testing.T) {
 	defer func() {
 		e.start(outputs.Nodes[0].Container)
 		for _, name := range names {
-			require.Eventually(t, func() bool { return onlineMembers(outputs, name) == len(outputs.Nodes) },
+			require.Eventually(t, func() bool { return onlineReplicas(outputs, name) == len(outputs.Nodes) },
 				5*time.Minute, time.Second)
 		}
 	}()
@@ -156,15 +158,15 @@ func TestEveryQueueFindsItsNewLeader(t *testing.T) {
 		require.NoError(t, p.Publish(testContext(t, longestWait), Message{RoutingKey: name}), "to %s", name)
 	}
 	var longest time.Duration
-	for _, c := range published() {
+	for _, c := range finish() {
 		require.NoError(t, c.Wait(testContext(t, longestWait)))
 		longest = max(longest, c.Latency())
 	}
 	t.Logf("%+v; the longest wait for a confirm was %v", p.Stats(), longest)
-	require.Positive(t, p.Stats().Reconnects, "the death should have been felt")
+	require.Positive(t, p.Stats().Reconnects, "killing the node should have caused a reconnect")
 }
 
-// 1,000 lost connections leave nothing behind: no goroutine, no connection.
+// No goroutines or connections are leaked over 1,000 reconnects.
 func TestNoLeakOverManyReconnects(t *testing.T) {
 	const reconnects = 1000
 	outputs := readOutputs(t)
@@ -202,13 +204,13 @@ func TestNoLeakOverManyReconnects(t *testing.T) {
 				"after %d reconnects", i)
 		}
 		require.GreaterOrEqual(t, p.Stats().Reconnects, int64(reconnects))
-		require.InDelta(t, goroutines, runtime.NumGoroutine(), 20, "goroutines grow in number")
+		require.InDelta(t, goroutines, runtime.NumGoroutine(), 20, "goroutines are leaking")
 		require.NoError(t, stop())
 	})
 	goleak.VerifyNone(t, ignored)
 }
 
-// Memory does not grow while the broker cannot be reached half of the time.
+// Memory use does not grow while the broker is unreachable half of the time.
 func TestMemoryStaysFlat(t *testing.T) {
 	outputs := readOutputs(t)
 	queue := declareQueue(t, outputs.AMQPURL, nil)
@@ -225,33 +227,35 @@ func TestMemoryStaysFlat(t *testing.T) {
 	publishers.Go(func() {
 		body := make([]byte, 1024)
 		for ctx.Err() == nil {
-			_, _ = p.PublishAsync(ctx, Message{RoutingKey: queue, Body: body}) // may well fail in an outage
+			_, _ = p.PublishAsync(ctx, Message{RoutingKey: queue, Body: body}) // expected to fail during an outage
 			time.Sleep(2 * time.Millisecond)
 		}
 	})
 
-	const rounds = 10 // of half an outage each
+	const rounds = 10 // the broker is unreachable for the second half of each round
 	var heap []uint64
 	for range rounds {
 		for _, refuses := range []bool{false, true} {
-			proxy.refuse(refuses)
+			proxy.setRefusing(refuses)
 			time.Sleep(*soak / rounds / 2)
 		}
 		heap = append(heap, heapInUse())
 	}
-	proxy.refuse(false)
+	proxy.setRefusing(false)
 	publishers.Wait()
-	// Only then the queue has delivered again what was handled, but not acknowledged, when the outage began.
+	// Wait for one more message, so that the queue has redelivered the messages that were handled but not
+	// acknowledged before the last outage.
 	handled := consumer.Stats().Handled
 	require.NoError(t, p.Publish(testContext(t, testTimeout), Message{RoutingKey: queue}))
 	eventually(t, func() bool { return consumer.Stats().Handled > handled }, "the consumer should come back")
 	require.NoError(t, stop())
 	t.Logf("%+v; heap at the end of each outage: %v", p.Stats(), heap)
 	require.Positive(t, p.Stats().Confirmed)
-	require.Less(t, heap[rounds-1], heap[rounds/5]+2<<20, "bytes in use, after %v and in the end", *soak/5)
+	require.Less(t, heap[rounds-1], heap[rounds/5]+2<<20, "the heap grew between %v and the end of the test",
+		*soak/5)
 }
 
-// heapInUse is the memory in use, in bytes, without garbage.
+// heapInUse returns the size of the live heap, in bytes.
 func heapInUse() uint64 {
 	runtime.GC()
 	var m runtime.MemStats
@@ -259,8 +263,9 @@ func heapInUse() uint64 {
 	return m.HeapAlloc
 }
 
-// Consumers try to subscribe again and again while their queue has no majority. RabbitMQ carries out these
-// attempts when the majority is back, and each one counts as a failed delivery of the messages that it gets.
+// Consumers must not keep resubscribing while their queue has no majority. RabbitMQ applies all such
+// attempts when the majority returns, and each attempt counts as a failed delivery for the messages that it
+// receives.
 func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	const consumers, outage = 3, 30 * time.Second
 	outputs := readOutputs(t)
@@ -271,7 +276,7 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	})
 	bodies := []string{"a", "b", "c", "d", "e"}
 	publishAll(t, leader, queue, bodies...)
-	time.Sleep(3 * time.Second) // for the nodes to write down the new queue
+	time.Sleep(3 * time.Second) // give the nodes time to persist the new queue
 
 	e := newEngine(t)
 	for _, node := range outputs.Nodes[1:] {
@@ -288,9 +293,12 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	for _, node := range outputs.Nodes[1:] {
 		e.start(node.Container)
 	}
-	require.Eventually(t, func() bool { return onlineMembers(outputs, queue) == len(outputs.Nodes) },
+	require.Eventually(t, func() bool { return onlineReplicas(outputs, queue) == len(outputs.Nodes) },
 		5*time.Minute, time.Second, "the nodes should come back")
 	for _, body := range bodies {
-		eventually(t, func() bool { _, there := handled.Load(body); return there }, body+" should be handled")
+		eventually(t, func() bool {
+			_, ok := handled.Load(body)
+			return ok
+		}, body+" should be handled")
 	}
 }

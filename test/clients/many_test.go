@@ -22,22 +22,23 @@ import (
 
 var (
 	manyProducers = flag.Int("producers", 50,
-		"how many producers TestManyClients has, each with a connection of its own")
+		"number of producers in TestManyClients, each with a dedicated connection")
 	manyConsumers = flag.Int("consumers", 200,
-		"how many idle consumers TestManyClients has, a hundred to a connection")
-	manyRest = flag.Duration("rest", 30*time.Second, "how long TestManyClients measures how little happens")
+		"number of idle consumers in TestManyClients, 100 per connection")
+	idleDuration = flag.Duration("rest", 30*time.Second, "duration of each idle measurement in TestManyClients")
 )
 
-// burden is what a cluster's clients cost it.
-type burden struct {
+// clusterLoad is a snapshot of the cluster's resource usage.
+type clusterLoad struct {
 	connections int
-	raftEntries int64                    // in the logs of all quorum queues
-	cpu         map[string]time.Duration // of each node since it was started
-	at          time.Time
+	raftEntries int64                    // the total for all quorum queues
+	cpu         map[string]time.Duration // the CPU time of each node since it started
+	time        time.Time
 }
 
-// cpuSince is what all nodes have used. That of a node that was started meanwhile counts from its start.
-func (b burden) cpuSince(before burden) (used time.Duration) {
+// cpuSince returns the CPU time that all nodes have used since before. For a node that has restarted in
+// between, it counts the time since the restart.
+func (b clusterLoad) cpuSince(before clusterLoad) (used time.Duration) {
 	for node, cpu := range b.cpu {
 		if cpu >= before.cpu[node] {
 			cpu -= before.cpu[node]
@@ -47,40 +48,43 @@ func (b burden) cpuSince(before burden) (used time.Duration) {
 	return used
 }
 
-// Many producers and idle consumers are a small burden, and a killed leader's producers are all confirmed
-// again soon, without a storm of connections.
+// Many producers and idle consumers put little load on the cluster. After the leaders' node is killed, all
+// producers quickly get confirms again, without a storm of connections.
 func TestManyClients(t *testing.T) {
 	const queues, perClient = 10, 100
 	outputs := readOutputs(t)
 	e := newEngine(t)
-	admin := clusterClient(t, outputs.AMQPURLs)
+	admin := newClusterClient(t, outputs.AMQPURLs)
 	var names []string
 	for range queues {
 		names = append(names, declareForTest(t, admin, Queue{}))
 	}
-	report := func(what string) (end func() burden) {
+	startMeasuring := func(label string) (end func() clusterLoad) {
 		before := measure(t, e, outputs)
-		return func() burden {
+		return func() clusterLoad {
 			after := measure(t, e, outputs)
-			seconds := after.at.Sub(before.at).Seconds()
-			t.Logf("%s: %d connections, %.1f Raft entries/s, %.2f cores, in %.0f s", what, after.connections,
+			seconds := after.time.Sub(before.time).Seconds()
+			t.Logf("%s: %d connections, %.1f Raft entries/s, %.2f cores, in %.0f s", label, after.connections,
 				float64(after.raftEntries-before.raftEntries)/seconds, after.cpuSince(before).Seconds()/seconds, seconds)
 			return after
 		}
 	}
-	rest := report("no clients")
-	time.Sleep(*manyRest / 3) // what is measured is how little happens
-	rest()
+	endBaseline := startMeasuring("no clients")
+	time.Sleep(*idleDuration / 3) // measure the idle load
+	endBaseline()
 
 	bare := connectBare(t, outputs.AMQPURLs[1], names, *manyProducers)
-	t.Logf("%d bare connections to one node, all at once, had a confirm after %v", *manyProducers, bare)
+	t.Logf("%d concurrent plain connections to one node all received a confirm within %v", *manyProducers, bare)
 
 	var consumers []*Consumer
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	defer func() { stop(); running.Wait() }()
+	defer func() {
+		stop()
+		running.Wait()
+	}()
 	for first := 0; first < *manyConsumers; first += perClient {
-		client := clusterClient(t, outputs.AMQPURLs)
+		client := newClusterClient(t, outputs.AMQPURLs)
 		for i := first; i < min(first+perClient, *manyConsumers); i++ {
 			c, err := client.NewConsumer(names[i%queues], discard)
 			require.NoError(t, err)
@@ -93,10 +97,10 @@ func TestManyClients(t *testing.T) {
 		producers = append(producers, newTestProducer(t, outputs.AMQPURLs))
 	}
 	publish := func() (longest time.Duration) {
-		var all errgroup.Group
+		var group errgroup.Group
 		var mu sync.Mutex
 		for i, p := range producers {
-			all.Go(func() error {
+			group.Go(func() error {
 				began := time.Now()
 				err := p.Publish(testContext(t, testTimeout), Message{RoutingKey: names[i%queues]})
 				mu.Lock()
@@ -105,52 +109,54 @@ func TestManyClients(t *testing.T) {
 				return err
 			})
 		}
-		require.NoError(t, all.Wait())
+		require.NoError(t, group.Wait())
 		return longest
 	}
 	publish()
-	idle := report(fmt.Sprintf("%d producers, %d idle consumers, first seconds", len(producers), len(consumers)))
-	time.Sleep(*manyRest) // what is measured is how little happens
-	idle()
-	idle = report("the same, later")
-	time.Sleep(*manyRest) // what is measured is how little happens
-	idle()
+	endIdle := startMeasuring(fmt.Sprintf("%d producers, %d idle consumers, first seconds", len(producers),
+		len(consumers)))
+	time.Sleep(*idleDuration) // measure the idle load
+	endIdle()
+	endIdle = startMeasuring("the same, later")
+	time.Sleep(*idleDuration) // measure the idle load
+	endIdle()
 
 	var before []int64
 	for _, p := range producers {
 		before = append(before, p.Stats().Reconnects)
 	}
-	kill := report("while the leaders' node is killed and comes back")
+	endKill := startMeasuring("while the leaders' node is killed and comes back")
 	e.kill(outputs.Nodes[0].Container)
 	longest := publish()
 	e.start(outputs.Nodes[0].Container)
-	most := int64(0)
+	maxReconnects := int64(0)
 	for i, p := range producers {
-		most = max(most, p.Stats().Reconnects-before[i])
+		maxReconnects = max(maxReconnects, p.Stats().Reconnects-before[i])
 	}
-	t.Logf("all %d producers had a confirm %v after the kill; at most %d new connections each", len(producers),
-		longest, most)
+	t.Logf("all %d producers received a confirm within %v of the kill, with at most %d new connections each",
+		len(producers),
+		longest, maxReconnects)
 	for _, name := range names {
-		eventually(t, func() bool { return onlineMembers(outputs, name) == len(outputs.Nodes) },
+		eventually(t, func() bool { return onlineReplicas(outputs, name) == len(outputs.Nodes) },
 			"the node did not come back")
 	}
-	kill()
-	require.LessOrEqual(t, most, int64(2))
-	require.LessOrEqual(t, longest, max(2*time.Second, 3*bare), "without an election it takes %v", bare)
-	idle = report("afterwards")
-	time.Sleep(*manyRest) // what is measured is how little happens
-	idle()
+	endKill()
+	require.LessOrEqual(t, maxReconnects, int64(2))
+	require.LessOrEqual(t, longest, max(2*time.Second, 3*bare), "the baseline without an election is %v", bare)
+	endIdle = startMeasuring("afterwards")
+	time.Sleep(*idleDuration) // measure the idle load
+	endIdle()
 }
 
-// connectBare makes connections to one node with the library alone, all at once, and publishes one message
-// over each. It returns how long it takes until all are confirmed.
+// connectBare concurrently opens connections to one node with plain amqp091-go, and publishes one message
+// on each. It returns the time until all messages are confirmed.
 func connectBare(t *testing.T, uri string, queues []string, connections int) time.Duration {
 	t.Helper()
-	var all errgroup.Group
+	var group errgroup.Group
 	open := make([]*amqp.Connection, connections)
 	began := time.Now()
 	for i := range connections {
-		all.Go(func() (err error) {
+		group.Go(func() (err error) {
 			if open[i], err = amqp.Dial(uri); err != nil {
 				return err
 			}
@@ -163,13 +169,16 @@ func connectBare(t *testing.T, uri string, queues []string, connections int) tim
 			}
 			m := amqp.Publishing{DeliveryMode: amqp.Persistent}
 			c, err := ch.PublishWithDeferredConfirm("", queues[i%len(queues)], true, false, m)
-			if err == nil && !c.Wait() {
-				err = errors.New("not confirmed")
+			if err != nil {
+				return err
 			}
-			return err
+			if !c.Wait() {
+				return errors.New("not confirmed")
+			}
+			return nil
 		})
 	}
-	err := all.Wait()
+	err := group.Wait()
 	took := time.Since(began)
 	for _, conn := range open {
 		if conn != nil {
@@ -180,13 +189,13 @@ func connectBare(t *testing.T, uri string, queues []string, connections int) tim
 	return took
 }
 
-// measure looks at the cluster.
-func measure(t *testing.T, e *testEngine, outputs topology.Outputs) burden {
+// measure returns the current resource usage of the cluster.
+func measure(t *testing.T, e *testEngine, outputs topology.Outputs) clusterLoad {
 	t.Helper()
 	const indexes = `lists:sum([begin {Name, _} = amqqueue:get_pid(Q),
 		maps:get(last_index, ra:key_metrics({Name, node()}), 0) end || Q <- rabbit_amqqueue:list(),
 		amqqueue:get_type(Q) =:= rabbit_quorum_queue]).`
-	b := burden{cpu: make(map[string]time.Duration)}
+	b := clusterLoad{cpu: make(map[string]time.Duration)}
 	entries, err := strconv.ParseInt(e.exec(outputs.Nodes[1].Container, "rabbitmqctl", "eval", indexes), 10, 64)
 	require.NoError(t, err)
 	b.raftEntries = entries
@@ -195,13 +204,13 @@ func measure(t *testing.T, e *testEngine, outputs topology.Outputs) burden {
 			Connections int `json:"connections"`
 		} `json:"object_totals"`
 	}
-	require.NoError(t, ask(t.Context(), outputs, "overview", &overview))
+	require.NoError(t, getFromAPI(t.Context(), outputs, "overview", &overview))
 	b.connections = overview.ObjectTotals.Connections
 	for _, node := range outputs.Nodes {
 		stats, err := e.client.Stats(t.Context(), node.Container)
 		require.NoError(t, err)
 		b.cpu[node.Container] = time.Duration(stats.CPUStats.CPUUsage.TotalUsage)
 	}
-	b.at = time.Now()
+	b.time = time.Now()
 	return b
 }

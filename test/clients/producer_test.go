@@ -21,7 +21,7 @@ func TestFullQueue(t *testing.T) {
 	queue := declareQueue(t, uri, amqp.Table{"x-max-length": 5, "x-overflow": "reject-publish"})
 	p := newTestProducer(t, []string{uri})
 
-	// A quorum queue takes somewhat more than its limit before it says no.
+	// A quorum queue accepts slightly more than its limit before it starts nacking.
 	var err error
 	eventually(t, func() bool {
 		err = p.Publish(testContext(t, time.Second), Message{RoutingKey: queue})
@@ -31,13 +31,13 @@ func TestFullQueue(t *testing.T) {
 	require.NotErrorIs(t, err, ErrUnconfirmed, "a nacked message is certainly not in the queue")
 	var publishError *PublishError
 	require.ErrorAs(t, err, &publishError)
-	require.Greater(t, publishError.Attempts, 1, "it should have been tried again")
+	require.Greater(t, publishError.Attempts, 1, "the message should have been retried")
 
-	// As soon as there is room, a message that is being tried gets in.
+	// A message that is being retried is confirmed as soon as the queue has room.
 	nacks := p.Stats().NegativeConfirms
 	c, err := p.PublishAsync(testContext(t, testTimeout), Message{RoutingKey: queue})
 	require.NoError(t, err)
-	eventually(t, func() bool { return p.Stats().NegativeConfirms > nacks }, "no nack")
+	eventually(t, func() bool { return p.Stats().NegativeConfirms > nacks }, "the message should be nacked")
 	_, err = dialBroker(t, uri).QueuePurge(queue, false)
 	require.NoError(t, err)
 	require.NoError(t, c.Wait(testContext(t, testTimeout)))
@@ -52,7 +52,7 @@ func TestUnroutable(t *testing.T) {
 	require.ErrorIs(t, err, ErrUnroutable)
 	require.NotErrorIs(t, err, ErrUnconfirmed)
 
-	// Among many in flight, even with the same id, the right ones are returned.
+	// Returns are matched to the right messages, even if many messages in flight have the same ID.
 	var confirmations []*Confirmation
 	for i := range 1000 {
 		m := Message{ID: fmt.Sprint("same-", i%10), RoutingKey: queue}
@@ -73,7 +73,7 @@ func TestUnroutable(t *testing.T) {
 	}
 }
 
-// A message that the broker answers with a channel exception must not take the others with it.
+// A message that causes a channel exception must not make other messages fail.
 func TestMissingExchange(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
 	queue := declareQueue(t, uri, nil)
@@ -106,7 +106,8 @@ func TestMemoryAlarm(t *testing.T) {
 	p := newTestProducer(t, []string{outputs.AMQPURL}, WithStateChange(states.record))
 	require.NoError(t, p.Publish(testContext(t, testTimeout), Message{RoutingKey: queue}))
 
-	e, node := newEngine(t), outputs.Nodes[0].Container
+	e := newEngine(t)
+	node := outputs.Nodes[0].Container
 	watermark := e.exec(node, "rabbitmqctl", "eval", "vm_memory_monitor:get_vm_memory_high_watermark().")
 	set := func(watermark string) {
 		e.exec(node, "rabbitmqctl", "eval", "vm_memory_monitor:set_vm_memory_high_watermark("+watermark+").")
@@ -114,21 +115,21 @@ func TestMemoryAlarm(t *testing.T) {
 	t.Cleanup(func() { set(watermark) })
 	set("0.0001")
 
-	// The alarm goes off when the node next looks at its memory.
+	// The alarm is raised the next time that the node checks its memory use.
 	var err error
 	eventually(t, func() bool {
 		err = p.Publish(testContext(t, 3*time.Second), Message{RoutingKey: queue})
 		return err != nil
-	}, "no alarm")
+	}, "the memory alarm should block publishing")
 	require.ErrorIs(t, err, ErrUnconfirmed)
-	require.ErrorIs(t, err, ErrBlocked, "the error should say what is the matter")
+	require.ErrorIs(t, err, ErrBlocked, "the error should include the reason")
 	require.Equal(t, 1, states.count(Blocked))
 	c, err := p.PublishAsync(testContext(t, testTimeout), Message{RoutingKey: queue})
 	require.NoError(t, err)
 
 	set(watermark)
 	require.NoError(t, c.Wait(testContext(t, testTimeout)))
-	require.Zero(t, p.Stats().Reconnects, "an alarm is waited out, not run away from")
+	require.Zero(t, p.Stats().Reconnects, "an alarm must not cause a reconnect")
 	require.Equal(t, 2, states.count(Connected))
 }
 
@@ -145,19 +146,19 @@ func TestRefusedConnection(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var states stateLog
-			bad := changeURI(t, uri, test.change)
-			p := newTestProducer(t, []string{bad}, WithStateChange(states.record))
+			badURI := changeURI(t, uri, test.change)
+			p := newTestProducer(t, []string{badURI}, WithStateChange(states.record))
 			err := p.Publish(testContext(t, testTimeout), Message{RoutingKey: queue})
 			require.ErrorIs(t, err, test.want)
 			var publishError *PublishError
 			require.ErrorAs(t, err, &publishError)
 			require.Zero(t, publishError.Attempts)
 			assert.NotContains(t, err.Error(), "S3cret-Wr0ng")
-			// The callback runs in a goroutine of its own.
-			eventually(t, func() bool { return errors.Is(states.last(Disconnected), test.want) },
-				"the state change with its reason")
+			// The callback runs asynchronously.
+			eventually(t, func() bool { return errors.Is(states.lastError(Disconnected), test.want) },
+				"the state change should include the reason")
 
-			c, err := NewConsumer([]string{bad}, queue, discard)
+			c, err := NewConsumer([]string{badURI}, queue, discard)
 			require.NoError(t, err)
 			err = c.Run(testContext(t, testTimeout))
 			require.ErrorIs(t, err, test.want)
@@ -167,19 +168,19 @@ func TestRefusedConnection(t *testing.T) {
 }
 
 func TestNoEndpointReachable(t *testing.T) {
-	nowhere := []string{"amqp://u:S3cret@127.0.0.1:1/", "amqp://u:S3cret@127.0.0.1:2/"}
+	unreachable := []string{"amqp://u:S3cret@127.0.0.1:1/", "amqp://u:S3cret@127.0.0.1:2/"}
 	var states stateLog
-	p := newTestProducer(t, nowhere, WithStateChange(states.record))
+	p := newTestProducer(t, unreachable, WithStateChange(states.record))
 	err := p.Publish(testContext(t, time.Second), Message{RoutingKey: "q"})
 	require.ErrorIs(t, err, ErrUnconfirmed)
 	require.ErrorContains(t, err, "connection refused")
 	require.NotContains(t, err.Error(), "S3cret")
 	var publishError *PublishError
 	require.True(t, errors.As(err, &publishError))
-	require.Zero(t, publishError.Attempts, "it was never sent")
-	require.Greater(t, states.count(Connecting), 3, "it should go on trying")
+	require.Zero(t, publishError.Attempts, "the message was never sent")
+	require.Greater(t, states.count(Connecting), 3, "the producer should keep retrying")
 
-	c, err := NewConsumer(nowhere, "q", discard)
+	c, err := NewConsumer(unreachable, "q", discard)
 	require.NoError(t, err)
-	require.NoError(t, c.Run(testContext(t, time.Second)), "trying until the end is no failure")
+	require.NoError(t, c.Run(testContext(t, time.Second)), "retrying until the context is done is not an error")
 }

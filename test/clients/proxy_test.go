@@ -49,21 +49,24 @@ func (p *proxy) accept() {
 		}
 		p.mu.Lock()
 		if p.refuses {
-			_, _ = client.Close(), server.Close()
+			_ = client.Close()
+			_ = server.Close()
 			p.mu.Unlock()
 			continue
 		}
-		p.open[client], p.open[server] = struct{}{}, struct{}{}
+		p.open[client] = struct{}{}
+		p.open[server] = struct{}{}
 		p.mu.Unlock()
 		p.pipes.Go(func() { p.pipe(client, server) })
 		p.pipes.Go(func() { p.pipe(server, client) })
 	}
 }
 
-// pipe copies one way until either end closes, and then closes both.
+// pipe copies data in one direction until either end closes, and then closes both ends.
 func (p *proxy) pipe(to, from net.Conn) {
 	_, _ = io.Copy(to, from)
-	_, _ = to.Close(), from.Close()
+	_ = to.Close()
+	_ = from.Close()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.open, to)
@@ -80,8 +83,9 @@ func (p *proxy) cut() int {
 	return len(p.open) / 2
 }
 
-// refuse cuts all connections and closes new ones at once, until it is called with false.
-func (p *proxy) refuse(refuses bool) {
+// setRefusing controls whether the proxy closes new connections immediately. Enabling it also closes all
+// existing connections.
+func (p *proxy) setRefusing(refuses bool) {
 	p.mu.Lock()
 	p.refuses = refuses
 	p.mu.Unlock()
@@ -90,7 +94,7 @@ func (p *proxy) refuse(refuses bool) {
 	}
 }
 
-// connections is how many are open.
+// connections returns the number of open connections.
 func (p *proxy) connections() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()

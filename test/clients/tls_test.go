@@ -26,60 +26,60 @@ import (
 	"warren/internal/engine"
 )
 
-// authority signs certificates.
-type authority struct {
+// testCA is a certificate authority for tests.
+type testCA struct {
 	t           *testing.T
 	key         *ecdsa.PrivateKey
 	certificate *x509.Certificate
 }
 
-func newAuthority(t *testing.T) *authority {
+func newTestCA(t *testing.T) *testCA {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(t, err)
-	a := &authority{t: t, key: key}
-	a.certificate = &x509.Certificate{
+	ca := &testCA{t: t, key: key}
+	ca.certificate = &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "test authority"},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}
-	der, err := x509.CreateCertificate(rand.Reader, a.certificate, a.certificate, key.Public(), key)
+	der, err := x509.CreateCertificate(rand.Reader, ca.certificate, ca.certificate, key.Public(), key)
 	require.NoError(t, err)
-	a.certificate, err = x509.ParseCertificate(der)
+	ca.certificate, err = x509.ParseCertificate(der)
 	require.NoError(t, err)
-	return a
+	return ca
 }
 
-func (a *authority) pool() *x509.CertPool {
+func (ca *testCA) pool() *x509.CertPool {
 	pool := x509.NewCertPool()
-	pool.AddCert(a.certificate)
+	pool.AddCert(ca.certificate)
 	return pool
 }
 
-func (a *authority) pem() []byte {
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.certificate.Raw})
+func (ca *testCA) pem() []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.certificate.Raw})
 }
 
-// issue returns a certificate for a name and its key, both as PEM.
-func (a *authority) issue(name string) (certificate, key []byte) {
-	a.t.Helper()
+// issue returns a PEM-encoded certificate and private key for the given common name.
+func (ca *testCA) issue(name string) (certificate, key []byte) {
+	ca.t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	require.NoError(a.t, err)
+	require.NoError(ca.t, err)
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
 		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, KeyUsage: x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-	}, a.certificate, private.Public(), a.key)
-	require.NoError(a.t, err)
+	}, ca.certificate, private.Public(), ca.key)
+	require.NoError(ca.t, err)
 	encoded, err := x509.MarshalPKCS8PrivateKey(private)
-	require.NoError(a.t, err)
+	require.NoError(ca.t, err)
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
 		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: encoded})
 }
 
-// startTLSBroker starts a node that speaks TLS only, and returns its address.
-func startTLSBroker(t *testing.T, e *testEngine, a *authority) (name, address string) {
+// startTLSBroker starts a node that accepts only TLS connections, and returns its container ID and address.
+func startTLSBroker(t *testing.T, e *testEngine, ca *testCA) (name, address string) {
 	t.Helper()
 	const configuration = `
 listeners.tcp = none
@@ -94,7 +94,7 @@ auth_mechanisms.2 = EXTERNAL
 ssl_cert_login_from = common_name
 loopback_users = none
 `
-	certificate, key := a.issue("server")
+	certificate, key := ca.issue("server")
 	ctx := testContext(t, testTimeout)
 	port := network.MustParsePort("5671/tcp")
 	file := func(name string, content []byte) engine.File {
@@ -105,7 +105,7 @@ loopback_users = none
 		&container.HostConfig{PortBindings: network.PortMap{port: {{HostIP: netip.MustParseAddr("127.0.0.1")}}}},
 		file("rabbitmq.conf", []byte(configuration)),
 		file("enabled_plugins", []byte("[rabbitmq_auth_mechanism_ssl].")),
-		file("ca.pem", a.pem()), file("server.pem", certificate), file("server.key", key))
+		file("ca.pem", ca.pem()), file("server.pem", certificate), file("server.key", key))
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, e.client.Discard(ctx, id)) })
 	inspected, err := e.client.Inspect(ctx, id)
@@ -115,12 +115,13 @@ loopback_users = none
 	return id, net.JoinHostPort("127.0.0.1", bindings[0].HostPort)
 }
 
-// A client with the authority's certificate gets in with a password, one with a certificate of its own
-// without, and one that does not know the authority not at all.
+// A client that trusts the CA can log in with a password or with a client certificate. A client that does
+// not trust the CA cannot connect.
 func TestTLSAndExternalAuthentication(t *testing.T) {
-	e, a := newEngine(t), newAuthority(t)
-	broker, address := startTLSBroker(t, e, a)
-	trusting := &tls.Config{RootCAs: a.pool(), MinVersion: tls.VersionTLS12}
+	e := newEngine(t)
+	ca := newTestCA(t)
+	broker, address := startTLSBroker(t, e, ca)
+	trusting := &tls.Config{RootCAs: ca.pool(), MinVersion: tls.VersionTLS12}
 
 	c, err := NewClient([]string{"amqps://guest:guest@" + address + "/"}, WithTLSConfig(trusting))
 	require.NoError(t, err)
@@ -135,24 +136,25 @@ func TestTLSAndExternalAuthentication(t *testing.T) {
 
 	e.exec(broker, "sh", "-c", "rabbitmqctl await_startup && rabbitmqctl add_user shop unused && "+
 		"rabbitmqctl set_permissions shop '.*' '.*' '.*'")
-	certificate, key := a.issue("shop")
+	certificate, key := ca.issue("shop")
 	pair, err := tls.X509KeyPair(certificate, key)
 	require.NoError(t, err)
 	external := "amqps://" + address + "/?auth_mechanism=external"
-	own := trusting.Clone()
-	own.Certificates = []tls.Certificate{pair}
-	shop := newTestProducer(t, []string{external}, WithTLSConfig(own))
+	withCertificate := trusting.Clone()
+	withCertificate.Certificates = []tls.Certificate{pair}
+	shop := newTestProducer(t, []string{external}, WithTLSConfig(withCertificate))
 	require.NoError(t, shop.Publish(testContext(t, testTimeout), Message{RoutingKey: "q", UserID: "shop"}),
-		"the broker knows the user by the certificate")
+		"the broker should take the username from the certificate")
 	require.ErrorIs(t, shop.Publish(testContext(t, testTimeout), Message{RoutingKey: "q", UserID: "guest"}),
 		ErrChannelException)
 
-	nobody := newTestProducer(t, []string{external}, WithTLSConfig(trusting))
-	require.ErrorIs(t, nobody.Publish(testContext(t, testTimeout), Message{RoutingKey: "q"}), ErrAuthentication)
+	noCertificate := newTestProducer(t, []string{external}, WithTLSConfig(trusting))
+	require.ErrorIs(t, noCertificate.Publish(testContext(t, testTimeout), Message{RoutingKey: "q"}),
+		ErrAuthentication)
 
-	stranger := newTestProducer(t, []string{"amqps://guest:guest@" + address + "/"},
+	untrusting := newTestProducer(t, []string{"amqps://guest:guest@" + address + "/"},
 		WithTLSConfig(&tls.Config{MinVersion: tls.VersionTLS12}))
-	err = stranger.Publish(testContext(t, 2*time.Second), Message{RoutingKey: "q"})
+	err = untrusting.Publish(testContext(t, 2*time.Second), Message{RoutingKey: "q"})
 	require.ErrorIs(t, err, ErrUnconfirmed)
 	require.ErrorContains(t, err, "certificate signed by unknown authority")
 }

@@ -11,42 +11,43 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// abandonTimeout is how long Abandon waits for the library's account of what went wrong.
+// abandonTimeout is how long Abandon waits for amqp091-go to report why the channel closed.
 const abandonTimeout = 2 * time.Second
 
-// Channel is one AMQP channel on a connection. It is over when the channel or the connection fails.
+// Channel is an AMQP channel. It ends when the channel or its connection fails.
 type Channel struct {
 	*amqp.Channel
 	Conn *Conn
-	// Opening is how long it took to open and prepare the channel, which tells how busy the broker is.
-	Opening time.Duration
+	// OpenDuration is how long it took to open and prepare the channel. It indicates how busy the broker is.
+	OpenDuration time.Duration
 
-	silence   time.Duration   // how long an unanswered call may leave the connection to its other users
-	ctx       context.Context // ends, with the cause, when it is over
-	cancel    context.CancelCauseFunc
-	listeners sync.WaitGroup
-	release   func()
+	silenceTimeout time.Duration   // see Conn.Open
+	ctx            context.Context // cancelled, with the cause, when the channel ends
+	cancel         context.CancelCauseFunc
+	listeners      sync.WaitGroup
+	release        func()
 }
 
-// Open opens a channel. A call over it that is not answered when its context ends aborts the connection,
-// unless others use it and it has served one of them within the time called silence.
-func (c *Conn) Open(ctx context.Context, silence time.Duration) (*Channel, error) {
+// Open opens a channel. If a call on the channel has not completed when its context is done, the connection
+// is aborted, unless another user of the connection has received a response within silenceTimeout.
+func (c *Conn) Open(ctx context.Context, silenceTimeout time.Duration) (*Channel, error) {
 	if err := c.limit.check(int(c.channels.Add(1))); err != nil {
 		c.channels.Add(-1)
 		return nil, fmt.Errorf("open a channel: %w", err)
 	}
-	// It counts from now on, so that whoever gives up leaves the connection to a single other user, too.
-	leave := c.addUser()
+	// Count this user before the channel is open. If the caller gives up, the connection then stays open even
+	// if it has only one other user.
+	removeUser := c.addUser()
 	release := sync.OnceFunc(func() {
-		if !c.amqp.IsClosed() { // from then on the count tells how many were too many
+		if !c.amqp.IsClosed() { // after a close, ChannelLimit.learn needs the final count
 			c.channels.Add(-1)
 		}
-		leave()
+		removeUser()
 	})
-	doubt := func(cause error) bool { return c.giveUp(cause, silence) }
-	opened, err := await(ctx, "open a channel", doubt, func() (*amqp.Channel, error) {
+	giveUp := func(cause error) bool { return c.giveUp(cause, silenceTimeout) }
+	opened, err := await(ctx, "open a channel", giveUp, func() (*amqp.Channel, error) {
 		opened, err := c.amqp.Channel()
-		if err == nil && ctx.Err() != nil { // too late: nobody has use for it
+		if err == nil && ctx.Err() != nil { // the caller has already given up
 			return nil, errors.Join(ctx.Err(), opened.Close())
 		}
 		return opened, err
@@ -55,31 +56,32 @@ func (c *Conn) Open(ctx context.Context, silence time.Duration) (*Channel, error
 		release()
 		return nil, err
 	}
-	ch := &Channel{Channel: opened, Conn: c, silence: silence, release: release}
+	ch := &Channel{Channel: opened, Conn: c, silenceTimeout: silenceTimeout, release: release}
 	ch.ctx, ch.cancel = context.WithCancelCause(context.Background())
-	// When the connection fails, the library closes its channels with the connection's reason.
+	// When the connection fails, amqp091-go closes its channels with the connection's error.
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	ch.Listen(func() { ch.Fail(closeReason(<-closed)) })
 	return ch, nil
 }
 
-// IsFull reports whether another channel would cost the connection, as far as the broker has told. Whoever
-// can do without the channel asks first.
+// IsFull reports whether the connection has reached the broker's channel limit, if that limit is known.
+// Opening another channel would then close the connection, so callers check this before opening an optional
+// channel.
 func (c *Conn) IsFull() bool { return c.limit.isReached(int(c.channels.Load())) }
 
-// Listen runs f, which ends when the client library has closed the Go channel that f listens on, as it does
-// with every listener's when the AMQP channel, or the connection, closes. Whoever registers a listener must
-// go on receiving until then: the library's only reader waits for it, for 5 s.
+// Listen runs f in a goroutine that Close waits for. f must receive from an amqp091-go notification channel
+// until that Go channel is closed, which happens when the AMQP channel or the connection closes. If f
+// stopped receiving, it would block amqp091-go's only reader for 5 s.
 func (ch *Channel) Listen(f func()) { ch.listeners.Go(f) }
 
-// Done is closed when the channel is over.
+// Done returns a Go channel that is closed when the AMQP channel ends.
 func (ch *Channel) Done() <-chan struct{} { return ch.ctx.Done() }
 
-// IsDone reports whether the channel is over.
+// IsDone reports whether the channel has ended.
 func (ch *Channel) IsDone() bool { return ch.ctx.Err() != nil }
 
-// Cause is why the channel is over; nil as long as it is not. If the connection is over, its cause is the
-// better one.
+// Cause returns the reason why the channel ended, or nil if it has not ended. If the channel closed because
+// the connection did, Cause returns the connection's more specific cause.
 func (ch *Channel) Cause() error {
 	cause := context.Cause(ch.ctx)
 	if errors.Is(cause, amqp.ErrClosed) && ch.Conn.IsDone() {
@@ -88,19 +90,19 @@ func (ch *Channel) Cause() error {
 	return cause
 }
 
-// Fail ends the channel; only the first cause counts.
+// Fail marks the channel as ended. Only the first cause is recorded.
 func (ch *Channel) Fail(cause error) { ch.cancel(cause) }
 
-// ReportSilence ends the channel over which nothing has been heard for so long, and the connection with it as
-// Conn.ReportSilence does.
+// ReportSilence ends a channel that has received no response for the given duration, and then calls
+// [Conn.ReportSilence].
 func (ch *Channel) ReportSilence(cause error, silence time.Duration) (aborted bool) {
 	ch.Fail(cause)
 	return ch.Conn.ReportSilence(cause, silence)
 }
 
-// Abandon ends the channel after a call of the client library has failed. The library says on its close
-// listeners, at about the same time, why; that account is better than the call's own error, which is often
-// just "not open".
+// Abandon ends the channel after an amqp091-go call has failed with err. It first waits briefly for the
+// close notification, whose reason is more useful than the call's own error, which is often just "not
+// open".
 func (ch *Channel) Abandon(err error) {
 	timer := time.NewTimer(abandonTimeout)
 	defer timer.Stop()
@@ -113,25 +115,26 @@ func (ch *Channel) Abandon(err error) {
 	ch.Fail(err)
 }
 
-// Await makes a call of the client library that brings a value, and does not wait for it longer than ctx.
-func Await[T any](ctx context.Context, ch *Channel, what string, call func() (T, error)) (T, error) {
+// Await runs an amqp091-go call that returns a value, and stops waiting for it when ctx is done. operation
+// describes the call in error messages.
+func Await[T any](ctx context.Context, ch *Channel, operation string, call func() (T, error)) (T, error) {
 	giveUp := func(cause error) bool {
 		ch.Fail(cause)
-		return ch.Conn.giveUp(cause, ch.silence)
+		return ch.Conn.giveUp(cause, ch.silenceTimeout)
 	}
-	return await(ctx, what, giveUp, call)
+	return await(ctx, operation, giveUp, call)
 }
 
-// Call makes a call of the client library, and does not wait for it longer than ctx. The call must not
-// write to variables that others read: it may still be under way.
-func (ch *Channel) Call(ctx context.Context, what string, call func() error) error {
-	_, err := Await(ctx, ch, what, func() (struct{}, error) { return struct{}{}, call() })
+// Call runs an amqp091-go call, and stops waiting for it when ctx is done. The call must not write to
+// shared variables, because it can still be running after Call returns.
+func (ch *Channel) Call(ctx context.Context, operation string, call func() error) error {
+	_, err := Await(ctx, ch, operation, func() (struct{}, error) { return struct{}{}, call() })
 	return err
 }
 
-// Close closes the channel with the closing handshake of the protocol, if that takes no longer than ctx and
-// closeTimeout allow. It returns when no goroutine of the channel is left, and an error unless the broker has
-// answered.
+// Close closes the channel with the AMQP closing handshake, waiting until ctx is done or closeTimeout
+// expires. It then waits for the channel's goroutines to exit. It returns an error unless the broker
+// completed the handshake.
 func (ch *Channel) Close(ctx context.Context) error {
 	defer ch.release()
 	ctx, cancel := WithTimeout(ctx, closeTimeout)
@@ -141,37 +144,37 @@ func (ch *Channel) Close(ctx context.Context) error {
 		err = ch.Call(ctx, "close the channel", ch.Channel.Close)
 	}
 	if !ch.Abandoned() {
-		ch.listeners.Wait() // the library tells why the channel is over, if it was not us
+		ch.listeners.Wait() // if the broker closed the channel, a listener records the reason
 	}
 	ch.Fail(amqp.ErrClosed)
 	return err
 }
 
-// Abandoned reports whether the channel stays open after Close, because the broker did not answer and the
-// connection was left to its other users. What the library still owes comes when the connection ends.
+// Abandoned reports whether the channel is still open after Close, because the broker did not respond and
+// the connection was kept for its other users. Outstanding confirmations then complete only when the
+// connection ends.
 func (ch *Channel) Abandoned() bool { return !ch.IsClosed() && !ch.Conn.IsDone() }
 
-// limitTTL is how long a known limit is trusted. An operator may raise it.
+// limitTTL is how long a learned channel limit is trusted, since an operator may raise it.
 const limitTTL = 5 * time.Minute
 
-// ChannelLimit is how many channels the broker allows on a connection, as far as that is known. The broker
-// reveals the limit of a user (max-channels) only when a client exceeds it, by closing the connection with
-// all its channels.
+// ChannelLimit remembers the maximum number of channels that the broker allows on a connection. The broker
+// reveals a user's max-channels limit only when a client exceeds it, by closing the whole connection.
 type ChannelLimit struct {
 	mu      sync.Mutex
-	limit   int // 0: not known
+	limit   int // 0 if unknown
 	learned time.Time
 }
 
-// isReached reports whether so many channels are all that the broker allows, by the last known limit.
+// isReached reports whether the given number of channels has reached the known limit.
 func (l *ChannelLimit) isReached(channels int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.limit > 0 && channels >= l.limit
 }
 
-// learn finds out from the reason why a connection ended whether it had too many channels, open or being
-// opened.
+// learn records the limit if cause shows that a connection was closed for having too many channels.
+// channels includes the channels that were still being opened.
 func (l *ChannelLimit) learn(cause error, channels int) {
 	var reply *amqp.Error
 	if !errors.As(cause, &reply) || !reply.Server || reply.Code != amqp.NotAllowed ||
@@ -180,11 +183,12 @@ func (l *ChannelLimit) learn(cause error, channels int) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.limit, l.learned = max(channels-1, 1), time.Now()
+	l.limit = max(channels-1, 1)
+	l.learned = time.Now()
 }
 
-// check reports whether a connection may have so many channels. An old limit is forgotten when more channels
-// are needed than it allows, because an operator may have raised it.
+// check returns an error if the given number of channels exceeds the known limit. A limit that is older
+// than limitTTL is forgotten instead, because an operator may have raised it.
 func (l *ChannelLimit) check(channels int) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,6 +1,6 @@
-// Package transport makes connections and channels to RabbitMQ on which every wait has an end.
-// The client library takes no contexts; here the end of a context ends every call, if need be by closing the
-// socket.
+// Package transport wraps amqp091-go's connections and channels so that no operation blocks indefinitely.
+// amqp091-go does not accept contexts. In this package, every call returns when its context is done, if
+// necessary by closing the socket.
 package transport
 
 import (
@@ -16,57 +16,56 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// closeTimeout is how long the broker may take to close a channel or a connection.
+// closeTimeout is the timeout for closing a channel or a connection.
 const closeTimeout = 2 * time.Second
 
-// FrameOverhead is how many bytes of a frame with a message's properties are not theirs: the frame's own 8,
-// and the 14 before the properties.
+// FrameOverhead is the number of bytes in a content header frame that are not available for message
+// properties: 8 bytes of framing and 14 bytes of header fields.
 const FrameOverhead = 8 + 14
 
-// Conn is a connection to an endpoint. It is never repaired: when it fails it is over, and another takes its
-// place.
+// Conn is a connection to an endpoint. A failed Conn is never repaired, only replaced.
 type Conn struct {
 	Endpoint Endpoint
 
-	amqp      *amqp.Connection
-	socket    *socket
-	shared    bool // it outlives its users
-	users     atomic.Int32
-	channels  atomic.Int32    // open or being opened
-	limit     *ChannelLimit   // how many there may be
-	used      Timestamp       // when the broker last answered a user
-	healthy   atomic.Bool     // whether it ever did what it is for
-	opening   chan struct{}   // holds an element for every user that opens a channel
-	ctx       context.Context // ends, with the cause, when it is over
-	cancel    context.CancelCauseFunc
-	listeners sync.WaitGroup
+	amqp         *amqp.Connection
+	socket       *socket
+	shared       bool // see Config.Shared
+	users        atomic.Int32
+	channels     atomic.Int32    // channels that are open or being opened
+	limit        *ChannelLimit   // the broker's limit on channels
+	lastResponse Timestamp       // when the broker last responded to any user
+	healthy      atomic.Bool     // whether MarkHealthy has been called
+	openSlots    chan struct{}   // a semaphore that limits concurrent attempts to open a channel
+	ctx          context.Context // cancelled, with the cause, when the connection ends
+	cancel       context.CancelCauseFunc
+	listeners    sync.WaitGroup
 
 	mu       sync.Mutex
 	blocking Blocking
 	changed  chan struct{} // closed when blocking changes
 }
 
-// Blocking reports whether the broker has stopped reading from a connection because it is short of memory or
-// disk space.
+// Blocking describes whether the broker has stopped reading from a connection because it is low on memory
+// or disk space.
 type Blocking struct {
 	Active bool
 	Reason string
 }
 
 func newConn(e Endpoint, conn *amqp.Connection, s *socket, cfg Config) *Conn {
-	s.heard.Store(nil)
+	s.lastRead.Store(nil)
 	c := &Conn{
 		Endpoint: e, amqp: conn, socket: s, shared: cfg.Shared, limit: cfg.Channels,
-		opening: make(chan struct{}, maxOpening), changed: make(chan struct{}),
+		openSlots: make(chan struct{}, maxOpening), changed: make(chan struct{}),
 	}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
-	// The library gives up on a listener that does not receive within 5 s. These do nothing that waits, and
-	// their buffers hold more than a broker says in that time.
+	// amqp091-go drops a notification that is not received within 5 s. These listeners never block, and their
+	// buffers are larger than the number of notifications that a broker sends in that time.
 	closed := conn.NotifyClose(make(chan *amqp.Error, 1))
 	blocked := conn.NotifyBlocked(make(chan amqp.Blocking, 64))
 	c.listeners.Go(func() {
-		// The library tells this before it closes the channels, which it cannot as long as a write over one
-		// of them is stuck. Closing the socket ends that write.
+		// amqp091-go sends this notification before it closes the channels, which it cannot do while a write is
+		// blocked. Abort closes the socket, which unblocks the write.
 		reason := closeReason(<-closed)
 		c.limit.learn(reason, int(c.channels.Load()))
 		c.Abort(reason)
@@ -88,8 +87,8 @@ func (c *Conn) setBlocking(b Blocking) {
 	c.changed = make(chan struct{})
 }
 
-// IsBlocked reports whether the broker has blocked the connection. Then it reads nothing, and so answers
-// nothing.
+// IsBlocked reports whether the broker has blocked the connection. The broker does not read from a blocked
+// connection, so calls get no response.
 func (c *Conn) IsBlocked() bool {
 	blocking, _ := c.Blocking()
 	return blocking.Active
@@ -103,9 +102,9 @@ func (c *Conn) Blocking() (Blocking, <-chan struct{}) {
 	return c.blocking, c.changed
 }
 
-// closeReason makes an error of what a close listener receives: nothing, when we have closed the connection;
-// what the broker gave as the reason; or what went wrong with the socket, which the library reports as a
-// reply code.
+// closeReason converts a close notification into an error. The notification is nil if the client closed the
+// connection. Otherwise it is either an exception from the broker, or a socket error to which amqp091-go
+// has assigned a reply code.
 func closeReason(err *amqp.Error) error {
 	switch {
 	case err == nil:
@@ -117,19 +116,19 @@ func closeReason(err *amqp.Error) error {
 	}
 }
 
-// addUser counts one more user of the connection. It returns the function that counts it out again.
+// addUser increments the number of users of the connection, and returns a function that decrements it.
 func (c *Conn) addUser() (release func()) {
 	c.users.Add(1)
 	return sync.OnceFunc(func() { c.users.Add(-1) })
 }
 
-// maxOpening is how many users of a connection open a channel at once, so that those of many users do not
-// all come too late.
+// maxOpening is the maximum number of channels that are opened concurrently on a connection. Without a
+// limit, the attempts of many users would all time out together.
 const maxOpening = 8
 
-// AcquireOpenSlot waits until it is a user's turn to open a channel, which ends with release. While the
-// broker has blocked the connection it is nobody's. It returns the error of ctx if that ends first, or why
-// the connection is over.
+// AcquireOpenSlot waits until the caller is allowed to open a channel. The caller must call release
+// afterwards. No slots are granted while the broker has blocked the connection. AcquireOpenSlot returns an
+// error if ctx is done or the connection ends first.
 func (c *Conn) AcquireOpenSlot(ctx context.Context) (release func(), err error) {
 	for blocking, changed := c.Blocking(); blocking.Active; blocking, changed = c.Blocking() {
 		select {
@@ -141,8 +140,8 @@ func (c *Conn) AcquireOpenSlot(ctx context.Context) (release func(), err error) 
 		}
 	}
 	select {
-	case c.opening <- struct{}{}:
-		return func() { <-c.opening }, nil
+	case c.openSlots <- struct{}{}:
+		return func() { <-c.openSlots }, nil
 	case <-c.Done():
 		return nil, c.Cause()
 	case <-ctx.Done():
@@ -150,48 +149,51 @@ func (c *Conn) AcquireOpenSlot(ctx context.Context) (release func(), err error) 
 	}
 }
 
-// MarkHealthy records that the connection has done what it is for.
+// MarkHealthy records that the connection has done useful work, such as receiving a confirm or a delivery.
 func (c *Conn) MarkHealthy() {
 	c.healthy.Store(true)
 	c.Touch()
 }
 
-// WasHealthy reports whether it ever did.
+// WasHealthy reports whether MarkHealthy has ever been called.
 func (c *Conn) WasHealthy() bool { return c.healthy.Load() }
 
-// Touch records that the broker has answered.
-func (c *Conn) Touch() { c.used.Touch() }
+// Touch records that the broker has responded.
+func (c *Conn) Touch() { c.lastResponse.Touch() }
 
-// ReportSilence is called by a user that has heard nothing for a while. It closes the connection, unless the
-// broker has blocked it, or other users share it and it has served one of them in the meantime. It reports
-// whether it did.
+// ReportSilence is called by a user that has received no response for the given duration. It aborts the
+// connection and returns true, unless the connection has other users and either is blocked or has received
+// a response within that duration.
 func (c *Conn) ReportSilence(cause error, silence time.Duration) (aborted bool) {
-	if c.users.Load() > 1 && (c.IsBlocked() || c.used.Since() < silence) {
+	if c.users.Load() > 1 && (c.IsBlocked() || c.lastResponse.Since() < silence) {
 		return false
 	}
 	c.Abort(cause)
 	return true
 }
 
-// giveUp decides what happens to the connection when a call is not waited for any longer. If the caller
-// wished to end the call, that says nothing about a connection that others use. Neither does it if the only
-// user of a shared connection is closed or cancelled: the next one needs it. Otherwise it is in doubt.
+// giveUp decides whether to abort the connection when a caller stops waiting for a call. The connection is
+// kept if it has other users and the call was ended by the caller's context rather than by a Timeout. A
+// shared connection is also kept if its only user was cancelled, because the next user will need it. In all
+// other cases, ReportSilence decides.
 func (c *Conn) giveUp(cause error, silence time.Duration) (aborted bool) {
-	var timeout Timeout
-	if c.users.Load() > 1 && !errors.As(cause, &timeout) || c.shared && errors.Is(cause, context.Canceled) {
+	timedOut := errors.As(cause, new(Timeout))
+	hasOtherUsers := c.users.Load() > 1
+	cancelled := errors.Is(cause, context.Canceled)
+	if (hasOtherUsers && !timedOut) || (c.shared && cancelled) {
 		return false
 	}
 	return c.ReportSilence(cause, silence)
 }
 
-// Done is closed when the connection is over.
+// Done returns a channel that is closed when the connection ends.
 func (c *Conn) Done() <-chan struct{} { return c.ctx.Done() }
 
-// IsDone reports whether the connection is over.
+// IsDone reports whether the connection has ended.
 func (c *Conn) IsDone() bool { return c.ctx.Err() != nil }
 
-// Ended is IsDone for use after an error of one of its channels. The library ends these a moment before the
-// connection says why it is over.
+// Ended is like IsDone, but is for use after a channel error. amqp091-go closes the channels just before
+// the connection's cause is recorded, so Ended waits for that to happen.
 func (c *Conn) Ended() bool {
 	if c.amqp.IsClosed() {
 		<-c.Done()
@@ -199,20 +201,20 @@ func (c *Conn) Ended() bool {
 	return c.IsDone()
 }
 
-// Cause is why the connection is over; nil as long as it is not.
+// Cause returns the reason why the connection ended, or nil if it has not ended.
 func (c *Conn) Cause() error { return context.Cause(c.ctx) }
 
-// Abort ends the connection and closes the socket, so that every call that waits for the broker returns. Only
-// the first cause counts.
+// Abort ends the connection and closes the socket, which unblocks every call that is waiting for the
+// broker. Only the first cause is recorded.
 func (c *Conn) Abort(cause error) {
 	c.cancel(cause)
 	_ = c.socket.Close()
 }
 
-// Close ends the connection with the closing handshake of the protocol, which makes the broker process
-// everything sent before. It does without if the connection is over already, or if the handshake takes longer
-// than ctx and closeTimeout allow. It returns when no goroutine of the connection is left, and an error
-// unless the broker has answered.
+// Close closes the connection with the AMQP closing handshake, which ensures that the broker has processed
+// everything that was sent. It skips the handshake if the connection has already ended, and stops waiting
+// when ctx is done or closeTimeout expires. It then waits for the connection's goroutines to exit. It
+// returns an error unless the broker completed the handshake.
 func (c *Conn) Close(ctx context.Context) error {
 	err := errors.New("the connection was lost")
 	if !c.IsDone() {
@@ -220,7 +222,7 @@ func (c *Conn) Close(ctx context.Context) error {
 		defer cancel()
 		_, err = await(ctx, "close", c.abortBecause, func() (struct{}, error) { return struct{}{}, c.amqp.Close() })
 		if err != nil && strings.Contains(err.Error(), net.ErrClosed.Error()) {
-			err = nil // a user that gave up at the same time has aborted it, and closed is what it is to be
+			err = nil // another user aborted the connection at the same time, so it is closed anyway
 		}
 	}
 	c.Abort(amqp.ErrClosed)
@@ -228,7 +230,7 @@ func (c *Conn) Close(ctx context.Context) error {
 	return err
 }
 
-// wait waits for what is left of a connection that was aborted.
+// wait waits for the goroutines of an aborted connection to exit.
 func (c *Conn) wait() {
 	_ = c.amqp.Close()
 	c.listeners.Wait()
@@ -239,18 +241,18 @@ func (c *Conn) abortBecause(cause error) (aborted bool) {
 	return true
 }
 
-// Property is a property by which the broker has introduced itself, such as "version"; empty if it is no
-// text.
+// Property returns a server property such as "version", or an empty string if the property is missing or is
+// not a string.
 func (c *Conn) Property(name string) string {
 	value, _ := c.amqp.Properties[name].(string)
 	return value
 }
 
-// MaxProperties is how many bytes the properties of a message may take in one frame; 0 for no limit.
+// MaxProperties returns the maximum size of a message's properties in bytes, or 0 if there is no limit.
 func (c *Conn) MaxProperties() int { return max(c.amqp.Config.FrameSize-FrameOverhead, 0) }
 
-// Cork has what is sent held back, until Uncork or until there is enough of it to be worth a write.
+// Cork buffers writes until Uncork is called or the buffer is full.
 func (c *Conn) Cork() { c.socket.cork() }
 
-// Uncork sends what was held back.
+// Uncork flushes the buffered writes.
 func (c *Conn) Uncork() { c.socket.uncork() }

@@ -10,39 +10,43 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// Config is what all connections of a client have in common.
+// Config contains the settings for a connection.
 type Config struct {
-	Name      string      // shown by the management interface
+	Name      string      // shown in the management UI
 	TLS       *tls.Config // for amqps endpoints
 	Heartbeat time.Duration
-	// Shared says that users of the connection come and go, and that it stays open without any.
+	// Shared is true if users can come and go, and the connection stays open while it has none.
 	Shared bool
-	// Timeout is how long an endpoint may say nothing before an attempt to connect is given up; 0 forever.
+	// Timeout is how long an endpoint can be silent before an attempt to connect fails. Zero means no timeout.
 	Timeout time.Duration
-	// HedgeDelay is how long an attempt to connect goes on by itself before another is made at the same time;
-	// 0 forever. See Dial.
+	// HedgeDelay is how long to wait before starting a second, parallel attempt to connect. Zero disables the
+	// second attempt. See Dial.
 	HedgeDelay time.Duration
-	// Network opens the network connection; nil stands for a net.Dialer.
+	// Network opens the network connection. If it is nil, a net.Dialer is used.
 	Network func(ctx context.Context, network, address string) (net.Conn, error)
-	// Channels is what is known of the broker's limit; nil stands for one of this connection's own.
+	// Channels remembers the broker's channel limit across connections. If it is nil, the connection uses its
+	// own ChannelLimit.
 	Channels *ChannelLimit
-	// Limiter bounds the attempts on an endpoint that are under way at once; nil stands for that of the process.
+	// Limiter limits the concurrent attempts per endpoint. If it is nil, a process-wide limiter is used.
 	Limiter *DialLimiter
 }
 
-// DefaultHedgeDelay is the delay that RFC 8305, section 5, recommends between two attempts to connect.
-// Through a healthy node connecting takes milliseconds.
+// DefaultHedgeDelay is the delay between two connection attempts that RFC 8305, section 5, recommends.
+// Connecting to a healthy node takes only milliseconds.
 const DefaultHedgeDelay = 250 * time.Millisecond
 
-// Dial connects to an endpoint when it is its turn. It ends when ctx does, with the cause of ctx, or when the
-// endpoint has sent nothing for cfg.Timeout. An endpoint that still answers is slow, and is not given up.
+// Dial waits for a slot from the limiter and then connects to an endpoint. It fails if ctx is done, or if
+// the endpoint sends nothing for cfg.Timeout. It does not give up on a slow endpoint that is still sending
+// data.
 //
-// If an attempt hears nothing at all, a second one is made in parallel, once (a hedge). A packet that was
-// lost on its way to a load balancer that is just starting is repeated only after a second, while a new
-// connection succeeds at once. An endpoint that has answered anything, or lets other clients in, is slow
-// rather than starting. A hedge would only add to its load. The first connection that is established is used,
-// and the other is closed. hedged reports whether there was a second attempt, and hedgeWon whether that was
-// the one that succeeded.
+// If nothing at all is received within cfg.HedgeDelay, Dial starts a single second attempt in parallel (a
+// hedge). A packet that is lost on its way to a starting load balancer is retransmitted only after a
+// second, whereas a new connection succeeds immediately. There is no hedge if the endpoint has sent any
+// data or is accepting other clients, because it is then slow rather than starting, and a hedge would add
+// to its load.
+//
+// The first connection to succeed is returned, and the other is closed. hedged reports whether a second
+// attempt was started, and hedgeWon reports whether it was the attempt that succeeded.
 func Dial(ctx context.Context, e Endpoint, cfg Config) (c *Conn, hedged, hedgeWon bool, err error) {
 	limiter := cfg.Limiter
 	if limiter == nil {
@@ -50,7 +54,7 @@ func Dial(ctx context.Context, e Endpoint, cfg Config) (c *Conn, hedged, hedgeWo
 	}
 	release, err := limiter.acquire(ctx, e.address(), cfg.Timeout)
 	if err != nil {
-		return nil, false, false, fmt.Errorf("no answer to others either: %w", err)
+		return nil, false, false, fmt.Errorf("waiting for other attempts to connect to this endpoint: %w", err)
 	}
 	defer func() { release(c != nil) }()
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -61,42 +65,43 @@ func Dial(ctx context.Context, e Endpoint, cfg Config) (c *Conn, hedged, hedgeWo
 		hedge bool
 	}
 	outcomes := make(chan outcome)
-	var heard Timestamp // when something was heard
+	var lastRead Timestamp // when data was last received
 	start := func(hedge bool) {
 		go func() {
-			conn, err := dialOnce(ctx, e, cfg, &heard)
+			conn, err := dialOnce(ctx, e, cfg, &lastRead)
 			outcomes <- outcome{conn, err, hedge}
 		}()
 	}
 	began := time.Now()
 	start(false)
-	underWay := 1
+	inProgress := 1
 	hedge, stopHedge := after(cfg.HedgeDelay)
 	defer stopHedge()
 	silence, stopSilence := after(cfg.Timeout)
 	defer func() { stopSilence() }()
-	for underWay > 0 {
+	for inProgress > 0 {
 		select {
 		case <-hedge:
-			if c == nil && heard.IsZero() && !limiter.isBusy(e.address(), began) {
+			if c == nil && lastRead.IsZero() && !limiter.isBusy(e.address(), began) {
 				hedged = true
-				underWay++
+				inProgress++
 				start(true)
 			}
 		case <-silence:
-			left := cfg.Timeout - heard.Since()
-			if left <= 0 {
+			remaining := cfg.Timeout - lastRead.Since()
+			if remaining <= 0 {
 				cancel(Timeout(cfg.Timeout))
 			}
-			silence, stopSilence = after(left)
+			silence, stopSilence = after(remaining)
 		case o := <-outcomes:
-			underWay--
+			inProgress--
 			switch {
 			case o.err != nil:
 				err = o.err
 			case c == nil:
-				c, hedgeWon = o.conn, o.hedge
-				cancel(nil) // the other
+				c = o.conn
+				hedgeWon = o.hedge
+				cancel(nil) // stop the other attempt
 			default:
 				o.conn.Abort(amqp.ErrClosed)
 				o.conn.wait()
@@ -110,7 +115,8 @@ func Dial(ctx context.Context, e Endpoint, cfg Config) (c *Conn, hedged, hedgeWo
 	return c, hedged, hedgeWon, err
 }
 
-// after is like time.After, but can be stopped. It never comes if d is not positive.
+// after is like time.After, but also returns a function that stops the timer. If d is not positive, the
+// timer never fires.
 func after(d time.Duration) (<-chan time.Time, func()) {
 	if d <= 0 {
 		return nil, func() {}
@@ -119,9 +125,9 @@ func after(d time.Duration) (<-chan time.Time, func()) {
 	return timer.C, func() { timer.Stop() }
 }
 
-// dialOnce makes one attempt. The client library takes no context and would wait forever; here the end of
-// ctx closes the socket, which ends any wait.
-func dialOnce(ctx context.Context, e Endpoint, cfg Config, heard *Timestamp) (*Conn, error) {
+// dialOnce makes a single attempt to connect. amqp091-go does not accept a context and could wait forever,
+// so dialOnce closes the socket when ctx is done.
+func dialOnce(ctx context.Context, e Endpoint, cfg Config, lastRead *Timestamp) (*Conn, error) {
 	if cfg.Channels == nil {
 		cfg.Channels = new(ChannelLimit)
 	}
@@ -144,7 +150,7 @@ func dialOnce(ctx context.Context, e Endpoint, cfg Config, heard *Timestamp) (*C
 				return nil, err
 			}
 			s = &socket{Conn: conn}
-			s.heard.Store(heard)
+			s.lastRead.Store(lastRead)
 			stop = context.AfterFunc(ctx, func() { _ = conn.Close() })
 			return s, nil
 		},
@@ -155,7 +161,7 @@ func dialOnce(ctx context.Context, e Endpoint, cfg Config, heard *Timestamp) (*C
 			c.Abort(amqp.ErrClosed)
 			c.wait()
 		}
-		return nil, fmt.Errorf("no answer: %w", context.Cause(ctx))
+		return nil, fmt.Errorf("no response: %w", context.Cause(ctx))
 	}
 	if err != nil {
 		if s != nil {

@@ -6,41 +6,43 @@ import (
 	"time"
 )
 
-// When a node dies, hundreds of clients in one process may turn to the next node at the same moment. Each new
-// connection costs a broker milliseconds of a core, so all of them get a late answer. Clients that give up
-// and start again elsewhere make it worse. So a process makes only a few attempts on an endpoint at once. The
-// others wait for their turn, which comes sooner than an answer would otherwise.
+// When a node fails, hundreds of clients in one process can reconnect to the next node at the same moment.
+// Each new connection costs the broker milliseconds of CPU time, so all of them get a slow response, and
+// clients that time out and retry elsewhere make the problem worse. A process therefore limits its
+// concurrent attempts per endpoint. The other clients wait for a slot, which is faster than competing for
+// the broker.
 
 const (
-	// maxHandshakes is how many attempts are made on one endpoint at once.
+	// maxHandshakes is the maximum number of concurrent attempts per endpoint.
 	maxHandshakes = 16
-	// maxSlotTime is how long an attempt counts as one of them. A healthy broker is much faster. But some
-	// brokers behind a load balancer may be ill, and must not hold up the attempts to reach the others.
+	// maxSlotTime is the maximum time for which an attempt occupies a slot. A healthy broker responds much
+	// faster. Some of the brokers behind a load balancer may be unhealthy, and they must not delay the
+	// attempts to reach the others.
 	maxSlotTime = 250 * time.Millisecond
 )
 
-// DialLimiter lets a process make only so many attempts to connect to an endpoint at once. The zero value is
-// ready to use, and safe for concurrent use.
+// DialLimiter limits the number of concurrent attempts to connect to each endpoint. The zero value is ready
+// to use. It is safe for concurrent use.
 type DialLimiter struct {
 	mu     sync.Mutex
 	queues map[string]*dialQueue
 }
 
-// processLimiter is the limiter of this process.
+// processLimiter is the default limiter, which is shared by the whole process.
 var processLimiter DialLimiter
 
-// dialQueue holds the attempts on one endpoint.
+// dialQueue tracks the attempts to connect to one endpoint.
 type dialQueue struct {
-	active  int
-	waiting []chan struct{} // each is closed when its turn has come, oldest first
-	served  time.Time       // when the endpoint last let somebody in
+	active      int
+	waiting     []chan struct{} // oldest first; a channel is closed to grant a slot
+	lastSuccess time.Time       // when an attempt last succeeded
 }
 
-// acquire waits for a turn at an endpoint. It waits as long as the endpoint lets others in. If nobody got in
-// within timeout, it returns that as an error; if ctx ends, it returns the error of ctx. Call release when
-// the attempt is over, and say whether it succeeded.
+// acquire waits for a slot for the given address. It keeps waiting as long as other attempts succeed. It
+// returns a Timeout if no attempt succeeds within timeout, and the context's cause if ctx is done. The
+// caller must call release with the result of its attempt.
 func (l *DialLimiter) acquire(ctx context.Context, address string, timeout time.Duration) (
-	release func(in bool), err error,
+	release func(connected bool), err error,
 ) {
 	l.mu.Lock()
 	if l.queues == nil {
@@ -71,39 +73,39 @@ func (l *DialLimiter) acquire(ctx context.Context, address string, timeout time.
 			err = context.Cause(ctx)
 		case <-timer.C:
 			l.mu.Lock()
-			served := q.served
+			lastSuccess := q.lastSuccess
 			l.mu.Unlock()
-			if left := timeout - time.Since(served); left > 0 && served.After(began) {
-				timer.Reset(left)
+			if remaining := timeout - time.Since(lastSuccess); remaining > 0 && lastSuccess.After(began) {
+				timer.Reset(remaining)
 				continue
 			}
 			err = Timeout(timeout)
 		}
 		if !l.dequeue(q, turn) {
-			l.grant(address, q)(false) // it had just come
+			l.grant(address, q)(false) // the slot was granted at the same moment, so release it
 		}
 		return nil, err
 	}
 }
 
-// grant makes one of the attempts under way end its turn: when it leaves, and after maxSlotTime at the
-// latest.
-func (l *DialLimiter) grant(address string, q *dialQueue) (release func(in bool)) {
-	end := sync.OnceFunc(func() { l.next(address, q) })
+// grant starts the timer for a slot, and returns the function that releases the slot. The slot is released
+// automatically after maxSlotTime.
+func (l *DialLimiter) grant(address string, q *dialQueue) (release func(connected bool)) {
+	end := sync.OnceFunc(func() { l.passSlot(address, q) })
 	timer := time.AfterFunc(maxSlotTime, end)
-	return func(in bool) {
+	return func(connected bool) {
 		timer.Stop()
-		if in {
+		if connected {
 			l.mu.Lock()
-			q.served = time.Now()
+			q.lastSuccess = time.Now()
 			l.mu.Unlock()
 		}
 		end()
 	}
 }
 
-// next gives a turn to the one that has waited for the longest time.
-func (l *DialLimiter) next(address string, q *dialQueue) {
+// passSlot passes a released slot to the attempt that has been waiting the longest.
+func (l *DialLimiter) passSlot(address string, q *dialQueue) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(q.waiting) > 0 {
@@ -118,15 +120,17 @@ func (l *DialLimiter) next(address string, q *dialQueue) {
 	}
 }
 
-// isBusy reports whether others wait for their turn at an endpoint, or it has let somebody in since.
+// isBusy reports whether attempts are waiting for a slot for the address, or an attempt has succeeded since
+// the given time.
 func (l *DialLimiter) isBusy(address string, since time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	q := l.queues[address]
-	return q != nil && (len(q.waiting) > 0 || q.served.After(since))
+	return q != nil && (len(q.waiting) > 0 || q.lastSuccess.After(since))
 }
 
-// dequeue reports whether the one that waits for a turn did not get it yet, and will not.
+// dequeue removes a waiting attempt from the queue. It returns false if the attempt has already been
+// granted a slot.
 func (l *DialLimiter) dequeue(q *dialQueue, turn chan struct{}) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

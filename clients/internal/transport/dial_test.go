@@ -13,16 +13,16 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// reluctant accepts connections, as what Docker publishes does, and lets the first so many of them wait for
-// ever. The others reach a broker.
-type reluctant struct {
-	listener       net.Listener
-	accepted, left atomic.Int32 // of those that wait, left are those the client has closed
+// stallingProxy accepts connections, as a port published by Docker does. It never responds on the first few
+// connections, and forwards the others to a broker.
+type stallingProxy struct {
+	listener            net.Listener
+	accepted, abandoned atomic.Int32 // abandoned counts the stalled connections that the client has closed
 }
 
-func startReluctant(t *testing.T, broker string, waiting int32) *reluctant {
+func startStallingProxy(t *testing.T, broker string, stalled int32) *stallingProxy {
 	t.Helper()
-	r := &reluctant{listener: listen(t)}
+	r := &stallingProxy{listener: listen(t)}
 	var serving sync.WaitGroup
 	serving.Go(func() {
 		for {
@@ -30,11 +30,11 @@ func startReluctant(t *testing.T, broker string, waiting int32) *reluctant {
 			if err != nil {
 				return
 			}
-			if r.accepted.Add(1) <= waiting {
+			if r.accepted.Add(1) <= stalled {
 				serving.Go(func() {
 					defer client.Close()
 					_, _ = io.Copy(io.Discard, client)
-					r.left.Add(1)
+					r.abandoned.Add(1)
 				})
 				continue
 			}
@@ -58,8 +58,8 @@ func startReluctant(t *testing.T, broker string, waiting int32) *reluctant {
 	return r
 }
 
-// dial connects, and hedges after so long.
-func (r *reluctant) dial(ctx context.Context, t *testing.T, hedgeDelay time.Duration) (
+// dial connects to the proxy with the given hedge delay.
+func (r *stallingProxy) dial(ctx context.Context, t *testing.T, hedgeDelay time.Duration) (
 	c *Conn, hedged, hedgeWon bool, err error,
 ) {
 	t.Helper()
@@ -78,28 +78,28 @@ func listen(t testing.TB) net.Listener {
 	return listener
 }
 
-// An endpoint from which nothing is heard gets one more connection, and no more than that.
+// A silent endpoint gets exactly one additional connection.
 func TestSilentEndpointIsHedgedOnce(t *testing.T) {
-	front := startReluctant(t, "", 1000)
+	proxy := startStallingProxy(t, "", 1000)
 	const timeout = Timeout(time.Second)
-	_, hedged, hedgeWon, err := front.dial(t.Context(), t, time.Millisecond)
-	require.ErrorIs(t, err, timeout, "the cause of the deadline")
+	_, hedged, hedgeWon, err := proxy.dial(t.Context(), t, time.Millisecond)
+	require.ErrorIs(t, err, timeout, "the error must be the connect timeout")
 	require.True(t, hedged)
 	require.False(t, hedgeWon)
-	require.EqualValues(t, 2, front.accepted.Load())
+	require.EqualValues(t, 2, proxy.accepted.Load())
 }
 
-// A connection that was refused is the caller's to repeat, with its backoff.
+// Dial does not retry a refused connection. The caller does that, with a backoff.
 func TestRefusedConnectIsNotRepeated(t *testing.T) {
-	front := startReluctant(t, "127.0.0.1:1",
-		0) // nobody listens there, so that every connection is closed at once
-	_, hedged, _, err := front.dial(t.Context(), t, time.Hour)
+	// Nothing listens on the target port, so the proxy closes every connection immediately.
+	proxy := startStallingProxy(t, "127.0.0.1:1", 0)
+	_, hedged, _, err := proxy.dial(t.Context(), t, time.Hour)
 	require.Error(t, err)
 	require.False(t, hedged)
-	require.EqualValues(t, 1, front.accepted.Load())
+	require.EqualValues(t, 1, proxy.accepted.Load())
 }
 
-// A broker that has said something is slow, and gets no second connection.
+// A broker that has sent any data is only slow, so it does not get a second connection.
 func TestSlowBrokerIsNotHedged(t *testing.T) {
 	listener := listen(t)
 	defer listener.Close()
@@ -114,24 +114,32 @@ func TestSlowBrokerIsNotHedged(t *testing.T) {
 			}
 			accepted.Add(1)
 			_, _ = conn.Write([]byte{1, 0, 0, 0}) // the beginning of a frame
-			serving.Go(func() { _, _ = io.Copy(io.Discard, conn); _ = conn.Close() })
+			serving.Go(func() {
+				_, _ = io.Copy(io.Discard, conn)
+				_ = conn.Close()
+			})
 		}
 	})
-	front := &reluctant{listener: listener}
+	proxy := &stallingProxy{listener: listener}
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
-	_, hedged, _, err := front.dial(ctx, t, 50*time.Millisecond)
+	_, hedged, _, err := proxy.dial(ctx, t, 50*time.Millisecond)
 	require.Error(t, err)
 	require.False(t, hedged)
 	require.EqualValues(t, 1, accepted.Load())
 	_ = listener.Close()
 }
 
-// The timeout is a limit of silence: a broker that goes on answering is not left.
+// The timeout limits silence rather than the total duration, so Dial keeps waiting while the broker sends
+// data.
 func TestSlowStepsAreWaitedFor(t *testing.T) {
 	listener := listen(t)
 	defer listener.Close()
-	const pause, steps, timeout = 150 * time.Millisecond, 3, Timeout(250 * time.Millisecond)
+	const (
+		pause   = 150 * time.Millisecond
+		steps   = 3
+		timeout = Timeout(250 * time.Millisecond)
+	)
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	serving.Go(func() {
@@ -139,8 +147,8 @@ func TestSlowStepsAreWaitedFor(t *testing.T) {
 		if err != nil {
 			return
 		}
-		for _, part := range [steps][]byte{{1, 0, 0, 0, 0, 0, 100}, {0, 10}, {0, 10}} { // of a frame
-			time.Sleep(pause) // a busy broker
+		for _, part := range [steps][]byte{{1, 0, 0, 0, 0, 0, 100}, {0, 10}, {0, 10}} { // parts of a frame
+			time.Sleep(pause) // simulate a busy broker
 			_, _ = conn.Write(part)
 		}
 		_, _ = io.Copy(io.Discard, conn)
@@ -170,8 +178,8 @@ func TestEndpointsHideTheirPasswords(t *testing.T) {
 	})
 	require.Error(t, err)
 	require.NotContains(t, err.Error(), "s3")
-	for _, which := range []string{"endpoint 1 of 4", "endpoint 3 of 4", "endpoint 4 of 4"} {
-		require.ErrorContains(t, err, which)
+	for _, want := range []string{"endpoint 1 of 4", "endpoint 3 of 4", "endpoint 4 of 4"} {
+		require.ErrorContains(t, err, want)
 	}
 	_, err = ParseEndpoints(nil)
 	require.Error(t, err)

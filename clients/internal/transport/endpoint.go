@@ -12,17 +12,17 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// Endpoint is one place to connect to.
+// Endpoint is a parsed AMQP URI.
 type Endpoint struct {
-	raw string // holds the password: never print it
+	raw string // contains the password, so it must never be printed
 	uri amqp.URI
 }
 
-// ParseEndpoints parses AMQP URIs and reports every bad one. Its errors quote no part of a URI that could not
-// be parsed, because any part of it may be the password.
+// ParseEndpoints parses AMQP URIs and reports every invalid URI. The errors never quote a URI that could
+// not be parsed, because any part of it could be the password.
 func ParseEndpoints(uris []string) ([]Endpoint, error) {
 	if len(uris) == 0 {
-		return nil, errors.New("no endpoint given: at least one amqp:// or amqps:// URI is needed")
+		return nil, errors.New("no endpoint given: at least one amqp:// or amqps:// URI is required")
 	}
 	endpoints := make([]Endpoint, 0, len(uris))
 	var problems []error
@@ -46,33 +46,36 @@ func ParseEndpoints(uris []string) ([]Endpoint, error) {
 	return endpoints, errors.Join(problems...)
 }
 
-// checkURI finds what the library takes and no broker can be reached with. Its errors quote nothing either.
+// checkURI rejects URIs that amqp091-go accepts but that can never reach a broker. Its errors do not quote
+// the URI.
 func checkURI(u amqp.URI) error {
 	var problems []error
 	if u.Port < 1 || u.Port > math.MaxUint16 {
-		problems = append(problems, errors.New("the port is not in 1 to 65535"))
+		problems = append(problems, errors.New("the port must be between 1 and 65535"))
 	}
 	if strings.Contains(u.Vhost, "://") {
-		problems = append(problems, errors.New("several URIs in one: give each by itself"))
+		problems = append(problems,
+			errors.New("the string contains several URIs: pass each URI as a separate endpoint"))
 	}
 	for _, name := range u.AuthMechanism {
 		if mechanism(name, u) == nil {
-			problems = append(problems, errors.New("auth_mechanism is not plain, amqplain or external"))
+			problems = append(problems, errors.New("auth_mechanism must be plain, amqplain or external"))
 		}
 	}
 	return errors.Join(problems...)
 }
 
-// WithCredentials returns the endpoint with another user and password than those of its URI.
+// WithCredentials returns a copy of the endpoint with a different username and password.
 func (e Endpoint) WithCredentials(username, password string) Endpoint {
-	e.uri.Username, e.uri.Password = username, password
+	e.uri.Username = username
+	e.uri.Password = password
 	return e
 }
 
-// address is where the endpoint listens.
+// address returns the endpoint's host and port.
 func (e Endpoint) address() string { return net.JoinHostPort(e.uri.Host, strconv.Itoa(e.uri.Port)) }
 
-// String is the endpoint without its credentials, such as "amqp://127.0.0.1:5672/".
+// String returns the URI without credentials, such as "amqp://127.0.0.1:5672/".
 func (e Endpoint) String() string {
 	u := url.URL{
 		Scheme: e.uri.Scheme,
@@ -88,7 +91,7 @@ func (e Endpoint) String() string {
 // GoString keeps the password out of %#v too.
 func (e Endpoint) GoString() string { return e.String() }
 
-// authentication returns the ways to authenticate that the URI asks for, by default PLAIN.
+// authentication returns the SASL mechanisms that the URI specifies. The default is PLAIN.
 func (e Endpoint) authentication(properties amqp.Table) []amqp.Authentication {
 	var mechanisms []amqp.Authentication
 	for _, name := range e.uri.AuthMechanism {
@@ -100,7 +103,7 @@ func (e Endpoint) authentication(properties amqp.Table) []amqp.Authentication {
 	return mechanisms
 }
 
-// mechanism is the named way to authenticate; nil if there is none of that name.
+// mechanism returns the SASL mechanism with the given name, or nil if the name is unknown.
 func mechanism(name string, u amqp.URI) amqp.Authentication {
 	switch strings.ToUpper(name) {
 	case "PLAIN":
@@ -114,17 +117,17 @@ func mechanism(name string, u amqp.URI) amqp.Authentication {
 	}
 }
 
-// withFailureClose adds the capability authentication_failure_close to the properties that go to the broker
-// with the response. With it, the broker answers a wrong password with 403 ACCESS_REFUSED. Without it, the
-// broker just closes the socket, and a wrong password looks like a node that died during the handshake
-// (amqp091-go reports ErrCredentials for both). The capability is added this late because the library
-// overwrites the ones it is given.
+// withFailureClose adds the authentication_failure_close capability to the client properties. With this
+// capability, the broker responds to a wrong password with 403 ACCESS_REFUSED. Without it, the broker just
+// closes the socket, and a wrong password looks like a node that failed during the handshake (amqp091-go
+// reports ErrCredentials for both). The capability has to be added this late because amqp091-go overwrites
+// the capabilities that it is given.
 type withFailureClose struct {
 	amqp.Authentication
 	properties amqp.Table
 }
 
-// Response is called by the library after it has set the capabilities and before it sends them.
+// Response is called by amqp091-go after it has set the capabilities and before it sends them.
 func (a withFailureClose) Response() string {
 	if capabilities, ok := a.properties["capabilities"].(amqp.Table); ok {
 		capabilities["authentication_failure_close"] = true

@@ -7,47 +7,47 @@ import (
 	"time"
 )
 
-// writeTimeout is how long one write to the socket may take, give or take a second. Writes only take long
-// when the peer has stopped reading, or is gone, and the kernel's buffer is full.
+// writeTimeout is the timeout for a single write to the socket, accurate to about a second. A write blocks
+// only if the kernel's buffer is full because the peer has stopped reading or is gone.
 const writeTimeout = 5 * time.Second
 
-// corkSize is how much a corked socket holds back at most, in bytes.
+// corkSize is the maximum number of bytes that a corked socket buffers.
 const corkSize = 32 << 10
 
-// socket is a network connection whose writes have a deadline, which the client library does not set. While
-// the broker blocks the connection, and so reads nothing on purpose, they have none; closing the socket ends
-// them.
+// socket is a network connection with a write deadline, which amqp091-go does not set. The deadline is
+// suspended while the broker has blocked the connection and is deliberately not reading. Closing the socket
+// interrupts such writes.
 //
-// The library writes every message by itself. Each write costs the client, the load balancer and the broker
-// far more than the bytes in it, so a socket can be corked while more is to come at once.
+// amqp091-go writes each message separately. Small writes are expensive for the client, the load balancer
+// and the broker, so a socket can be corked to batch them.
 type socket struct {
 	net.Conn
-	heard atomic.Pointer[Timestamp] // when the peer has sent something; nil when nobody asks any more
+	lastRead atomic.Pointer[Timestamp] // updated on every read during the handshake; nil afterwards
 
-	mu      sync.Mutex
-	blocked bool
-	armed   time.Time // when the deadline in force was set; zero if none is
+	mu            sync.Mutex
+	blocked       bool
+	deadlineSetAt time.Time // when the current write deadline was set; zero if there is none
 
-	out   sync.Mutex // held while writing
-	corks int        // how many senders have more to come
-	held  []byte
+	writeMu sync.Mutex // held while writing
+	corks   int        // the number of senders that have corked the socket
+	buffer  []byte
 }
 
-// Read reads from the peer.
+// Read reads from the connection and, during the handshake, records when data arrived.
 func (s *socket) Read(p []byte) (int, error) {
 	n, err := s.Conn.Read(p)
-	if heard := s.heard.Load(); heard != nil && n > 0 {
-		heard.Touch()
+	if lastRead := s.lastRead.Load(); lastRead != nil && n > 0 {
+		lastRead.Touch()
 	}
 	return n, err
 }
 
-// Write writes p, or holds it back if the socket is corked.
+// Write writes p, or buffers it if the socket is corked.
 func (s *socket) Write(p []byte) (int, error) {
-	s.out.Lock()
-	defer s.out.Unlock()
-	if s.corks > 0 && len(s.held)+len(p) <= corkSize {
-		s.held = append(s.held, p...)
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
+	if s.corks > 0 && len(s.buffer)+len(p) <= corkSize {
+		s.buffer = append(s.buffer, p...)
 		return len(p), nil
 	}
 	if err := s.flushLocked(); err != nil {
@@ -56,18 +56,18 @@ func (s *socket) Write(p []byte) (int, error) {
 	return s.write(p)
 }
 
-// cork has what is written held back until uncork, or until there is enough of it.
+// cork buffers writes until uncork is called or the buffer is full.
 func (s *socket) cork() {
-	s.out.Lock()
-	defer s.out.Unlock()
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
 	s.corks++
 }
 
-// uncork writes what was held back, when no other sender has more to come. If that fails the socket is
-// closed, which whoever reads from it notices.
+// uncork flushes the buffer, unless another sender has also corked the socket. If the flush fails, uncork
+// closes the socket, so that the reader detects the failure.
 func (s *socket) uncork() {
-	s.out.Lock()
-	defer s.out.Unlock()
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
 	s.corks--
 	if s.corks == 0 && s.flushLocked() != nil {
 		_ = s.Close()
@@ -75,40 +75,41 @@ func (s *socket) uncork() {
 }
 
 func (s *socket) flushLocked() error {
-	if len(s.held) == 0 {
+	if len(s.buffer) == 0 {
 		return nil
 	}
-	_, err := s.write(s.held)
-	s.held = s.held[:0]
+	_, err := s.write(s.buffer)
+	s.buffer = s.buffer[:0]
 	return err
 }
 
-// write writes p before the deadline, which is moved at most once per second: that is exact enough, and
-// moving it costs as much as a short write.
+// write writes p with a deadline. The deadline is extended at most once per second, which is accurate
+// enough, because setting it costs as much as a short write.
 func (s *socket) write(p []byte) (int, error) {
 	s.mu.Lock()
-	if now := time.Now(); !s.blocked && now.Sub(s.armed) > time.Second {
+	if now := time.Now(); !s.blocked && now.Sub(s.deadlineSetAt) > time.Second {
 		s.armLocked(now)
 	}
 	s.mu.Unlock()
 	return s.Conn.Write(p)
 }
 
-// SetDeadline is called by the library, which clears the deadline when the connection has been opened.
+// SetDeadline is called by amqp091-go, which clears the deadline after the handshake.
 func (s *socket) SetDeadline(t time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.armed = time.Time{}
+	s.deadlineSetAt = time.Time{}
 	return s.Conn.SetDeadline(t)
 }
 
-// armLocked puts a deadline in force. It fails only on a closed socket, as the write will.
+// armLocked sets the write deadline. That fails only on a closed socket, in which case the write also
+// fails.
 func (s *socket) armLocked(now time.Time) {
-	s.armed = now
+	s.deadlineSetAt = now
 	_ = s.SetWriteDeadline(now.Add(writeTimeout))
 }
 
-// setBlocked suspends the deadline, also that of a write under way, or puts it back in force.
+// setBlocked suspends or restores the write deadline. This also affects a write that is in progress.
 func (s *socket) setBlocked(blocked bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

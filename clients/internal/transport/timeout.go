@@ -8,13 +8,14 @@ import (
 	"time"
 )
 
-// Timeout is the cause of a deadline that we set ourselves; unlike context.DeadlineExceeded it says how long.
+// Timeout is the error for a timeout that was set by the client library rather than by the caller. Unlike
+// context.DeadlineExceeded, it includes the duration.
 type Timeout time.Duration
 
 // Error implements error.
-func (t Timeout) Error() string { return fmt.Sprintf("within %v", time.Duration(t)) }
+func (t Timeout) Error() string { return fmt.Sprintf("timed out after %v", time.Duration(t)) }
 
-// Is makes it match context.DeadlineExceeded.
+// Is makes a Timeout match context.DeadlineExceeded.
 func (t Timeout) Is(target error) bool { return target == context.DeadlineExceeded }
 
 // WithTimeout is context.WithTimeout with a Timeout as the cause.
@@ -22,10 +23,11 @@ func WithTimeout(ctx context.Context, d time.Duration) (context.Context, context
 	return context.WithTimeoutCause(ctx, d, Timeout(d))
 }
 
-// await makes a call of the client library, which takes no context. If the call has not returned when ctx
-// ends, giveUp is told why; if it aborts the connection, which makes the call return, await waits for that.
+// await runs an amqp091-go call, which does not accept a context. If ctx is done before the call returns,
+// await calls giveUp with the cause. If giveUp aborts the connection, which unblocks the call, await also
+// waits for the call to return.
 func await[T any](
-	ctx context.Context, what string, giveUp func(error) (aborted bool), call func() (T, error),
+	ctx context.Context, operation string, giveUp func(error) (aborted bool), call func() (T, error),
 ) (T, error) {
 	type result struct {
 		value T
@@ -39,37 +41,38 @@ func await[T any](
 	select {
 	case r := <-results:
 		if r.err != nil {
-			return r.value, fmt.Errorf("%s: %w", what, r.err)
+			return r.value, fmt.Errorf("%s: %w", operation, r.err)
 		}
 		return r.value, nil
 	case <-ctx.Done():
-		cause := fmt.Errorf("%s: no answer: %w", what, context.Cause(ctx))
+		cause := fmt.Errorf("%s: no response: %w", operation, context.Cause(ctx))
 		if giveUp(cause) {
 			<-results
 		}
-		var none T
-		return none, cause
+		var zero T
+		return zero, cause
 	}
 }
 
-// started is what timestamps are counted from.
-var started = time.Now()
+// processStart is the reference point for Timestamps.
+var processStart = time.Now()
 
-// Timestamp is when something happened last; the zero value stands for never. It is kept as the time since
-// the program started, which goes on evenly when the computer's clock is set. It is safe for concurrent use.
+// Timestamp records when an event last happened. The zero value means never. It is stored as the monotonic
+// time since the process started, so it is not affected by changes to the system clock. It is safe for
+// concurrent use.
 type Timestamp struct{ atomic.Int64 }
 
-// Touch makes it now.
-func (t *Timestamp) Touch() { t.Store(int64(time.Since(started))) }
+// Touch sets the timestamp to the current time.
+func (t *Timestamp) Touch() { t.Store(int64(time.Since(processStart))) }
 
-// IsZero reports whether it has not happened yet.
+// IsZero reports whether Touch has never been called.
 func (t *Timestamp) IsZero() bool { return t.Load() == 0 }
 
-// Since is how long ago it was: forever if it never was.
+// Since returns the time since the last call to Touch, or the maximum duration if there has been none.
 func (t *Timestamp) Since() time.Duration {
-	at := t.Load()
-	if at == 0 {
+	offset := t.Load()
+	if offset == 0 {
 		return math.MaxInt64
 	}
-	return time.Since(started) - time.Duration(at)
+	return time.Since(processStart) - time.Duration(offset)
 }

@@ -9,14 +9,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestMoment(t *testing.T) {
+func TestTimestamp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var m Timestamp
-		require.True(t, m.IsZero())
-		require.EqualValues(t, math.MaxInt64, m.Since())
-		m.Touch()
+		var timestamp Timestamp
+		require.True(t, timestamp.IsZero())
+		require.EqualValues(t, math.MaxInt64, timestamp.Since())
+		timestamp.Touch()
 		time.Sleep(time.Minute)
-		require.False(t, m.IsZero())
-		require.Equal(t, time.Minute, m.Since())
+		require.False(t, timestamp.IsZero())
+		require.Equal(t, time.Minute, timestamp.Since())
 	})
 }

@@ -1,4 +1,4 @@
-// Command publish publishes orders, and says of each whether it is in the queue.
+// Command publish publishes orders and reports the ones that were not confirmed.
 package main
 
 import (
@@ -12,13 +12,13 @@ import (
 	"os/signal"
 	"time"
 
-	"warren/clients"
-
 	"example.com/shop-clients/internal/cluster"
+
+	"warren/clients"
 )
 
 func main() {
-	queue := flag.String("queue", "shop-orders", "the queue to publish to; it is declared")
+	queue := flag.String("queue", "shop-orders", "the queue to declare and publish to")
 	count := flag.Int("count", 1000, "how many orders to publish")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
@@ -48,14 +48,14 @@ func run(ctx context.Context, queue string, count int) error {
 	}
 	confirmed, err := publish(ctx, producer, queue, count)
 	fmt.Printf("%d of %d orders are in the queue\n", confirmed, count)
-	return errors.Join(err, producer.Close(context.WithoutCancel(ctx)))
+	closeErr := producer.Close(context.WithoutCancel(ctx))
+	return errors.Join(err, closeErr)
 }
 
-// window is how many orders may be on their way at once.
+// window is the maximum number of unconfirmed orders.
 const window = 256
 
-// publish publishes orders without waiting for one confirm before the next, and returns how many were
-// confirmed.
+// publish publishes orders without waiting for each confirm, and returns the number of confirmed orders.
 func publish(
 	ctx context.Context, producer *clients.Producer, queue string, count int,
 ) (confirmed int, err error) {
@@ -64,7 +64,7 @@ func publish(
 	go func() {
 		defer close(done)
 		for c := range published {
-			if isConfirmed(c) {
+			if awaitConfirm(c) {
 				confirmed++
 			}
 		}
@@ -87,17 +87,18 @@ func publish(
 	return confirmed, err
 }
 
-// isConfirmed waits until the outcome of an order is known, and says what to do if it was not confirmed.
-func isConfirmed(c *clients.Confirmation) bool {
-	<-c.Done() // at the latest when the time to publish the order is over
+// awaitConfirm waits for the outcome of an order and reports whether it was confirmed. If not, it prints
+// what to do.
+func awaitConfirm(c *clients.Confirmation) bool {
+	<-c.Done() // closed at the latest when the publish timeout expires
 	err := c.Err()
 	switch {
 	case err == nil:
 		return true
 	case errors.Is(err, clients.ErrChannelException):
-		fmt.Println(c.MessageID(), "was refused: correct the program or the user's rights first:", err)
+		fmt.Println(c.MessageID(), "was refused: fix the application or the user's permissions first:", err)
 	case errors.Is(err, clients.ErrUnconfirmed):
-		fmt.Println(c.MessageID(), "may be in the queue or not: publish it again with the same id")
+		fmt.Println(c.MessageID(), "may or may not be in the queue: publish it again with the same ID")
 	default:
 		fmt.Println(c.MessageID(), "is not in the queue:", err)
 	}

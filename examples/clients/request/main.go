@@ -1,4 +1,5 @@
-// Command request asks a price service for prices, which runs in the same program here.
+// Command request requests prices from a price service. For simplicity, the service runs in the same
+// process.
 package main
 
 import (
@@ -12,14 +13,14 @@ import (
 	"os/signal"
 	"time"
 
-	"warren/clients"
-
 	"example.com/shop-clients/internal/cluster"
+
+	"warren/clients"
 )
 
 func main() {
-	queue := flag.String("queue", "prices", "the queue of the price service; it is declared")
-	count := flag.Int("count", 10, "how many prices to ask for")
+	queue := flag.String("queue", "prices", "the queue to declare for the price service")
+	count := flag.Int("count", 10, "how many prices to request")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
@@ -39,20 +40,20 @@ func run(ctx context.Context, queue string, count int) error {
 		return err
 	}
 	defer client.Close(context.WithoutCancel(ctx))
-	// Requests are not worth a quorum queue: who asks asks again.
+	// A classic queue is enough for requests, because the requester can retry.
 	_, err = client.DeclareQueue(ctx, clients.Queue{Name: queue, Type: clients.Classic})
 	if err != nil {
 		return err
 	}
-	serving, stop := context.WithCancel(ctx)
-	served := make(chan error, 1)
-	go func() { served <- serve(serving, client, queue) }()
-	err = ask(ctx, client, queue, count)
+	serveCtx, stop := context.WithCancel(ctx)
+	serveErr := make(chan error, 1)
+	go func() { serveErr <- serve(serveCtx, client, queue) }()
+	err = requestPrices(ctx, client, queue, count)
 	stop()
-	return errors.Join(err, <-served)
+	return errors.Join(err, <-serveErr)
 }
 
-// serve answers requests until ctx ends.
+// serve replies to requests until ctx is done.
 func serve(ctx context.Context, client *clients.Client, queue string) error {
 	producer, err := client.NewProducer()
 	if err != nil {
@@ -69,13 +70,13 @@ func serve(ctx context.Context, client *clients.Client, queue string) error {
 	return consumer.Run(ctx)
 }
 
-// ask sends requests and prints the replies.
-func ask(ctx context.Context, client *clients.Client, queue string, count int) error {
+// requestPrices sends requests and prints the replies.
+func requestPrices(ctx context.Context, client *clients.Client, queue string, count int) error {
 	requester := client.NewRequester()
 	defer requester.Close(context.WithoutCancel(ctx))
 	for i := range count {
-		deadline, cancel := context.WithTimeout(ctx, 10*time.Second)
-		reply, err := requester.Request(deadline,
+		requestCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		reply, err := requester.Request(requestCtx,
 			clients.Message{RoutingKey: queue, Body: fmt.Append(nil, "article ", i)})
 		cancel()
 		if err != nil {

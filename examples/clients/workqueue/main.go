@@ -1,5 +1,5 @@
-// Command workqueue handles orders, four at a time. When it is interrupted it takes no more, finishes what it
-// has begun, and gives back the rest.
+// Command workqueue handles orders, four at a time. When it is interrupted, it stops accepting orders,
+// finishes the orders in progress, and requeues the others.
 package main
 
 import (
@@ -15,23 +15,23 @@ import (
 	"syscall"
 	"time"
 
-	"warren/clients"
-
 	"example.com/shop-clients/internal/cluster"
+
+	"warren/clients"
 )
 
 func main() {
-	queue := flag.String("queue", "shop-orders", "the queue to work on; it is declared")
-	most := flag.Int64("most", 0, "stop after so many orders; 0 for never")
+	queue := flag.String("queue", "shop-orders", "the queue to declare and consume from")
+	limit := flag.Int64("most", 0, "stop after this many orders; 0 means no limit")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, stop, *queue, *most); err != nil {
+	if err := run(ctx, stop, *queue, *limit); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, stop context.CancelFunc, queue string, most int64) error {
+func run(ctx context.Context, stop context.CancelFunc, queue string, limit int64) error {
 	endpoints, err := cluster.Endpoints()
 	if err != nil {
 		return err
@@ -50,7 +50,7 @@ func run(ctx context.Context, stop context.CancelFunc, queue string, most int64)
 		if err := handle(ctx, d); err != nil {
 			return err
 		}
-		if handled.Add(1) == most {
+		if handled.Add(1) == limit {
 			stop()
 		}
 		return nil
@@ -59,19 +59,19 @@ func run(ctx context.Context, stop context.CancelFunc, queue string, most int64)
 	if err != nil {
 		return err
 	}
-	err = consumer.Run(ctx) // nil when all that was handled is acknowledged
+	err = consumer.Run(ctx) // returns nil if every handled order was acknowledged
 	fmt.Printf("handled %d orders\n", handled.Load())
 	return err
 }
 
-// handle ships an order. Nil acknowledges it, an error has it tried again after a pause, and ErrDeadLetter
-// sends it to the queue for dead letters.
+// handle ships an order. Returning nil acknowledges the order, an error retries it after a delay, and
+// ErrDeadLetter sends it to the dead-letter queue.
 func handle(_ context.Context, d clients.Delivery) error {
 	var order struct {
 		Order *int `json:"order"`
 	}
 	if err := json.Unmarshal(d.Body, &order); err != nil || order.Order == nil {
-		return fmt.Errorf("message %s is no order: %w", d.ID, clients.ErrDeadLetter)
+		return fmt.Errorf("message %s is not an order: %w", d.ID, clients.ErrDeadLetter)
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-// Package cluster knows where the example programs find their cluster, and what they need there.
+// Package cluster contains the connection settings and queue declarations that the examples share.
 package cluster
 
 import (
@@ -10,7 +10,7 @@ import (
 	"warren/clients"
 )
 
-// Endpoints returns the AMQP URIs in the environment variable AMQP_URLS, which are separated by commas.
+// Endpoints returns the comma-separated AMQP URIs from the environment variable AMQP_URLS.
 func Endpoints() ([]string, error) {
 	urls := os.Getenv("AMQP_URLS")
 	if urls == "" {
@@ -19,12 +19,14 @@ func Endpoints() ([]string, error) {
 	return strings.Split(urls, ","), nil
 }
 
-// DeclareOrders declares a queue for orders. Those that can't be handled go to another queue, whose name ends
-// in "-dead". Without it they would be discarded. They stay in the first queue until the other one has
-// confirmed them (at-least-once, which needs reject-publish).
+// DeclareOrders declares a queue for orders, and a dead-letter queue whose name ends in "-dead". Without
+// the dead-letter queue, orders that cannot be handled would be discarded. With the at-least-once strategy,
+// which requires reject-publish, an order stays in the original queue until the dead-letter queue has
+// confirmed it.
 //
-// The queue for dead letters has no delivery limit. Dead letters keep their count of failures, so that
-// RabbitMQ 4.3 would delete what a reader gives back. Having no limit needs RabbitMQ 4.0 or later.
+// The dead-letter queue has no delivery limit. In RabbitMQ 4.3, dead-lettered messages keep their failure
+// count, so with a limit they would be deleted as soon as a consumer requeued them. Disabling the limit
+// requires RabbitMQ 4.0 or later.
 func DeclareOrders(ctx context.Context, client *clients.Client, queue string) error {
 	dead := queue + "-dead"
 	noLimit := map[string]any{"x-delivery-limit": -1}

@@ -9,16 +9,16 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// refuseUntil publishes one message to a broker that nacks everything until a channel is good for it. It
-// returns how long the message took, and over how many channels and connections it went.
-func refuseUntil(
-	t *testing.T, good func(connection, channel int) bool,
+// nackUntil publishes one message to a broker that nacks it until accepts returns true for the connection
+// and channel. It returns how long publishing took, and how many channels and connections were used.
+func nackUntil(
+	t *testing.T, accepts func(connection, channel int) bool,
 ) (took time.Duration, channels, connections int) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
 		var mu sync.Mutex
-		seen := make(map[*fakeChannel]int) // in the order in which they first published
+		seen := make(map[*fakeChannel]int) // channels are numbered in the order of their first message
 		serveFakeBroker(t, network.listen("broker:5672"), func(c *fakeChannel, tag uint64, _ published) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -26,7 +26,7 @@ func refuseUntil(
 				seen[c] = len(seen) + 1
 			}
 			connections = max(connections, c.number)
-			if good(c.number, seen[c]) {
+			if accepts(c.number, seen[c]) {
 				c.ack(tag)
 			} else {
 				c.nack(tag)
@@ -43,33 +43,32 @@ func refuseUntil(
 	return took, channels, connections
 }
 
-// A channel that looked for a queue's leader right after it had died refuses everything until the node is
-// back (seen on RabbitMQ 3.10). Another one does not.
+// A channel that looks up a queue's leader right after the leader has failed nacks every message until the
+// node is back (observed on RabbitMQ 3.10). A new channel works.
 func TestAnotherChannelWhenOneRefuses(t *testing.T) {
-	took, channels, connections := refuseUntil(t, func(_, channel int) bool { return channel > 1 })
+	took, channels, connections := nackUntil(t, func(_, channel int) bool { return channel > 1 })
 	require.Less(t, took, 2*time.Second)
 	require.Equal(t, 2, channels)
 	require.Equal(t, 1, connections)
 }
 
 func TestAnotherConnectionWhenChannelsRefuse(t *testing.T) {
-	took, channels, connections := refuseUntil(t, func(connection, _ int) bool { return connection > 1 })
+	took, channels, connections := nackUntil(t, func(connection, _ int) bool { return connection > 1 })
 	require.Less(t, took, 4*time.Second)
 	require.Equal(t, 3, channels)
 	require.Equal(t, 2, connections)
 }
 
-// A queue that is full for long costs few channels.
-func TestFullQueueCostsFewChannels(t *testing.T) {
-	took, channels, _ := refuseUntil(t, func() func(int, int) bool {
-		var began time.Time
-		return func(int, int) bool {
-			if began.IsZero() {
-				began = time.Now()
-			}
-			return time.Since(began) > 25*time.Second
+// A queue that stays full for a long time causes only a few channels to be opened.
+func TestFullQueueOpensFewChannels(t *testing.T) {
+	var began time.Time
+	hasRoom := func(int, int) bool {
+		if began.IsZero() {
+			began = time.Now()
 		}
-	}())
+		return time.Since(began) > 25*time.Second
+	}
+	took, channels, _ := nackUntil(t, hasRoom)
 	require.Greater(t, took, 25*time.Second)
 	require.LessOrEqual(t, channels, 7)
 }

@@ -11,9 +11,8 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// memoryNetwork connects clients with listeners in the same process, without the kernel, so that time in a
-// bubble of testing/synctest passes only when all wait for it. What is written waits in memory, however much
-// it is.
+// memoryNetwork is an in-process network. It avoids real sockets so that tests can use the virtual time of
+// testing/synctest. Its write buffers are unbounded.
 type memoryNetwork struct {
 	dialLimiter transport.DialLimiter
 	mu          sync.Mutex
@@ -26,9 +25,12 @@ func newMemoryNetwork() *memoryNetwork {
 	return &memoryNetwork{listeners: make(map[string]*memoryListener)}
 }
 
-// withNetwork has a client connect through a network of the test's.
+// withNetwork makes a client connect through n.
 func withNetwork(n *memoryNetwork) Option {
-	return connectionOption(func(c *connectionConfig) { c.network, c.dialLimiter = n.dial, &n.dialLimiter })
+	return connectionOption(func(c *connectionConfig) {
+		c.network = n.dial
+		c.dialLimiter = &n.dialLimiter
+	})
 }
 
 func (n *memoryNetwork) listen(address string) *memoryListener {
@@ -47,7 +49,8 @@ func (n *memoryNetwork) refuse(refuses bool) {
 
 func (n *memoryNetwork) dial(ctx context.Context, _, address string) (net.Conn, error) {
 	n.mu.Lock()
-	l, refuses := n.listeners[address], n.refuses
+	l := n.listeners[address]
+	refuses := n.refuses
 	n.mu.Unlock()
 	if l == nil || refuses {
 		return nil, &net.OpError{Op: "dial", Net: "memory", Err: os.ErrNotExist}
@@ -66,8 +69,9 @@ func (n *memoryNetwork) dial(ctx context.Context, _, address string) (net.Conn, 
 	}
 }
 
-// slowConn is a connection whose writes take their time. The client holds a lock meanwhile, which time in a
-// bubble does not pass over.
+// slowConn is a connection with a limited write rate. It cannot be used with virtual time, because the
+// client holds a mutex during a write, and synctest does not advance the clock while a goroutine waits for
+// a mutex.
 type slowConn struct {
 	net.Conn
 	rate int // bytes per second
@@ -106,8 +110,8 @@ func (l *memoryListener) Close() error {
 
 func (l *memoryListener) Addr() net.Addr { return l.address }
 
-// half is one direction of a connection.
-type half struct {
+// pipeBuffer is one direction of a connection.
+type pipeBuffer struct {
 	mu       sync.Mutex
 	data     []byte
 	closed   bool
@@ -115,7 +119,7 @@ type half struct {
 	changed  chan struct{}
 }
 
-func (h *half) change(f func()) {
+func (h *pipeBuffer) change(f func()) {
 	h.mu.Lock()
 	f()
 	h.mu.Unlock()
@@ -125,23 +129,24 @@ func (h *half) change(f func()) {
 	}
 }
 
-func (h *half) read(p []byte) (int, error) {
+func (h *pipeBuffer) read(p []byte) (int, error) {
 	for {
 		h.mu.Lock()
 		n := copy(p, h.data)
 		h.data = h.data[n:]
-		closed, deadline := h.closed, h.deadline
+		closed := h.closed
+		deadline := h.deadline
 		h.mu.Unlock()
 		var expired <-chan time.Time
-		switch left := time.Until(deadline); {
+		switch remaining := time.Until(deadline); {
 		case n > 0:
 			return n, nil
 		case closed:
 			return 0, io.EOF
-		case !deadline.IsZero() && left <= 0:
+		case !deadline.IsZero() && remaining <= 0:
 			return 0, os.ErrDeadlineExceeded
 		case !deadline.IsZero():
-			expired = time.After(left)
+			expired = time.After(remaining)
 		}
 		select {
 		case <-h.changed:
@@ -151,10 +156,11 @@ func (h *half) read(p []byte) (int, error) {
 }
 
 // memoryConn is one end of a connection.
-type memoryConn struct{ in, out *half }
+type memoryConn struct{ in, out *pipeBuffer }
 
 func memoryPipe() (client, server net.Conn) {
-	up, down := &half{changed: make(chan struct{}, 1)}, &half{changed: make(chan struct{}, 1)}
+	up := &pipeBuffer{changed: make(chan struct{}, 1)}
+	down := &pipeBuffer{changed: make(chan struct{}, 1)}
 	return &memoryConn{in: down, out: up}, &memoryConn{in: up, out: down}
 }
 

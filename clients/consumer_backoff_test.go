@@ -10,25 +10,27 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A queue without a majority answers neither basic.consume nor basic.get, or the broker closes the connection
-// over them. Its consumers cost all users of a Client their connection, so they have to try ever less often.
-func TestQueueThatCostsTheConnection(t *testing.T) {
+// A queue without a majority does not respond to basic.consume or basic.get, or the broker closes the
+// connection in response. Either way, all users of the Client lose their connection, so the consumers of
+// that queue must back off.
+func TestConsumersBackOffFromAQueueWithoutAMajority(t *testing.T) {
 	fail := func(c *fakeChannel) bool {
 		c.closeConnection(541, "INTERNAL_ERROR")
 		return false
 	}
 	hang := func(*fakeChannel) bool { return false }
 	for name, broken := range map[string]struct{ subscribe, get func(*fakeChannel) bool }{
-		"consume hangs":                 {subscribe: hang},
-		"consume ends the connection":   {subscribe: fail},
-		"the probe ends the connection": {get: fail},
+		"consume hangs":                   {subscribe: hang},
+		"consume closes the connection":   {subscribe: fail},
+		"the probe closes the connection": {get: fail},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network := newMemoryNetwork()
 				b := serveFakeBroker(t, network.listen("broker:5672"), ackAll)
 				b.onConsume = func(*fakeChannel) {}
-				b.onSubscribe, b.onGet = broken.subscribe, broken.get
+				b.onSubscribe = broken.subscribe
+				b.onGet = broken.get
 				c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 				ctx, cancel := context.WithCancel(t.Context())
 				var running sync.WaitGroup
@@ -37,12 +39,12 @@ func TestQueueThatCostsTheConnection(t *testing.T) {
 					require.NoError(t, err)
 					running.Go(func() { require.NoError(t, consumer.Run(ctx)) })
 				}
-				p := sharedProducer(t, c)
+				p := newSharedProducer(t, c)
 				for range 20 { // five minutes
 					require.NoError(t, p.Publish(t.Context(), Message{}))
 					time.Sleep(15 * time.Second)
 				}
-				require.Less(t, b.connections(), 120, "with the same pause each time there are at least 160")
+				require.Less(t, b.connections(), 120, "without a growing backoff there would be at least 160 connections")
 				cancel()
 				running.Wait()
 			})

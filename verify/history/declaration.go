@@ -2,60 +2,60 @@ package history
 
 import "time"
 
-// Declaration is one call that asks about, makes or deletes something that clients declare.
+// Declaration records one call that declares, inspects or deletes an exchange, a queue or a policy.
 type Declaration struct {
-	// Client names who called. It makes one call at a time.
+	// Client is the name of the calling client. Each client makes one call at a time.
 	Client string `json:"client"`
-	// Of says what Name is; empty for an exchange.
+	// Resource is the kind of resource. An empty value means an exchange.
 	Of Resource `json:"of,omitempty"`
-	// Name is what the call was about.
+	// Name is the name of the resource.
 	Name string `json:"name"`
 	Call Call   `json:"call"`
-	// Type is what Declare asked for, or what Inspect found: the type of an exchange, the greatest length of a
-	// queue or in a policy. It is empty if the answer does not tell.
+	// Type is the value that Declare requested or Inspect found. It is the type of an exchange, or the maximum
+	// length for a queue or a policy. It is empty if the response does not include the value.
 	Type string `json:"type,omitempty"`
-	// At is when the call began, Done when it was answered. Done is 0 if it was not.
+	// At is when the call started, and Done is when it finished. Done is 0 if the call never finished.
 	At     time.Duration `json:"at"`
 	Done   time.Duration `json:"done,omitempty"`
 	Answer Answer        `json:"answer,omitempty"`
 }
 
-// Resource is something that clients declare.
+// Resource is a kind of resource that clients can declare.
 type Resource string
 
-// The resources.
+// These are the kinds of resources.
 const (
 	Exchange Resource = "exchange"
 	Queue    Resource = "queue"
-	// Policy is one that whoever declares it again overwrites.
+	// Policy differs from the other resources in that declaring it again overwrites it.
 	Policy Resource = "policy"
 )
 
-// Call is what is asked for.
+// Call is an operation on a resource.
 type Call string
 
-// The calls.
+// These are the operations on a resource.
 const (
-	// Declare makes it, or makes sure that it is there and of the same type.
+	// Declare creates the resource, or checks that it exists with the same type.
 	Declare Call = "declare"
-	// Inspect asks whether it is there.
+	// Inspect checks whether the resource exists.
 	Inspect Call = "inspect"
-	// Delete deletes it if it is there.
+	// Delete deletes the resource if it exists.
 	Delete Call = "delete"
 )
 
-// Answer is what the broker said.
+// Answer is the broker's response to a call.
 type Answer string
 
-// The answers.
+// These are the possible responses.
 const (
-	// NoAnswer: the connection broke first, or the broker could not tell. What was asked for may have been done
-	// or not.
+	// NoAnswer means that the connection was lost or the response was inconclusive. The call may or may not
+	// have taken effect.
 	NoAnswer Answer = ""
-	// Done: it is there, or was deleted.
+	// Done means that the call succeeded, so the resource exists or has been deleted.
 	Done Answer = "done"
-	// NotFound: it is not there.
+	// NotFound means that the resource does not exist.
 	NotFound Answer = "not found"
-	// Differs: it is there, and of another type.
+	// Differs means that the resource exists with a different type.
 	Differs Answer = "differs"
 )

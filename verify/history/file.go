@@ -12,9 +12,9 @@ import (
 	"strings"
 )
 
-// line is one line of a saved history: exactly one of its records is set.
+// line is one line of a saved history. Exactly one of its pointer fields is set.
 type line struct {
-	// Records is on the first line, and says how many lines follow. Early versions did not write it.
+	// Records is set on the first line to the number of lines that follow. Early versions did not write it.
 	Records int `json:"records,omitempty"`
 
 	History     *History     `json:"history,omitempty"`
@@ -25,54 +25,67 @@ type line struct {
 	Declaration *Declaration `json:"declaration,omitempty"`
 }
 
-// Write writes the history as JSON lines. The first line describes the whole, every other is one record.
+// Write writes the history as JSON lines. The first line describes the run, and each further line contains
+// one record.
 func (h History) Write(w io.Writer) error {
 	buffered := bufio.NewWriter(w)
-	lines := json.NewEncoder(buffered)
-	lines.SetEscapeHTML(false)
-	write := func(l line) error { return lines.Encode(l) }
+	encoder := json.NewEncoder(buffered)
+	encoder.SetEscapeHTML(false)
 
-	err := write(line{Records: h.records(), History: &h})
-	for i := 0; err == nil && i < len(h.Faults); i++ {
-		err = write(line{Fault: &h.Faults[i]})
+	if err := encoder.Encode(line{Records: h.recordCount(), History: &h}); err != nil {
+		return err
 	}
-	for i := 0; err == nil && i < len(h.Events); i++ {
-		err = write(line{Event: &h.Events[i]})
+	for i := range h.Faults {
+		if err := encoder.Encode(line{Fault: &h.Faults[i]}); err != nil {
+			return err
+		}
 	}
-	for i := 0; err == nil && i < len(h.Publishes); i++ {
-		err = write(line{Publish: &h.Publishes[i]})
+	for i := range h.Events {
+		if err := encoder.Encode(line{Event: &h.Events[i]}); err != nil {
+			return err
+		}
 	}
-	for i := 0; err == nil && i < len(h.Deliveries); i++ {
-		err = write(line{Delivery: &h.Deliveries[i]})
+	for i := range h.Publishes {
+		if err := encoder.Encode(line{Publish: &h.Publishes[i]}); err != nil {
+			return err
+		}
 	}
-	for i := 0; err == nil && i < len(h.Declarations); i++ {
-		err = write(line{Declaration: &h.Declarations[i]})
+	for i := range h.Deliveries {
+		if err := encoder.Encode(line{Delivery: &h.Deliveries[i]}); err != nil {
+			return err
+		}
 	}
-	return errors.Join(err, buffered.Flush())
+	for i := range h.Declarations {
+		if err := encoder.Encode(line{Declaration: &h.Declarations[i]}); err != nil {
+			return err
+		}
+	}
+	return buffered.Flush()
 }
 
-// records counts the lines that follow the first.
-func (h History) records() int {
+// recordCount returns the number of lines that follow the first line.
+func (h History) recordCount() int {
 	return len(h.Faults) + len(h.Events) + len(h.Publishes) + len(h.Deliveries) + len(h.Declarations)
 }
 
-// read reads what Write wrote. Records may be in any order; the first line must describe the history. If
-// records are missing, Read fails: without its last deliveries, a history would show a loss.
+// read parses the output of Write. The first line must describe the run, but the records can be in any
+// order. read fails if records are missing, because a history without its last deliveries would falsely
+// show lost messages.
 func read(r io.Reader) (History, error) {
 	var h History
-	written := 0
+	expectedRecords := 0
 	lines := json.NewDecoder(bufio.NewReader(r))
 	for n := 1; ; n++ {
 		var l line
 		switch err := lines.Decode(&l); {
-		case errors.Is(err, io.EOF) && h.records() < written:
-			return History{}, fmt.Errorf("the file is incomplete: it has %d of %d records. Copy it again",
-				h.records(), written)
+		case errors.Is(err, io.EOF) && h.recordCount() < expectedRecords:
+			return History{}, fmt.Errorf("the file is incomplete: it contains %d of %d records. Copy it again",
+				h.recordCount(), expectedRecords)
 		case errors.Is(err, io.EOF) && n > 1:
 			h.sort()
 			return h, nil
 		case errors.Is(err, io.EOF):
-			return History{}, errors.New("the file is empty: not a history")
+			return History{}, errors.New("the file is empty, so it is not a history")
 		case err != nil:
 			return History{}, fmt.Errorf("record %d: %w", n, err)
 		}
@@ -81,7 +94,8 @@ func read(r io.Reader) (History, error) {
 		}
 		switch {
 		case l.History != nil:
-			h, written = *l.History, l.Records
+			h = *l.History
+			expectedRecords = l.Records
 		case l.Fault != nil:
 			h.Faults = append(h.Faults, *l.Fault)
 		case l.Event != nil:
@@ -93,49 +107,52 @@ func read(r io.Reader) (History, error) {
 		case l.Declaration != nil:
 			h.Declarations = append(h.Declarations, *l.Declaration)
 		default:
-			return History{}, fmt.Errorf("record %d is none of history, fault, event, publish, delivery and "+
-				"declaration", n)
+			return History{},
+				fmt.Errorf("record %d is not a history, fault, event, publish, delivery or declaration", n)
 		}
 	}
 }
 
-// Save writes the history to a file, and compresses it when the name ends in ".gz". Missing folders are made.
+// Save writes the history to a file, which is compressed if its name ends in ".gz". It creates missing
+// directories.
 func (h History) Save(path string) (err error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return fmt.Errorf("save history: %w", err)
+		return fmt.Errorf("cannot save history: %w", err)
 	}
 	f, err := os.Create(path)
 	if err != nil {
-		return fmt.Errorf("save history: %w", err)
+		return fmt.Errorf("cannot save history: %w", err)
 	}
 	defer func() {
 		if err = errors.Join(err, f.Close()); err != nil {
-			err = fmt.Errorf("save history %s: %w", path, err)
+			err = fmt.Errorf("cannot save history %s: %w", path, err)
 		}
 	}()
 	if !strings.HasSuffix(path, ".gz") {
 		return h.Write(f)
 	}
 	z := gzip.NewWriter(f)
-	return errors.Join(h.Write(z), z.Close())
+	writeErr := h.Write(z)
+	closeErr := z.Close()
+	return errors.Join(writeErr, closeErr)
 }
 
 // Load reads a history that Save wrote.
 func Load(path string) (History, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return History{}, fmt.Errorf("load history: %w", err)
+		return History{}, fmt.Errorf("cannot load history: %w", err)
 	}
 	defer f.Close()
 	var r io.Reader = f
 	if strings.HasSuffix(path, ".gz") {
 		if r, err = gzip.NewReader(f); err != nil {
-			return History{}, fmt.Errorf("load history %s: %w", path, err)
+			return History{}, fmt.Errorf("cannot load history %s: %w", path, err)
 		}
 	}
 	h, err := read(r)
 	if err != nil {
-		return History{}, fmt.Errorf("load history %s: %w", path, err)
+		return History{}, fmt.Errorf("cannot load history %s: %w", path, err)
 	}
 	return h, nil
 }

@@ -1,10 +1,9 @@
-// Package history is the record of a run against a cluster: every publish and how it ended, every delivery,
-// and what was done to the cluster meanwhile. A Recorder collects it while traffic runs, a checker judges it,
-// now or later: a History can be saved as JSON lines and loaded again.
+// Package history records a run against a cluster: every publish and its outcome, every delivery, and every
+// fault that was injected. A Recorder collects the history while traffic is running, and package checker
+// evaluates it. A History can be saved as JSON lines and evaluated later.
 //
-// All times in a history are offsets from its start on the monotonic clock of the machine that recorded it,
-// so that they can be compared with each other whatever the wall clock did. In JSON they are integers, in
-// nanoseconds.
+// All times in a history are offsets from its start, measured on the monotonic clock of the recording
+// machine, so changes to the wall clock do not affect them. In JSON, they are integers in nanoseconds.
 package history
 
 import (
@@ -13,38 +12,40 @@ import (
 	"time"
 )
 
-// Outcome is how a publish ended, as far as the producer can tell.
+// Outcome is the result of a publish, as observed by the producer.
 type Outcome string
 
-// The outcomes of a publish, in the terms of the protocol.
+// These are the possible outcomes of a publish.
 const (
-	// Confirmed: the broker took responsibility for the message (basic.ack).
+	// Confirmed means that the broker took responsibility for the message (basic.ack).
 	Confirmed Outcome = "confirmed"
-	// Nacked: the broker refused the message (basic.nack).
+	// Nacked means that the broker refused the message (basic.nack).
 	Nacked Outcome = "nacked"
-	// Returned: no queue was bound to take the message (basic.return).
+	// Returned means that the message was unroutable (basic.return).
 	Returned Outcome = "returned"
-	// Unknown: the broker did not answer, or the connection broke first. The message may be in the queue or not.
+	// Unknown means that the broker did not respond, or that the connection was lost first. The message may or
+	// may not be in the queue.
 	Unknown Outcome = "unknown"
-	// Unsent: no connection took the message in time. It is certainly not in a queue.
+	// Unsent means that the message was never written to a connection, so it is definitely not in a queue.
 	Unsent Outcome = "unsent"
 )
 
 // Publish is one attempt to publish one message.
 type Publish struct {
-	// ID is the message's, unique within the history.
+	// ID is the message ID, which is unique within the history.
 	ID string `json:"id"`
-	// Producer names the client. The publishes of one producer are in the order it attempted them.
+	// Producer is the name of the client. The publishes of each producer are recorded in the order in which
+	// they were attempted.
 	Producer string `json:"producer"`
-	// Path is the way to the cluster: LoadBalancer, AnyNode, Stored, or a node's name.
+	// Path is the route to the cluster, such as LoadBalancer, AnyNode, Stored or the name of a node.
 	Path string `json:"path"`
-	// At is when the publish was attempted, Done when its outcome was known. Done is 0 while it is not.
+	// At is when the publish was attempted, and Done is when its outcome became known. Done is 0 until then.
 	At      time.Duration `json:"at"`
 	Done    time.Duration `json:"done,omitempty"`
 	Outcome Outcome       `json:"outcome"`
-	// Priority is the message's in the queue.
+	// Priority is the priority of the message.
 	Priority uint8 `json:"priority,omitempty"`
-	// Error says why the message was not confirmed.
+	// Error is the reason why the message was not confirmed.
 	Error string `json:"error,omitempty"`
 }
 
@@ -54,116 +55,118 @@ type Delivery struct {
 	Consumer string        `json:"consumer"`
 	Path     string        `json:"path"`
 	At       time.Duration `json:"at"`
-	// Redelivered is the broker's flag: the message may have been delivered before.
+	// Redelivered is the broker's flag for a message that may have been delivered before.
 	Redelivered bool `json:"redelivered,omitempty"`
-	// Unfinished says that the consumer gave the message back, or ended without an acknowledgement.
+	// Unfinished is true if the consumer rejected the message or disconnected without acknowledging it.
 	Unfinished bool `json:"unfinished,omitempty"`
-	// Failures is how often handling the message has failed before, as the queue counts it.
+	// Failures is the number of previous failed deliveries, as counted by the queue.
 	Failures int64 `json:"failures,omitempty"`
 }
 
 // Kind classifies an Event.
 type Kind string
 
-// The kinds of events.
+// These are the kinds of events.
 const (
-	// Phase: a new part of the run began, such as "warm-up" or "hold".
+	// Phase marks the start of a phase of the run, such as "warm-up" or "hold".
 	Phase Kind = "phase"
-	// Fault: something was injected or healed.
+	// Fault marks the injection or healing of a fault.
 	Fault Kind = "fault"
-	// Client: a producer or consumer changed its state.
+	// Client marks a state change of a producer or a consumer.
 	Client Kind = "client"
-	// Note: anything else worth knowing when the history is read.
+	// Note is any other information that helps to interpret the history.
 	Note Kind = "note"
 )
 
-// Event is something that happened, other than to messages.
+// Event is anything that happened during the run other than a publish or a delivery.
 type Event struct {
 	At   time.Duration `json:"at"`
 	Kind Kind          `json:"kind"`
-	// Subject is what it happened to: a client, a fault, a node.
+	// Subject is the client, fault or node that the event concerns.
 	Subject string `json:"subject,omitempty"`
 	Text    string `json:"text"`
 }
 
-// FaultWindow is the time during which one fault was in the cluster. The fault was certainly in effect from
-// Injected to Healing; between Begun and Injected, and between Healing and Healed, it was coming or going.
+// FaultWindow is the period during which a fault was active. The fault was definitely in effect from
+// Injected to Healing. It may have been in effect from Begun to Injected, and from Healing to Healed.
 type FaultWindow struct {
 	// Fault is the fault's name.
 	Fault string `json:"fault"`
-	// Begun is when injection began, Injected when the fault was verified to be in effect.
+	// Begun is when the injection started, and Injected is when the fault was verified to be in effect.
 	Begun    time.Duration `json:"begun"`
 	Injected time.Duration `json:"injected"`
-	// Healing is when healing began, Healed when it was verified to be done. A window still open has zeros here.
+	// Healing is when the healing started, and Healed is when it was verified to be complete. Both are 0 while
+	// the fault is still active.
 	Healing time.Duration `json:"healing,omitempty"`
 	Healed  time.Duration `json:"healed,omitempty"`
 }
 
-// The faults that do nothing: that of a stack, and that of a cluster that Warren has not made.
+// These are the names of the faults that have no effect. Nothing is used for a Warren stack, and NoFault
+// for a cluster that Warren did not create.
 const (
 	Nothing = "nothing"
 	NoFault = "no-fault"
 )
 
-// Harmless reports whether nothing was done to the cluster in the window.
+// Harmless reports whether the window belongs to a fault that has no effect.
 func (f FaultWindow) Harmless() bool { return f.Fault == Nothing || f.Fault == NoFault }
 
-// Span is a stretch of time.
+// Span is a time interval.
 type Span struct {
 	From time.Duration `json:"from"`
 	To   time.Duration `json:"to"`
 }
 
-// Length is how long the span lasts.
+// Length returns the duration of the span.
 func (s Span) Length() time.Duration { return s.To - s.From }
 
 // Overlaps reports whether the two spans have a moment in common.
 func (s Span) Overlaps(o Span) bool { return s.From < o.To && o.From < s.To }
 
-// The paths that are not a node's own.
+// These are the names of the paths that do not lead to one specific node.
 const (
 	// LoadBalancer is the path through the load balancer.
 	LoadBalancer = "load balancer"
-	// VirtualAddress is the path through the virtual address, by a client that knows no other.
+	// VirtualAddress is the path of a client that uses only the virtual address.
 	VirtualAddress = "virtual address"
-	// AnyNode is the path straight to the nodes, by a client that knows all of them and goes to the next when
-	// one fails.
+	// AnyNode is the path of a client that connects directly to the nodes and fails over between them.
 	AnyNode = "any node"
-	// Stored is the path of messages that nobody consumes until the end of the run: what the cluster has to
-	// lose. They are published as over AnyNode.
+	// Stored is the path of the messages that are not consumed until the end of the run, so that the cluster
+	// holds data that it could lose. They are published in the same way as on AnyNode.
 	Stored = "stored"
 )
 
-// Speed is how fast a machine is, measured on it while nothing was wrong.
+// Speed describes how fast a machine is. It is measured while no fault is active.
 type Speed struct {
 	// Restart is how long one node took to restart, until its replicas were back.
 	Restart time.Duration `json:"restart"`
-	// Gap is the longest time between two confirms, leaving out the worst tenth of the seconds.
+	// Gap is the longest time between two confirms, excluding the worst 10% of the measured seconds.
 	Gap time.Duration `json:"gap"`
 }
 
-// History is what was recorded. Publishes, Deliveries and Events are in the order of At.
+// History is the record of one run. Publishes, Deliveries and Events are sorted by At.
 type History struct {
-	// Scenario names what was played, such as "leader killed".
+	// Scenario is the name of the scenario, such as "leader killed".
 	Scenario string `json:"scenario"`
 	// Started is the wall-clock time of offset 0, for comparison with the logs of the nodes.
 	Started time.Time `json:"started"`
-	// Workload is how the queues were used, by the name under which package checker knows what that is promised;
-	// empty for the usual way.
+	// Workload is the name of the workload, which package checker uses to look up its guarantees. An empty
+	// name means the default workload.
 	Workload string `json:"workload,omitempty"`
-	// Paths are the ways to the cluster that traffic took, in the order a reader expects them; Stored is none
-	// of them.
+	// Paths lists the routes that the traffic used, in display order. It does not include Stored.
 	Paths []string `json:"paths"`
-	// Traffic is the time during which producers published; availability is judged over it.
+	// Traffic is the period during which the producers were publishing. Availability is evaluated over this
+	// period.
 	Traffic Span `json:"traffic"`
-	// Drained reports that consumers ran on after the producers stopped, until nothing more arrived. Without it
-	// a message that was not delivered may just not have been delivered yet.
+	// Drained is true if the consumers kept running after the producers had stopped, until no more messages
+	// arrived. Otherwise a missing message may simply not have been delivered yet.
 	Drained bool `json:"drained"`
-	// Overlapping says that several faults were in the cluster at once.
+	// Overlapping is true if several faults were active at the same time.
 	Overlapping bool `json:"overlapping,omitempty"`
-	// Speed is that of the machine, from which the limits of outages follow; zero if it was not measured.
+	// Speed is the measured speed of the machine, from which the limits for outages are derived. It is zero if
+	// the speed was not measured.
 	Speed Speed `json:"speed,omitzero"`
-	// Error says what went wrong with the run itself, such as a fault that did not take effect or a cluster that
+	// Error describes a failure of the run itself, such as a fault that did not take effect or a cluster that
 	// did not recover.
 	Error string `json:"error,omitempty"`
 
@@ -174,7 +177,7 @@ type History struct {
 	Declarations []Declaration `json:"-"`
 }
 
-// End is the offset of the last thing that the history knows of.
+// End returns the latest offset that is recorded in the history.
 func (h History) End() time.Duration {
 	end := h.Traffic.To
 	for _, p := range h.Publishes {
@@ -195,7 +198,7 @@ func (h History) End() time.Duration {
 	return end
 }
 
-// sort brings all records into the order of time; records of the same moment keep theirs.
+// sort sorts all records by time. Records with the same time keep their order.
 func (h *History) sort() {
 	slices.SortStableFunc(h.Publishes, func(a, b Publish) int { return cmp.Compare(a.At, b.At) })
 	slices.SortStableFunc(h.Deliveries, func(a, b Delivery) int { return cmp.Compare(a.At, b.At) })

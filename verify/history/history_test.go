@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestRecorderKeepsWhatConcurrentClientsDid(t *testing.T) {
+func TestRecorderIsSafeForConcurrentUse(t *testing.T) {
 	const clients, messages = 8, 500
 	r := NewRecorder("test", LoadBalancer, AnyNode)
 	r.TrafficStarts()
@@ -43,7 +43,7 @@ func TestRecorderKeepsWhatConcurrentClientsDid(t *testing.T) {
 	require.Len(t, h.Publishes, clients*messages)
 	require.Len(t, h.Deliveries, clients*messages)
 	for i := 1; i < len(h.Publishes); i++ {
-		require.LessOrEqual(t, h.Publishes[i-1].At, h.Publishes[i].At, "publishes are in the order of time")
+		require.LessOrEqual(t, h.Publishes[i-1].At, h.Publishes[i].At, "publishes must be sorted by time")
 	}
 	assert.Positive(t, h.Traffic.Length())
 }
@@ -72,7 +72,7 @@ func TestMissingCountsConfirmedButUndelivered(t *testing.T) {
 	r.Received(Delivery{ID: "e", Consumer: "c", Path: AnyNode}) // before the confirm reaches the producer
 	late.Done(Confirmed, nil)
 	r.Received(Delivery{ID: "d", Consumer: "c", Path: AnyNode})
-	r.Received(Delivery{ID: "stranger", Consumer: "c", Path: AnyNode})
+	r.Received(Delivery{ID: "never-published", Consumer: "c", Path: AnyNode})
 	assert.Equal(t, 2, r.Missing())
 }
 
@@ -117,7 +117,7 @@ func TestMissingDependsOnTheAudience(t *testing.T) {
 		r.Attempt("p", Stored, "3").Done(Confirmed, nil)
 		assert.Equal(t, 1, r.Missing())
 		r.Received(Delivery{ID: "3", Path: Stored})
-		assert.Zero(t, r.Missing(), "what is stored is for one consumer")
+		assert.Zero(t, r.Missing(), "a stored message needs only one consumer")
 	}
 }
 
@@ -181,7 +181,7 @@ func sample() History {
 }
 
 func TestSavedHistoryLoadsUnchanged(t *testing.T) {
-	for _, name := range []string{"h.jsonl", "h.jsonl.gz", "new/folder/h.jsonl"} {
+	for _, name := range []string{"h.jsonl", "h.jsonl.gz", "new/directory/h.jsonl"} {
 		path := filepath.Join(t.TempDir(), name)
 		require.NoError(t, sample().Save(path))
 		got, err := Load(path)
@@ -200,7 +200,7 @@ func TestReadSortsByTime(t *testing.T) {
 	assert.Equal(t, sample(), got)
 }
 
-func TestReadRefusesAHistoryThatWasCutShort(t *testing.T) {
+func TestReadRejectsATruncatedHistory(t *testing.T) {
 	var b bytes.Buffer
 	require.NoError(t, sample().Write(&b))
 	lines := strings.SplitAfter(strings.TrimSpace(b.String()), "\n")
@@ -210,18 +210,18 @@ func TestReadRefusesAHistoryThatWasCutShort(t *testing.T) {
 	}
 }
 
-func TestReadRefusesWhatIsNotAHistory(t *testing.T) {
-	for name, c := range map[string]struct{ text, says string }{
+func TestReadRejectsInvalidInput(t *testing.T) {
+	for name, c := range map[string]struct{ text, wantErr string }{
 		"empty":          {"", "empty"},
 		"no header":      {`{"publish":{"id":"a"}}`, "first record"},
 		"two headers":    {`{"history":{}}` + "\n" + `{"history":{}}`, "first record"},
-		"unknown record": {`{"history":{}}` + "\n" + `{"something":{}}`, "record 2 is none of"},
+		"unknown record": {`{"history":{}}` + "\n" + `{"something":{}}`, "record 2 is not a history"},
 		"broken line":    {`{"history":{}}` + "\n" + `{"publish":`, "record 2"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := read(strings.NewReader(c.text))
 			require.Error(t, err)
-			assert.Contains(t, err.Error(), c.says)
+			assert.Contains(t, err.Error(), c.wantErr)
 		})
 	}
 }
@@ -232,7 +232,7 @@ func TestLoadNamesTheFile(t *testing.T) {
 	assert.Contains(t, err.Error(), "/does/not/exist.jsonl")
 }
 
-func TestEndIsTheLastThingKnown(t *testing.T) {
+func TestEndIsTheLatestOffset(t *testing.T) {
 	assert.Equal(t, 9*time.Second, sample().End())
 	h := sample()
 	h.Deliveries[0].At = time.Minute

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Recorder collects a History while clients run. All methods may be called from any goroutine.
+// Recorder collects a History while clients are running. It is safe for concurrent use.
 type Recorder struct {
 	start time.Time
 
@@ -14,77 +14,80 @@ type Recorder struct {
 	history   History
 	publishes []*Publish
 	counts    Counts
-	fates     map[string]fate    // by message
-	served    map[string]service // by path
-	missing   int                // messages that are missing
+	messages  map[string]messageState // keyed by message ID
+	activity  map[string]pathActivity // keyed by path name
+	missing   int                     // the number of confirmed messages that have not been delivered
 	audience  Audience
-	// numbers has a number for each path if the audience is Everyone.
-	numbers map[string]int
+	// pathIndexes maps each path to its bit in messageState.receivers. It is set only if the audience is
+	// Everyone.
+	pathIndexes map[string]int
 }
 
-// Audience says which consumers messages are for.
+// Audience specifies which consumers should receive each message.
 type Audience int
 
-// The audiences. Messages that are stored are for one consumer in any case.
+// These are the audiences. A stored message is always for a single consumer, regardless of the audience.
 const (
-	// Anyone: each message is for one of the consumers, and all of them get some.
+	// Anyone means that each message goes to one consumer, and that every consumer receives some messages.
 	Anyone Audience = iota
-	// Everyone: each consumer gets every message.
+	// Everyone means that every consumer receives every message.
 	Everyone
-	// SingleActiveConsumer: one consumer gets all messages, and the others wait until it is gone.
+	// SingleActiveConsumer means that one consumer receives all messages, and the others wait until it
+	// disconnects.
 	SingleActiveConsumer
 )
 
-// service is what has happened on a path.
-type service struct{ confirmed, delivered bool }
+// pathActivity records whether any message has been confirmed or delivered on a path.
+type pathActivity struct{ confirmed, delivered bool }
 
-// fate is what is known of a message.
-type fate struct {
+// messageState records whether a message has been confirmed and delivered.
+type messageState struct {
 	confirmed bool
-	// receivers has a bit for each path whose consumer has received the message if the audience is Everyone,
-	// else any bit.
+	// receivers is a bit set of the paths on which the message was delivered. Unless the audience is Everyone,
+	// all paths share one bit.
 	receivers uint64
-	// stored messages are for one consumer in any case.
+	// stored is true for a message on the Stored path, which is always for a single consumer.
 	stored bool
 }
 
-// Counts are running totals, cheap enough to be read many times a second for a progress line.
+// Counts contains running totals. They are cheap enough to read many times per second for a progress line.
 type Counts struct {
 	Attempted, Confirmed, Delivered int
-	// Pending publishes were attempted and have no outcome yet.
+	// Pending is the number of publishes that have no outcome yet.
 	Pending int
 }
 
-// NewRecorder starts a history: offset 0 is now. Paths are the ways to the cluster in the order a reader
-// expects.
+// NewRecorder starts a history whose offset 0 is the current time. paths lists the routes to the cluster in
+// display order.
 func NewRecorder(scenario string, paths ...string) *Recorder {
 	now := time.Now()
 	return &Recorder{
-		start:   now,
-		history: History{Scenario: scenario, Started: now, Paths: paths},
-		fates:   map[string]fate{},
-		served:  map[string]service{},
+		start:    now,
+		history:  History{Scenario: scenario, Started: now, Paths: paths},
+		messages: map[string]messageState{},
+		activity: map[string]pathActivity{},
 	}
 }
 
-// Uses says how the queues are used (see History.Workload), and whom messages are for. It is called before
-// there is traffic.
+// SetWorkload records the workload (see History.Workload) and its audience. It must be called before the
+// traffic starts.
 func (r *Recorder) Uses(workload string, audience Audience) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.history.Workload, r.audience = workload, audience
+	r.history.Workload = workload
+	r.audience = audience
 	if audience == Everyone {
-		r.numbers = map[string]int{}
+		r.pathIndexes = map[string]int{}
 		for i, path := range r.history.Paths {
-			r.numbers[path] = i
+			r.pathIndexes[path] = i
 		}
 	}
 }
 
-// Now is the offset of the present moment.
+// Now returns the current offset from the start of the history.
 func (r *Recorder) Now() time.Duration { return time.Since(r.start) }
 
-// Attempt is a publish that was begun. Its outcome is unknown until Done says otherwise.
+// Attempt is a publish in progress. Its outcome is Unknown until Done is called.
 type Attempt struct {
 	recorder *Recorder
 	publish  *Publish
@@ -95,14 +98,14 @@ func (r *Recorder) Attempt(producer, path, id string) Attempt {
 	p := &Publish{ID: id, Producer: producer, Path: path, Outcome: Unknown}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	p.At = r.Now() // within the lock, so that the order of records is the order of time
+	p.At = r.Now() // read under the lock, so that the records are sorted by time
 	r.publishes = append(r.publishes, p)
 	r.counts.Attempted++
 	r.counts.Pending++
 	return Attempt{r, p}
 }
 
-// Prioritised records the message's priority, and returns the attempt.
+// WithPriority records the priority of the message and returns the attempt.
 func (a Attempt) Prioritised(priority uint8) Attempt {
 	a.recorder.mu.Lock()
 	defer a.recorder.mu.Unlock()
@@ -110,30 +113,34 @@ func (a Attempt) Prioritised(priority uint8) Attempt {
 	return a
 }
 
-// Done records how the publish ended. It is called once per attempt.
+// Done records the outcome of the publish. It must be called only once per attempt.
 func (a Attempt) Done(o Outcome, err error) {
 	r := a.recorder
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	a.publish.Done, a.publish.Outcome = r.Now(), o
+	a.publish.Done = r.Now()
+	a.publish.Outcome = o
 	if err != nil {
 		a.publish.Error = err.Error()
 	}
 	r.counts.Pending--
 	if o == Confirmed {
 		r.counts.Confirmed++
-		r.learn(a.publish.ID, fate{confirmed: true, stored: a.publish.Path == Stored})
-		r.served[a.publish.Path] = service{true, r.served[a.publish.Path].delivered}
+		r.updateMessage(a.publish.ID, messageState{confirmed: true, stored: a.publish.Path == Stored})
+		r.activity[a.publish.Path] = pathActivity{confirmed: true, delivered: r.activity[a.publish.Path].delivered}
 	}
 }
 
-// learn adds to what is known of a message. The lock must be held.
-func (r *Recorder) learn(id string, news fate) {
-	before := r.fates[id]
-	after := fate{
-		before.confirmed || news.confirmed, before.receivers | news.receivers, before.stored || news.stored,
+// updateMessage merges update into the state of a message and adjusts the count of missing messages. The
+// caller must hold r.mu.
+func (r *Recorder) updateMessage(id string, update messageState) {
+	before := r.messages[id]
+	after := messageState{
+		confirmed: before.confirmed || update.confirmed,
+		receivers: before.receivers | update.receivers,
+		stored:    before.stored || update.stored,
 	}
-	r.fates[id] = after
+	r.messages[id] = after
 	if r.isMissing(before) {
 		r.missing--
 	}
@@ -142,16 +149,17 @@ func (r *Recorder) learn(id string, news fate) {
 	}
 }
 
-// isMissing reports whether a message was confirmed and has not reached everybody whom it is for. The lock
-// must be held.
-func (r *Recorder) isMissing(f fate) bool {
-	if f.stored || r.audience != Everyone {
-		return f.confirmed && f.receivers == 0
+// isMissing reports whether a message has been confirmed but has not reached its whole audience. The caller
+// must hold r.mu.
+func (r *Recorder) isMissing(state messageState) bool {
+	if state.stored || r.audience != Everyone {
+		return state.confirmed && state.receivers == 0
 	}
-	return f.confirmed && f.receivers != 1<<len(r.numbers)-1
+	allPaths := uint64(1)<<len(r.pathIndexes) - 1
+	return state.confirmed && state.receivers != allPaths
 }
 
-// Received records a delivery, which happens now.
+// Received records a delivery at the current time.
 func (r *Recorder) Received(d Delivery) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -161,12 +169,12 @@ func (r *Recorder) Received(d Delivery) {
 	if d.Unfinished {
 		return
 	}
-	r.learn(d.ID, fate{receivers: 1 << r.numbers[d.Path], stored: d.Path == Stored})
-	r.served[d.Path] = service{r.served[d.Path].confirmed, true}
+	r.updateMessage(d.ID, messageState{receivers: 1 << r.pathIndexes[d.Path], stored: d.Path == Stored})
+	r.activity[d.Path] = pathActivity{confirmed: r.activity[d.Path].confirmed, delivered: true}
 }
 
-// Declare records a declaration that was begun, and returns what records how it ended. What Inspect has found
-// is recorded if the answer tells.
+// Declare records the start of a call, and returns a function that records its result. For Inspect, found
+// is the type that the broker reported, if any.
 func (r *Recorder) Declare(d Declaration) (done func(answer Answer, found string)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -176,29 +184,30 @@ func (r *Recorder) Declare(d Declaration) (done func(answer Answer, found string
 	return func(answer Answer, found string) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		ended := &r.history.Declarations[i]
-		ended.Done, ended.Answer = r.Now(), answer
-		if ended.Call == Inspect {
-			ended.Type = found
+		record := &r.history.Declarations[i]
+		record.Done = r.Now()
+		record.Answer = answer
+		if record.Call == Inspect {
+			record.Type = found
 		}
 	}
 }
 
-// Event records something that happened, other than to messages.
+// Event records an event at the current time.
 func (r *Recorder) Event(kind Kind, subject, text string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.history.Events = append(r.history.Events, Event{At: r.Now(), Kind: kind, Subject: subject, Text: text})
 }
 
-// TrafficStarts and TrafficStops bound the time over which availability is judged.
+// TrafficStarts marks the start of the period over which availability is evaluated.
 func (r *Recorder) TrafficStarts() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.history.Traffic.From = r.Now()
 }
 
-// TrafficStops marks the moment at which producers were told to stop. Only the first call counts.
+// TrafficStops marks the moment at which the producers are stopped. Only the first call has an effect.
 func (r *Recorder) TrafficStops() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -207,20 +216,20 @@ func (r *Recorder) TrafficStops() {
 	}
 }
 
-// Drained records that consumers were given the time to receive everything.
+// Drained records that the consumers were given enough time to receive all messages.
 func (r *Recorder) Drained() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.history.Drained = true
 }
 
-// Window records the life of one fault, step by step.
+// Window records the stages of one fault.
 type Window struct {
 	recorder *Recorder
 	index    int
 }
 
-// FaultBegins opens the window of a fault: its injection begins.
+// FaultBegins records that the injection of a fault has started, and returns its window.
 func (r *Recorder) FaultBegins(fault string) Window {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -249,37 +258,38 @@ func (w Window) set(change func(f *FaultWindow, now time.Duration)) {
 	change(&w.recorder.history.Faults[w.index], w.recorder.Now())
 }
 
-// Counts are the totals so far.
+// Counts returns the current totals.
 func (r *Recorder) Counts() Counts {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.counts
 }
 
-// Missing counts the confirmed messages that were not delivered so far: what a drain waits for.
+// Missing returns the number of confirmed messages that have not been delivered yet. A drain waits for it
+// to reach zero.
 func (r *Recorder) Missing() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.missing
 }
 
-// Silent are the paths over which no message was confirmed, or none delivered, so far. Where one consumer is
-// active, it is enough that this one gets messages.
+// SilentPaths returns the paths on which no message has been confirmed, or no message has been delivered.
+// With a single active consumer, a delivery on any path counts for all paths.
 func (r *Recorder) Silent() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var silent []string
-	served := func(path string) bool { return r.served[path].delivered }
-	anyServed := r.audience == SingleActiveConsumer && slices.ContainsFunc(r.history.Paths, served)
+	hasDelivery := func(path string) bool { return r.activity[path].delivered }
+	anyDelivery := r.audience == SingleActiveConsumer && slices.ContainsFunc(r.history.Paths, hasDelivery)
 	for _, path := range r.history.Paths {
-		if !r.served[path].confirmed || !served(path) && !anyServed {
+		if !r.activity[path].confirmed || !hasDelivery(path) && !anyDelivery {
 			silent = append(silent, path)
 		}
 	}
 	return silent
 }
 
-// History is a copy of what was recorded so far.
+// History returns a copy of everything that has been recorded so far.
 func (r *Recorder) History() History {
 	r.mu.Lock()
 	defer r.mu.Unlock()

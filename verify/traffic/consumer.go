@@ -14,56 +14,58 @@ import (
 	"warren/verify/history"
 )
 
-// storedPrefetch makes short work of what has been stored.
+// storedPrefetch is a large prefetch for draining the stored messages quickly.
 const storedPrefetch = 500
 
-// startConsumer starts a consumer that takes messages of a queue over a path until consuming ends. If the
-// queue dead-letters them, it refuses them, and another consumer takes them there.
+// startConsumer starts a consumer for a queue on the given path. In a dead-letter workload, that consumer
+// rejects every message, and a second consumer reads the messages from the dead-letter queue.
 func (t *Traffic) startConsumer(path Path, queue string) error {
 	name := "consumer " + path.Name
 	if !t.config.Workload.Queue.DeadLetters || path.Name == history.Stored {
-		return t.consume(name, path, queue, t.handle(name, path))
+		return t.consume(name, path, queue, t.newHandler(name, path))
 	}
 	refuse := func(_ context.Context, d clients.Delivery) error {
-		t.received("refusing "+name, path, d, true)
+		t.recordDelivery("refusing "+name, path, d, true)
 		return clients.ErrDeadLetter
 	}
-	return errors.Join(
-		t.consume("refusing "+name, path, queue, refuse),
-		t.consume(name, path, queue+deadSuffix, t.handle(name, path)))
+	if err := t.consume("refusing "+name, path, queue, refuse); err != nil {
+		return err
+	}
+	return t.consume(name, path, queue+deadSuffix, t.newHandler(name, path))
 }
 
-// errOnPurpose is what a handler fails with that is to fail.
-var errOnPurpose = errors.New("failed on purpose")
+// errDeliberateFailure is returned by handlers in workloads that fail messages on purpose.
+var errDeliberateFailure = errors.New("failed on purpose")
 
-// handle records what a consumer receives.
-func (t *Traffic) handle(name string, path Path) clients.Handler {
+// newHandler returns a handler that records every delivery.
+func (t *Traffic) newHandler(name string, path Path) clients.Handler {
 	return func(_ context.Context, d clients.Delivery) error {
 		fails := t.config.Workload.FailOnce && d.DeliveryCount == 0 && path.Name != history.Stored
-		t.received(name, path, d, fails)
+		t.recordDelivery(name, path, d, fails)
 		if fails {
-			return errOnPurpose
+			return errDeliberateFailure
 		}
 		return nil
 	}
 }
 
-func (t *Traffic) received(name string, path Path, d clients.Delivery, unfinished bool) {
+// recordDelivery adds a delivery to the history.
+func (t *Traffic) recordDelivery(name string, path Path, d clients.Delivery, unfinished bool) {
 	t.recorder.Received(history.Delivery{
-		ID: identify(d.Message), Consumer: name, Path: path.Name, Redelivered: d.Redelivered,
+		ID: historyID(d.Message), Consumer: name, Path: path.Name, Redelivered: d.Redelivered,
 		Unfinished: unfinished, Failures: d.DeliveryCount})
 }
 
-// deliveryOf is what counts of a delivery to a plain client.
-func deliveryOf(d amqp.Delivery) clients.Delivery {
+// toDelivery converts the relevant fields of an amqp091-go delivery.
+func toDelivery(d amqp.Delivery) clients.Delivery {
 	return clients.Delivery{Message: clients.Message{ID: d.MessageId, Body: d.Body}, Redelivered: d.Redelivered}
 }
 
-// consume consumes a queue until consuming ends.
+// consume starts a consumer that runs until the consumers are stopped.
 func (t *Traffic) consume(name string, path Path, queue string, handle clients.Handler) error {
 	options := []clients.ConsumerOption{
 		clients.WithConnectionName("warren verify " + name), clients.WithTLSConfig(t.config.TLS),
-		clients.WithStateChange(t.clientState(name))}
+		clients.WithStateChange(t.clientStateRecorder(name))}
 	if path.Name == history.Stored {
 		options = append(options, clients.WithPrefetch(storedPrefetch))
 	}
@@ -78,17 +80,17 @@ func (t *Traffic) consume(name string, path Path, queue string, handle clients.H
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	t.consumers.Go(func() {
-		if err := c.Run(t.consuming); err != nil && t.consuming.Err() == nil {
-			t.failed(fmt.Errorf("%s ended: %w", name, err))
+		if err := c.Run(t.consumerCtx); err != nil && t.consumerCtx.Err() == nil {
+			t.recordFailure(fmt.Errorf("%s stopped: %w", name, err))
 		}
 	})
 	return nil
 }
 
-// clientState records the changes of a client's connection. That it is connecting is left out: it always is,
-// unless it is something else.
-func (t *Traffic) clientState(name string) func(clients.StateChange) {
-	record := t.stateChange(name)
+// clientStateRecorder returns a callback that records the connection state of a client. It omits
+// Connecting, because a client that is in no other state is always connecting.
+func (t *Traffic) clientStateRecorder(name string) func(clients.StateChange) {
+	record := t.stateRecorder(name)
 	return func(s clients.StateChange) {
 		switch s.To {
 		case clients.Connecting:
@@ -100,8 +102,8 @@ func (t *Traffic) clientState(name string) func(clients.StateChange) {
 	}
 }
 
-// stateChange records a new state of a client, and why it came about.
-func (t *Traffic) stateChange(name string) func(state string, err error) {
+// stateRecorder returns a function that records a client's new state and the reason for it.
+func (t *Traffic) stateRecorder(name string) func(state string, err error) {
 	return func(state string, err error) {
 		if err != nil {
 			state += ": " + err.Error()
@@ -110,49 +112,50 @@ func (t *Traffic) stateChange(name string) func(state string, err error) {
 	}
 }
 
-// earlyWork is how long a consumer that acknowledges early works on a message. At the usual rate it does not
-// keep up, so that it always has received more than it has worked on.
-const earlyWork = 12 * time.Millisecond
+// earlyAckWorkTime is how long a consumer with automatic acknowledgements spends on each message. That is
+// too slow for the default rate, so the consumer always has a backlog of unprocessed messages.
+const earlyAckWorkTime = 12 * time.Millisecond
 
-// startEarlyConsumer starts a consumer that has the broker take every message for consumed once it was sent
-// (basic.consume with no-ack), as many an application does. What it has received and not worked on is lost
-// with its connection.
-func (t *Traffic) startEarlyConsumer(path Path, queue string) {
+// startEarlyAckConsumer starts a consumer that uses automatic acknowledgements (basic.consume with no-ack),
+// as many applications do. Messages that it has received but not processed are lost when its connection
+// closes.
+func (t *Traffic) startEarlyAckConsumer(path Path, queue string) {
 	name := "consumer " + path.Name
-	t.reconnect(t.consuming, &t.consumers, name, path, func(b *plainConn) error {
-		return b.each(queue, true, func(d amqp.Delivery) bool {
-			time.Sleep(earlyWork)
-			t.received(name, path, deliveryOf(d), false)
+	t.runWithReconnect(t.consumerCtx, &t.consumers, name, path, func(conn *plainConn) error {
+		return conn.consumeEach(queue, true, func(d amqp.Delivery) bool {
+			time.Sleep(earlyAckWorkTime)
+			t.recordDelivery(name, path, toDelivery(d), false)
 			return true
 		})
 	})
 }
 
 const (
-	// hangingPrefetch is how many messages a consumer takes before it hangs.
+	// hangingPrefetch is the number of messages that a hanging consumer receives before it hangs.
 	hangingPrefetch = 10
-	// hangTime is how long it does.
+	// hangTime is how long the consumer hangs.
 	hangTime = 2 * time.Second
 )
 
-// startHangingConsumer starts a consumer that takes some messages, does nothing with them for a while, and
-// vanishes; then it comes again. It ends with the producers, so that others get what it had.
-func (t *Traffic) startHangingConsumer(producing context.Context, path Path, queue string) {
+// startHangingConsumer starts a consumer that repeatedly receives a few messages, holds them without
+// acknowledging them, and drops its connection. It stops together with the producers, so that other
+// consumers receive the messages that it held.
+func (t *Traffic) startHangingConsumer(producerCtx context.Context, path Path, queue string) {
 	name := "hanging consumer " + path.Name
-	t.reconnect(producing, &t.producers, name, path, func(b *plainConn) error {
-		defer b.vanish()
-		if err := b.Qos(hangingPrefetch, 0, false); err != nil {
+	t.runWithReconnect(producerCtx, &t.producers, name, path, func(conn *plainConn) error {
+		defer conn.abort()
+		if err := conn.Qos(hangingPrefetch, 0, false); err != nil {
 			return err
 		}
 		taken := 0
-		err := b.each(queue, false, func(d amqp.Delivery) bool {
-			t.received(name, path, deliveryOf(d), true)
+		err := conn.consumeEach(queue, false, func(d amqp.Delivery) bool {
+			t.recordDelivery(name, path, toDelivery(d), true)
 			taken++
 			return taken < hangingPrefetch
 		})
 		if err != nil {
 			return err
 		}
-		return wait.Sleep(producing, hangTime)
+		return wait.Sleep(producerCtx, hangTime)
 	})
 }

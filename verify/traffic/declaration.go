@@ -23,27 +23,27 @@ import (
 	"warren/verify/history"
 )
 
-// declare makes a call about an exchange or a queue. It returns what the broker said, and the error with
-// which it said so.
-func (b *plainConn) declare(d history.Declaration) (history.Answer, error) {
+// declare performs a call on an exchange or a queue. It returns the classified response and the original
+// error.
+func (conn *plainConn) declare(d history.Declaration) (history.Answer, error) {
 	if d.Of == history.Queue {
-		return answerOf(b.declareQueue(d))
+		return classifyAnswer(conn.declareQueue(d))
 	}
 	var err error
 	switch d.Call {
 	case history.Declare:
-		err = b.ExchangeDeclare(d.Name, d.Type, true, false, false, false, nil)
+		err = conn.ExchangeDeclare(d.Name, d.Type, true, false, false, false, nil)
 	case history.Delete:
-		err = b.ExchangeDelete(d.Name, false, false)
+		err = conn.ExchangeDelete(d.Name, false, false)
 	default:
-		err = b.ExchangeDeclarePassive(d.Name, amqp.ExchangeDirect, true, false, false, false, nil)
+		err = conn.ExchangeDeclarePassive(d.Name, amqp.ExchangeDirect, true, false, false, false, nil)
 	}
-	return answerOf(err)
+	return classifyAnswer(err)
 }
 
-// declareQueue makes a call about a classic queue. It lives on the node that is asked: a node can lag behind
-// what the queue's own node knows.
-func (b *plainConn) declareQueue(d history.Declaration) (err error) {
+// declareQueue performs a call on a classic queue. The queue is created on the connected node, because
+// other nodes can lag behind the node that hosts the queue.
+func (conn *plainConn) declareQueue(d history.Declaration) (err error) {
 	switch d.Call {
 	case history.Declare:
 		var length int
@@ -51,46 +51,47 @@ func (b *plainConn) declareQueue(d history.Declaration) (err error) {
 			return err
 		}
 		arguments := amqp.Table{topology.QueueTypeArgument: topology.ClassicQueue, "x-max-length": length}
-		version, _ := b.connection.Properties["version"].(string)
+		version, _ := conn.connection.Properties["version"].(string)
 		if series, err := topology.ParseSeries(version); err == nil {
-			arguments[Queue{Type: topology.ClassicQueue}.locator(series)] = "client-local"
+			arguments[Queue{Type: topology.ClassicQueue}.locatorArgument(series)] = "client-local"
 		}
-		_, err = b.QueueDeclare(d.Name, true, false, false, false, arguments)
+		_, err = conn.QueueDeclare(d.Name, true, false, false, false, arguments)
 	case history.Delete:
-		_, err = b.QueueDelete(d.Name, false, false, false)
+		_, err = conn.QueueDelete(d.Name, false, false, false)
 	default:
-		_, err = b.QueueDeclarePassive(d.Name, true, false, false, false, nil)
+		_, err = conn.QueueDeclarePassive(d.Name, true, false, false, false, nil)
 	}
 	return err
 }
 
-// answerOf is what the broker said with an error, or without one.
-func answerOf(err error) (history.Answer, error) {
-	var refused *amqp.Error
+// classifyAnswer maps the result of an AMQP call to an Answer. It returns err unchanged.
+func classifyAnswer(err error) (history.Answer, error) {
+	var amqpErr *amqp.Error
 	switch {
 	case err == nil:
 		return history.Done, nil
-	case !errors.As(err, &refused) || !refused.Server:
+	case !errors.As(err, &amqpErr) || !amqpErr.Server:
 		return history.NoAnswer, err
-	// The same code says that a queue is there, and can't be reached.
-	case refused.Code == amqp.NotFound && strings.HasPrefix(refused.Reason, "NOT_FOUND - no "):
+	// The same reply code is also used for a queue that exists but is unreachable.
+	case amqpErr.Code == amqp.NotFound && strings.HasPrefix(amqpErr.Reason, "NOT_FOUND - no "):
 		return history.NotFound, err
-	case refused.Code == amqp.PreconditionFailed:
+	case amqpErr.Code == amqp.PreconditionFailed:
 		return history.Differs, err
 	}
 	return history.NoAnswer, err
 }
 
-// declarePolicy makes a call about a policy, to the management API of the path's node. It returns what it
-// said, and what Inspect has found. An error means that there was no answer.
+// declarePolicy performs a call on a policy, through the management API of the path's node. For Inspect, it
+// also returns the policy's max-length. An error means that the outcome is unknown.
 func (t *Traffic) declarePolicy(ctx context.Context, path Path, d history.Declaration) (
-	answer history.Answer, found string, err error) {
+	answer history.Answer, maxLength string, err error,
+) {
 	c := t.config.Cluster
 	node, err := c.Node(path.Name)
 	if err != nil {
 		return history.NoAnswer, "", err
 	}
-	const maxLength = "max-length"
+	const maxLengthKey = "max-length"
 	resource := "policies/" + url.PathEscape(VHost) + "/" + url.PathEscape(d.Name)
 	switch d.Call {
 	case history.Declare:
@@ -98,8 +99,12 @@ func (t *Traffic) declarePolicy(ctx context.Context, path Path, d history.Declar
 		if length, err = strconv.Atoi(d.Type); err != nil {
 			return history.NoAnswer, "", err
 		}
-		err = c.Send(ctx, node, cluster.RequestTimeout, http.MethodPut, resource, map[string]any{
-			"pattern": "^$", "apply-to": "queues", "definition": map[string]int{maxLength: length}}) // for no queue
+		policy := map[string]any{
+			"pattern":    "^$", // matches no queue
+			"apply-to":   "queues",
+			"definition": map[string]int{maxLengthKey: length},
+		}
+		err = c.Send(ctx, node, cluster.RequestTimeout, http.MethodPut, resource, policy)
 	case history.Delete:
 		err = c.Send(ctx, node, cluster.RequestTimeout, http.MethodDelete, resource, nil)
 		if rabbitmq.IsNotFound(err) {
@@ -111,15 +116,16 @@ func (t *Traffic) declarePolicy(ctx context.Context, path Path, d history.Declar
 		if rabbitmq.IsNotFound(err) {
 			return history.NotFound, "", nil
 		}
-		found = strconv.Itoa(policy.Definition[maxLength])
+		maxLength = strconv.Itoa(policy.Definition[maxLengthKey])
 	}
 	if err != nil {
 		return history.NoAnswer, "", err
 	}
-	return history.Done, found, nil
+	return history.Done, maxLength, nil
 }
 
-// deletePolicy deletes a policy, over the first management API that does it. That there is none is no error.
+// deletePolicy deletes a policy through the first node that responds. It is not an error if the policy does
+// not exist.
 func deletePolicy(ctx context.Context, c *cluster.Cluster, name string) error {
 	return c.AskAny(ctx, func(api *rabbithole.Client) error {
 		return closeBody(api.DeletePolicy(VHost, name))
@@ -127,46 +133,51 @@ func deletePolicy(ctx context.Context, c *cluster.Cluster, name string) error {
 }
 
 const (
-	// contenders is how many clients declare and delete the same resources.
+	// contenders is the number of clients that concurrently declare and delete the same resources.
 	contenders = 3
-	// mostContests is how many connections over one address get names of their own; later ones declare nothing.
-	mostContests = 10
-	// declareEvery is the pause between two calls of a client.
-	declareEvery = 100 * time.Millisecond
+	// maxContests is the number of connections to one address that get their own set of resources. Later
+	// connections declare nothing.
+	maxContests = 10
+	// declareInterval is the delay between two calls of a client.
+	declareInterval = 100 * time.Millisecond
 )
 
-// typesOf are what clients ask for. A queue and a policy have a greatest length.
-var typesOf = map[history.Resource][]string{
+// variants contains the values that clients declare for each kind of resource: the type of an exchange, and
+// the maximum length for a queue or a policy.
+var variants = map[history.Resource][]string{
 	history.Exchange: {amqp.ExchangeDirect, amqp.ExchangeFanout},
 	history.Queue:    {"1", "2"},
 	history.Policy:   {"1", "2", "3", "4"},
 }
 
-// contest is about an exchange, a queue and a policy that some clients declare and delete. One node must
-// answer all of them: what clients of different nodes see may differ for a while.
+// contest identifies an exchange, a queue and a policy that several clients declare and delete
+// concurrently. All these clients must be connected to the same node, because different nodes can
+// temporarily disagree.
 type contest struct {
 	path   Path
 	number int
 }
 
-// contests are all there can be. Over the path to a node it is always the same one. An address may be that of
-// a load balancer, which leads each connection to another node. So each connection begins another contest.
+// contests returns every contest that the traffic can use. The path to a node of a stack has a single
+// contest. Any other address may be a load balancer that routes each connection to a different node, so
+// each connection starts a new contest.
 func (t *Traffic) contests() []contest {
-	over := 1
+	perPath := 1
 	if t.config.Cluster == nil {
-		over = mostContests
+		perPath = maxContests
 	}
 	var all []contest
 	for _, path := range t.config.Paths {
-		for n := 0; n < over && path.hasOneAddress(); n++ {
+		for n := 0; n < perPath && path.hasOneAddress(); n++ {
 			all = append(all, contest{path, n})
 		}
 	}
 	return all
 }
 
-// name is that of one of the resources, which belong to a queue.
-func (c contest) name(queue string, resource history.Resource) string {
+// resourceName returns the name of one of the contest's resources. The name starts with the name of the
+// traffic's queue.
+func (c contest) resourceName(queue string, resource history.Resource) string {
 	name := fmt.Sprintf("%s-%s-%s", queue, resource, c.path.Name)
 	if c.number > 0 {
 		name += fmt.Sprintf("-%d", c.number+1)
@@ -174,65 +185,72 @@ func (c contest) name(queue string, resource history.Resource) string {
 	return name
 }
 
-// hasOneAddress reports whether the path has an address, and no choice of them.
+// hasOneAddress reports whether the path has a single endpoint that is not known to lead to several nodes.
 func (p Path) hasOneAddress() bool {
 	return len(p.Endpoints) == 1 && !slices.Contains(
 		[]string{history.LoadBalancer, history.VirtualAddress, history.AnyNode}, p.Name)
 }
 
-// startDeclaring starts clients that declare, look for and delete the same resources. They share a
-// connection, and end with the producers.
-func (t *Traffic) startDeclaring(producing context.Context, path Path) {
+// startDeclaring starts clients that declare, inspect and delete the same resources. They share a
+// connection, and stop together with the producers.
+func (t *Traffic) startDeclaring(producerCtx context.Context, path Path) {
 	if !path.hasOneAddress() {
 		return
 	}
 	connections := 0
-	t.reconnect(producing, &t.producers, "declaring over "+path.Name, path, func(b *plainConn) error {
-		about := contest{path: path}
+	work := func(conn *plainConn) error {
+		target := contest{path: path}
 		if t.config.Cluster == nil {
-			about.number = connections
+			target.number = connections
 			connections++
 		}
-		if about.number >= mostContests {
-			<-producing.Done()
+		if target.number >= maxContests {
+			<-producerCtx.Done()
 			return nil
 		}
 		var clients errgroup.Group
 		for n := range contenders {
 			name := fmt.Sprintf("declaring over %s, %d", path.Name, n+1)
-			clients.Go(func() error { return t.contend(producing, b.connection, name, about) })
+			clients.Go(func() error { return t.contend(producerCtx, conn.connection, name, target) })
 		}
 		return clients.Wait()
-	})
+	}
+	t.runWithReconnect(producerCtx, &t.producers, "declaring over "+path.Name, path, work)
 }
 
-// contend makes calls over channels of a connection until that ends.
+// contend runs one declaring client until the connection closes or the producers stop. It opens a new
+// channel after each failure.
 func (t *Traffic) contend(
-	producing context.Context, connection *amqp.Connection, client string, about contest,
+	producerCtx context.Context, connection *amqp.Connection, client string, target contest,
 ) error {
 	for {
 		channel, err := connection.Channel()
 		if err == nil {
-			b := &plainConn{Channel: channel, connection: connection}
-			err = t.declare(producing, b, client, about)
-			_ = b.Close() // it may have ended already
+			conn := &plainConn{Channel: channel, connection: connection}
+			err = t.declareRandomly(producerCtx, conn, client, target)
+			_ = conn.Close() // the channel may already be closed
 		}
-		if producing.Err() != nil || connection.IsClosed() {
+		if producerCtx.Err() != nil || connection.IsClosed() {
 			return err
 		}
-		_ = wait.Sleep(producing, retryInterval) // the end is seen above
+		_ = wait.Sleep(producerCtx, retryInterval) // cancellation is handled in the next iteration
 	}
 }
 
-// declare makes one call after the other until one is not answered.
-func (t *Traffic) declare(producing context.Context, b *plainConn, client string, about contest) error {
+// declareRandomly makes random calls until a call gets no answer.
+func (t *Traffic) declareRandomly(
+	producerCtx context.Context, conn *plainConn, client string, target contest,
+) error {
 	resources := []history.Resource{history.Exchange, history.Queue}
 	if t.config.Cluster != nil {
-		// A node that has just started lets AMQP clients in before it answers requests. Calls that fail meanwhile
-		// would tell nothing, and each could have taken effect.
-		first := history.Declaration{Name: about.name(t.config.Queue, history.Policy), Call: history.Inspect}
-		err := wait.Until(producing, declareEvery, "the management API", func(ctx context.Context) error {
-			_, _, err := t.declarePolicy(ctx, about.path, first)
+		// A node that has just started accepts AMQP connections before its management API responds. Wait for the
+		// API, because calls that fail in the meantime would have unknown outcomes and would reveal nothing.
+		inspect := history.Declaration{
+			Name: target.resourceName(t.config.Queue, history.Policy),
+			Call: history.Inspect,
+		}
+		err := wait.Until(producerCtx, declareInterval, "the management API", func(ctx context.Context) error {
+			_, _, err := t.declarePolicy(ctx, target.path, inspect)
 			return err
 		})
 		if err != nil {
@@ -241,21 +259,22 @@ func (t *Traffic) declare(producing context.Context, b *plainConn, client string
 		resources = append(resources, history.Policy)
 	}
 	for {
-		if err := wait.Sleep(producing, declareEvery); err != nil {
+		if err := wait.Sleep(producerCtx, declareInterval); err != nil {
 			return err
 		}
 		d := randomDeclaration(resources[rand.IntN(len(resources))])
-		d.Client, d.Name = client, about.name(t.config.Queue, d.Of)
+		d.Client = client
+		d.Name = target.resourceName(t.config.Queue, d.Of)
 		done := t.recorder.Declare(d)
 		if d.Of == history.Policy {
-			answer, found, err := t.declarePolicy(producing, about.path, d)
-			done(answer, found)
+			answer, maxLength, err := t.declarePolicy(producerCtx, target.path, d)
+			done(answer, maxLength)
 			if err != nil {
 				return err
 			}
 			continue
 		}
-		answer, err := b.declare(d)
+		answer, err := conn.declare(d)
 		done(answer, "")
 		if answer == history.NoAnswer {
 			return err
@@ -263,35 +282,26 @@ func (t *Traffic) declare(producing context.Context, b *plainConn, client string
 		if err == nil {
 			continue
 		}
-		// The broker has closed the channel to say so.
-		channel, err := b.connection.Channel()
+		// The broker reported the error by closing the channel, so open a new one.
+		channel, err := conn.connection.Channel()
 		if err != nil {
 			return err
 		}
-		b.Channel = channel
+		conn.Channel = channel
 	}
 }
 
-// DeleteDeclared deletes what the clients of a run that was killed have declared, if that run had the same
-// queue and paths.
+// DeleteDeclared deletes the resources that were left behind by a killed run with the same queue and paths.
 func DeleteDeclared(ctx context.Context, config Config) error {
 	return (&Traffic{config: config}).deleteDeclared(ctx)
 }
 
-// deleteDeclared deletes what the clients have declared, over the first endpoint, and the first management
-// API, that does it.
+// deleteDeclared deletes the resources that the clients have declared. It uses the first path and the first
+// management API that work.
 func (t *Traffic) deleteDeclared(ctx context.Context) error {
 	var failures []error
 	for _, path := range t.config.Paths {
-		b, err := dialPlain(path, path.Endpoints[0], t.config.TLS)
-		if err == nil {
-			for _, about := range t.contests() {
-				_, failure := b.QueueDelete(about.name(t.config.Queue, history.Queue), false, false, false)
-				err = errors.Join(err, failure,
-					b.ExchangeDelete(about.name(t.config.Queue, history.Exchange), false, false))
-			}
-			b.close()
-		}
+		err := t.deleteQueuesAndExchanges(path)
 		if err == nil {
 			failures = nil
 			break
@@ -299,24 +309,44 @@ func (t *Traffic) deleteDeclared(ctx context.Context) error {
 		failures = append(failures, err)
 	}
 	if t.config.Cluster != nil {
-		for _, about := range t.contests() {
+		for _, target := range t.contests() {
 			failures = append(failures,
-				deletePolicy(ctx, t.config.Cluster, about.name(t.config.Queue, history.Policy)))
+				deletePolicy(ctx, t.config.Cluster, target.resourceName(t.config.Queue, history.Policy)))
 		}
 	}
 	if err := errors.Join(failures...); err != nil {
-		return fmt.Errorf("delete what clients have declared: %w", err)
+		return fmt.Errorf("deleting the declared resources: %w", err)
 	}
 	return nil
 }
 
-func randomDeclaration(of history.Resource) history.Declaration {
-	d := history.Declaration{Of: of, Call: history.Inspect}
+// deleteQueuesAndExchanges deletes the queues and exchanges of all contests through the given path. It
+// continues after a failed deletion.
+func (t *Traffic) deleteQueuesAndExchanges(path Path) error {
+	conn, err := dialPlain(path, path.Endpoints[0], t.config.TLS)
+	if err != nil {
+		return err
+	}
+	defer conn.close()
+
+	var failures []error
+	for _, target := range t.contests() {
+		_, queueErr := conn.QueueDelete(target.resourceName(t.config.Queue, history.Queue), false, false, false)
+		exchangeErr := conn.ExchangeDelete(target.resourceName(t.config.Queue, history.Exchange), false, false)
+		failures = append(failures, queueErr, exchangeErr)
+	}
+	return errors.Join(failures...)
+}
+
+// randomDeclaration returns a random call on the given kind of resource.
+func randomDeclaration(resource history.Resource) history.Declaration {
+	d := history.Declaration{Of: resource, Call: history.Inspect}
 	switch rand.IntN(4) {
 	case 0:
 		d.Call = history.Delete
 	case 1, 2:
-		d.Call, d.Type = history.Declare, typesOf[of][rand.IntN(len(typesOf[of]))]
+		d.Call = history.Declare
+		d.Type = variants[resource][rand.IntN(len(variants[resource]))]
 	}
 	return d
 }

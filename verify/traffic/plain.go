@@ -15,16 +15,16 @@ import (
 )
 
 const (
-	// ConnectTimeout is how long a cluster far away may take to let somebody in.
+	// ConnectTimeout is the timeout for connecting. It allows for a cluster with a high network latency.
 	ConnectTimeout = 10 * time.Second
-	// closeTimeout bounds closing where nothing else does.
+	// closeTimeout is the timeout for closing a connection.
 	closeTimeout = time.Second
 	// retryInterval is the time between attempts to connect.
 	retryInterval = 100 * time.Millisecond
 )
 
-// plainConn is a connection with one channel of a client that does nothing for its application: it tries
-// nothing again, and does not notice that a queue has gone silent.
+// plainConn is a plain amqp091-go connection with one channel. Unlike package clients, it does not retry,
+// and does not detect an unresponsive queue.
 type plainConn struct {
 	*amqp.Channel
 	connection *amqp.Connection
@@ -32,77 +32,79 @@ type plainConn struct {
 }
 
 func dialPlain(path Path, endpoint string, config *tls.Config) (*plainConn, error) {
-	b := &plainConn{}
+	conn := &plainConn{}
 	dial := amqp.DefaultDial(ConnectTimeout)
 	connection, err := amqp.DialConfig(endpoint, amqp.Config{
 		Heartbeat:       5 * time.Second,
 		TLSClientConfig: config,
 		Dial: func(network, address string) (net.Conn, error) {
 			var err error
-			b.socket, err = dial(network, address)
-			return b.socket, err
+			conn.socket, err = dial(network, address)
+			return conn.socket, err
 		},
 	})
 	if err != nil {
-		return nil, fmt.Errorf("connect over %s: %w", path.Name, err)
+		return nil, fmt.Errorf("connecting over %s: %w", path.Name, err)
 	}
-	b.connection = connection
-	if b.Channel, err = connection.Channel(); err != nil {
-		b.close()
-		return nil, fmt.Errorf("open channel over %s: %w", path.Name, err)
+	conn.connection = connection
+	if conn.Channel, err = connection.Channel(); err != nil {
+		conn.close()
+		return nil, fmt.Errorf("opening a channel over %s: %w", path.Name, err)
 	}
-	return b, nil
+	return conn, nil
 }
 
-// close closes the connection, if the broker answers.
-func (b *plainConn) close() { _ = b.connection.CloseDeadline(time.Now().Add(closeTimeout)) }
+// close closes the connection, waiting at most closeTimeout for the broker.
+func (conn *plainConn) close() { _ = conn.connection.CloseDeadline(time.Now().Add(closeTimeout)) }
 
-// vanish ends the connection without a word, as a client does that is killed.
-func (b *plainConn) vanish() {
-	_ = b.socket.Close()
-	b.close() // the library's own part
+// abort drops the connection without a closing handshake, as if the client had been killed.
+func (conn *plainConn) abort() {
+	_ = conn.socket.Close()
+	conn.close() // release amqp091-go's resources
 }
 
-// reconnect works over one endpoint of a path after the other until ctx ends: with the next one when work
-// returns. The connection is closed when ctx ends, which ends whatever waits for an answer.
-func (t *Traffic) reconnect(
+// runWithReconnect starts a goroutine that connects to the path and calls work. Whenever work returns, it
+// reconnects to the next endpoint, until ctx is done. It then closes the connection, which interrupts any
+// pending call.
+func (t *Traffic) runWithReconnect(
 	ctx context.Context, running *sync.WaitGroup, name string, path Path, work func(*plainConn) error,
 ) {
-	state := t.stateChange(name)
-	once := func(endpoint string) error {
-		b, err := dialPlain(path, endpoint, t.config.TLS)
+	recordState := t.stateRecorder(name)
+	connectAndWork := func(endpoint string) error {
+		conn, err := dialPlain(path, endpoint, t.config.TLS)
 		if err != nil {
 			return err
 		}
-		defer b.close()
-		defer context.AfterFunc(ctx, b.close)()
-		state("connected", nil)
-		return work(b)
+		defer conn.close()
+		defer context.AfterFunc(ctx, conn.close)()
+		recordState("connected", nil)
+		return work(conn)
 	}
 	running.Go(func() {
 		for next := 0; ctx.Err() == nil; next++ {
-			err := once(path.Endpoints[next%len(path.Endpoints)])
+			err := connectAndWork(path.Endpoints[next%len(path.Endpoints)])
 			if ctx.Err() == nil {
-				state("disconnected", err)
-				_ = wait.Sleep(ctx, retryInterval) // the end is seen above
+				recordState("disconnected", err)
+				_ = wait.Sleep(ctx, retryInterval) // the loop condition handles cancellation
 			}
 		}
 	})
 }
 
-// errDisconnected says that a connection has ended, and nobody why.
+// errDisconnected is returned if a connection closes without a reason.
 var errDisconnected = errors.New("disconnected")
 
-// each calls take with each message of a queue until the connection ends, or take returns false.
-func (b *plainConn) each(queue string, acknowledged bool, take func(amqp.Delivery) bool) error {
-	broken := b.connection.NotifyClose(make(chan *amqp.Error, 1))
-	deliveries, err := b.Consume(queue, "", acknowledged, false, false, false, nil)
+// consumeEach calls handle for each message from a queue, until the connection closes or handle returns
+// false.
+func (conn *plainConn) consumeEach(queue string, autoAck bool, handle func(amqp.Delivery) bool) error {
+	closed := conn.connection.NotifyClose(make(chan *amqp.Error, 1))
+	deliveries, err := conn.Consume(queue, "", autoAck, false, false, false, nil)
 	if err != nil {
-		return fmt.Errorf("consume: %w", err)
+		return fmt.Errorf("subscribing to the queue: %w", err)
 	}
 	for {
 		select {
-		case reason := <-broken: // what was received and not taken goes with it
+		case reason := <-closed: // buffered deliveries are lost with the connection
 			if reason == nil {
 				return errDisconnected
 			}
@@ -112,7 +114,7 @@ func (b *plainConn) each(queue string, acknowledged bool, take func(amqp.Deliver
 				deliveries = nil
 				continue
 			}
-			if !take(d) {
+			if !handle(d) {
 				return nil
 			}
 		}

@@ -11,8 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// answering lets nobody in: it closes each connection after a time. It counts them.
-func answering(t *testing.T, after time.Duration) (path Path, connections *atomic.Int64) {
+// startClosingServer starts a server that never responds and closes each connection after the given delay.
+// It returns a path to the server and a connection counter.
+func startClosingServer(t *testing.T, after time.Duration) (path Path, connections *atomic.Int64) {
 	t.Helper()
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -31,22 +32,22 @@ func answering(t *testing.T, after time.Duration) (path Path, connections *atomi
 	return Path{Name: "far away", Endpoints: []string{"amqp://" + listener.Addr().String()}}, connections
 }
 
-// A handshake with TLS, or over a long way, takes several round trips.
+// A handshake takes several round trips, which can be slow with TLS or a high network latency.
 func TestSlowHandshakeIsWaitedFor(t *testing.T) {
-	path, _ := answering(t, 1200*time.Millisecond)
+	path, _ := startClosingServer(t, 1200*time.Millisecond)
 	_, err := dialPlain(path, path.Endpoints[0], nil)
 	require.Error(t, err)
 	assert.NotContains(t, err.Error(), "timeout")
 }
 
-func TestWhatWasDeclaredIsDeletedPatiently(t *testing.T) {
-	path, connections := answering(t, 0)
+func TestDeletingDeclaredResourcesIsRetried(t *testing.T) {
+	path, connections := startClosingServer(t, 0)
 	traffic := Traffic{
 		config:        Config{Paths: []Path{path}, Workload: Workload{Declaring: true}},
 		stopProducers: func() {}, publishers: []publisher{},
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 4*retryInterval)
 	defer cancel()
-	assert.ErrorContains(t, traffic.StopProducers(ctx), "delete what clients have declared")
+	assert.ErrorContains(t, traffic.StopProducers(ctx), "deleting the declared resources")
 	assert.Greater(t, connections.Load(), int64(1))
 }

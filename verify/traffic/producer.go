@@ -19,7 +19,7 @@ import (
 	"warren/verify/history"
 )
 
-// startProducer starts a producer that publishes over a path into a queue until ctx ends.
+// startProducer starts a producer that publishes to a queue on the given path until ctx is done.
 func (t *Traffic) startProducer(ctx context.Context, path Path, queue string) error {
 	name := "producer " + path.Name
 	p, err := t.newPublisher(name, path)
@@ -33,25 +33,26 @@ func (t *Traffic) startProducer(ctx context.Context, path Path, queue string) er
 
 func (t *Traffic) newPublisher(name string, path Path) (publisher, error) {
 	if t.config.Unconfirmed {
-		return newUnconfirmed(path, t.config.TLS, t.stateChange(name))
+		return newUnconfirmedPublisher(path, t.config.TLS, t.stateRecorder(name))
 	}
 	p, err := clients.NewProducer(path.Endpoints, clients.WithConnectionName("warren verify "+name),
 		clients.WithTLSConfig(t.config.TLS),
-		clients.WithStateChange(t.clientState(name)))
+		clients.WithStateChange(t.clientStateRecorder(name)))
 	if err != nil {
 		return nil, err
 	}
-	promised, _ := checker.GuaranteeOf(t.config.Workload.Name) // the checker says if it is not known
-	return &confirmed{producer: p, inOrder: promised.Ordered}, nil
+	guarantee, _ := checker.GuaranteeOf(t.config.Workload.Name) // the checker reports an unknown workload
+	return &confirmingPublisher{producer: p, inOrder: guarantee.Ordered}, nil
 }
 
-// atRate counts from 1 until ctx ends, so many times a second; with 0 as fast as it is asked. What was due
-// while the caller had to wait is left out, not made up for: the rate is a rate, and a burst after an outage
-// would be another test.
+// atRate yields 1, 2, 3 and so on at the given rate until ctx is done. A rate of 0 means no limit. Ticks
+// that are missed while the caller is blocked are skipped, because a burst after an outage would be a
+// different test.
 func atRate(ctx context.Context, perSecond float64) iter.Seq[int] {
-	// Timers are late by a millisecond or more. At high rates that has to be made up for.
+	// Timers fire a millisecond or more late. At high rates, a small burst compensates for that.
 	const slack = 10 * time.Millisecond
-	limit, burst := cmp.Or(rate.Limit(perSecond), rate.Inf), max(1, int(perSecond*slack.Seconds()))
+	limit := cmp.Or(rate.Limit(perSecond), rate.Inf)
+	burst := max(1, int(perSecond*slack.Seconds()))
 	limiter := rate.NewLimiter(limit, burst)
 	return func(yield func(int) bool) {
 		for n := 1; limiter.Wait(ctx) == nil && yield(n); n++ {
@@ -61,33 +62,41 @@ func atRate(ctx context.Context, perSecond float64) iter.Seq[int] {
 
 // produce publishes at the configured rate.
 func (t *Traffic) produce(ctx context.Context, name string, path Path, queue string, p publisher) {
-	perSecond, burst := t.config.Rate, 1
+	perSecond := t.config.Rate
+	burst := 1
 	if t.config.Workload.Flood && path.Name != history.Stored {
-		perSecond, burst = 1, int(max(1, t.config.Rate*floodFactor))
+		perSecond = 1
+		burst = int(max(1, t.config.Rate*floodFactor))
 	}
-	prefix, n := strings.ReplaceAll(path.Name, " ", "-"), 0
+
+	prefix := strings.ReplaceAll(path.Name, " ", "-")
+	n := 0
 	for range atRate(ctx, perSecond) {
 		for i := 0; i < burst && ctx.Err() == nil; i++ {
 			n++
 			m := newMessage(queue, fmt.Sprintf("%s/%06d", prefix, n), t.config.Size)
 			m.Priority = t.config.Workload.priority(n)
-			p.publish(ctx, m, t.recorder.Attempt(name, path.Name, m.ID).Prioritised(m.Priority).Done)
+			attempt := t.recorder.Attempt(name, path.Name, m.ID).Prioritised(m.Priority)
+			p.publish(ctx, m, attempt.Done)
 		}
 	}
 }
 
-// confirmed publishes with confirms, as an application should.
-type confirmed struct {
+// confirmingPublisher publishes with publisher confirms, as applications should.
+type confirmingPublisher struct {
 	producer *clients.Producer
-	// inOrder has it wait for each confirm before the next message. One that is nacked is published again later,
-	// and others would overtake it.
+	// inOrder makes the publisher wait for each confirm before it sends the next message. Otherwise later
+	// messages could overtake a nacked message that is being retried.
 	inOrder bool
 	pending sync.WaitGroup
 }
 
-// begin publishes a message, and calls done when its outcome is known, unless it returns an error.
-func (c *confirmed) begin(ctx context.Context, m clients.Message, done func(*clients.Confirmation)) error {
-	// The message is given its own time to be confirmed: the end of ctx stops publishing, not what is under way.
+// publishAsync publishes a message and calls done when the outcome is known. If it returns an error, done
+// is not called.
+func (c *confirmingPublisher) publishAsync(
+	ctx context.Context, m clients.Message, done func(*clients.Confirmation),
+) error {
+	// Cancelling ctx stops new messages, but messages in flight still get their full timeout.
 	confirmation, err := c.producer.PublishAsync(context.WithoutCancel(ctx), m)
 	if err != nil {
 		return err
@@ -97,34 +106,37 @@ func (c *confirmed) begin(ctx context.Context, m clients.Message, done func(*cli
 		done(confirmation)
 	})
 	if c.inOrder {
-		_ = confirmation.Wait(ctx) // the outcome is told above
+		_ = confirmation.Wait(ctx) // the goroutine above reports the outcome
 	}
 	return nil
 }
 
-func (c *confirmed) publish(ctx context.Context, m clients.Message, done func(history.Outcome, error)) {
-	if err := c.begin(ctx, m, func(c *clients.Confirmation) { done(outcome(c.Err()), c.Err()) }); err != nil {
-		done(outcome(err), err)
+func (c *confirmingPublisher) publish(
+	ctx context.Context, m clients.Message, done func(history.Outcome, error),
+) {
+	if err := c.publishAsync(ctx, m,
+		func(c *clients.Confirmation) { done(classifyOutcome(c.Err()), c.Err()) }); err != nil {
+		done(classifyOutcome(err), err)
 	}
 }
 
-func (c *confirmed) close(ctx context.Context) error {
+func (c *confirmingPublisher) close(ctx context.Context) error {
 	err := c.producer.Close(ctx)
 	c.pending.Wait()
 	if errors.Is(err, clients.ErrUnconfirmed) {
-		return nil // the history says so of each message
+		return nil // the history already records each unconfirmed message
 	}
 	return err
 }
 
-// outcome classifies what Publish returned. A message that may be in the queue is of unknown outcome,
-// whatever else is known about it.
-func outcome(err error) history.Outcome {
-	var failed *clients.PublishError
+// classifyOutcome maps the result of Publish to an Outcome. If the message may be in the queue, the outcome
+// is Unknown regardless of any other error.
+func classifyOutcome(err error) history.Outcome {
+	var publishErr *clients.PublishError
 	switch {
 	case err == nil:
 		return history.Confirmed
-	case errors.As(err, &failed) && failed.Attempts == 0:
+	case errors.As(err, &publishErr) && publishErr.Attempts == 0:
 		return history.Unsent
 	case errors.Is(err, clients.ErrUnconfirmed):
 		return history.Unknown
@@ -136,28 +148,32 @@ func outcome(err error) history.Outcome {
 	return history.Unknown
 }
 
-// unconfirmed publishes as many an application does: without confirms, taking a message for safe once it was
-// written to the connection.
-type unconfirmed struct {
-	path  Path
-	tls   *tls.Config
-	state func(state string, err error)
+// unconfirmedPublisher publishes without confirms, as many applications do. It treats a message as
+// confirmed once the message has been written to the connection.
+type unconfirmedPublisher struct {
+	path        Path
+	tls         *tls.Config
+	recordState func(state string, err error)
 
-	next    int // endpoint
-	retry   time.Time
-	channel *plainConn // nil while not connected
+	next        int // the index of the next endpoint
+	nextAttempt time.Time
+	channel     *plainConn // nil while not connected
 }
 
-func newUnconfirmed(path Path, config *tls.Config, state func(string, error)) (*unconfirmed, error) {
+func newUnconfirmedPublisher(
+	path Path, config *tls.Config, state func(string, error),
+) (*unconfirmedPublisher, error) {
 	for _, endpoint := range path.Endpoints {
 		if _, err := amqp.ParseURI(endpoint); err != nil {
 			return nil, fmt.Errorf("endpoint of %s: %w", path.Name, err)
 		}
 	}
-	return &unconfirmed{path: path, tls: config, state: state}, nil
+	return &unconfirmedPublisher{path: path, tls: config, recordState: state}, nil
 }
 
-func (u *unconfirmed) publish(ctx context.Context, m clients.Message, done func(history.Outcome, error)) {
+func (u *unconfirmedPublisher) publish(
+	ctx context.Context, m clients.Message, done func(history.Outcome, error),
+) {
 	if err := u.connect(); err != nil {
 		done(history.Unsent, err)
 		return
@@ -166,8 +182,8 @@ func (u *unconfirmed) publish(ctx context.Context, m clients.Message, done func(
 		MessageId: m.ID, ContentType: m.ContentType, DeliveryMode: amqp.Persistent, Priority: m.Priority,
 		Body: m.Body})
 	if err != nil {
-		u.state("disconnected", err)
-		u.channel.close() // it is broken already
+		u.recordState("disconnected", err)
+		u.channel.close() // the connection is already broken
 		u.channel = nil
 		done(history.Unknown, err)
 		return
@@ -175,15 +191,15 @@ func (u *unconfirmed) publish(ctx context.Context, m clients.Message, done func(
 	done(history.Confirmed, nil)
 }
 
-// connect connects to the next endpoint unless there is a connection.
-func (u *unconfirmed) connect() error {
+// connect connects to the next endpoint, unless the publisher is already connected.
+func (u *unconfirmedPublisher) connect() error {
 	if u.channel != nil && !u.channel.IsClosed() {
 		return nil
 	}
-	if time.Now().Before(u.retry) {
+	if time.Now().Before(u.nextAttempt) {
 		return fmt.Errorf("not connected over %s", u.path.Name)
 	}
-	u.retry = time.Now().Add(retryInterval)
+	u.nextAttempt = time.Now().Add(retryInterval)
 	endpoint := u.path.Endpoints[u.next%len(u.path.Endpoints)]
 	u.next++
 	channel, err := dialPlain(u.path, endpoint, u.tls)
@@ -191,13 +207,13 @@ func (u *unconfirmed) connect() error {
 		return err
 	}
 	u.channel = channel
-	u.state("connected", nil)
+	u.recordState("connected", nil)
 	return nil
 }
 
-// close closes the connection. Whether the broker has read what was written before, such a producer does not
-// know.
-func (u *unconfirmed) close(context.Context) error {
+// close closes the connection. Without confirms, the publisher cannot know whether the broker received the
+// last messages.
+func (u *unconfirmedPublisher) close(context.Context) error {
 	if u.channel != nil && !u.channel.IsClosed() {
 		u.channel.close()
 	}

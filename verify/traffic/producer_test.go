@@ -12,14 +12,14 @@ import (
 	"warren/verify/history"
 )
 
-// A message that is published again must not find that others have overtaken it.
+// In workloads that guarantee order, later messages must not overtake a message that is being retried.
 func TestProducersWaitForConfirmsWhereOrderIsPromised(t *testing.T) {
 	for name, waits := range map[string]bool{"quorum": false, "stream": true, "single-active-consumer": true} {
 		workload, err := FindWorkload(name)
 		require.NoError(t, err)
 		recorder := history.NewRecorder("test", history.AnyNode)
-		nobody := Path{Name: history.AnyNode, Endpoints: []string{"amqp://127.0.0.1:1"}}
-		flow, err := Start(Config{Queue: "q", Workload: workload, Paths: []Path{nobody}, Rate: 1000}, recorder)
+		unreachable := Path{Name: history.AnyNode, Endpoints: []string{"amqp://127.0.0.1:1"}}
+		flow, err := Start(Config{Queue: "q", Workload: workload, Paths: []Path{unreachable}, Rate: 1000}, recorder)
 		require.NoError(t, err)
 		attempted := func() int { return recorder.Counts().Attempted }
 		if waits {
@@ -29,30 +29,30 @@ func TestProducersWaitForConfirmsWhereOrderIsPromised(t *testing.T) {
 			assert.Eventually(t, func() bool { return attempted() > 1 }, 10*time.Second, time.Millisecond, name)
 		}
 
-		ended, cancel := context.WithCancel(t.Context())
+		cancelledCtx, cancel := context.WithCancel(t.Context())
 		cancel()
-		require.NoError(t, flow.Close(ended))
+		require.NoError(t, flow.Close(cancelledCtx))
 	}
 }
 
-func TestRateIsKeptAndNotMadeUpFor(t *testing.T) {
+func TestAtRateSkipsMissedTicks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		began := time.Now()
-		var at []time.Duration
+		var times []time.Duration
 		for n := range atRate(ctx, 100) {
-			at = append(at, time.Since(began).Round(time.Millisecond)/time.Millisecond)
+			times = append(times, time.Since(began).Round(time.Millisecond)/time.Millisecond)
 			switch n {
 			case 3:
-				time.Sleep(time.Second) // an outage
+				time.Sleep(time.Second) // simulate an outage
 			case 6:
 				stop()
 			}
 		}
-		assert.Equal(t, []time.Duration{0, 10, 20, 1020, 1030, 1040}, at)
+		assert.Equal(t, []time.Duration{0, 10, 20, 1020, 1030, 1040}, times)
 		for range atRate(ctx, 0) {
-			t.Fatal("it goes on after the end")
+			t.Fatal("atRate yielded a value after its context was cancelled")
 		}
 	})
 }

@@ -16,43 +16,44 @@ import (
 	"warren/topology"
 )
 
-// VHost is where the queues of traffic live.
+// VHost is the virtual host that contains the traffic's queues.
 const VHost = "/"
 
-// Queue is a queue that carries traffic and nothing else. It has no length limit, so that a fault which stops
-// consumers does not make it refuse messages.
+// Queue describes a queue that is used only for test traffic. By default it has no length limit, so that it
+// does not reject messages while a fault stops the consumers.
 type Queue struct {
 	Name string
 	// Type is "quorum", "classic" or "stream".
 	Type string
-	// Replicas is how many nodes hold a quorum queue; 0 leaves it to the cluster.
+	// Replicas is the number of replicas of a quorum queue. If it is 0, the cluster's default is used.
 	Replicas int
-	// Node asks the node of that Erlang name to declare the queue, so that it lives, or is led, there; empty for
-	// any.
+	// Node is the Erlang name of the node that should host the queue or its leader. If it is empty, any node
+	// is used.
 	Node string
-	// DeadLetters has what consumers refuse go to another queue (see Family), at least once.
+	// DeadLetters enables at-least-once dead-lettering of rejected messages to a second queue (see Family).
 	DeadLetters bool
-	// Count, if it is not 0, makes it the first of so many queues that are alike (see Family).
+	// Count, if not 0, is the total number of identical queues, of which this is the first (see Family).
 	Count int
-	// Arguments are further arguments of queue.declare.
+	// Arguments contains additional arguments for queue.declare.
 	Arguments map[string]any
 }
 
-// What the names of the queues that belong to another end with.
+// These suffixes form the names of a queue's companion queues.
 const (
 	storedSuffix = "-stored"
 	deadSuffix   = "-dead"
 )
 
-// Stored is the queue beside this one that nobody consumes until the end. It is of the same type and takes
-// every message.
+// Stored returns the companion queue that is not consumed until the end of the run. It has the same type as
+// q, but none of its additional arguments, so it accepts every message.
 func (q Queue) Stored() Queue {
 	q.Name += storedSuffix
-	q.DeadLetters, q.Arguments = false, nil
+	q.DeadLetters = false
+	q.Arguments = nil
 	return q
 }
 
-// Family is the queue with all that belong to it.
+// Family returns the queue and all its companion queues.
 func (q Queue) Family() []Queue {
 	if q.Count > 0 {
 		family := slices.Repeat([]Queue{q}, q.Count)
@@ -68,7 +69,7 @@ func (q Queue) Family() []Queue {
 	return family
 }
 
-// String describes the queue in a sentence.
+// String returns a short description of the queue.
 func (q Queue) String() string {
 	switch {
 	case q.Type == topology.ClassicQueue:
@@ -87,23 +88,23 @@ func (q Queue) String() string {
 func (q Queue) Declare(ctx context.Context, c *cluster.Cluster) error {
 	series, err := topology.ParseSeries(c.Outputs().RabbitMQSeries)
 	if err != nil {
-		return fmt.Errorf("declare queue %q: stack output rabbitmqSeries: %w", q.Name, err)
+		return fmt.Errorf("declaring queue %q: stack output rabbitmqSeries: %w", q.Name, err)
 	}
 	arguments := q.Table()
 	if q.Node != "" {
-		arguments[q.locator(series)] = "client-local"
+		arguments[q.locatorArgument(series)] = "client-local"
 	}
 	declare := func(api *rabbithole.Client) error {
 		return closeBody(api.DeclareQueue(VHost, q.Name,
 			rabbithole.QueueSettings{Durable: true, Arguments: arguments}))
 	}
-	if err := q.ask(ctx, c, declare); err != nil {
-		return fmt.Errorf("declare queue %q: %w", q.Name, err)
+	if err := q.callAPI(ctx, c, declare); err != nil {
+		return fmt.Errorf("declaring queue %q: %w", q.Name, err)
 	}
 	return nil
 }
 
-// Table are the arguments with which the queue is declared, wherever it is to live.
+// Table returns the arguments for queue.declare, except for the argument that selects the node.
 func (q Queue) Table() map[string]any {
 	arguments := map[string]any{topology.QueueTypeArgument: q.Type}
 	if q.Replicas > 0 {
@@ -113,52 +114,52 @@ func (q Queue) Table() map[string]any {
 		arguments["x-dead-letter-exchange"] = ""
 		arguments["x-dead-letter-routing-key"] = q.Name + deadSuffix
 		arguments["x-dead-letter-strategy"] = "at-least-once"
-		arguments["x-overflow"] = "reject-publish" // without it, it would be at most once
+		arguments["x-overflow"] = "reject-publish" // required for at-least-once dead-lettering
 	}
 	maps.Copy(arguments, q.Arguments)
 	return arguments
 }
 
-// locator is the argument that says on which node the queue is to live.
-func (q Queue) locator(series topology.Series) string {
+// locatorArgument returns the name of the queue argument that selects the queue's node.
+func (q Queue) locatorArgument(series topology.Series) string {
 	if q.Type == topology.ClassicQueue && series.HasQueueMasterLocator() {
 		return "x-queue-master-locator"
 	}
 	return "x-queue-leader-locator"
 }
 
-// ask asks the queue's node, or any.
-func (q Queue) ask(ctx context.Context, c *cluster.Cluster, question func(*rabbithole.Client) error) error {
+// callAPI calls the management API of the queue's node, or of any node if Node is empty.
+func (q Queue) callAPI(ctx context.Context, c *cluster.Cluster, call func(*rabbithole.Client) error) error {
 	if q.Node == "" {
-		return c.AskAny(ctx, question)
+		return c.AskAny(ctx, call)
 	}
 	node, err := c.Node(q.Node)
 	if err != nil {
 		return err
 	}
-	return question(c.Management(ctx, node))
+	return call(c.Management(ctx, node))
 }
 
-// Delete deletes the queue and what is in it. A queue that does not exist is no error.
+// Delete deletes the queue and its messages. It is not an error if the queue does not exist.
 //
-// The management API can't delete a queue that an interrupted deletion has left half deleted: its record is
-// there, and no replica runs. rabbitmqctl can.
+// An interrupted deletion can leave a queue that has a metadata record but no running replica. The
+// management API cannot delete such a queue, so Delete falls back to rabbitmqctl.
 func (q Queue) Delete(ctx context.Context, c *cluster.Cluster) error {
-	byAPI := c.AskAny(ctx, func(api *rabbithole.Client) error {
-		return closeBody(api.DeleteQueue(VHost, q.Name)) // which takes "not found" for success
+	apiErr := c.AskAny(ctx, func(api *rabbithole.Client) error {
+		return closeBody(api.DeleteQueue(VHost, q.Name)) // rabbit-hole treats "not found" as success
 	})
-	if byAPI == nil {
+	if apiErr == nil {
 		return nil
 	}
-	byTool := q.deleteByTool(ctx, c)
-	if byTool == nil {
+	cliErr := q.deleteWithRabbitmqctl(ctx, c)
+	if cliErr == nil {
 		return nil
 	}
-	return fmt.Errorf("delete queue %q: %w", q.Name, errors.Join(byAPI, byTool))
+	return fmt.Errorf("deleting queue %q: %w", q.Name, errors.Join(apiErr, cliErr))
 }
 
-// deleteByTool deletes the queue with rabbitmqctl, on the first node on which that works.
-func (q Queue) deleteByTool(ctx context.Context, c *cluster.Cluster) error {
+// deleteWithRabbitmqctl runs rabbitmqctl delete_queue on each node in turn until it succeeds.
+func (q Queue) deleteWithRabbitmqctl(ctx context.Context, c *cluster.Cluster) error {
 	var failures []error
 	for _, node := range c.Nodes() {
 		result, err := c.Exec(ctx, node.Container, "rabbitmqctl", "delete_queue", "--vhost", VHost, q.Name)
@@ -174,8 +175,8 @@ func (q Queue) deleteByTool(ctx context.Context, c *cluster.Cluster) error {
 	return errors.Join(failures...)
 }
 
-// Sweep deletes every queue, exchange and policy whose name begins with prefix: those of runs that could not
-// do it themselves. A queue that nobody deletes would keep the cluster from ever being healthy.
+// Sweep deletes every queue, exchange and policy whose name starts with prefix. It cleans up after runs
+// that were interrupted, because a leftover queue could keep the cluster from ever becoming healthy.
 func Sweep(ctx context.Context, c *cluster.Cluster, prefix string) error {
 	sweep := func(kind string, remove func(name string) error) error {
 		type named []struct{ Name string }
@@ -183,29 +184,27 @@ func Sweep(ctx context.Context, c *cluster.Cluster, prefix string) error {
 			err = c.Get(ctx, node, kind+"/"+url.PathEscape(VHost), &all)
 			return all, err
 		})
-		for _, one := range all {
-			if strings.HasPrefix(one.Name, prefix) {
-				err = errors.Join(err, remove(one.Name))
+		for _, resource := range all {
+			if strings.HasPrefix(resource.Name, prefix) {
+				err = errors.Join(err, remove(resource.Name))
 			}
 		}
 		return err
 	}
-	err := errors.Join(
-		sweep("queues", func(name string) error { return Queue{Name: name}.Delete(ctx, c) }),
-		sweep("exchanges", func(name string) error {
-			return c.AskAny(ctx, func(api *rabbithole.Client) error {
-				return closeBody(api.DeleteExchange(VHost, name))
-			})
-		}),
-		sweep("policies", func(name string) error { return deletePolicy(ctx, c, name) }),
-	)
-	if err != nil {
-		return fmt.Errorf("delete what earlier runs left: %w", err)
+	queuesErr := sweep("queues", func(name string) error { return Queue{Name: name}.Delete(ctx, c) })
+	exchangesErr := sweep("exchanges", func(name string) error {
+		return c.AskAny(ctx, func(api *rabbithole.Client) error {
+			return closeBody(api.DeleteExchange(VHost, name))
+		})
+	})
+	policiesErr := sweep("policies", func(name string) error { return deletePolicy(ctx, c, name) })
+	if err := errors.Join(queuesErr, exchangesErr, policiesErr); err != nil {
+		return fmt.Errorf("deleting the leftovers of earlier runs: %w", err)
 	}
 	return nil
 }
 
-// closeBody ends a call of rabbit-hole that only changes something.
+// closeBody closes the response of a rabbit-hole call whose body is not needed.
 func closeBody(response *http.Response, err error) error {
 	if err != nil {
 		return err

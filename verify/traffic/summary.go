@@ -11,37 +11,39 @@ import (
 	"warren/verify/checker"
 )
 
-// maxLatencies bounds the memory of a long run: of more messages than that, the percentiles are those of an
-// even sample.
+// maxLatencies limits the memory use of a long run. With more messages than this, the percentiles are
+// computed from a uniform random sample.
 const maxLatencies = 1 << 20
 
-// Summary is the account of Produce. Asked is the sum of Confirmed, Returned, Nacked, ChannelExceptions,
+// Summary is the result of Produce. Requested is the sum of Confirmed, Returned, Nacked, ChannelExceptions,
 // Unconfirmed and NotPublished.
 type Summary struct {
 	Asked int64 `json:"asked"`
 	clients.ProducerStats
-	// NotPublished counts messages that were never begun, because of an interrupt.
+	// NotPublished is the number of messages that were never attempted because the run was interrupted.
 	NotPublished int64   `json:"notPublished"`
 	Seconds      float64 `json:"seconds"`
-	// Latency is the time from the call to publish to the confirm, in nanoseconds, of the confirmed messages.
+	// Latency summarizes the time from publishing to the confirm, in nanoseconds, for the confirmed messages.
 	Latency checker.Latency `json:"confirmLatency"`
 
 	latencies []time.Duration
 	slowest   time.Duration
-	failure   error // the first
+	firstErr  error // the error from the first message that failed
 }
 
-// Produce publishes count messages at a rate, waits for their outcomes, and adds them up. It ends early with
-// ctx, as it does if count is 0. The error is one that every further message would meet.
+// Produce publishes count messages at the given rate, waits for their outcomes, and returns a summary. It
+// stops early if ctx is done. If count is 0, it runs until then. It returns an error only for a problem
+// that would affect every further message.
 func Produce(
 	ctx context.Context, producer *clients.Producer, count int, perSecond float64,
 	message func(n int) clients.Message,
 ) (summary *Summary, err error) {
-	summary, begun := &Summary{}, time.Now()
+	summary = &Summary{}
+	start := time.Now()
 	var mu sync.Mutex
-	p := confirmed{producer: producer}
+	p := confirmingPublisher{producer: producer}
 	for n := range atRate(ctx, perSecond) {
-		err = p.begin(ctx, message(n), func(c *clients.Confirmation) {
+		err = p.publishAsync(ctx, message(n), func(c *clients.Confirmation) {
 			mu.Lock()
 			defer mu.Unlock()
 			summary.add(c.Err(), c.Latency())
@@ -50,17 +52,17 @@ func Produce(
 			break
 		}
 	}
-	p.pending.Wait() // each message has a deadline of its own
-	summary.complete(count, producer.Stats())
-	summary.Seconds = time.Since(begun).Seconds()
+	p.pending.Wait() // bounded by the publish timeout of each message
+	summary.finalize(count, producer.Stats())
+	summary.Seconds = time.Since(start).Seconds()
 	return summary, err
 }
 
-// add takes note of one outcome.
+// add records the outcome of one message.
 func (s *Summary) add(err error, latency time.Duration) {
 	if err != nil {
-		if s.failure == nil {
-			s.failure = err
+		if s.firstErr == nil {
+			s.firstErr = err
 		}
 		return
 	}
@@ -73,11 +75,11 @@ func (s *Summary) add(err error, latency time.Duration) {
 	}
 }
 
-// complete works out the sums. asked is 0 if no number was asked for.
-func (s *Summary) complete(asked int, stats clients.ProducerStats) {
+// finalize computes the totals. requested is 0 if the number of messages was unlimited.
+func (s *Summary) finalize(requested int, stats clients.ProducerStats) {
 	s.ProducerStats = stats
-	s.Asked = int64(asked)
-	if asked == 0 {
+	s.Asked = int64(requested)
+	if requested == 0 {
 		s.Asked = stats.Accepted
 	}
 	s.NotPublished = s.Asked - stats.Accepted
@@ -85,12 +87,12 @@ func (s *Summary) complete(asked int, stats clients.ProducerStats) {
 	s.Latency.Max = s.slowest
 }
 
-// Err is an error unless every message was confirmed.
+// Err returns an error unless every message was confirmed.
 func (s *Summary) Err() error {
 	switch {
-	case s.failure != nil:
-		return fmt.Errorf("%d of %d messages were not confirmed, the first because: %w", s.Asked-s.Confirmed,
-			s.Asked, s.failure)
+	case s.firstErr != nil:
+		return fmt.Errorf("%d of %d messages were not confirmed; the first error was: %w", s.Asked-s.Confirmed,
+			s.Asked, s.firstErr)
 	case s.NotPublished > 0:
 		return fmt.Errorf("interrupted: %d of %d messages were not published", s.NotPublished, s.Asked)
 	default:

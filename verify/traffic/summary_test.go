@@ -15,7 +15,7 @@ func TestProducerSummaryAddsUp(t *testing.T) {
 		s.add(nil, time.Duration(i+1)*time.Millisecond)
 	}
 	s.add(clients.ErrNacked, 0)
-	s.complete(110, clients.ProducerStats{Accepted: 101, Confirmed: 100, Nacked: 1})
+	s.finalize(110, clients.ProducerStats{Accepted: 101, Confirmed: 100, Nacked: 1})
 	require.EqualValues(t, 9, s.NotPublished)
 	require.Equal(t, s.Asked,
 		s.Confirmed+s.Returned+s.Nacked+s.ChannelExceptions+s.Unconfirmed+s.NotPublished)
@@ -25,9 +25,9 @@ func TestProducerSummaryAddsUp(t *testing.T) {
 	require.ErrorContains(t, s.Err(), "10 of 110 messages were not confirmed")
 
 	s = &Summary{}
-	s.complete(2, clients.ProducerStats{Accepted: 1, Confirmed: 1})
+	s.finalize(2, clients.ProducerStats{Accepted: 1, Confirmed: 1})
 	require.ErrorContains(t, s.Err(), "interrupted: 1 of 2")
 	s = &Summary{}
-	s.complete(0, clients.ProducerStats{Accepted: 5, Confirmed: 5})
-	require.NoError(t, s.Err(), "without a number asked for, an interrupt is how it ends")
+	s.finalize(0, clients.ProducerStats{Accepted: 5, Confirmed: 5})
+	require.NoError(t, s.Err(), "an interrupt is the normal end of an unlimited run")
 }

@@ -1,5 +1,5 @@
-// Package traffic keeps a steady flow of messages through a cluster, over several paths at once, and records
-// the outcome of each in a history.
+// Package traffic sends a steady flow of messages through a cluster, over several paths at once, and
+// records the outcome of each message in a history.
 package traffic
 
 import (
@@ -20,30 +20,30 @@ import (
 	"warren/verify/history"
 )
 
-// Config says what traffic to make.
+// Config describes the traffic to generate.
 type Config struct {
-	// Queue is the name of the queue; it must exist. Messages reach it through the default exchange.
+	// Queue is the name of an existing queue. Messages are published to it through the default exchange.
 	Queue string
-	// Workload is how the queue is used. Its Queue is what the queue was declared as.
+	// Workload determines how the queue is used. Workload.Queue must match how the queue was declared.
 	Workload Workload
-	// Paths each get a producer and a consumer.
+	// Paths lists the routes to the cluster. Each path gets one producer and one consumer.
 	Paths []Path
-	// Stored, if it has a queue, gets messages that nobody consumes until the drain: what the cluster has to
-	// lose.
+	// Stored optionally names a queue whose messages are not consumed until the drain, so that the cluster
+	// holds data that it could lose.
 	Stored Stored
-	// TLS is how the clients recognise the stack; nil if it has no TLS.
+	// TLS is the clients' TLS configuration, or nil if the stack does not use TLS.
 	TLS *tls.Config
-	// Cluster has the management API over which policies are declared; nil if there is none to be used.
+	// Cluster provides the management API for declaring policies. If it is nil, no policies are declared.
 	Cluster *cluster.Cluster
-	// Rate is how many messages a second each producer publishes.
+	// Rate is the number of messages per second that each producer publishes.
 	Rate float64
-	// Size is the size of a message in bytes; it is at least that of its id and ten more.
+	// Size is the size of a message body in bytes. The minimum is the length of the message ID plus 10.
 	Size int
-	// Unconfirmed makes producers publish without confirms and take "sent" for "confirmed". It shows what that
-	// is worth, and that a checker notices.
+	// Unconfirmed makes the producers publish without confirms and treat every sent message as confirmed. It
+	// demonstrates the resulting message loss, and that the checker detects it.
 	Unconfirmed bool
-	// EarlyAck makes consumers have messages taken for consumed before they have worked on them. It shows what
-	// that costs, and that a checker notices.
+	// EarlyAck makes the consumers acknowledge messages before processing them. It demonstrates the resulting
+	// message loss, and that the checker detects it.
 	EarlyAck bool
 }
 
@@ -54,10 +54,10 @@ func (c Config) String() string {
 	}
 	confirms := ""
 	if c.Unconfirmed {
-		confirms = ", without asking for confirms"
+		confirms = ", without publisher confirms"
 	}
 	if c.EarlyAck {
-		confirms += ", every consumer acknowledging before it works"
+		confirms += ", every consumer acknowledging messages before processing them"
 	}
 	text := fmt.Sprintf("%d producers and %d consumers, one of each per path, every producer publishing %g "+
 		"messages a second%s",
@@ -68,21 +68,21 @@ func (c Config) String() string {
 	return text
 }
 
-// Stored is a queue that fills up until the drain.
+// Stored describes a queue that accumulates messages until the drain.
 type Stored struct {
-	// Queue is its name; it must exist.
+	// Queue is the name of an existing queue.
 	Queue string
-	// Endpoints are those of its producer, and in the end its consumer.
+	// Endpoints are used by the queue's producer and, during the drain, by its consumer.
 	Endpoints []string
 }
 
 func (s Stored) path() Path { return Path{Name: history.Stored, Endpoints: s.Endpoints} }
 
-// publisher publishes one message and calls done when its outcome is known. It may wait while too many are
-// under way.
+// publisher publishes messages. publish calls done when the outcome of the message is known, and can block
+// while too many messages are in flight.
 type publisher interface {
 	publish(ctx context.Context, m clients.Message, done func(history.Outcome, error))
-	// close waits for the outcomes that are not known yet, until ctx ends.
+	// close waits for the outstanding outcomes until ctx is done.
 	close(ctx context.Context) error
 }
 
@@ -92,7 +92,7 @@ type Traffic struct {
 	config   Config
 
 	stopProducers, stopConsumers context.CancelFunc
-	consuming                    context.Context // what stopConsumers ends
+	consumerCtx                  context.Context // cancelled by stopConsumers
 	producers, consumers         sync.WaitGroup
 	publishers                   []publisher
 
@@ -100,55 +100,57 @@ type Traffic struct {
 	failures []error
 }
 
-// Start starts consumers and producers. The clients connect by themselves, so that a cluster that is not
-// reachable is no error here; Ready tells.
+// Start starts the consumers and producers. They connect in the background, so an unreachable cluster is
+// not an error. Use Ready to wait until messages are flowing.
 func Start(config Config, recorder *history.Recorder) (*Traffic, error) {
 	t := &Traffic{recorder: recorder, config: config}
-	producing, stopProducers := context.WithCancel(context.Background())
-	consuming, stopConsumers := context.WithCancel(context.Background())
-	t.stopProducers, t.stopConsumers, t.consuming = stopProducers, stopConsumers, consuming
+	producerCtx, stopProducers := context.WithCancel(context.Background())
+	consumerCtx, stopConsumers := context.WithCancel(context.Background())
+	t.stopProducers = stopProducers
+	t.stopConsumers = stopConsumers
+	t.consumerCtx = consumerCtx
 	recorder.Uses(config.Workload.Name, config.Workload.audience())
 
-	err := t.start(producing)
+	err := t.start(producerCtx)
 	if err != nil {
 		return nil, errors.Join(err, t.Close(context.Background()))
 	}
 	return t, nil
 }
 
-func (t *Traffic) start(producing context.Context) error {
+func (t *Traffic) start(producerCtx context.Context) error {
 	if t.config.Workload.Queue.Count > 0 {
-		t.startMany(producing, t.config.Paths[0])
+		t.startMany(producerCtx, t.config.Paths[0])
 		return nil
 	}
 	for _, path := range t.config.Paths {
 		if t.config.EarlyAck {
-			t.startEarlyConsumer(path, t.config.Queue)
+			t.startEarlyAckConsumer(path, t.config.Queue)
 			continue
 		}
 		if err := t.startConsumer(path, t.config.Queue); err != nil {
 			return err
 		}
 		if t.config.Workload.Hanging {
-			t.startHangingConsumer(producing, path, t.config.Queue)
+			t.startHangingConsumer(producerCtx, path, t.config.Queue)
 		}
 		if t.config.Workload.Declaring {
-			t.startDeclaring(producing, path)
+			t.startDeclaring(producerCtx, path)
 		}
 	}
 	for _, path := range t.config.Paths {
-		if err := t.startProducer(producing, path, t.config.Queue); err != nil {
+		if err := t.startProducer(producerCtx, path, t.config.Queue); err != nil {
 			return err
 		}
 	}
 	if t.config.Stored.Queue == "" {
 		return nil
 	}
-	return t.startProducer(producing, t.config.Stored.path(), t.config.Stored.Queue)
+	return t.startProducer(producerCtx, t.config.Stored.path(), t.config.Stored.Queue)
 }
 
-// Ready waits until a message was confirmed and delivered over every path. The error says over which none
-// was.
+// Ready waits until a message has been confirmed and delivered on every path. If ctx is done first, the
+// error lists the paths without traffic.
 func (t *Traffic) Ready(ctx context.Context) error {
 	return wait.Until(ctx, 20*time.Millisecond, "traffic on every path", func(context.Context) error {
 		if silent := t.recorder.Silent(); len(silent) > 0 {
@@ -158,8 +160,8 @@ func (t *Traffic) Ready(ctx context.Context) error {
 	})
 }
 
-// StopProducers stops publishing and waits until the outcome of every message is known, or ctx ends; outcomes
-// that are not known then remain unknown.
+// StopProducers stops publishing and waits until the outcome of every message is known or ctx is done. Any
+// outcome that is still outstanding at that point is recorded as unknown.
 func (t *Traffic) StopProducers(ctx context.Context) error {
 	t.stopProducers()
 	t.producers.Wait()
@@ -174,37 +176,40 @@ func (t *Traffic) StopProducers(ctx context.Context) error {
 	return errors.Join(failures...)
 }
 
-// settled is how long the queue must be silent before it counts as empty.
-const settled = 300 * time.Millisecond
+// drainQuietPeriod is how long no message must arrive before the queue is considered empty.
+const drainQuietPeriod = 300 * time.Millisecond
 
-// Drain consumes what is stored, and waits until every confirmed message was delivered and nothing more
-// arrives. It gives up when nothing has arrived for the timeout, or for longer if the workload needs
-// that, or when ctx ends. It returns how many confirmed messages are missing.
+// Drain starts consuming the stored messages, and waits until every confirmed message has been delivered
+// and no more messages arrive. It gives up when ctx is done, or when no message has arrived for timeout
+// plus any delay that the workload allows. It returns the number of confirmed messages that are missing.
 func (t *Traffic) Drain(ctx context.Context, timeout time.Duration) (missing int, err error) {
-	promised, _ := checker.GuaranteeOf(t.config.Workload.Name) // the checker says if it is not known
-	timeout += promised.Late
+	guarantee, _ := checker.GuaranteeOf(t.config.Workload.Name) // the checker reports an unknown workload
+	timeout += guarantee.Late
 	if t.config.Stored.Queue != "" {
 		if err := t.startConsumer(t.config.Stored.path(), t.config.Stored.Queue); err != nil {
 			return t.recorder.Missing(), err
 		}
 	}
-	delivered, last := t.recorder.Counts().Delivered, time.Now()
+
+	delivered := t.recorder.Counts().Delivered
+	lastDelivery := time.Now()
 	for {
-		if now := t.recorder.Counts().Delivered; now != delivered {
-			delivered, last = now, time.Now()
+		if count := t.recorder.Counts().Delivered; count != delivered {
+			delivered = count
+			lastDelivery = time.Now()
 		}
 		missing = t.recorder.Missing()
-		idle := time.Since(last)
-		if missing == 0 && idle >= settled || idle >= timeout {
+		idle := time.Since(lastDelivery)
+		if missing == 0 && idle >= drainQuietPeriod || idle >= timeout {
 			return missing, nil
 		}
 		if err := wait.Sleep(ctx, 50*time.Millisecond); err != nil {
-			return missing, fmt.Errorf("drain: %w", err)
+			return missing, fmt.Errorf("draining the queue: %w", err)
 		}
 	}
 }
 
-// Close stops everything that still runs. The error joins those with which clients ended.
+// Close stops all clients. The error includes the errors of any clients that stopped early.
 func (t *Traffic) Close(ctx context.Context) error {
 	err := t.StopProducers(ctx)
 	t.stopConsumers()
@@ -212,23 +217,23 @@ func (t *Traffic) Close(ctx context.Context) error {
 	return errors.Join(append(t.failures, err)...)
 }
 
-// failed keeps an error with which a client ended before its time.
-func (t *Traffic) failed(err error) {
+// recordFailure records the error of a client that stopped early.
+func (t *Traffic) recordFailure(err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.failures = append(t.failures, err)
 }
 
-// Path is one way to the cluster.
+// Path is a route by which clients reach the cluster.
 type Path struct {
-	// Name is as it appears in the history.
+	// Name identifies the path in the history.
 	Name string
-	// Endpoints are AMQP URIs with credentials: never print them.
+	// Endpoints are AMQP URIs. They contain credentials, so they must never be printed.
 	Endpoints []string
 }
 
-// Paths are all ways to a stack's cluster: through the load balancers, by the virtual address if there is
-// one, straight to the nodes with a choice of all of them, and straight to each node without a choice.
+// Paths returns all routes to a stack's cluster: through the load balancers, directly to any node with
+// failover, through the virtual address if there is one, and directly to each node without failover.
 func Paths(outputs topology.Outputs) []Path {
 	paths := []Path{
 		{Name: history.LoadBalancer, Endpoints: outputs.BalancedAMQPURLs},
@@ -243,7 +248,7 @@ func Paths(outputs topology.Outputs) []Path {
 	return paths
 }
 
-// Names are the paths' names, in order.
+// PathNames returns the names of the paths, in order.
 func Names(paths []Path) []string {
 	names := make([]string, len(paths))
 	for i, p := range paths {
@@ -252,23 +257,24 @@ func Names(paths []Path) []string {
 	return names
 }
 
-// newMessage is a message whose body follows from its id and size, so that a consumer can tell whether it
-// arrived whole.
+// newMessage returns a message whose body is derived from its ID and size, so that a consumer can detect
+// corruption.
 func newMessage(queue, id string, size int) clients.Message {
-	return clients.Message{ID: id, RoutingKey: queue, ContentType: "text/plain", Body: body(id, size)}
+	return clients.Message{ID: id, RoutingKey: queue, ContentType: "text/plain", Body: messageBody(id, size)}
 }
 
-// body is the id, the size, and as many dots as make up the size. It is never shorter than the first two.
-func body(id string, size int) []byte {
+// messageBody returns the ID and the size, padded with dots to size bytes. The ID and the size are never
+// truncated.
+func messageBody(id string, size int) []byte {
 	size = max(size, len(id)+len(" 00000000 "))
 	b := fmt.Appendf(nil, "%s %08d ", id, size)
 	return append(b, bytes.Repeat([]byte{'.'}, size-len(b))...)
 }
 
-// identify returns the id under which a delivery goes into the history: the message's, or a description that
-// no publish has if the body is not the one it was sent with.
-func identify(m clients.Message) string {
-	if bytes.Equal(m.Body, body(m.ID, len(m.Body))) {
+// historyID returns the ID under which a delivery is recorded. If the body is corrupt, it returns a
+// description that matches no published message.
+func historyID(m clients.Message) string {
+	if bytes.Equal(m.Body, messageBody(m.ID, len(m.Body))) {
 		return m.ID
 	}
 	return fmt.Sprintf("%s with another body (%d bytes)", m.ID, len(m.Body))

@@ -34,24 +34,24 @@ func TestMessageCarriesItsID(t *testing.T) {
 	m := newMessage("q", "any-node/000001", 64)
 	assert.Len(t, m.Body, 64)
 	assert.Equal(t, "q", m.RoutingKey)
-	assert.Equal(t, "any-node/000001", identify(m))
-	assert.Equal(t, "any-node/000001", identify(newMessage("q", "any-node/000001", 0)),
-		"a size below that of the id")
+	assert.Equal(t, "any-node/000001", historyID(m))
+	assert.Equal(t, "any-node/000001", historyID(newMessage("q", "any-node/000001", 0)),
+		"the size is smaller than the ID")
 }
 
-func TestMessageWithAnotherBodyIsNotItself(t *testing.T) {
+func TestCorruptBodyIsDetected(t *testing.T) {
 	m := newMessage("q", "a", 64)
 	m.Body[63] = '!'
-	assert.Equal(t, "a with another body (64 bytes)", identify(m))
+	assert.Equal(t, "a with another body (64 bytes)", historyID(m))
 
 	swapped := newMessage("q", "a", 64)
 	swapped.Body = newMessage("q", "b", 64).Body
-	assert.NotEqual(t, "a", identify(swapped))
+	assert.NotEqual(t, "a", historyID(swapped))
 
-	for left := range 64 {
+	for length := range 64 {
 		truncated := newMessage("q", "a", 64)
-		truncated.Body = truncated.Body[:left]
-		assert.NotEqual(t, "a", identify(truncated), "%d bytes are left", left)
+		truncated.Body = truncated.Body[:length]
+		assert.NotEqual(t, "a", historyID(truncated), "%d bytes are left", length)
 	}
 }
 
@@ -64,17 +64,17 @@ func TestOutcomeOfAPublish(t *testing.T) {
 		{fmt.Errorf("publish: %w", clients.ErrNacked), history.Nacked},
 		{clients.ErrUnroutable, history.Returned},
 		{clients.ErrUnconfirmed, history.Unknown},
-		// some earlier attempt may have arrived
+		// An earlier attempt may have reached the queue.
 		{errors.Join(clients.ErrNacked, clients.ErrUnconfirmed), history.Unknown},
 		{clients.ErrClosed, history.Unknown},
 		{&clients.PublishError{Attempts: 2, Err: clients.ErrUnconfirmed, Unknown: true}, history.Unknown},
 		{fmt.Errorf("publish: %w", &clients.PublishError{Err: clients.ErrUnconfirmed}), history.Unsent},
 	} {
-		assert.Equal(t, c.want, outcome(c.err), "%v", c.err)
+		assert.Equal(t, c.want, classifyOutcome(c.err), "%v", c.err)
 	}
 }
 
-// What each workload is promised is known, so that each can be judged.
+// The checker must know the guarantees of every workload.
 func TestWorkloadsHaveGuarantees(t *testing.T) {
 	for _, w := range AllWorkloads() {
 		g, known := checker.GuaranteeOf(w.Name)
@@ -97,8 +97,8 @@ func TestWorkloadsNeedTheirSeries(t *testing.T) {
 	assert.NoError(t, Usual().Available("3.10"))
 }
 
-// RabbitMQ may take six minutes to try a dead letter again.
-func TestDrainIsPatientWithDeadLetters(t *testing.T) {
+// RabbitMQ can take six minutes to retry a dead-lettered message.
+func TestDrainWaitsLongerForDeadLettering(t *testing.T) {
 	for name, least := range map[string]time.Duration{"quorum": time.Minute, "dead-letters": 6 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			workload, err := FindWorkload(name)
@@ -121,5 +121,5 @@ func TestTrafficDescribesItself(t *testing.T) {
 	assert.Equal(t, "5 producers and 5 consumers, one of each per path, every producer publishing 100 "+
 		"messages a second", c.String())
 	c.Unconfirmed = true
-	assert.Contains(t, c.String(), "without asking for confirms")
+	assert.Contains(t, c.String(), "without publisher confirms")
 }

@@ -10,23 +10,24 @@ import (
 	"warren/verify/history"
 )
 
-// Workload is a way to use a queue. What it is promised is in package checker, under the same name.
+// Workload is a pattern of using a queue. Package checker defines its guarantees under the same name.
 type Workload struct {
 	Name string
-	// Description says in a sentence what clients do. The usual one is left to Config.String.
+	// Description is a sentence that describes what the clients do. It is empty for the basic workloads, which
+	// Config.String describes.
 	Description string
-	// Queue is what the queue is like; it has no name.
+	// Queue is the template for the queue. Its Name is empty.
 	Queue Queue
-	// In are the RabbitMQ series that have what is used.
+	// SupportedSeries is the range of RabbitMQ release series that support the workload.
 	In topology.SeriesRange
 
-	// FailOnce has consumers fail with each message the first time.
+	// FailOnce makes the consumers fail the first delivery of each message.
 	FailOnce bool
-	// Hanging adds consumers that take messages, hang, and vanish.
+	// Hanging adds consumers that receive messages, hang, and drop their connections.
 	Hanging bool
-	// Flood has producers publish in bursts, floodFactor times as many messages as they would.
+	// Flood makes the producers publish in bursts, at floodFactor times the normal rate.
 	Flood bool
-	// Priorities gives one in urgentEvery messages a priority.
+	// Priorities gives one in every urgentEvery messages a high priority.
 	Priorities bool
 	// Declaring adds clients that declare and delete exchanges, queues and policies.
 	Declaring bool
@@ -35,11 +36,11 @@ type Workload struct {
 const (
 	floodFactor = 10
 	urgentEvery = 4
-	// urgentPriority is one that every series takes for a high one.
+	// urgentPriority counts as a high priority in every release series.
 	urgentPriority = 9
 )
 
-// Workloads are those that take turns in a soak, the usual one first.
+// Workloads returns the workloads that a soak test rotates through, starting with the default workload.
 func Workloads() []Workload {
 	quorum := Queue{Type: topology.QuorumQueue}
 	return []Workload{
@@ -47,20 +48,20 @@ func Workloads() []Workload {
 		{Name: "classic", Queue: Queue{Type: topology.ClassicQueue}},
 		{
 			Name:        "stream",
-			Description: "Consumers read a stream and remember their offset over lost connections.",
+			Description: "Consumers read a stream and resume at their last offset after a reconnect.",
 			Queue:       Queue{Type: topology.StreamQueue},
 		},
 		{
 			Name: "dead-letters",
-			Description: "Consumers refuse every message; the queue dead-letters it at least once, and others " +
-				"consume it there.",
+			Description: "Consumers reject every message. The queue dead-letters it at least once, and other " +
+				"consumers read it from the dead-letter queue.",
 			Queue: Queue{Type: topology.QuorumQueue, DeadLetters: true},
 		},
 		{
 			Name:        "single-active-consumer",
-			Description: "One of the consumers is active, and the others wait until it is gone.",
+			Description: "One consumer is active, and the others wait until it disconnects.",
 			Queue: Queue{Type: topology.QuorumQueue,
-				Arguments: map[string]any{singleActive: true}},
+				Arguments: map[string]any{singleActiveArgument: true}},
 		},
 		{
 			Name:        "priorities",
@@ -70,7 +71,7 @@ func Workloads() []Workload {
 		},
 		{
 			Name: "delayed-retry",
-			Description: fmt.Sprintf("Consumers fail with each message once; the queue delivers it again after %s.",
+			Description: fmt.Sprintf("Consumers fail each message once, and the queue redelivers it after %s.",
 				checker.RetryDelay),
 			Queue: Queue{Type: topology.QuorumQueue, Arguments: map[string]any{
 				"x-delayed-retry-type": "failed",
@@ -82,36 +83,36 @@ func Workloads() []Workload {
 		},
 		{
 			Name:        "hanging-consumers",
-			Description: "Further consumers take messages, hang, and vanish without an acknowledgement.",
+			Description: "Additional consumers receive messages, hang, and disconnect without acknowledging them.",
 			Queue:       quorum, Hanging: true,
 		},
 		{
 			Name: "flood",
-			Description: fmt.Sprintf("Producers publish %d times as much, in bursts, into a queue that holds %d "+
-				"messages and refuses more.", floodFactor, floodedLength),
+			Description: fmt.Sprintf("Producers publish at %d times the normal rate, in bursts, to a queue that "+
+				"holds %d messages and rejects any more.", floodFactor, floodedLength),
 			Queue: Queue{Type: topology.QuorumQueue, Arguments: map[string]any{
 				"x-max-length": floodedLength, "x-overflow": "reject-publish"}},
 			Flood: true,
 		},
 		{
 			Name: "declarations",
-			Description: "Three clients of each node declare, look for and delete the same exchange, queue and " +
+			Description: "Three clients on each node declare, inspect and delete the same exchange, queue and " +
 				"policy.",
 			Queue: quorum, Declaring: true,
 		},
 	}
 }
 
-// Usual is the workload of those who name none.
+// DefaultWorkload returns the workload that is used if none is specified.
 func Usual() Workload { return Workloads()[0] }
 
-// DefaultQueues is how many queues ManyQueues has if nobody says.
+// DefaultQueues is the default number of queues in the ManyQueues workload.
 const DefaultQueues = 100
 
-// AllWorkloads are all that can be asked for by name.
+// AllWorkloads returns every workload that can be selected by name.
 func AllWorkloads() []Workload { return append(Workloads(), ManyQueues(DefaultQueues)) }
 
-// WorkloadNames are the names of all workloads.
+// WorkloadNames returns the names of all workloads.
 func WorkloadNames() []string {
 	var names []string
 	for _, w := range AllWorkloads() {
@@ -120,10 +121,10 @@ func WorkloadNames() []string {
 	return names
 }
 
-// floodedLength is how many messages the flooded queue holds.
+// floodedLength is the length limit of the queue in the flood workload.
 const floodedLength = 100
 
-// FindWorkload returns the workload of a name.
+// FindWorkload returns the workload with the given name.
 func FindWorkload(name string) (Workload, error) {
 	all := AllWorkloads()
 	i := slices.IndexFunc(all, func(w Workload) bool { return w.Name == name })
@@ -134,7 +135,7 @@ func FindWorkload(name string) (Workload, error) {
 	return all[i], nil
 }
 
-// String says what clients do, and with which queue.
+// String returns a sentence that describes the workload.
 func (w Workload) String() string {
 	if w.Description == "" {
 		return "Messages go through " + w.Queue.String() + "."
@@ -142,7 +143,7 @@ func (w Workload) String() string {
 	return w.Description
 }
 
-// Available returns nil if a RabbitMQ series has what the workload uses.
+// CheckSupported returns an error unless the given RabbitMQ release series supports the workload.
 func (w Workload) Available(series string) error {
 	s, err := topology.ParseSeries(series)
 	if err != nil {
@@ -154,7 +155,7 @@ func (w Workload) Available(series string) error {
 	return nil
 }
 
-// priority is that of the n-th message of a producer.
+// priority returns the priority of a producer's nth message.
 func (w Workload) priority(n int) uint8 {
 	if w.Priorities && n%urgentEvery == 0 {
 		return urgentPriority
@@ -162,16 +163,16 @@ func (w Workload) priority(n int) uint8 {
 	return 0
 }
 
-// audience says which consumers messages are for.
+// audience returns which consumers should receive each message.
 func (w Workload) audience() history.Audience {
 	switch {
 	case w.Queue.Type == topology.StreamQueue:
 		return history.Everyone
-	case w.Queue.Arguments[singleActive] == true:
+	case w.Queue.Arguments[singleActiveArgument] == true:
 		return history.SingleActiveConsumer
 	}
 	return history.Anyone
 }
 
-// singleActive is the argument that has a queue serve one consumer at a time.
-const singleActive = "x-single-active-consumer"
+// singleActiveArgument is the queue argument that enables single active consumer.
+const singleActiveArgument = "x-single-active-consumer"

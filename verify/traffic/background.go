@@ -1,0 +1,58 @@
+package traffic
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"warren/internal/wait"
+	"warren/verify/history"
+)
+
+// Background describes traffic that runs in the background while an operation is performed on a cluster.
+type Around struct {
+	Config
+	// Name is the scenario name that is recorded in the history.
+	Name string
+	// Before and After are how long the traffic runs before and after the operation, so that a gap at either
+	// end can be detected.
+	Before, After time.Duration
+	// Timeout limits how long starting the clients and stopping the producers can take.
+	Timeout time.Duration
+	// Drain is how long to wait for missing messages after the last delivery.
+	Drain time.Duration
+}
+
+// Do runs operation while messages are flowing. It returns the history of the traffic, and the number of
+// confirmed messages that were not delivered. The error includes the error from operation and any errors
+// from the clients.
+func (a Around) Do(ctx context.Context, operation func() error) (h history.History, missing int, err error) {
+	recorder := history.NewRecorder(a.Name, Names(a.Paths)...)
+	flow, err := Start(a.Config, recorder)
+	if err != nil {
+		return h, 0, err
+	}
+	defer func() { err = errors.Join(err, flow.Close(context.WithoutCancel(ctx))) }()
+	if err := wait.AtMost(ctx, a.Timeout, flow.Ready); err != nil {
+		return h, 0, err
+	}
+	recorder.TrafficStarts()
+	if err := wait.Sleep(ctx, a.Before); err != nil {
+		return h, 0, err
+	}
+	if err := operation(); err != nil {
+		return h, 0, err
+	}
+	if err := wait.Sleep(ctx, a.After); err != nil {
+		return h, 0, err
+	}
+	recorder.TrafficStops()
+	if err := wait.AtMost(ctx, a.Timeout, flow.StopProducers); err != nil {
+		return h, 0, err
+	}
+	if missing, err = flow.Drain(ctx, a.Drain); err != nil {
+		return h, missing, err
+	}
+	recorder.Drained()
+	return recorder.History(), missing, nil
+}

@@ -44,7 +44,7 @@ var mutants = map[string]mutant{
 		"if messageAtFault && (alone || m.attempts > 0) && !tokenExpired && (causedByUs || m.suspect) {"},
 	"never increases the first-confirm timeout": {"tracker_probation.go",
 		"attempts = max(attempts, t.firstAttempts[d])",
-		"asked = min(asked, t.firstAttempts[d])"},
+		"attempts = min(attempts, t.firstAttempts[d])"},
 }
 
 // TestMutantsAreFound checks that the model tests, or the test of overdue confirms, detect each mutant.

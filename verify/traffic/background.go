@@ -9,22 +9,24 @@ import (
 	"warren/verify/history"
 )
 
-// Around says how traffic flows around something that is done to a cluster.
+// Background describes traffic that runs in the background while an operation is performed on a cluster.
 type Around struct {
 	Config
-	// Name is the history's.
+	// Name is the scenario name that is recorded in the history.
 	Name string
-	// Before and After are for how long traffic flows undisturbed, so that a gap at either end shows.
+	// Before and After are how long the traffic runs before and after the operation, so that a gap at either
+	// end can be detected.
 	Before, After time.Duration
-	// Timeout bounds the start of the clients and the stop of the producers.
+	// Timeout limits how long starting the clients and stopping the producers can take.
 	Timeout time.Duration
-	// Drain is how long no message may arrive while messages are missing.
+	// Drain is how long to wait for missing messages after the last delivery.
 	Drain time.Duration
 }
 
-// Do keeps messages flowing while something is done. It returns their history, and how many confirmed
-// messages did not arrive. The error joins what do returned and that with which clients ended.
-func (a Around) Do(ctx context.Context, do func() error) (h history.History, missing int, err error) {
+// Do runs operation while messages are flowing. It returns the history of the traffic, and the number of
+// confirmed messages that were not delivered. The error includes the error from operation and any errors
+// from the clients.
+func (a Around) Do(ctx context.Context, operation func() error) (h history.History, missing int, err error) {
 	recorder := history.NewRecorder(a.Name, Names(a.Paths)...)
 	flow, err := Start(a.Config, recorder)
 	if err != nil {
@@ -38,7 +40,7 @@ func (a Around) Do(ctx context.Context, do func() error) (h history.History, mis
 	if err := wait.Sleep(ctx, a.Before); err != nil {
 		return h, 0, err
 	}
-	if err := do(); err != nil {
+	if err := operation(); err != nil {
 		return h, 0, err
 	}
 	if err := wait.Sleep(ctx, a.After); err != nil {

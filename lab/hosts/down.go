@@ -15,11 +15,11 @@ import (
 	"warren/internal/wait"
 )
 
-// endTimeout bounds the end of killed processes. Those that the kernel holds in a write to a slow disk end
-// when that is done.
-const endTimeout = time.Minute
+// killTimeout is how long killed processes may take to exit. A process that is blocked in a write to a slow
+// disk only exits when the write completes.
+const killTimeout = time.Minute
 
-// Down removes everything of a lab.
+// Down removes the lab's processes, network and files.
 func (l *Lab) Down(ctx context.Context) error {
 	if os.Geteuid() != 0 {
 		return errNotRoot
@@ -27,73 +27,78 @@ func (l *Lab) Down(ctx context.Context) error {
 	err := parallel.Each(l.Hosts, func(h Host) error { return l.PowerOff(ctx, h) })
 	err = errors.Join(err, l.removeNetwork(ctx))
 	if err != nil {
-		// Without its description, what is left of the lab could not be found any more.
-		return fmt.Errorf("lab %s is not removed, run `warren-lab hosts down %s` again: %w", l.Name, l.Name, err)
+		// Keep the lab's description, which is needed to find the remaining resources.
+		return fmt.Errorf("cannot remove lab %s (run `warren-lab hosts down %s` to retry): %w", l.Name, l.Name, err)
 	}
-	return errors.Join(os.RemoveAll(l.run()), os.RemoveAll(l.state()))
+	return errors.Join(os.RemoveAll(l.runDir()), os.RemoveAll(l.stateDir()))
 }
 
-// endAll signals every process of a list once, and waits until the list is empty. It must not signal an
-// engine again: after three signals an engine ends without stopping its containers.
-func endAll(
-	ctx context.Context, timeout time.Duration, what string, list func() ([]int, error), signal syscall.Signal,
+// signalAndWait sends signal to every process that list returns, and waits until list returns no processes.
+// Each process is signalled only once, because after three signals a Docker engine exits without stopping
+// its containers.
+func signalAndWait(
+	ctx context.Context, timeout time.Duration, description string, list func() ([]int, error),
+	signal syscall.Signal,
 ) error {
-	told := map[int]bool{}
-	return wait.Within(ctx, timeout, pollInterval, what, func(context.Context) error {
+	signalled := map[int]bool{}
+	return wait.Within(ctx, timeout, pollInterval, description, func(context.Context) error {
 		pids, err := list()
 		if err != nil {
 			return wait.Abort(err)
 		}
 		for _, pid := range pids {
-			if !told[pid] {
-				_ = syscall.Kill(pid, signal) // an error says that it has just ended
-				told[pid] = true
+			if !signalled[pid] {
+				_ = syscall.Kill(pid, signal) // An error means that the process has just exited.
+				signalled[pid] = true
 			}
 		}
 		if len(pids) > 0 {
-			return fmt.Errorf("%d processes are left", len(pids))
+			return fmt.Errorf("%d processes are still running", len(pids))
 		}
 		return nil
 	})
 }
 
-// end ends all processes of the host, and undoes what they have mounted.
-func (h Host) end(ctx context.Context) error {
-	err := endAll(ctx, endTimeout, "the end of host "+h.Name, h.processes, syscall.SIGKILL)
-	// The kernel lets go of a group a moment after its last process.
-	groups := wait.Within(ctx, endTimeout, pollInterval, "the end of the control groups of host "+h.Name,
-		func(context.Context) error { return h.removeGroups() })
-	return errors.Join(err, h.unmount(), groups)
+// kill kills all processes of the host and removes their control groups and mounts.
+func (h Host) kill(ctx context.Context) error {
+	err := signalAndWait(ctx, killTimeout, "the processes of host "+h.Name+" to exit", h.processes,
+		syscall.SIGKILL)
+	// The kernel releases a control group shortly after its last process has exited.
+	cgroupErr := wait.Within(ctx, killTimeout, pollInterval, "the removal of the control groups of host "+h.Name,
+		func(context.Context) error { return h.removeCgroups() })
+	return errors.Join(err, h.unmount(), cgroupErr)
 }
 
-// unmount undoes the mounts below the host's folders, those on others first.
+// unmount unmounts everything below the host's directories, in the reverse order of mounting.
 func (h Host) unmount() error {
 	table, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		return err
 	}
-	mounts := mountsBelow(string(table), h.state(), h.run())
+	mounts := mountsBelow(string(table), h.stateDir(), h.runDir())
 	for i := len(mounts) - 1; i >= 0; i-- {
-		// One that is busy, as with a process that is about to end, goes when it is not.
+		// With MNT_DETACH, a busy mount is removed as soon as it is no longer in use, for example by a process
+		// that is about to exit.
 		if unmountErr := syscall.Unmount(mounts[i], syscall.MNT_DETACH); unmountErr != nil {
-			err = errors.Join(err, fmt.Errorf("unmount %s: %w", mounts[i], unmountErr))
+			err = errors.Join(err, fmt.Errorf("unmounting %s: %w", mounts[i], unmountErr))
 		}
 	}
 	return err
 }
 
-// mountsBelow returns the mount points below folders, in the order in which they were mounted.
-func mountsBelow(table string, folders ...string) []string {
+// mountsBelow returns the mount points below dirs, in the order in which they were mounted. table is the
+// content of /proc/self/mountinfo.
+func mountsBelow(table string, dirs ...string) []string {
 	var mounts []string
 	for line := range strings.Lines(table) {
 		fields := strings.Fields(line)
-		const point = 4 // proc(5): id, parent, device, root, mount point
-		if len(fields) <= point {
+		const mountPointField = 4 // proc(5): id, parent, device, root, mount point
+		if len(fields) <= mountPointField {
 			continue
 		}
-		path := unescape.Replace(fields[point])
-		for _, folder := range folders {
-			if strings.HasPrefix(path, folder+"/") {
+		path := mountPathUnescaper.Replace(fields[mountPointField])
+		for _, dir := range dirs {
+			if strings.HasPrefix(path, dir+"/") {
 				mounts = append(mounts, path)
 			}
 		}
@@ -101,23 +106,23 @@ func mountsBelow(table string, folders ...string) []string {
 	return mounts
 }
 
-// unescape undoes how /proc/self/mountinfo writes special characters.
-var unescape = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
+// mountPathUnescaper decodes the octal escapes in the paths of /proc/self/mountinfo.
+var mountPathUnescaper = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
 
-// removeGroups removes the control groups of the host's containers.
-func (h Host) removeGroups() error {
-	// Version 1 has a hierarchy for each controller, version 2 one for all.
-	roots, err := filepath.Glob(filepath.Join("/sys/fs/cgroup/*", h.group()))
+// removeCgroups removes the control groups of the host's containers.
+func (h Host) removeCgroups() error {
+	// cgroup v1 has a separate hierarchy for each controller, whereas v2 has a single hierarchy.
+	roots, err := filepath.Glob(filepath.Join("/sys/fs/cgroup/*", h.cgroup()))
 	if err != nil {
 		return err
 	}
-	for _, root := range append(roots, filepath.Join("/sys/fs/cgroup", h.group())) {
+	for _, root := range append(roots, filepath.Join("/sys/fs/cgroup", h.cgroup())) {
 		var groups []string
 		err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
 			if err == nil && entry.IsDir() {
 				groups = append(groups, path)
 			}
-			return nil // what is gone meanwhile is what we want
+			return nil // Ignore groups that have disappeared in the meantime.
 		})
 		if err != nil {
 			return err
@@ -127,7 +132,8 @@ func (h Host) removeGroups() error {
 				return err
 			}
 		}
-		_ = os.Remove(filepath.Dir(root)) // the lab's, once that of its last host is gone
+		// Remove the lab's control group too. This only succeeds after its last host has been removed.
+		_ = os.Remove(filepath.Dir(root))
 	}
 	return nil
 }

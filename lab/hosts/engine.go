@@ -20,21 +20,22 @@ import (
 )
 
 const (
-	// startTimeout bounds the start of an engine or an SSH server, whose end is noticed at once. An engine with
-	// many images on a busy machine took 10 s, and an SSH server more than 30 s.
+	// startTimeout is how long a Docker engine or an SSH server may take to start. If the process exits, the
+	// wait ends immediately. On a busy machine, an engine with many images took 10 s and an SSH server more
+	// than 30 s.
 	startTimeout = 2 * time.Minute
 	pollInterval = 100 * time.Millisecond
 )
 
-// kept are the settings of the machine's own engine that also suit those of a lab: what its kernel and its
-// file systems need.
-var kept = []string{
+// inheritedSettings lists the settings that a lab's engines copy from the machine's own engine, because the
+// machine's kernel and file systems require them.
+var inheritedSettings = []string{
 	"storage-driver", "storage-opts", "mtu", "registry-mirrors", "insecure-registries",
 }
 
 func (h Host) startEngine(ctx context.Context) error {
-	config := filepath.Join(h.state(), "daemon.json")
-	if err := h.configure(config); err != nil {
+	config := filepath.Join(h.stateDir(), "daemon.json")
+	if err := h.writeDaemonConfig(config); err != nil {
 		return err
 	}
 	docker, err := engine.Connect(topology.Host{Engine: h.Engine})
@@ -43,35 +44,38 @@ func (h Host) startEngine(ctx context.Context) error {
 	}
 	defer docker.Close()
 	return h.startDaemon(ctx, docker.Ping, "dockerd", "--config-file", config,
-		"--exec-root", filepath.Join(h.run(), "exec"), "--pidfile", filepath.Join(h.run(), "docker.pid"),
+		"--exec-root", filepath.Join(h.runDir(), "exec"), "--pidfile", filepath.Join(h.runDir(), "docker.pid"),
 		"--containerd-namespace", h.namespace(), "--containerd-plugins-namespace", h.namespace()+"-plugins",
 		"--host", h.Engine)
 }
 
-// configure writes the engine's settings: a few of the machine's own engine, and a folder of its own. A flag
-// can't replace a setting of the file.
-func (h Host) configure(path string) error {
-	own := map[string]any{}
+// writeDaemonConfig writes the engine's daemon.json to path. It contains the inherited settings and the
+// host's own data directory. A separate file is needed because a dockerd flag cannot override a setting in
+// the machine's file.
+func (h Host) writeDaemonConfig(path string) error {
+	machineSettings := map[string]any{}
 	text, err := os.ReadFile("/etc/docker/daemon.json")
 	if err == nil {
-		err = json.Unmarshal(text, &own)
+		err = json.Unmarshal(text, &machineSettings)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("/etc/docker/daemon.json: %w", err)
 	}
 	settings := map[string]any{
-		"data-root": h.data(),
-		// All processes of the host's containers are in one group. A lab knows the names of its groups with
-		// this driver only.
-		"exec-opts": []string{"native.cgroupdriver=cgroupfs"}, "cgroup-parent": "/" + h.group(),
+		"data-root": h.dataDir(),
+		// Put the processes of all the host's containers under one control group. The group names are only
+		// predictable with the cgroupfs driver.
+		"exec-opts": []string{"native.cgroupdriver=cgroupfs"}, "cgroup-parent": "/" + h.cgroup(),
 	}
-	for _, key := range kept {
-		if value, set := own[key]; set {
+	for _, key := range inheritedSettings {
+		if value, set := machineSettings[key]; set {
 			settings[key] = value
 		}
 	}
-	// Real engines have defaults of their own, which end up in every container. None may look like a change.
-	settings["dns-opts"], settings["default-shm-size"] = []string{"ndots:0"}, "96M"
+	// Real engines have their own defaults, which end up in every container. Set some here, because Warren
+	// must not mistake them for configuration changes.
+	settings["dns-opts"] = []string{"ndots:0"}
+	settings["default-shm-size"] = "96M"
 	settings["log-opts"] = map[string]string{"max-size": "10m", "max-file": "3", "compress": "true"}
 	settings["default-ulimits"] = map[string]any{"core": map[string]any{"Name": "core", "Soft": 0, "Hard": 0}}
 	h.addDockerSettings(settings)
@@ -81,7 +85,7 @@ func (h Host) configure(path string) error {
 	return os.WriteFile(path, text, 0o600)
 }
 
-// addDockerSettings adds the settings that h.Docker asks for.
+// addDockerSettings adds the settings that implement the options in h.Docker.
 func (h Host) addDockerSettings(settings map[string]any) {
 	if h.Docker.Newest {
 		registry := h.registryAddress().String()
@@ -100,14 +104,15 @@ func (h Host) addDockerSettings(settings map[string]any) {
 	}
 }
 
-// group returns the control group of all containers of the host.
-func (h Host) group() string { return filepath.Join("warren-hosts", h.lab, h.Name) }
+// cgroup returns the parent control group of the host's containers.
+func (h Host) cgroup() string { return filepath.Join("warren-hosts", h.lab, h.Name) }
 
-// startDaemon starts a program in the host's network that outlives this one, and waits until it is ready.
+// startDaemon starts a daemon in the host's network namespace and waits until ready returns nil. The daemon
+// keeps running after this process exits.
 func (h Host) startDaemon(
 	ctx context.Context, ready func(context.Context) error, name string, args ...string,
 ) error {
-	log := filepath.Join(h.state(), filepath.Base(name)+".log")
+	log := filepath.Join(h.stateDir(), filepath.Base(name)+".log")
 	file, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
@@ -116,11 +121,13 @@ func (h Host) startDaemon(
 	if err := closeOnExec(); err != nil {
 		return err
 	}
-	// Without a context: it goes on when this program ends.
-	command := exec.Command("nsenter", append([]string{"--net=" + h.netFile(), name}, args...)...) //nolint:noctx
-	command.Dir, command.Stdout, command.Stderr = "/", file, file
+	// The command has no context, because the daemon must outlive this process.
+	command := exec.Command("nsenter", append([]string{"--net=" + h.namespaceFile(), name}, args...)...) //nolint:noctx
+	command.Dir = "/"
+	command.Stdout = file
+	command.Stderr = file
 	if h.Docker.Newest {
-		// The minimum version of the API is the one that Docker 29 has.
+		// Require the same minimum API version as Docker 29.
 		command.Env = append(command.Environ(), "PATH="+h.programDirectory()+":"+os.Getenv("PATH"),
 			"DOCKER_MIN_API_VERSION=1.44")
 	}
@@ -128,26 +135,30 @@ func (h Host) startDaemon(
 	if err := command.Start(); err != nil {
 		return err
 	}
-	ended := make(chan struct{})
-	go func() { _ = command.Wait(); close(ended) }() // ProcessState says how
+	exited := make(chan struct{})
+	go func() {
+		_ = command.Wait() // The exit status is read from ProcessState.
+		close(exited)
+	}()
 	return wait.Within(ctx, startTimeout, pollInterval, filepath.Base(name), func(ctx context.Context) error {
 		select {
-		case <-ended:
-			return wait.Abort(fmt.Errorf("it ended (%s), as %s tells", command.ProcessState, log))
+		case <-exited:
+			return wait.Abort(fmt.Errorf("the process exited (%s): see %s", command.ProcessState, log))
 		default:
 			return ready(ctx)
 		}
 	})
 }
 
-// closeOnExec keeps the files that this program has inherited away from the programs that it starts.
-// Otherwise a lock of the caller, for example, would be held as long as the host exists.
+// closeOnExec prevents child processes from inheriting the file descriptors that this process inherited.
+// Otherwise a lock held by the calling process, for example, would stay locked for as long as the host
+// exists.
 func closeOnExec() error {
-	open, err := os.ReadDir("/proc/self/fd")
+	descriptors, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
 		return err
 	}
-	for _, entry := range open {
+	for _, entry := range descriptors {
 		descriptor, err := strconv.Atoi(entry.Name())
 		if err == nil && descriptor > int(os.Stderr.Fd()) {
 			syscall.CloseOnExec(descriptor)
@@ -156,7 +167,8 @@ func closeOnExec() error {
 	return nil
 }
 
-// Dial returns nil if something listens at a host's port.
+// Dial opens and closes a TCP connection to a port of the host. It returns nil if the port accepts
+// connections.
 func (h Host) Dial(ctx context.Context, port int) error {
 	dialer := net.Dialer{Timeout: time.Second}
 	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(h.Address.String(), strconv.Itoa(port)))

@@ -1,9 +1,10 @@
-// Package hosts makes several hosts out of one machine: Docker engines in network namespaces, linked by a
-// bridge. Each has an address, a storage and an SSH server of its own, so that a stack on several hosts, and
-// the loss of a host, can be tried without further machines.
+// Package hosts simulates several hosts on one machine. Each host is a Docker engine in a network
+// namespace, with its own address, storage and SSH server, and a bridge connects the hosts. This makes it
+// possible to test multi-host stacks and the loss of a host without additional machines.
 //
-// A lab needs root, because it makes network namespaces and starts engines. Everything it makes carries its
-// name, and Down finds and removes all of it, also what a killed Up has left.
+// A set of simulated hosts is called a lab. Creating a lab requires root, because it creates network
+// namespaces and starts Docker engines. Every resource contains the lab's name, so [Lab.Down] can find and
+// remove all of them, even if [Up] was killed partway through.
 package hosts
 
 import (
@@ -20,44 +21,48 @@ import (
 	"strings"
 )
 
-// Where labs are on the machine. Sockets are in a short path, because a path to one may have 107 bytes.
+// These directories contain the labs' persistent state and runtime files. runRoot is short because the path
+// of a Unix socket is limited to 107 bytes.
 const (
 	stateRoot = "/var/lib/warren-hosts"
 	runRoot   = "/run/warren-hosts"
 )
 
 const (
-	// maxHosts keeps the number of a host to one digit, for the names of network interfaces are short.
+	// maxHosts limits host numbers to one digit, because network interface names must be short.
 	maxHosts = 9
-	// bridgeNumber is the last byte of the machine's own address in a lab's network, firstNumber that of the
-	// first host.
+	// bridgeNumber is the last byte of the machine's own address in a lab's network. firstNumber is the last
+	// byte of the first host's address.
 	bridgeNumber = 254
 	firstNumber  = 11
 )
 
-// namePattern leaves room for the rest of a network interface's name, which has 15 characters at most.
+// namePattern matches valid lab names. A lab name is part of network interface names, which are limited to
+// 15 characters.
 var namePattern = regexp.MustCompile(`^[a-z][a-z0-9]{0,7}$`)
 
 // Lab is a set of hosts on this machine.
 type Lab struct {
-	// Name tells labs apart.
+	// Name identifies the lab on this machine.
 	Name string `json:"name"`
-	// Network is the network of the hosts, a /24.
+	// Network is the /24 network that contains the hosts' addresses.
 	Network netip.Prefix `json:"network"`
 	Hosts   []Host       `json:"hosts"`
-	// Key is the file with the key that the hosts' SSH servers accept. It is empty where there is no sshd.
+	// Key is the path of the private key that the hosts' SSH servers accept. It is empty if sshd is not
+	// installed.
 	Key string `json:"key,omitempty"`
 }
 
 // Host is one host of a lab.
 type Host struct {
-	// Name is such as "h1".
+	// Name identifies the host within its lab, for example "h1".
 	Name string `json:"name"`
 	// Address is the host's address on the lab's network.
 	Address netip.Addr `json:"address"`
-	// Engine is where its Docker engine answers: unix:///run/...
+	// Engine is the unix:// URL of the host's Docker engine.
 	Engine string `json:"engine"`
-	// SSH is the same by SSH: ssh://root@10.77.0.11. It is empty where there is no sshd.
+	// SSH is the URL for reaching the engine over SSH, for example ssh://root@10.77.0.11. It is empty if sshd
+	// is not installed.
 	SSH string `json:"ssh,omitempty"`
 	// Docker describes the host's engine.
 	Docker Docker `json:"docker,omitzero"`
@@ -65,21 +70,22 @@ type Host struct {
 	lab string
 }
 
-// Docker describes the engine of a host. The zero value is the version that this machine has installed.
+// Docker describes the engine of a host. The zero value selects the version installed on this machine.
 type Docker struct {
-	// Newest chooses the newest version that Debian has, from the image [NewestEngineImage].
+	// Newest selects the newest Docker version in Debian, which is copied from [NewestEngineImage].
 	Newest bool `json:"newest,omitempty"`
-	// ContainerdStore chooses the containerd image store instead of the classic one. It needs Newest.
+	// ContainerdStore selects the containerd image store instead of the classic store. It requires Newest.
 	ContainerdStore bool `json:"containerdStore,omitempty"`
-	// IPv6 enables IPv6 on new networks. It needs Newest.
+	// IPv6 enables IPv6 on new networks. It requires Newest.
 	IPv6 bool `json:"ipv6,omitempty"`
 }
 
-// NewestEngineImage contains the programs of the newest Docker. `images/build engine:newest` builds it.
+// NewestEngineImage is the image that contains the binaries of the newest Docker version. Build it with
+// `images/build engine:newest`.
 const NewestEngineImage = "warren/engine:newest"
 
-// RegistryAddress returns the address on this machine at which the lab's newest engines look for a mirror of
-// the default registry. They use it without TLS. The lab does not run a registry itself.
+// RegistryAddress returns the address on this machine that engines with [Docker.Newest] use as a mirror of
+// the default registry. They connect without TLS. The lab does not run a registry itself.
 func (l *Lab) RegistryAddress() netip.AddrPort { return l.Hosts[0].registryAddress() }
 
 func (h Host) registryAddress() netip.AddrPort {
@@ -87,24 +93,23 @@ func (h Host) registryAddress() netip.AddrPort {
 	return netip.AddrPortFrom(address(netip.PrefixFrom(h.Address, 24), bridgeNumber), port)
 }
 
-// ProgramDirectory returns the directory with the programs of the newest Docker, including its command-line
-// client. It exists if a host uses that version.
+// ProgramDirectory returns the directory that contains the binaries of the newest Docker version, including
+// its command-line client. The directory only exists if a host uses that version.
 func (l *Lab) ProgramDirectory() string { return l.Hosts[0].programDirectory() }
 
 func (h Host) programDirectory() string { return filepath.Join(stateRoot, h.lab, "engine") }
 
-// newLab describes a lab. It makes nothing.
+// newLab validates its arguments and returns the description of a lab. It does not create any resources.
 func newLab(name string, network netip.Prefix, count int) (*Lab, error) {
 	if !namePattern.MatchString(name) {
-		return nil, fmt.Errorf("a lab can't be called %q: use up to 8 lower-case letters and digits, a "+
-			"letter first", name)
+		return nil, fmt.Errorf("invalid lab name %q: use up to 8 lower-case letters and digits, starting with a "+
+			"letter", name)
 	}
 	if count < 1 || count > maxHosts {
-		return nil, fmt.Errorf("a lab can't have %d hosts: use 1 to %d", count, maxHosts)
+		return nil, fmt.Errorf("a lab cannot have %d hosts: use 1 to %d", count, maxHosts)
 	}
 	if !network.IsValid() || !network.Addr().Is4() || network.Bits() != 24 || network != network.Masked() {
-		return nil, fmt.Errorf("%s is no network for a lab: write one of 256 addresses, such as "+
-			"10.77.0.0/24", network)
+		return nil, fmt.Errorf("invalid lab network %s: use an IPv4 /24 network, such as 10.77.0.0/24", network)
 	}
 	l := &Lab{Name: name, Network: network}
 	for i := range count {
@@ -120,31 +125,31 @@ func newLab(name string, network netip.Prefix, count int) (*Lab, error) {
 	return l, nil
 }
 
-// address returns the address with a number in a network of 256.
+// address returns the address in a /24 network whose last byte is number.
 func address(network netip.Prefix, number int) netip.Addr {
 	bytes := network.Addr().As4()
 	bytes[3] = byte(number)
 	return netip.AddrFrom4(bytes)
 }
 
-func (l *Lab) state() string  { return filepath.Join(stateRoot, l.Name) }
-func (l *Lab) file() string   { return filepath.Join(l.state(), "lab.json") }
-func (l *Lab) run() string    { return filepath.Join(runRoot, l.Name) }
-func (l *Lab) bridge() string { return "wh-" + l.Name }
+func (l *Lab) stateDir() string        { return filepath.Join(stateRoot, l.Name) }
+func (l *Lab) descriptionFile() string { return filepath.Join(l.stateDir(), "lab.json") }
+func (l *Lab) runDir() string          { return filepath.Join(runRoot, l.Name) }
+func (l *Lab) bridge() string          { return "wh-" + l.Name }
 
-// comment marks the lab's packet filter rules.
+// comment returns the comment that identifies the lab's iptables rules.
 func (l *Lab) comment() string { return "warren-hosts:" + l.Name }
 
-func (h Host) state() string     { return filepath.Join(stateRoot, h.lab, h.Name) }
-func (h Host) data() string      { return filepath.Join(h.state(), "docker") }
-func (h Host) run() string       { return filepath.Join(runRoot, h.lab, h.Name) }
-func (h Host) socket() string    { return filepath.Join(h.run(), "docker.sock") }
+func (h Host) stateDir() string  { return filepath.Join(stateRoot, h.lab, h.Name) }
+func (h Host) dataDir() string   { return filepath.Join(h.stateDir(), "docker") }
+func (h Host) runDir() string    { return filepath.Join(runRoot, h.lab, h.Name) }
+func (h Host) socket() string    { return filepath.Join(h.runDir(), "docker.sock") }
 func (h Host) namespace() string { return "wh-" + h.lab + "-" + h.Name }
 
-// link returns the machine's end of the host's network cable.
+// link returns the name of the machine's end of the veth pair that connects the host to the bridge.
 func (h Host) link() string { return h.namespace() }
 
-// Host returns the host of that name.
+// Host returns the host with the given name.
 func (l *Lab) Host(name string) (Host, error) {
 	i := slices.IndexFunc(l.Hosts, func(h Host) bool { return h.Name == name })
 	if i < 0 {
@@ -153,10 +158,10 @@ func (l *Lab) Host(name string) (Host, error) {
 	return l.Hosts[i], nil
 }
 
-// Open returns the lab of that name. The error is fs.ErrNotExist if there is none.
+// Open returns the lab with the given name. If the lab does not exist, the error wraps fs.ErrNotExist.
 func Open(name string) (*Lab, error) {
 	l := &Lab{Name: name}
-	text, err := os.ReadFile(l.file())
+	text, err := os.ReadFile(l.descriptionFile())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("there is no lab %s: %w", name, err)
 	}
@@ -164,7 +169,7 @@ func Open(name string) (*Lab, error) {
 		return nil, err
 	}
 	if err := json.Unmarshal(text, l); err != nil {
-		return nil, fmt.Errorf("%s: %w", l.file(), err)
+		return nil, fmt.Errorf("%s: %w", l.descriptionFile(), err)
 	}
 	for i := range l.Hosts {
 		l.Hosts[i].lab = name
@@ -185,7 +190,7 @@ func List() ([]*Lab, error) {
 		}
 		l, openErr := Open(e.Name())
 		if errors.Is(openErr, fs.ErrNotExist) {
-			continue // it goes right now, or comes
+			continue // The lab is being created or removed right now.
 		}
 		if openErr != nil {
 			err = errors.Join(err, openErr)
@@ -202,10 +207,10 @@ func (l *Lab) save() error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(l.file(), append(text, '\n'), 0o600)
+	return os.WriteFile(l.descriptionFile(), append(text, '\n'), 0o600)
 }
 
-// Config returns the hosts as a stack's file names them, each in a zone of its own.
+// Config returns the content of a stack file that lists the lab's hosts, each in its own zone.
 func (l *Lab) Config() string {
 	var b strings.Builder
 	b.WriteString("config:\n  warren:protect: false\n  warren:hosts:\n")

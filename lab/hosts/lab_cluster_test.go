@@ -19,10 +19,11 @@ import (
 	"warren/topology"
 )
 
-// made lists what labs of a name have on this machine.
-func made(t *testing.T, name string) []string {
+// labResources lists the files, interfaces, iptables rules, mounts and processes that belong to the named
+// lab.
+func labResources(t *testing.T, name string) []string {
 	t.Helper()
-	var found []string
+	var resources []string
 	for _, pattern := range []string{
 		stateRoot + "/" + name, runRoot + "/" + name, "/run/netns/wh-" + name + "-*",
 		"/sys/class/net/wh-" + name + "*", "/sys/fs/cgroup/*/warren-hosts/" + name,
@@ -30,31 +31,31 @@ func made(t *testing.T, name string) []string {
 	} {
 		paths, err := filepath.Glob(pattern)
 		require.NoError(t, err)
-		found = append(found, paths...)
+		resources = append(resources, paths...)
 	}
 	for _, table := range []string{"filter", "nat"} {
 		rules, err := output(t.Context(), "iptables", "-w", "-t", table, "-S")
 		require.NoError(t, err)
 		for rule := range strings.Lines(rules) {
 			if strings.Contains(rule, "warren-hosts:"+name) {
-				found = append(found, rule)
+				resources = append(resources, rule)
 			}
 		}
 	}
 	mounts, err := os.ReadFile("/proc/self/mountinfo")
 	require.NoError(t, err)
-	found = append(found, mountsBelow(string(mounts), filepath.Join(stateRoot, name),
+	resources = append(resources, mountsBelow(string(mounts), filepath.Join(stateRoot, name),
 		filepath.Join(runRoot, name))...)
 	all, err := allProcesses()
 	require.NoError(t, err)
 	for _, p := range all {
 		for _, host := range []string{"h1", "h2"} {
 			if (Host{Name: host, lab: name}).owns(p) {
-				found = append(found, strings.Join(p.args, " "))
+				resources = append(resources, strings.Join(p.args, " "))
 			}
 		}
 	}
-	return found
+	return resources
 }
 
 func ping(ctx context.Context, h Host) error {
@@ -63,41 +64,42 @@ func ping(ctx context.Context, h Host) error {
 		return err
 	}
 	defer docker.Close()
-	err = docker.Ping(ctx)
-	return err
+	return docker.Ping(ctx)
 }
 
-func needsRoot(t *testing.T) {
+func skipUnlessRoot(t *testing.T) {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Skip(errNotRoot)
 	}
 }
 
-func TestALabComesAndGoes(t *testing.T) {
-	needsRoot(t)
+func TestLabLifecycle(t *testing.T) {
+	skipUnlessRoot(t)
 	const name = "labtest"
 	l, err := Up(t.Context(), name, netip.Prefix{}, 2)
 	require.NoError(t, err)
 	livestack.CleanUp(t, func() { _ = l.Down(context.WithoutCancel(t.Context())) })
 	_, err = Up(t.Context(), name, netip.Prefix{}, 2)
-	require.ErrorContains(t, err, "there is a lab labtest")
+	require.ErrorContains(t, err, "lab labtest already exists")
 	_, err = Up(t.Context(), "labtest2", l.Network, 1)
 	require.ErrorContains(t, err, "is in use on this machine")
 
 	first, second := l.Hosts[0], l.Hosts[1]
 	reach := func(target string) error {
-		return run(t.Context(), "nsenter", "--net="+first.netFile(), "ping", "-c1", "-W1", target)
+		return run(t.Context(), "nsenter", "--net="+first.namespaceFile(), "ping", "-c1", "-W1", target)
 	}
 	if _, err := exec.LookPath("ping"); err == nil {
-		require.NoError(t, reach(second.Address.String()), "over the bridge, past the machine's own packet filter")
+		require.NoError(t, reach(second.Address.String()),
+			"the machine's packet filter must allow traffic over the bridge")
 	}
 	if l.Key != "" {
 		args := append(l.SSHOptions(), "root@"+second.Address.String(), "docker", "info", "--format",
 			"{{.DockerRootDir}}")
 		root, err := output(t.Context(), "ssh", args...)
 		require.NoError(t, err)
-		assert.Equal(t, second.data(), strings.TrimSpace(root), "a session's Docker client is that of its host")
+		assert.Equal(t, second.dataDir(), strings.TrimSpace(root),
+			"an SSH session must use the host's own Docker engine")
 	}
 
 	require.NoError(t, l.PowerOff(t.Context(), second))
@@ -106,24 +108,24 @@ func TestALabComesAndGoes(t *testing.T) {
 	require.NoError(t, l.PowerOn(t.Context(), second))
 	require.NoError(t, ping(t.Context(), second))
 
-	again, err := Open(name)
+	reopened, err := Open(name)
 	require.NoError(t, err)
-	assert.NotEmpty(t, made(t, name))
-	require.NoError(t, again.Down(t.Context()))
-	assert.Empty(t, made(t, name))
+	assert.NotEmpty(t, labResources(t, name))
+	require.NoError(t, reopened.Down(t.Context()))
+	assert.Empty(t, labResources(t, name))
 }
 
-func TestDownRemovesALabThatIsHalfMade(t *testing.T) {
-	needsRoot(t)
+func TestDownRemovesPartlyCreatedLab(t *testing.T) {
+	skipUnlessRoot(t)
 	const name = "labhalf"
-	l, err := claim(t.Context(), name, netip.Prefix{}, 2)
+	l, err := reserveLab(t.Context(), name, netip.Prefix{}, 2)
 	require.NoError(t, err)
-	require.NoError(t, l.makeNetwork(t.Context()))
+	require.NoError(t, l.createNetwork(t.Context()))
 	require.NoError(t, l.PowerOn(t.Context(), l.Hosts[0]))
 	require.NoError(t, run(t.Context(), "ip", "netns", "add", l.Hosts[1].namespace()))
 
-	again, err := Open(name)
+	reopened, err := Open(name)
 	require.NoError(t, err)
-	require.NoError(t, again.Down(t.Context()))
-	assert.Empty(t, made(t, name))
+	require.NoError(t, reopened.Down(t.Context()))
+	assert.Empty(t, labResources(t, name))
 }

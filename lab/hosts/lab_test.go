@@ -16,7 +16,7 @@ import (
 
 var network = netip.MustParsePrefix("10.77.0.0/24")
 
-func TestHostsOfALab(t *testing.T) {
+func TestHostLookup(t *testing.T) {
 	l, err := newLab("lab", network, 2)
 	require.NoError(t, err)
 	h, err := l.Host("h2")
@@ -27,30 +27,30 @@ func TestHostsOfALab(t *testing.T) {
 	assert.EqualError(t, err, "lab lab has no host h3")
 }
 
-func TestWhatIsNoLab(t *testing.T) {
+func TestNewLabRejectsInvalidArguments(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		network string
 		count   int
-		wrong   string
+		wantErr string
 	}{
-		{"a-lab", "10.77.0.0/24", 3, `can't be called "a-lab"`},
-		{"ninechars", "10.77.0.0/24", 3, "can't be called"},
-		{"lab", "10.77.0.0/24", 0, "can't have 0 hosts"},
-		{"lab", "10.77.0.0/24", 10, "can't have 10 hosts"},
-		{"lab", "10.77.0.0/16", 3, "is no network for a lab"},
-		{"lab", "10.77.0.1/24", 3, "is no network for a lab"},
-		{"lab", "fd00::/24", 3, "is no network for a lab"},
+		{"a-lab", "10.77.0.0/24", 3, `invalid lab name "a-lab"`},
+		{"ninechars", "10.77.0.0/24", 3, "invalid lab name"},
+		{"lab", "10.77.0.0/24", 0, "cannot have 0 hosts"},
+		{"lab", "10.77.0.0/24", 10, "cannot have 10 hosts"},
+		{"lab", "10.77.0.0/16", 3, "invalid lab network"},
+		{"lab", "10.77.0.1/24", 3, "invalid lab network"},
+		{"lab", "fd00::/24", 3, "invalid lab network"},
 	} {
 		_, err := newLab(c.name, netip.MustParsePrefix(c.network), c.count)
-		assert.ErrorContains(t, err, c.wrong)
+		assert.ErrorContains(t, err, c.wantErr)
 	}
 }
 
-func TestNamesOfInterfacesFit(t *testing.T) {
+func TestInterfaceNamesAndSocketPathsFitKernelLimits(t *testing.T) {
 	l, err := newLab(strings.Repeat("a", 8), network, maxHosts)
 	require.NoError(t, err)
-	const longest = 15 // IFNAMSIZ, with its end
+	const longest = 15 // IFNAMSIZ is 16, including the terminating NUL.
 	assert.LessOrEqual(t, len(l.bridge()), longest)
 	for _, h := range l.Hosts {
 		assert.LessOrEqual(t, len(h.link()), longest)
@@ -58,26 +58,26 @@ func TestNamesOfInterfacesFit(t *testing.T) {
 	}
 }
 
-func TestProcessesOfAHost(t *testing.T) {
+func TestSelectProcessesFindsDaemonsAndDescendants(t *testing.T) {
 	h := Host{Name: "h1", lab: "lab"}
-	run := func(pid, parent int, line string) process { return process{pid, parent, strings.Split(line, "|")} }
+	proc := func(pid, parent int, line string) process { return process{pid, parent, strings.Split(line, "|")} }
 	all := []process{
-		run(1, 0, "init"),
-		run(10, 1, "dockerd|--config-file|/var/lib/warren-hosts/lab/h1/daemon.json"),
-		run(11, 10, "containerd|--config|/run/warren-hosts/lab/h1/exec/containerd/containerd.toml"),
-		run(12, 1, "/usr/bin/containerd-shim-runc-v2|-namespace|wh-lab-h1|-id|0a"),
-		run(13, 12, "/warren/agent|run"),
-		run(14, 13, "beam.smp"),
-		run(15, 1, "sshd: /usr/sbin/sshd -D -e -f /var/lib/warren-hosts/lab/h1/sshd_config [listener]"),
-		run(16, 1, "nsenter|--net=/run/netns/wh-lab-h1|dockerd"),
-		run(20, 1, "dockerd|--config-file|/var/lib/warren-hosts/lab/h10/daemon.json"),
-		run(21, 1, "dockerd|--config-file|/var/lib/warren-hosts/lab2/h1/daemon.json"),
-		run(22, 1, "docker|-H|unix:///run/warren-hosts/lab/h1/docker.sock|ps"),
-		run(23, 1, "/usr/sbin/dockerd"),
-		run(24, 1, "sshd: root@pts/0"),
-		run(25, 1, "/usr/bin/containerd-shim-runc-v2|-namespace|wh-lab-h10|-id|0b"),
+		proc(1, 0, "init"),
+		proc(10, 1, "dockerd|--config-file|/var/lib/warren-hosts/lab/h1/daemon.json"),
+		proc(11, 10, "containerd|--config|/run/warren-hosts/lab/h1/exec/containerd/containerd.toml"),
+		proc(12, 1, "/usr/bin/containerd-shim-runc-v2|-namespace|wh-lab-h1|-id|0a"),
+		proc(13, 12, "/warren/agent|run"),
+		proc(14, 13, "beam.smp"),
+		proc(15, 1, "sshd: /usr/sbin/sshd -D -e -f /var/lib/warren-hosts/lab/h1/sshd_config [listener]"),
+		proc(16, 1, "nsenter|--net=/run/netns/wh-lab-h1|dockerd"),
+		proc(20, 1, "dockerd|--config-file|/var/lib/warren-hosts/lab/h10/daemon.json"),
+		proc(21, 1, "dockerd|--config-file|/var/lib/warren-hosts/lab2/h1/daemon.json"),
+		proc(22, 1, "docker|-H|unix:///run/warren-hosts/lab/h1/docker.sock|ps"),
+		proc(23, 1, "/usr/sbin/dockerd"),
+		proc(24, 1, "sshd: root@pts/0"),
+		proc(25, 1, "/usr/bin/containerd-shim-runc-v2|-namespace|wh-lab-h10|-id|0b"),
 	}
-	assert.Equal(t, []int{10, 11, 12, 15, 16, 13, 14}, h.among(all))
+	assert.Equal(t, []int{10, 11, 12, 15, 16, 13, 14}, h.selectProcesses(all))
 }
 
 func TestParseStat(t *testing.T) {
@@ -99,7 +99,7 @@ func TestMountsBelow(t *testing.T) {
 		mountsBelow(table, "/var/lib/warren-hosts/lab/h1", "/run/warren-hosts/lab/h1"))
 }
 
-func TestRulesOfALab(t *testing.T) {
+func TestHasCommentMatchesWholeComment(t *testing.T) {
 	rule := strings.Fields("-A FORWARD -i wh-lab -m comment --comment warren-hosts:lab -j ACCEPT")
 	assert.True(t, hasComment(rule, "warren-hosts:lab"))
 	assert.False(t, hasComment(rule, "warren-hosts:lab2"))
@@ -116,29 +116,29 @@ func TestConfig(t *testing.T) {
 `, l.Config())
 }
 
-// An engine that is told to stop a third time leaves its containers to be killed.
-func TestProcessesAreToldOnceToEnd(t *testing.T) {
-	told := filepath.Join(t.TempDir(), "told")
+// A Docker engine that receives a third signal exits without stopping its containers gracefully.
+func TestEachProcessIsSignalledOnlyOnce(t *testing.T) {
+	signalLog := filepath.Join(t.TempDir(), "signalLog")
 	slow := exec.CommandContext(t.Context(), "bash", "-c",
-		`trap 'echo >>"$0"' TERM; touch "$0"; until [ -s "$0" ]; do sleep 0.1; done; sleep 0.5`, told)
+		`trap 'echo >>"$0"' TERM; touch "$0"; until [ -s "$0" ]; do sleep 0.1; done; sleep 0.5`, signalLog)
 	require.NoError(t, slow.Start())
-	ended := make(chan struct{})
-	go func() { _ = slow.Wait(); close(ended) }()
-	require.Eventually(t, func() bool { return exists(told) }, time.Minute, pollInterval)
-	left := func() ([]int, error) {
+	exited := make(chan struct{})
+	go func() { _ = slow.Wait(); close(exited) }()
+	require.Eventually(t, func() bool { return exists(signalLog) }, time.Minute, pollInterval)
+	listRunning := func() ([]int, error) {
 		select {
-		case <-ended:
+		case <-exited:
 			return nil, nil
 		default:
 			return []int{slow.Process.Pid}, nil
 		}
 	}
-	require.NoError(t, endAll(t.Context(), time.Minute, "the process", left, syscall.SIGTERM))
-	lines, err := os.ReadFile(told)
+	require.NoError(t, signalAndWait(t.Context(), time.Minute, "the process", listRunning, syscall.SIGTERM))
+	lines, err := os.ReadFile(signalLog)
 	require.NoError(t, err)
 	assert.Equal(t, "\n", string(lines))
 }
 
-func TestAHostKeepsItsHardwareAddress(t *testing.T) {
+func TestHardwareAddressIsDerivedFromIPAddress(t *testing.T) {
 	assert.Equal(t, "02:00:0a:4d:00:0c", Host{Address: netip.MustParseAddr("10.77.0.12")}.hardwareAddress())
 }

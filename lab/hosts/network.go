@@ -10,39 +10,49 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
-// makeNetwork links the hosts by a bridge, on which the machine has an address as well.
-func (l *Lab) makeNetwork(ctx context.Context) error {
-	bridge, own := l.bridge(), address(l.Network, bridgeNumber).String()
-	return errors.Join(
-		run(ctx, "ip", "link", "add", bridge, "type", "bridge"),
-		run(ctx, "ip", "address", "add", own+"/24", "dev", bridge),
-		run(ctx, "ip", "link", "set", bridge, "up"),
-		l.allow(ctx),
-	)
-}
-
-// allow lets packets pass between the hosts, and from them to the world, from which an engine may pull
-// images. The machine's own engine makes the kernel drop what is forwarded otherwise.
-func (l *Lab) allow(ctx context.Context) error {
-	rule := func(table, chain string, match ...string) error {
-		arguments := append([]string{"-w", "-t", table, "-I", chain}, match...)
-		return run(ctx, "iptables", append(arguments, "-m", "comment", "--comment", l.comment())...)
-	}
+// createNetwork creates the bridge that connects the hosts, and gives the machine an address on it.
+func (l *Lab) createNetwork(ctx context.Context) error {
 	bridge := l.bridge()
-	return errors.Join(
-		rule("filter", "FORWARD", "-i", bridge, "-o", bridge, "-j", "ACCEPT"),
-		rule("filter", "FORWARD", "-i", bridge, "!", "-o", bridge, "-j", "ACCEPT"),
-		rule("filter", "FORWARD", "!", "-i", bridge, "-o", bridge,
-			"-m", "conntrack", "--ctstate", "RELATED,ESTABLISHED", "-j", "ACCEPT"),
-		rule("nat", "POSTROUTING", "-s", l.Network.String(), "!", "-o", bridge, "-j", "MASQUERADE"),
-	)
+	bridgeAddress := address(l.Network, bridgeNumber).String()
+	if err := run(ctx, "ip", "link", "add", bridge, "type", "bridge"); err != nil {
+		return err
+	}
+	if err := run(ctx, "ip", "address", "add", bridgeAddress+"/24", "dev", bridge); err != nil {
+		return err
+	}
+	if err := run(ctx, "ip", "link", "set", bridge, "up"); err != nil {
+		return err
+	}
+	return l.addFirewallRules(ctx)
 }
 
-// disallow removes the lab's packet filter rules.
-func (l *Lab) disallow(ctx context.Context) error {
+// addFirewallRules allows traffic between the hosts, and from the hosts to the internet so that their
+// engines can pull images. The rules are needed because the machine's own Docker engine configures the
+// kernel to drop other forwarded packets.
+func (l *Lab) addFirewallRules(ctx context.Context) error {
+	bridge := l.bridge()
+	rules := [][]string{
+		{"-t", "filter", "-I", "FORWARD", "-i", bridge, "-o", bridge, "-j", "ACCEPT"},
+		{"-t", "filter", "-I", "FORWARD", "-i", bridge, "!", "-o", bridge, "-j", "ACCEPT"},
+		{"-t", "filter", "-I", "FORWARD", "!", "-i", bridge, "-o", bridge,
+			"-m", "conntrack", "--ctstate", "RELATED,ESTABLISHED", "-j", "ACCEPT"},
+		{"-t", "nat", "-I", "POSTROUTING", "-s", l.Network.String(), "!", "-o", bridge, "-j", "MASQUERADE"},
+	}
+	for _, rule := range rules {
+		args := slices.Concat([]string{"-w"}, rule, []string{"-m", "comment", "--comment", l.comment()})
+		if err := run(ctx, "iptables", args...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// removeFirewallRules removes the lab's iptables rules.
+func (l *Lab) removeFirewallRules(ctx context.Context) error {
 	var problems []error
 	for table, chain := range map[string]string{"filter": "FORWARD", "nat": "POSTROUTING"} {
 		rules, err := output(ctx, "iptables", "-w", "-t", table, "-S", chain)
@@ -62,7 +72,7 @@ func (l *Lab) disallow(ctx context.Context) error {
 	return errors.Join(problems...)
 }
 
-// hasComment reports whether a packet filter rule has a comment.
+// hasComment reports whether an iptables rule, split into fields, has the given comment.
 func hasComment(rule []string, comment string) bool {
 	for i := range rule {
 		if rule[i] == "--comment" && i+1 < len(rule) && rule[i+1] == comment {
@@ -72,62 +82,59 @@ func hasComment(rule []string, comment string) bool {
 	return false
 }
 
-// plugIn gives a host a network namespace with a cable to the bridge.
+// plugIn creates the host's network namespace and connects it to the bridge with a veth pair.
 func (l *Lab) plugIn(ctx context.Context, h Host) error {
-	inside := func(args ...string) error {
-		return run(ctx, "nsenter", append([]string{"--net=" + h.netFile()}, args...)...)
+	inNamespace := "--net=" + h.namespaceFile()
+	gateway := address(l.Network, bridgeNumber).String()
+	commands := [][]string{
+		{"ip", "netns", "add", h.namespace()},
+		{"ip", "link", "add", h.link(), "type", "veth", "peer", "name", "eth0", "netns", h.namespace()},
+		{"ip", "link", "set", h.link(), "master", l.bridge(), "up"},
+		{"nsenter", inNamespace, "ip", "link", "set", "lo", "up"},
+		{"nsenter", inNamespace, "ip", "link", "set", "eth0", "address", h.hardwareAddress()},
+		{"nsenter", inNamespace, "ip", "address", "add", h.Address.String() + "/24", "dev", "eth0"},
+		{"nsenter", inNamespace, "ip", "link", "set", "eth0", "up"},
+		{"nsenter", inNamespace, "ip", "route", "add", "default", "via", gateway},
 	}
-	for _, step := range []func() error{
-		func() error { return run(ctx, "ip", "netns", "add", h.namespace()) },
-		func() error {
-			return run(ctx, "ip", "link", "add", h.link(), "type", "veth",
-				"peer", "name", "eth0", "netns", h.namespace())
-		},
-		func() error { return run(ctx, "ip", "link", "set", h.link(), "master", l.bridge(), "up") },
-		func() error { return inside("ip", "link", "set", "lo", "up") },
-		func() error { return inside("ip", "link", "set", "eth0", "address", h.hardwareAddress()) },
-		func() error { return inside("ip", "address", "add", h.Address.String()+"/24", "dev", "eth0") },
-		func() error { return inside("ip", "link", "set", "eth0", "up") },
-		func() error {
-			return inside("ip", "route", "add", "default", "via", address(l.Network, bridgeNumber).String())
-		},
-	} {
-		if err := step(); err != nil {
+	for _, command := range commands {
+		if err := run(ctx, command[0], command[1:]...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// hardwareAddress follows from the host's address. A machine has the same one after a restart. With another,
-// its neighbours would send to the old one for up to two minutes.
+// hardwareAddress derives the host's MAC address from its IP address, so that it survives a restart as it
+// does on a real machine. If it changed, the other hosts would keep sending to the old address for up to
+// two minutes.
 func (h Host) hardwareAddress() string {
 	return net.HardwareAddr(append([]byte{0x02, 0}, h.Address.AsSlice()...)).String()
 }
 
-// Command returns a command that runs in the host's network, so that 127.0.0.1 is the host.
+// Command returns a command that runs in the host's network namespace, where 127.0.0.1 refers to the host.
 func (h Host) Command(ctx context.Context, name string, args ...string) *exec.Cmd {
-	return exec.CommandContext(ctx, "nsenter", append([]string{"--net=" + h.netFile(), name}, args...)...)
+	return exec.CommandContext(ctx, "nsenter", append([]string{"--net=" + h.namespaceFile(), name}, args...)...)
 }
 
-// netFile names the host's network namespace for nsenter. `ip netns exec` would hide the mounts of cgroups.
-func (h Host) netFile() string { return filepath.Join("/run/netns", h.namespace()) }
+// namespaceFile returns the path of the host's network namespace, for use with nsenter. `ip netns exec` is
+// not used because it hides the cgroup mounts.
+func (h Host) namespaceFile() string { return filepath.Join("/run/netns", h.namespace()) }
 
-// removeNamespace removes the host's network namespace and its cable.
+// removeNamespace removes the host's network namespace and its veth pair.
 func (h Host) removeNamespace(ctx context.Context) error {
 	var problems []error
 	if exists("/sys/class/net/" + h.link()) {
 		problems = append(problems, run(ctx, "ip", "link", "delete", h.link()))
 	}
-	if exists(h.netFile()) {
+	if exists(h.namespaceFile()) {
 		problems = append(problems, run(ctx, "ip", "netns", "delete", h.namespace()))
 	}
 	return errors.Join(problems...)
 }
 
-// removeNetwork removes the bridge and what allows packets over it.
+// removeNetwork removes the bridge and its iptables rules.
 func (l *Lab) removeNetwork(ctx context.Context) error {
-	err := l.disallow(ctx)
+	err := l.removeFirewallRules(ctx)
 	if exists("/sys/class/net/" + l.bridge()) {
 		err = errors.Join(err, run(ctx, "ip", "link", "delete", l.bridge()))
 	}
@@ -139,7 +146,7 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// run runs a command. The error has what it said.
+// run runs a command. If the command fails, the error includes its standard error output.
 func run(ctx context.Context, name string, args ...string) error {
 	_, err := output(ctx, name, args...)
 	return err
@@ -155,7 +162,8 @@ func output(ctx context.Context, name string, args ...string) (string, error) {
 	return stdout.String(), nil
 }
 
-// Find returns the host on this machine that has an address: its own, or right now a virtual one.
+// Find returns the simulated host that currently has address, either as its primary address or as a virtual
+// address.
 func Find(ctx context.Context, address netip.Addr) (*Lab, Host, error) {
 	labs, err := List()
 	if err != nil {
@@ -163,7 +171,7 @@ func Find(ctx context.Context, address netip.Addr) (*Lab, Host, error) {
 	}
 	for _, l := range labs {
 		for _, h := range l.Hosts {
-			if h.Address == address || l.Network.Contains(address) && h.hasVirtual(ctx, address) {
+			if h.Address == address || l.Network.Contains(address) && h.hasVirtualAddress(ctx, address) {
 				return l, h, nil
 			}
 		}
@@ -171,9 +179,10 @@ func Find(ctx context.Context, address netip.Addr) (*Lab, Host, error) {
 	return nil, Host{}, fmt.Errorf("no simulated host on this machine has the address %s", address)
 }
 
-// hasVirtual reports whether a host has taken an address. One without power has none.
-func (h Host) hasVirtual(ctx context.Context, address netip.Addr) bool {
-	shown, err := output(ctx, "nsenter", "--net="+h.netFile(), "ip", "-o", "address", "show", "to",
+// hasVirtualAddress reports whether address is currently assigned to the host. It returns false if the host
+// is powered off.
+func (h Host) hasVirtualAddress(ctx context.Context, address netip.Addr) bool {
+	listing, err := output(ctx, "nsenter", "--net="+h.namespaceFile(), "ip", "-o", "address", "show", "to",
 		address.String())
-	return err == nil && strings.TrimSpace(shown) != ""
+	return err == nil && strings.TrimSpace(listing) != ""
 }

@@ -9,8 +9,9 @@ import (
 	"time"
 )
 
-// PowerOn connects a host and starts its engine and its SSH server. The engine starts the containers that
-// ran when the host lost its power, as their restart policies say. A host that runs only gets its cable back.
+// PowerOn connects a host to the network and starts its Docker engine and SSH server. The engine restarts
+// the containers that were running when the host lost power, according to their restart policies. If the
+// host is already running, PowerOn only reconnects it.
 func (l *Lab) PowerOn(ctx context.Context, h Host) error {
 	if err := l.powerOn(ctx, h); err != nil {
 		return fmt.Errorf("host %s of lab %s: %w", h.Name, l.Name, err)
@@ -19,11 +20,11 @@ func (l *Lab) PowerOn(ctx context.Context, h Host) error {
 }
 
 func (l *Lab) powerOn(ctx context.Context, h Host) error {
-	if exists(h.netFile()) && exists(h.socket()) {
+	if exists(h.namespaceFile()) && exists(h.socket()) {
 		return run(ctx, "ip", "link", "set", h.link(), "up")
 	}
-	for _, folder := range []string{h.state(), h.run()} {
-		if err := os.MkdirAll(folder, 0o700); err != nil {
+	for _, dir := range []string{h.stateDir(), h.runDir()} {
+		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return err
 		}
 	}
@@ -39,13 +40,14 @@ func (l *Lab) powerOn(ctx context.Context, h Host) error {
 	return h.startSSH(ctx)
 }
 
-// PowerOff simulates a power failure of a host. First its network cable is cut, so that nobody learns of its
-// end. Then all its processes are killed at once. What was on its disk stays; what was in /run is lost.
+// PowerOff simulates a power failure of a host. It disconnects the host first, so that no peer is notified
+// of closed connections, and then kills all its processes at once. The host's disk is preserved, but its
+// files in /run are lost. Every step is attempted even if an earlier step fails.
 func (l *Lab) PowerOff(ctx context.Context, h Host) error {
-	return errors.Join(h.Unplug(ctx), h.end(ctx), h.removeNamespace(ctx), os.RemoveAll(h.run()))
+	return errors.Join(h.Unplug(ctx), h.kill(ctx), h.removeNamespace(ctx), os.RemoveAll(h.runDir()))
 }
 
-// Unplug pulls a host's network cable. Its processes go on.
+// Unplug disconnects a host from the network. Its processes keep running.
 func (h Host) Unplug(ctx context.Context) error {
 	if !exists("/sys/class/net/" + h.link()) {
 		return nil
@@ -53,16 +55,17 @@ func (h Host) Unplug(ctx context.Context) error {
 	return run(ctx, "ip", "link", "set", h.link(), "down")
 }
 
-// RestartEngine ends a host's engine as the machine's service manager does, and starts it again. The
-// containers run or restart as the engine sees to it.
+// RestartEngine stops a host's Docker engine with SIGTERM, as a service manager would, and starts it again.
+// The engine decides whether the containers keep running or restart.
 func (l *Lab) RestartEngine(ctx context.Context, h Host) error {
-	const timeout = 5 * time.Minute // the engine waits for its containers, and a node may take three minutes
-	err := endAll(ctx, timeout, "the end of the engine", h.engines, syscall.SIGTERM)
-	if err == nil {
-		err = h.startEngine(ctx)
+	// The engine waits for its containers to stop, and a RabbitMQ node may need three minutes.
+	const timeout = 5 * time.Minute
+	if err := signalAndWait(ctx, timeout, "the Docker engine to exit", h.enginePIDs,
+		syscall.SIGTERM); err != nil {
+		return fmt.Errorf("stopping the engine on host %s of lab %s: %w", h.Name, l.Name, err)
 	}
-	if err != nil {
-		return fmt.Errorf("host %s of lab %s: %w", h.Name, l.Name, err)
+	if err := h.startEngine(ctx); err != nil {
+		return fmt.Errorf("starting the engine on host %s of lab %s: %w", h.Name, l.Name, err)
 	}
 	return nil
 }

@@ -9,31 +9,31 @@ import (
 	"strings"
 )
 
-// process is a process as /proc shows it.
+// process describes a running process, as read from /proc.
 type process struct {
 	pid, parent int
-	// args is its command line.
+	// args is the command line of the process.
 	args []string
 }
 
-// programs are those that a host consists of. Others may name a host's folder on their command line, such as
-// a Docker client, and are not the host's.
-var programs = []string{
+// hostDaemons lists the executables that make up a host. Other processes, such as a Docker client, may have
+// a host's directory on their command line without belonging to the host.
+var hostDaemons = []string{
 	"nsenter", "dockerd", "containerd", "containerd-shim", "containerd-shim-runc-v2", "docker-proxy", "runc",
 	"fuse-overlayfs", "sshd",
 }
 
-// processes returns the IDs of the host's processes: its programs, and all that these have started.
+// processes returns the PIDs of the host's daemons and all their descendants.
 func (h Host) processes() ([]int, error) {
 	all, err := allProcesses()
 	if err != nil {
 		return nil, err
 	}
-	return h.among(all), nil
+	return h.selectProcesses(all), nil
 }
 
-// engines returns the IDs of the host's Docker engines: one, or none.
-func (h Host) engines() ([]int, error) {
+// enginePIDs returns the PID of the host's Docker engine, or an empty list if the engine is not running.
+func (h Host) enginePIDs() ([]int, error) {
 	all, err := allProcesses()
 	if err != nil {
 		return nil, err
@@ -47,33 +47,34 @@ func (h Host) engines() ([]int, error) {
 	return pids, nil
 }
 
-// among picks the host's processes.
-func (h Host) among(all []process) []int {
-	var ours []int
+// selectProcesses returns the PIDs of the host's daemons in all, followed by the PIDs of their descendants.
+func (h Host) selectProcesses(all []process) []int {
+	var pids []int
 	for _, p := range all {
 		if h.owns(p) {
-			ours = append(ours, p.pid)
+			pids = append(pids, p.pid)
 		}
 	}
-	for i := 0; i < len(ours); i++ {
+	for i := 0; i < len(pids); i++ {
 		for _, p := range all {
-			if p.parent == ours[i] && !slices.Contains(ours, p.pid) {
-				ours = append(ours, p.pid)
+			if p.parent == pids[i] && !slices.Contains(pids, p.pid) {
+				pids = append(pids, p.pid)
 			}
 		}
 	}
-	return ours
+	return pids
 }
 
-// owns reports whether a process is one of the host's programs, by its command line.
+// owns reports whether the command line of p identifies it as one of the host's daemons.
 func (h Host) owns(p process) bool {
 	line := strings.Join(p.args, " ") + " "
-	// sshd writes "sshd: /usr/sbin/sshd -D ..." over its command line.
+	// sshd replaces its command line with "sshd: /usr/sbin/sshd -D ...".
 	name, _, _ := strings.Cut(line, " ")
-	if !slices.Contains(programs, filepath.Base(strings.TrimSuffix(name, ":"))) {
+	if !slices.Contains(hostDaemons, filepath.Base(strings.TrimSuffix(name, ":"))) {
 		return false
 	}
-	for _, mark := range []string{h.state() + "/", h.run() + "/", " " + h.namespace() + " ", h.netFile() + " "} {
+	for _, mark := range []string{h.stateDir() + "/", h.runDir() + "/", " " + h.namespace() + " ",
+		h.namespaceFile() + " "} {
 		if strings.Contains(line, mark) {
 			return true
 		}
@@ -82,21 +83,21 @@ func (h Host) owns(p process) bool {
 }
 
 func allProcesses() ([]process, error) {
-	folders, err := filepath.Glob("/proc/[0-9]*")
+	dirs, err := filepath.Glob("/proc/[0-9]*")
 	if err != nil {
 		return nil, err
 	}
 	var all []process
-	for _, folder := range folders {
-		pid, err := strconv.Atoi(filepath.Base(folder))
+	for _, dir := range dirs {
+		pid, err := strconv.Atoi(filepath.Base(dir))
 		if err != nil {
 			continue
 		}
-		stat, statErr := os.ReadFile(filepath.Join(folder, "stat"))
-		line, lineErr := os.ReadFile(filepath.Join(folder, "cmdline"))
+		stat, statErr := os.ReadFile(filepath.Join(dir, "stat"))
+		line, lineErr := os.ReadFile(filepath.Join(dir, "cmdline"))
 		state, parent, ok := parseStat(string(stat))
 		if statErr != nil || lineErr != nil || !ok || state == "Z" {
-			continue // it has ended
+			continue // The process has exited.
 		}
 		var args []string
 		for _, arg := range bytes.Split(bytes.TrimRight(line, "\x00"), []byte{0}) {
@@ -107,11 +108,11 @@ func allProcesses() ([]process, error) {
 	return all, nil
 }
 
-// parseStat returns the state and the parent of a process. The name before them may contain anything, so
-// that they are looked for behind its end.
+// parseStat extracts the state and the parent PID from the content of /proc/PID/stat. These fields follow
+// the process name, which may contain any character, so parsing starts at the last closing parenthesis.
 func parseStat(stat string) (state string, parent int, ok bool) {
-	_, rest, found := strings.Cut(stat[max(0, strings.LastIndexByte(stat, ')')):], ") ")
-	fields := strings.Fields(rest)
+	_, afterName, found := strings.Cut(stat[max(0, strings.LastIndexByte(stat, ')')):], ") ")
+	fields := strings.Fields(afterName)
 	if !found || len(fields) < 2 {
 		return "", 0, false
 	}

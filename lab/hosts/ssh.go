@@ -8,26 +8,27 @@ import (
 	"path/filepath"
 )
 
-// sshd is where Debian has the SSH server, which insists on being called by its whole path.
+// sshd is the path of the SSH server on Debian. sshd must be started with its absolute path.
 const sshd = "/usr/sbin/sshd"
 
-// hasSSH reports whether hosts of a lab have SSH servers: OpenSSH is installed.
+// hasSSH reports whether OpenSSH is installed, so that hosts can run SSH servers.
 func hasSSH() bool {
 	_, err := exec.LookPath("ssh-keygen")
 	return err == nil && exists(sshd)
 }
 
-// makeKeys makes the key that opens all hosts, and the hosts' own.
-func (l *Lab) makeKeys(ctx context.Context) error {
+// generateKeys generates the client key that all hosts accept and the host key that they share. It does
+// nothing if OpenSSH is not installed.
+func (l *Lab) generateKeys(ctx context.Context) error {
 	if !hasSSH() {
 		return nil
 	}
-	l.Key = filepath.Join(l.state(), "key")
+	l.Key = filepath.Join(l.stateDir(), "key")
 	if err := run(ctx, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", l.comment(), "-f",
 		l.Key); err != nil {
 		return err
 	}
-	hostKey := filepath.Join(l.state(), "host-key")
+	hostKey := filepath.Join(l.stateDir(), "host-key")
 	if err := run(ctx, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", hostKey); err != nil {
 		return err
 	}
@@ -35,29 +36,30 @@ func (l *Lab) makeKeys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var known []byte
+	var knownHosts []byte
 	for i := range l.Hosts {
 		l.Hosts[i].SSH = "ssh://root@" + l.Hosts[i].Address.String()
-		known = append(known, l.Hosts[i].Address.String()+" "+string(public)...)
+		knownHosts = append(knownHosts, l.Hosts[i].Address.String()+" "+string(public)...)
 	}
-	return os.WriteFile(filepath.Join(l.state(), "known-hosts"), known, 0o600)
+	return os.WriteFile(filepath.Join(l.stateDir(), "known-hosts"), knownHosts, 0o600)
 }
 
-// SSHOptions returns the options of ssh that reach the hosts of a lab: its key, and whom to trust.
+// SSHOptions returns the ssh options that select the lab's client key and known-hosts file. It returns nil
+// if the hosts have no SSH servers.
 func (l *Lab) SSHOptions() []string {
 	if l.Key == "" {
 		return nil
 	}
 	return []string{
 		"-i", l.Key, "-o", "IdentitiesOnly=yes",
-		"-o", "UserKnownHostsFile=" + filepath.Join(l.state(), "known-hosts"),
+		"-o", "UserKnownHostsFile=" + filepath.Join(l.stateDir(), "known-hosts"),
 	}
 }
 
-// startSSH starts the host's SSH server, which lets root in by the lab's key only. A session's Docker client
-// finds the host's own engine.
+// startSSH starts the host's SSH server, which only accepts root logins with the lab's key. In an SSH
+// session, DOCKER_HOST points to the host's own engine.
 func (h Host) startSSH(ctx context.Context) error {
-	// sshd wants this folder, which its package makes when its service starts.
+	// sshd requires this directory, which is normally created when the system's SSH service starts.
 	if err := os.MkdirAll("/run/sshd", 0o755); err != nil {
 		return err
 	}
@@ -74,11 +76,11 @@ UsePAM no
 PrintMotd no
 `,
 		h.Address, filepath.Join(lab, "host-key"), filepath.Join(lab, "key.pub"),
-		filepath.Join(h.run(), "sshd.pid"), h.Engine)
-	file := filepath.Join(h.state(), "sshd_config")
+		filepath.Join(h.runDir(), "sshd.pid"), h.Engine)
+	file := filepath.Join(h.stateDir(), "sshd_config")
 	if err := os.WriteFile(file, []byte(settings), 0o600); err != nil {
 		return err
 	}
-	listens := func(ctx context.Context) error { return h.Dial(ctx, 22) }
-	return h.startDaemon(ctx, listens, sshd, "-D", "-e", "-f", file)
+	checkListening := func(ctx context.Context) error { return h.Dial(ctx, 22) }
+	return h.startDaemon(ctx, checkListening, sshd, "-D", "-e", "-f", file)
 }

@@ -16,26 +16,28 @@ import (
 	"warren/internal/parallel"
 )
 
-// errNotRoot says what a lab needs.
-var errNotRoot = errors.New("a lab of hosts needs root: it makes network namespaces and starts " +
-	"Docker engines")
+// errNotRoot is returned when a user other than root tries to create or remove a lab.
+var errNotRoot = errors.New("simulated hosts require root, because they need network namespaces and their " +
+	"own Docker engines")
 
-// Up makes a lab of so many hosts. If network is not valid, a free one is chosen. What was made is removed
-// if that fails, or if ctx ends. engines describe the engines of the first hosts.
+// Up creates a lab of count hosts. If network is the zero value, Up chooses a free network. engines
+// configures the Docker engines of the first hosts, in order. If Up fails or ctx is cancelled, it removes
+// everything that it has created.
 func Up(
 	ctx context.Context, name string, network netip.Prefix, count int, engines ...Docker,
 ) (_ *Lab, err error) {
 	if os.Geteuid() != 0 {
 		return nil, errNotRoot
 	}
-	for _, needed := range []struct{ command, in string }{
+	for _, needed := range []struct{ command, debianPackage string }{
 		{"ip", "iproute2"}, {"iptables", "iptables"}, {"nsenter", "util-linux"}, {"dockerd", "docker.io"},
 	} {
 		if _, err := exec.LookPath(needed.command); err != nil {
-			return nil, fmt.Errorf("there is no %s: install the package %s", needed.command, needed.in)
+			return nil,
+				fmt.Errorf("cannot find the command %s: install the package %s", needed.command, needed.debianPackage)
 		}
 	}
-	l, err := claim(ctx, name, network, count)
+	l, err := reserveLab(ctx, name, network, count)
 	if err != nil {
 		return nil, err
 	}
@@ -47,19 +49,20 @@ func Up(
 	if err := l.chooseEngines(ctx, engines); err != nil {
 		return nil, err
 	}
-	if err := l.makeKeys(ctx); err != nil {
+	if err := l.generateKeys(ctx); err != nil {
 		return nil, err
 	}
 	if err := l.save(); err != nil {
 		return nil, err
 	}
-	if err := l.makeNetwork(ctx); err != nil {
+	if err := l.createNetwork(ctx); err != nil {
 		return nil, err
 	}
 	return l, parallel.Each(l.Hosts, func(h Host) error { return l.PowerOn(ctx, h) })
 }
 
-// chooseEngines assigns engines to the first hosts, and gets the programs of the newest Docker if necessary.
+// chooseEngines assigns engines to the first hosts, and extracts the binaries of the newest Docker version
+// if a host needs them.
 func (l *Lab) chooseEngines(ctx context.Context, engines []Docker) error {
 	needsNewest := false
 	for i := range min(len(engines), len(l.Hosts)) {
@@ -78,8 +81,9 @@ func (l *Lab) chooseEngines(ctx context.Context, engines []Docker) error {
 	return errors.Join(copyErr, run(context.WithoutCancel(ctx), "docker", "rm", id))
 }
 
-// claim reserves the lab's name and network, and writes its description, by which Down knows what to remove.
-func claim(ctx context.Context, name string, network netip.Prefix, count int) (*Lab, error) {
+// reserveLab reserves the lab's name and network, and writes the description that Down uses to find the
+// lab's resources.
+func reserveLab(ctx context.Context, name string, network netip.Prefix, count int) (*Lab, error) {
 	if err := os.MkdirAll(stateRoot, 0o711); err != nil {
 		return nil, err
 	}
@@ -100,21 +104,26 @@ func claim(ctx context.Context, name string, network netip.Prefix, count int) (*
 	if err != nil {
 		return nil, err
 	}
-	if taken, err := inUse(network); err != nil || taken {
-		return nil, errors.Join(err, fmt.Errorf("the network %s is in use on this machine: choose "+
-			"another", network))
+	taken, err := inUse(network)
+	if err != nil {
+		return nil, err
 	}
-	switch err := os.Mkdir(l.state(), 0o700); {
-	case errors.Is(err, fs.ErrExist):
-		return nil, fmt.Errorf("there is a lab %s: remove it with `warren-lab hosts down %s`, or choose "+
+	if taken {
+		return nil, fmt.Errorf("the network %s is in use on this machine: choose another network", network)
+	}
+
+	err = os.Mkdir(l.stateDir(), 0o700)
+	if errors.Is(err, fs.ErrExist) {
+		return nil, fmt.Errorf("lab %s already exists: remove it with `warren-lab hosts down %s`, or choose "+
 			"another name", name, name)
-	case err != nil:
+	}
+	if err != nil {
 		return nil, err
 	}
 	return l, errors.Join(l.save(), context.Cause(ctx))
 }
 
-// freeNetwork returns a network that nothing on this machine uses.
+// freeNetwork returns a /24 network in 10.77.0.0/16 that is not in use on this machine.
 func freeNetwork() (netip.Prefix, error) {
 	for i := range 256 {
 		network := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 77, byte(i), 0}), 24)
@@ -122,10 +131,11 @@ func freeNetwork() (netip.Prefix, error) {
 			return network, err
 		}
 	}
-	return netip.Prefix{}, errors.New("all networks in 10.77.0.0/16 are in use on this machine: name another")
+	return netip.Prefix{},
+		errors.New("all networks in 10.77.0.0/16 are in use on this machine: specify another network")
 }
 
-// inUse reports whether a lab has a network, or an interface of this machine has an address in it.
+// inUse reports whether network overlaps the network of a lab or of an interface on this machine.
 func inUse(network netip.Prefix) (bool, error) {
 	labs, err := List()
 	if err != nil {

@@ -14,12 +14,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/internal/interrupt"
+	"warren/internal/progress"
 	"warren/lab/bench"
 	"warren/operate/cluster"
 	"warren/topology"
 )
 
-// benchFlags are the flags of `warren-lab bench`.
+// benchFlags contains the flags of `warren-lab bench`.
 type benchFlags struct {
 	bench.Options
 	stack, outputs string
@@ -32,11 +33,12 @@ func newBench() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Measure throughput, outages and sizes, and compare them with other settings and clients",
-		Long: "Measure throughput, outages and sizes, and compare them with stock settings and other clients.\n" +
-			"throughput, outage and false-alarms need a running stack, whose nodes they kill and cut off.\n" +
-			"Never run it against a cluster in use. It also deploys the stack bench, and deletes it.\n\n" +
-			"Leave the machine alone while it runs, and stop other stacks: whatever else runs is measured as well.\n" +
-			"Every value is saved as soon as it is measured.",
+		Long: "Measure throughput, outages and sizes, and compare them with stock settings and other clients.\n\n" +
+			"The throughput, outage and false-alarms benchmarks need a running stack. This command kills and\n" +
+			"isolates the nodes of that stack. Never run it against a cluster in use.\n" +
+			"It also deploys a temporary stack named bench, and deletes it afterwards.\n\n" +
+			"Stop other stacks and keep the machine idle during the run, because any other load affects the\n" +
+			"results. Each value is saved as soon as it has been measured.",
 		Example: "  warren-lab bench --only throughput --repetitions 3\n" +
 			"  warren-lab bench --only many-queues --queues 1,1000 --fault leader-killed\n" +
 			"  warren-lab bench --only sizes --side connections --scale 0.1",
@@ -47,19 +49,22 @@ func newBench() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringVarP(&f.stack, "stack", "s", "dev", "name of the running stack")
-	flags.StringVar(&f.outputs, "outputs", "", "read its outputs from `FILE` (- for standard input)")
-	flags.StringSliceVar(&f.only, "only", nil, "run only the comparisons, or groups of them, with these `NAMES`")
-	flags.StringArrayVar(&f.sides, "side", nil, "measure only the side `NAME`; may be given many times")
-	flags.BoolVar(&f.list, "list", false, "list the comparisons and their sides, and end")
-	flags.IntVar(&f.Repetitions, "repetitions", 5, "how often each side is measured")
-	flags.DurationVar(&f.LoadTime, "load-time", 3*time.Second, "how long each measurement of throughput takes")
-	flags.DurationVar(&f.Cut, "cut", 20*time.Second, "how long a cut, or a fault of many-queues, lasts")
+	flags.StringVar(&f.outputs, "outputs", "", "read the stack outputs from `FILE` (- for standard input)")
+	flags.StringSliceVar(&f.only, "only", nil, "run only the comparisons or groups with these `NAMES`")
+	flags.StringArrayVar(&f.sides, "side", nil, "measure only the side `NAME` of each comparison (repeatable)")
+	flags.BoolVar(&f.list, "list", false, "list the comparisons and their sides, then exit")
+	flags.IntVar(&f.Repetitions, "repetitions", 5, "number of times to measure each side")
+	flags.DurationVar(&f.LoadTime, "load-time", 3*time.Second, "duration of each throughput measurement")
+	flags.DurationVar(&f.Cut, "cut", 20*time.Second,
+		"duration of a network partition, and of each fault in many-queues")
 	flags.DurationVar(&f.AlarmTime, "alarm-time", 10*time.Minute, "how long to watch for false alarms")
-	flags.IntSliceVar(&f.Queues, "queues", []int{1, 1000}, "the numbers of queues of many-queues")
-	flags.StringSliceVar(&f.Faults, "fault", bench.ManyQueuesFaults, "the faults of many-queues")
-	flags.Float64Var(&f.Scale, "scale", 1, "multiply the messages, connections and queues of sizes by this")
-	flags.StringVar(&f.Report, "report", "report", "folder to write the report to")
-	flags.BoolVar(&f.json, "json", false, "print JSON, for programs")
+	flags.IntSliceVar(&f.Queues, "queues", []int{1, 1000}, "queue counts to measure in many-queues")
+	flags.StringSliceVar(&f.Faults, "fault", bench.ManyQueuesFaults, "faults to inject in many-queues")
+	flags.Float64Var(&f.Scale, "scale", 1,
+		"multiplier for the message, connection and queue counts in the sizes benchmarks")
+	flags.StringVar(&f.Report, "report", "report", "directory to write the report to")
+	flags.BoolVar(&f.json, "json", false, "print the results as JSON")
+
 	all := bench.Comparisons(f.Options)
 	for flag, names := range map[string][]string{
 		"only": bench.Names(all), "side": bench.SideNames(all), "fault": bench.ManyQueuesFaults,
@@ -76,7 +81,7 @@ func (f *benchFlags) validate() error {
 		"load-time": f.LoadTime > 0, "alarm-time": f.AlarmTime > 0, "cut": f.Cut > 0,
 	} {
 		if !positive {
-			return fmt.Errorf("--%s must be more than 0", flag)
+			return fmt.Errorf("--%s must be greater than 0", flag)
 		}
 	}
 	for _, name := range f.Faults {
@@ -92,16 +97,18 @@ func (f *benchFlags) run(ctx context.Context, stdout, stderr io.Writer) error {
 		return err
 	}
 	comparisons, err := bench.Select(bench.Comparisons(f.Options), f.only)
-	if err == nil {
-		comparisons, err = bench.OnlySides(comparisons, f.sides)
-	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case f.list:
+	}
+	comparisons, err = bench.OnlySides(comparisons, f.sides)
+	if err != nil {
+		return err
+	}
+	if f.list {
 		return bench.PrintList(stdout, comparisons)
 	}
-	b := &bench.Bench{Options: f.Options, Outputs: f.readOutputs, Tables: stdout, Progress: stderr}
+
+	b := &bench.Bench{Options: f.Options, Outputs: f.readOutputs, Tables: stdout, Progress: progress.To(stderr)}
 	if f.json {
 		b.Tables = stderr
 	}
@@ -110,14 +117,24 @@ func (f *benchFlags) run(ctx context.Context, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
+	if err := f.printResults(stdout, run); err != nil {
+		return err
+	}
+	if run.Failed() {
+		return errors.New("some measurements failed")
+	}
+	return nil
+}
+
+// printResults prints the run as JSON, or as a summary followed by the path of the report.
+func (f *benchFlags) printResults(stdout io.Writer, run bench.Run) error {
 	if f.json {
-		err = run.PrintJSON(stdout)
-	} else if err = run.PrintSummary(stdout); err == nil {
-		_, err = fmt.Fprintf(stdout, "\nThe report is in %s.\n", filepath.Join(f.Report, bench.HTMLFile))
+		return run.PrintJSON(stdout)
 	}
-	if err == nil && run.Failed() {
-		err = errors.New("some measurements failed")
+	if err := run.PrintSummary(stdout); err != nil {
+		return err
 	}
+	_, err := fmt.Fprintf(stdout, "\nThe report is in %s.\n", filepath.Join(f.Report, bench.HTMLFile))
 	return err
 }
 

@@ -7,21 +7,21 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWrongCallsOfBenchAreRefused(t *testing.T) {
-	for line, says := range map[string]string{
-		"--queues 1,0":   "must be more than 0",
-		"--scale 0":      "must be more than 0",
+func TestBenchRejectsInvalidFlags(t *testing.T) {
+	for line, want := range map[string]string{
+		"--queues 1,0":   "must be greater than 0",
+		"--scale 0":      "must be greater than 0",
 		"--fault killed": "use leader-killed, ",
 		"--only size":    `did you mean "sizes"`,
 		"--side stok":    `did you mean "stock"`,
 	} {
 		_, err := execute(t, "bench "+line)
-		assert.ErrorContains(t, err, says, line)
+		assert.ErrorContains(t, err, want, line)
 	}
 }
 
-func TestBenchHelpsAndCompletes(t *testing.T) {
-	for line, says := range map[string]string{
+func TestBenchHelpListAndCompletion(t *testing.T) {
+	for line, want := range map[string]string{
 		"bench --help":                "Never run it against a cluster in use",
 		"bench --list --only sizes":   "classic-queues\n",
 		"__complete bench --only thr": "throughput\n",
@@ -29,6 +29,6 @@ func TestBenchHelpsAndCompletes(t *testing.T) {
 	} {
 		out, err := execute(t, line)
 		require.NoError(t, err)
-		assert.Contains(t, out, says, line)
+		assert.Contains(t, out, want, line)
 	}
 }

@@ -13,40 +13,61 @@ import (
 	"warren/lab/hosts"
 )
 
-// defaultLab is the lab's name unless another is given.
+// defaultLab is the lab name that is used when the user does not specify a name.
 const defaultLab = "lab"
 
-// newHosts returns the commands of simulated hosts. The faults of `warren verify` run find, off, on, unplug
-// and restart-engine.
+// newHosts returns the command that manages simulated hosts. The host faults of `warren verify` call its
+// subcommands find, off, on, unplug and restart-engine.
 func newHosts() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "hosts",
-		Short: "Make several hosts out of this machine; needs root",
-		Long: "Make several hosts out of this machine: Docker engines in network namespaces, linked by a\n" +
-			"bridge, each with an address, a storage and an SSH server of its own. Needs root.",
+		Short: "Simulate several hosts on this machine (requires root)",
+		Long: "Simulate several hosts on this machine. A set of simulated hosts is called a lab.\n\n" +
+			"Each host is a Docker engine in a network namespace, with its own address, storage and SSH\n" +
+			"server. A bridge connects the hosts. These commands require root.",
+		Example: "  warren-lab hosts up 3 > Pulumi.lab.yaml\n" +
+			"  warren-lab hosts off lab h2\n" +
+			"  warren-lab hosts down",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
 		newHostsUp(),
 		&cobra.Command{
-			Use: "down [LAB]", Short: "Remove everything of a lab, also of a half-made one",
-			Args: cobra.MaximumNArgs(1), RunE: removeLab,
-		},
-		&cobra.Command{Use: "list", Short: "List the labs on this machine", Args: cobra.NoArgs, RunE: listLabs},
-		&cobra.Command{
-			Use: "load LAB IMAGE...", Short: "Copy images of this machine's engine to the hosts",
-			Args: cobra.MinimumNArgs(2), RunE: loadImages,
+			Use:     "down [LAB]",
+			Short:   "Remove a lab and all its data, even if it was only partly created",
+			Example: "  warren-lab hosts down lab",
+			Args:    cobra.MaximumNArgs(1),
+			RunE:    removeLab,
 		},
 		&cobra.Command{
-			Use: "find ADDRESS", Short: "Print lab, name and own address of the host that has an address",
-			Args: cobra.ExactArgs(1), RunE: findHost,
+			Use:     "list",
+			Short:   "List the labs on this machine and their hosts",
+			Example: "  warren-lab hosts list",
+			Args:    cobra.NoArgs,
+			RunE:    listLabs,
 		},
-		onHost("off", "Take a host's power away", (*hosts.Lab).PowerOff),
-		onHost("unplug", "Pull a host's network cable",
+		&cobra.Command{
+			Use:     "load LAB IMAGE...",
+			Short:   "Copy images from this machine's Docker engine to every host of a lab",
+			Example: "  warren-lab hosts load lab warren/rabbitmq:4.3",
+			Args:    cobra.MinimumNArgs(2),
+			RunE:    loadImages,
+		},
+		&cobra.Command{
+			Use:   "find ADDRESS",
+			Short: "Find the host that has an IP address",
+			Long: "Find the host that has an IP address, either as its primary address or as a virtual address.\n" +
+				"Print the name of the lab, the name of the host and the host's primary address.",
+			Example: "  warren-lab hosts find 10.77.0.12",
+			Args:    cobra.ExactArgs(1),
+			RunE:    findHost,
+		},
+		newHostCommand("off", "Simulate a power failure of a host", (*hosts.Lab).PowerOff),
+		newHostCommand("unplug", "Disconnect a host from the network, leaving its processes running",
 			func(_ *hosts.Lab, ctx context.Context, h hosts.Host) error { return h.Unplug(ctx) }),
-		onHost("on", "Give a host its power and its cable back", (*hosts.Lab).PowerOn),
-		onHost("restart-engine", "Restart a host's Docker engine", (*hosts.Lab).RestartEngine),
+		newHostCommand("on", "Power a host on and reconnect it to the network", (*hosts.Lab).PowerOn),
+		newHostCommand("restart-engine", "Restart a host's Docker engine", (*hosts.Lab).RestartEngine),
 	)
 	return cmd
 }
@@ -56,13 +77,13 @@ func newHostsUp() *cobra.Command {
 	var newest bool
 	cmd := &cobra.Command{
 		Use:     "up N",
-		Short:   "Make N hosts, and print the file of a stack on them",
+		Short:   "Create a lab of N hosts and print a stack file that uses them",
 		Example: "  warren-lab hosts up 3 > Pulumi.lab.yaml",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			count, err := strconv.Atoi(args[0])
 			if err != nil {
-				return fmt.Errorf("%q is no number of hosts", args[0])
+				return fmt.Errorf("%q is not a valid number of hosts", args[0])
 			}
 			var network netip.Prefix
 			if err := network.UnmarshalText([]byte(prefix)); err != nil {
@@ -79,7 +100,8 @@ func newHostsUp() *cobra.Command {
 				return err
 			}
 			if l.Key == "" {
-				cmd.PrintErrln("The hosts have no SSH servers: install openssh-server before, to try ssh:// engines.")
+				cmd.PrintErrln("The hosts have no SSH servers. To use ssh:// engines, install openssh-server before " +
+					"you create the lab.")
 			}
 			_, err = fmt.Fprint(cmd.OutOrStdout(), l.Config())
 			return err
@@ -88,12 +110,15 @@ func newHostsUp() *cobra.Command {
 	cmd.Flags().StringVar(&name, "name", defaultLab, "the name of the lab")
 	cmd.Flags().StringVar(&prefix, "prefix", "", "the `NETWORK` of the hosts, such as 10.77.0.0/24")
 	cmd.Flags().BoolVar(&newest, "newest-docker", false,
-		"run the newest Docker that Debian has, with the containerd image store on every other host")
+		"run the newest Docker version in Debian, with the containerd image store on every second host")
 	return cmd
 }
 
 func removeLab(cmd *cobra.Command, args []string) error {
-	name := append(args, defaultLab)[0]
+	name := defaultLab
+	if len(args) > 0 {
+		name = args[0]
+	}
 	l, err := hosts.Open(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -130,16 +155,22 @@ func findHost(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	l, h, err := hosts.Find(cmd.Context(), address)
-	if err == nil {
-		_, err = fmt.Fprintln(cmd.OutOrStdout(), l.Name, h.Name, h.Address)
+	if err != nil {
+		return err
 	}
+	_, err = fmt.Fprintln(cmd.OutOrStdout(), l.Name, h.Name, h.Address)
 	return err
 }
 
-// onHost returns a command that does something to one host.
-func onHost(name, short string, do func(*hosts.Lab, context.Context, hosts.Host) error) *cobra.Command {
+// newHostCommand returns a command that applies action to the host named in its arguments.
+func newHostCommand(
+	name, short string, action func(*hosts.Lab, context.Context, hosts.Host) error,
+) *cobra.Command {
 	return &cobra.Command{
-		Use: name + " LAB HOST", Short: short, Args: cobra.ExactArgs(2),
+		Use:     name + " LAB HOST",
+		Short:   short,
+		Example: "  warren-lab hosts " + name + " lab h2",
+		Args:    cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			l, err := hosts.Open(args[0])
 			if err != nil {
@@ -149,7 +180,7 @@ func onHost(name, short string, do func(*hosts.Lab, context.Context, hosts.Host)
 			if err != nil {
 				return err
 			}
-			return do(l, cmd.Context(), h)
+			return action(l, cmd.Context(), h)
 		},
 	}
 }

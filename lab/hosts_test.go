@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// execute runs a command line, and returns what it printed.
+// execute runs warren-lab with the given arguments and returns its standard output.
 func execute(t *testing.T, line string) (string, error) {
 	t.Helper()
 	var out strings.Builder
@@ -21,11 +21,11 @@ func execute(t *testing.T, line string) (string, error) {
 	return out.String(), err
 }
 
-func TestWrongCallsOfHostsAreRefused(t *testing.T) {
-	for line, says := range map[string]string{
+func TestHostsRejectsInvalidArguments(t *testing.T) {
+	for line, want := range map[string]string{
 		"nonsense":            "unknown command",
 		"up":                  "accepts 1 arg",
-		"up three":            "no number of hosts",
+		"up three":            "not a valid number of hosts",
 		"up 3 extra":          "accepts 1 arg",
 		"up 3 --prefix 10.77": "--prefix: ",
 		"load lab":            "at least 2 arg",
@@ -35,11 +35,11 @@ func TestWrongCallsOfHostsAreRefused(t *testing.T) {
 		"down one two":        "at most 1 arg",
 	} {
 		_, err := execute(t, "hosts "+line)
-		assert.ErrorContains(t, err, says, line)
+		assert.ErrorContains(t, err, want, line)
 	}
 }
 
-func TestRemovingNoLabSucceeds(t *testing.T) {
+func TestRemovingMissingLabSucceeds(t *testing.T) {
 	out, err := execute(t, "hosts down nosuchlab")
 	require.NoError(t, err)
 	assert.Equal(t, "There is no lab nosuchlab.\n", out)

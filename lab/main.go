@@ -1,5 +1,5 @@
-// Command warren-lab is for those who work on Warren: it runs the benchmarks, and simulates several hosts on
-// one machine. `make bin/warren-lab` builds it.
+// Command warren-lab is a tool for Warren's developers. It runs the benchmarks and simulates several hosts
+// on one machine. Build it with `make bin/warren-lab`.
 package main
 
 import (
@@ -24,11 +24,13 @@ func main() {
 
 func newRoot() *cobra.Command {
 	root := &cobra.Command{
-		Use:           "warren-lab",
-		Short:         "Benchmarks and simulated hosts, for those who work on Warren",
-		SilenceErrors: true, // main prints them
+		Use:   "warren-lab",
+		Short: "Run benchmarks and simulate hosts for Warren development",
+		Example: "  warren-lab bench --list\n" +
+			"  warren-lab hosts up 3 > Pulumi.lab.yaml",
+		SilenceErrors: true, // main prints the error.
 		PersistentPreRun: func(cmd *cobra.Command, _ []string) {
-			cmd.SilenceUsage = true // from here on an error is not a matter of usage
+			cmd.SilenceUsage = true // The arguments are valid, so later errors are not usage errors.
 		},
 	}
 	root.AddCommand(newBench(), newHosts())

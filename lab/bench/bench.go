@@ -1,6 +1,8 @@
-// Package bench compares Warren with stock settings, with bare amqp091-go and with go-rabbitmq. All sides of
-// a comparison are measured in one run on the same machine, in turns and several times. The result is the
-// median with the spread around it, and whether the comparison's claims hold.
+// Package bench compares Warren with stock RabbitMQ settings, with plain amqp091-go and with go-rabbitmq.
+//
+// Each benchmark is a [Comparison] of several variants, called sides. All sides are measured in the same
+// run on the same machine, alternately and several times. The result contains the median and range of each
+// metric, and shows whether the comparison meets its performance targets (see [Claim]).
 package bench
 
 import (
@@ -13,30 +15,33 @@ import (
 	"slices"
 	"time"
 
+	"warren/internal/progress"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/topology"
 )
 
-// Options are what a user may choose.
+// Options contains the settings that the user can choose on the command line.
 type Options struct {
-	// Repetitions is how often each side is measured.
+	// Repetitions is the number of times that each side is measured.
 	Repetitions int
-	// LoadTime is how long a load is measured, AlarmTime how long clusters are watched for false alarms.
+	// LoadTime is the duration of a throughput measurement. AlarmTime is how long the clusters are watched for
+	// false alarms.
 	LoadTime, AlarmTime time.Duration
-	// Cut is how long a leader is cut off from its peers, or a fault lasts among many queues.
+	// Cut is how long a leader is isolated from its peers, and how long each fault of many-queues lasts.
 	Cut time.Duration
-	// Queues are the numbers of queues of many-queues, and Faults those of ManyQueuesFaults that it plays.
+	// Queues lists the queue counts that many-queues measures. Faults is the subset of ManyQueuesFaults that
+	// it injects.
 	Queues []int
 	Faults []string
-	// Scale multiplies the numbers of messages, connections and queues of sizes.
+	// Scale multiplies the message, connection and queue counts of the sizes benchmarks.
 	Scale float64
-	// Report is the folder that the results are saved in.
+	// Report is the directory in which the results are saved.
 	Report string
 }
 
-// Comparisons returns all comparisons, in the order in which they are run. Those that need the same stacks
-// follow each other.
+// Comparisons returns all comparisons in the order in which they run. Comparisons that need the same stacks
+// are adjacent.
 func Comparisons(o Options) []Comparison {
 	return slices.Concat(throughput(), outages(), []Comparison{
 		falseAlarms(), startup(), deployments(), queueTypes(), manyQueues(o), repairs(o.Scale), statusCost(o.Scale),
@@ -46,23 +51,26 @@ func Comparisons(o Options) []Comparison {
 // Bench runs comparisons. It opens and deploys stacks when they are first needed.
 type Bench struct {
 	Options
-	// Outputs returns those of the running stack under test.
+	// Outputs returns the stack outputs of the running stack under test.
 	Outputs func(context.Context) (topology.Outputs, error)
-	// Tables gets the table of each comparison when that ends, and Progress every value as it is measured.
-	Tables, Progress io.Writer
+	// Tables receives the result table of each comparison when the comparison finishes.
+	Tables io.Writer
+	// Progress receives each value as soon as it has been measured.
+	Progress progress.Func
 
 	run  Run
-	side string // which is being measured
+	side string // the name of the side being measured
 
-	target  *cluster.Cluster // the stack under test
-	release func()           // ends the claim on it
-	scratch *scratchStack
+	testedCluster *cluster.Cluster // the stack under test
+	release       func()           // releases the exclusive claim on the stack under test
+	scratch       *scratchStack
 }
 
-// Run runs the comparisons one after the other, and removes the stack that it has deployed. What goes wrong
-// with one side is in the result, and the rest goes on. The error is of the end of ctx, or of saving.
+// Run runs the comparisons in order, and then removes the scratch stack if it deployed one. If a side
+// fails, the failure is recorded in the result and the run continues. Run only returns an error if ctx is
+// cancelled or the results cannot be saved or printed.
 func (b *Bench) Run(ctx context.Context, comparisons []Comparison) (Run, error) {
-	defer b.closeTarget()
+	defer b.closeTestedCluster()
 	defer b.removeScratch(ctx)
 	b.run = Run{Machine: describeMachine(), Started: time.Now()}
 	if err := os.MkdirAll(b.Report, 0o755); err != nil {
@@ -71,6 +79,7 @@ func (b *Bench) Run(ctx context.Context, comparisons []Comparison) (Run, error) 
 	for i, c := range comparisons {
 		b.logf("[%d/%d] %s", i+1, len(comparisons), c.Name)
 		b.compare(ctx, c)
+		// Print the table even if saving fails, so that the measurements are not lost.
 		err := errors.Join(b.save(), b.result().print(b.Tables), context.Cause(ctx))
 		if err != nil {
 			return b.run, err
@@ -79,13 +88,15 @@ func (b *Bench) Run(ctx context.Context, comparisons []Comparison) (Run, error) 
 	return b.run, nil
 }
 
-// compare measures the sides of a comparison in turns.
+// compare measures the sides of a comparison alternately, once per repetition.
 func (b *Bench) compare(ctx context.Context, c Comparison) {
 	b.run.Comparisons = append(b.run.Comparisons, Result{
-		Name: c.Name, Shows: c.Shows, Metrics: c.Metrics, Repetitions: b.Repetitions, Load: loadAverage(),
+		Name: c.Name, Description: c.Description, Metrics: c.Metrics, Repetitions: b.Repetitions,
+		Load:   loadAverage(),
 		claims: c.Claims,
 	})
-	result, began := b.result(), time.Now()
+	result := b.result()
+	began := time.Now()
 	if c.Once {
 		result.Repetitions = 1
 	}
@@ -105,46 +116,48 @@ func (b *Bench) compare(ctx context.Context, c Comparison) {
 				row := result.row(side.Name)
 				row.Errors = append(row.Errors, err.Error())
 				b.logf("  %s FAILED: %v", side.Name, err)
-				b.removeScratch(ctx) // nobody knows what state it is in
+				b.removeScratch(ctx) // The stack is in an unknown state after a failure.
 			}
 		}
 	}
 	result.Took = time.Since(began)
 }
 
-// skipError says why a side can't be measured here, although nothing has failed, and what to do about it.
+// skipError explains why a side cannot be measured in this environment and how to fix that. It does not
+// count as a failure.
 type skipError string
 
 func (e skipError) Error() string { return string(e) }
 
-// result returns that of the comparison which is being run.
+// result returns the result of the comparison that is currently running.
 func (b *Bench) result() *Result { return &b.run.Comparisons[len(b.run.Comparisons)-1] }
 
-// record adds a sample of the side that is being measured. It is shown and saved at once, so that a run which
-// is cut short keeps it.
+// record adds a sample for the side being measured. It prints and saves the sample immediately, so that the
+// sample survives an interrupted run.
 func (b *Bench) record(s Sample) {
 	s.Row = cmp.Or(s.Row, b.side)
 	b.result().add(s)
 	b.logf("  %s: %s", s.Row, s.describe(b.result().Metrics))
 	if err := b.save(); err != nil {
-		b.logf("%v", err) // the run ends if it fails again after this comparison
+		b.logf("%v", err) // Run stops if saving fails again at the end of this comparison.
 	}
 }
 
 func (b *Bench) save() error {
-	b.result().conclude()
+	b.result().finalize()
 	b.run.Took = time.Since(b.run.Started)
 	return b.run.write(b.Report)
 }
 
+// logf reports a line of progress, prefixed with the time of day.
 func (b *Bench) logf(format string, args ...any) {
-	fmt.Fprintln(b.Progress, time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
+	b.Progress.Printf("%s %s", time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
 }
 
-// cleanUp takes something away, also when ctx has ended.
+// cleanUp calls remove even if ctx has been cancelled, and logs any error.
 func (b *Bench) cleanUp(ctx context.Context, remove func(context.Context) error) {
 	const timeout = 3 * time.Minute
 	if err := wait.AtMost(context.WithoutCancel(ctx), timeout, remove); err != nil {
-		b.logf("clean up: %v", err)
+		b.logf("cleanup failed: %v", err)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSelectTakesNamesAndGroups(t *testing.T) {
+func TestSelectAcceptsNamesAndGroups(t *testing.T) {
 	all := []Comparison{{Name: "throughput/path"}, {Name: "throughput/size"}, {Name: "startup"}}
 	names := func(b []Comparison) (names []string) {
 		for _, c := range b {
@@ -36,7 +36,7 @@ func TestSelectTakesNamesAndGroups(t *testing.T) {
 	assert.ErrorContains(t, err, `no comparison "x"`)
 }
 
-func TestOnlySidesThatAreNamedAreMeasured(t *testing.T) {
+func TestOnlySidesFiltersByName(t *testing.T) {
 	all := []Comparison{
 		{Name: "outage", Sides: []Side{{Name: "Warren"}, {Name: "stock"}, {Name: "peer"}}},
 		{Name: "startup", Sides: []Side{{Name: "by hand"}}},
@@ -45,7 +45,7 @@ func TestOnlySidesThatAreNamedAreMeasured(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, selected, 1)
 	assert.Equal(t, []string{"Warren", "stock"}, SideNames(selected))
-	assert.Len(t, all[0].Sides, 3, "what was given is as it was")
+	assert.Len(t, all[0].Sides, 3, "the input must not be modified")
 
 	selected, err = OnlySides(all, nil)
 	require.NoError(t, err)
@@ -55,7 +55,7 @@ func TestOnlySidesThatAreNamedAreMeasured(t *testing.T) {
 	assert.ErrorContains(t, err, `no comparison has a side "stok"; did you mean "stock"?`)
 }
 
-func TestSummaryOfOddAndEvenNumbers(t *testing.T) {
+func TestSummarizeOddAndEvenCounts(t *testing.T) {
 	assert.Equal(t, Summary{Median: 2, Min: 1, Max: 9, Values: []float64{9, 1, 2}},
 		summarize([]float64{9, 1, 2}))
 	assert.Equal(t, Summary{Median: 2.5, Min: 1, Max: 4, Values: []float64{4, 1, 2, 3}},
@@ -63,14 +63,13 @@ func TestSummaryOfOddAndEvenNumbers(t *testing.T) {
 	assert.Equal(t, 7.0, summarize([]float64{7}).Median)
 }
 
-// testBench returns a bench that has no stacks.
+// testBench returns a Bench that is not connected to any stack.
 func testBench(t *testing.T, repetitions int) *Bench {
-	return &Bench{Options: Options{Repetitions: repetitions, Report: t.TempDir()}, Tables: io.Discard,
-		Progress: io.Discard}
+	return &Bench{Options: Options{Repetitions: repetitions, Report: t.TempDir()}, Tables: io.Discard}
 }
 
-// saved returns the run that a bench has saved.
-func saved(t *testing.T, b *Bench) (run Run) {
+// readSavedRun reads the run that b has saved in its report directory.
+func readSavedRun(t *testing.T, b *Bench) (run Run) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(b.Report, jsonFile))
 	require.NoError(t, err)
@@ -78,10 +77,11 @@ func saved(t *testing.T, b *Bench) (run Run) {
 	return run
 }
 
-// fixed returns a side that measures the given values in turn and writes down that it was asked.
-func fixed(name string, asked *[]string, values ...float64) Side {
+// fakeSide returns a side that records the next of values each time it is measured, and appends its name to
+// calls.
+func fakeSide(name string, calls *[]string, values ...float64) Side {
 	return Side{Name: name, Measure: func(_ context.Context, b *Bench) error {
-		*asked = append(*asked, name)
+		*calls = append(*calls, name)
 		v := values[0]
 		values = values[1:]
 		b.record(Sample{Values: map[string]float64{"rate": v}})
@@ -89,16 +89,16 @@ func fixed(name string, asked *[]string, values ...float64) Side {
 	}}
 }
 
-func TestSidesAreMeasuredInTurns(t *testing.T) {
-	var asked []string
+func TestSidesAreMeasuredAlternately(t *testing.T) {
+	var calls []string
 	r := testBench(t, 2)
 	run, err := r.Run(t.Context(), []Comparison{{Name: "x", Metrics: []Metric{{"rate", PerSecond}},
-		Sides: []Side{fixed("a", &asked, 100, 200), fixed("b", &asked, 30, 30)},
+		Sides: []Side{fakeSide("a", &calls, 100, 200), fakeSide("b", &calls, 30, 30)},
 		Claims: []Claim{{Row: "a", Metric: "rate", Against: "b", AtLeast: 5},
 			{Row: "b", Metric: "rate", AtMost: 29}}}})
 	require.NoError(t, err)
-	assert.Equal(t, []string{"a", "b", "a", "b"}, asked)
-	assert.Len(t, saved(t, r).Comparisons, 1)
+	assert.Equal(t, []string{"a", "b", "a", "b"}, calls)
+	assert.Len(t, readSavedRun(t, r).Comparisons, 1)
 	c := run.Comparisons[0]
 	assert.Equal(t, 150.0, c.Rows[0].Values["rate"].Median)
 	assert.Equal(t, []float64{30, 30}, c.Rows[1].Values["rate"].Values)
@@ -109,28 +109,28 @@ func TestSidesAreMeasuredInTurns(t *testing.T) {
 	assert.False(t, run.Failed())
 }
 
-func TestOneMissingSideLeavesTheOthers(t *testing.T) {
-	var asked []string
-	tries := 0
+func TestSkippedSideDoesNotAffectOtherSides(t *testing.T) {
+	var calls []string
+	attempts := 0
 	missing := Side{Name: "peer", Measure: func(_ context.Context, b *Bench) error {
-		tries++
+		attempts++
 		return skipError("there is no TLS: install it")
 	}}
 	r := testBench(t, 3)
 	run, err := r.Run(t.Context(), []Comparison{{Name: "x", Metrics: []Metric{{"rate", PerSecond}},
-		Sides:  []Side{fixed("a", &asked, 1, 2, 3), missing},
+		Sides:  []Side{fakeSide("a", &calls, 1, 2, 3), missing},
 		Claims: []Claim{{Row: "a", Metric: "rate", Against: "peer", AtLeast: 5}}}})
 	require.NoError(t, err)
-	assert.Equal(t, 1, tries, "what is missing stays missing")
-	assert.Len(t, asked, 3)
+	assert.Equal(t, 1, attempts, "a skipped side must not be retried")
+	assert.Len(t, calls, 3)
 	c := run.Comparisons[0]
 	assert.Contains(t, c.Rows[1].Missing, "install it")
 	assert.True(t, c.Claims[0].Unknown)
-	assert.Empty(t, run.Broken(), "what was not measured is not broken")
+	assert.Empty(t, run.Broken(), "a target that was not measured must not count as broken")
 	assert.False(t, run.Failed())
 }
 
-func TestFailureOfARepetitionIsTold(t *testing.T) {
+func TestFailedRepetitionIsReported(t *testing.T) {
 	failing := Side{Name: "a", Measure: func(_ context.Context, b *Bench) error {
 		return errors.New("no quorum")
 	}}
@@ -142,11 +142,11 @@ func TestFailureOfARepetitionIsTold(t *testing.T) {
 	assert.True(t, run.Failed())
 }
 
-func TestInterruptEndsTheRunAndKeepsWhatWasFound(t *testing.T) {
+func TestInterruptStopsRunAndKeepsResults(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	side := Side{Name: "a", Measure: func(_ context.Context, b *Bench) error {
 		b.record(Sample{Values: map[string]float64{"rate": 1}})
-		assert.Len(t, saved(t, b).Comparisons[0].Rows, 1, "it is saved at once")
+		assert.Len(t, readSavedRun(t, b).Comparisons[0].Rows, 1, "a sample must be saved immediately")
 		cancel()
 		return nil
 	}}
@@ -154,16 +154,16 @@ func TestInterruptEndsTheRunAndKeepsWhatWasFound(t *testing.T) {
 	r := testBench(t, 5)
 	run, err := r.Run(ctx, []Comparison{comparison, comparison})
 	assert.ErrorIs(t, err, context.Canceled)
-	assert.Len(t, saved(t, r).Comparisons, 1)
+	assert.Len(t, readSavedRun(t, r).Comparisons, 1)
 	require.Len(t, run.Comparisons, 1)
 	assert.Len(t, run.Comparisons[0].Rows[0].Values["rate"].Values, 1)
 }
 
-func TestSampleOfOneRowMissing(t *testing.T) {
+func TestResultWithOneMissingRow(t *testing.T) {
 	r := Result{Metrics: []Metric{{"rate", PerSecond}}}
 	r.add(Sample{Row: "one", Values: map[string]float64{"rate": 1}})
 	r.add(Sample{Row: "two", Missing: "no TLS"})
-	r.conclude()
+	r.finalize()
 	require.Len(t, r.Rows, 2)
 	assert.Equal(t, 1.0, r.Rows[0].Ratio)
 	assert.Equal(t, "no TLS", r.Rows[1].Missing)
@@ -193,15 +193,15 @@ func TestClaims(t *testing.T) {
 		{Claim{Row: "a", Metric: "alarms", Against: "b, fast", AtMost: 1}, true,
 			`alarms of a: at most 1 × "b, fast"; measured 0, limit 0`},
 	} {
-		j := c.claim.judge(r)
+		j := c.claim.evaluate(r)
 		assert.Equal(t, c.holds, j.Holds, c.text)
 		assert.Equal(t, c.text, j.Text)
 		assert.False(t, j.Unknown)
 	}
-	assert.True(t, Claim{Row: "c", Metric: "outage", AtMost: 1}.judge(r).Unknown)
+	assert.True(t, Claim{Row: "c", Metric: "outage", AtMost: 1}.evaluate(r).Unknown)
 }
 
-func TestRowsAreComparedWithThoseOfTheirSize(t *testing.T) {
+func TestRatiosCompareRowsOfTheSameSize(t *testing.T) {
 	r := Result{Metrics: []Metric{{Name: "pause"}}}
 	add := func(row string, size int, pause float64) {
 		r.add(Sample{Row: row, Size: size, Values: map[string]float64{"pause": pause}})
@@ -210,7 +210,7 @@ func TestRowsAreComparedWithThoseOfTheirSize(t *testing.T) {
 	add("a, many", 1000, 10)
 	add("b, few", 1, 2)
 	add("b, many", 1000, 30)
-	r.conclude()
+	r.finalize()
 	var ratios []float64
 	for _, row := range r.Rows {
 		ratios = append(ratios, row.Ratio)
@@ -218,12 +218,12 @@ func TestRowsAreComparedWithThoseOfTheirSize(t *testing.T) {
 	assert.Equal(t, []float64{1, 2, 1, 3}, ratios)
 }
 
-func TestComparisonsReadLikeATable(t *testing.T) {
+func TestComparisonsAreWellFormed(t *testing.T) {
 	names := map[string]bool{}
 	for _, c := range Comparisons(Options{Queues: []int{1, 1000}, Scale: 1}) {
 		assert.False(t, names[c.Name], "two comparisons are called %s", c.Name)
 		names[c.Name] = true
-		assert.NotEmpty(t, c.Shows, c.Name)
+		assert.NotEmpty(t, c.Description, c.Name)
 		require.NotEmpty(t, c.Metrics, c.Name)
 		sides := map[string]bool{}
 		for _, s := range c.Sides {
@@ -232,7 +232,7 @@ func TestComparisonsReadLikeATable(t *testing.T) {
 		}
 		for _, claim := range c.Claims {
 			known := slices.ContainsFunc(c.Metrics, func(m Metric) bool { return m.Name == claim.Metric })
-			assert.True(t, known, "%s claims something of %s, which it does not measure", c.Name, claim.Metric)
+			assert.True(t, known, "%s has a target for the metric %s, which it does not measure", c.Name, claim.Metric)
 		}
 	}
 }

@@ -8,67 +8,74 @@ import (
 	"warren/verify/report"
 )
 
-// Claim is a bound that a comparison is to hold on the median of a row's metric: a fixed one, or one that
-// depends on the median of another row.
+// Claim is a performance target: a bound on the median of one metric in one row. The bound is either fixed
+// or relative to the median of another row.
 type Claim struct {
 	Row, Metric string
-	// Against is the other row; empty for a fixed bound.
+	// Against names the row that the bound is relative to. It is empty for a fixed bound.
 	Against string
-	// AtLeast and AtMost are the bounds: in the metric's unit, or with Against as multiples of its median.
-	// AtMost is used if AtLeast is 0.
+	// AtLeast and AtMost are the lower and upper bound. They are in the metric's unit or, if Against is set,
+	// multiples of that row's median. AtMost only applies if AtLeast is 0.
 	AtLeast, AtMost float64
-	// Plus is added to the multiple, in the metric's unit.
+	// Plus is a constant, in the metric's unit, that is added to a relative bound.
 	Plus float64
 }
 
-// Judgement is a claim and what became of it.
-type Judgement struct {
-	// Text says what is claimed and what was measured.
+// ClaimResult is the outcome of checking a target against the measurements.
+type ClaimResult struct {
+	// Text describes the target and the measured value.
 	Text  string `json:"text"`
 	Holds bool   `json:"holds"`
-	// Unknown claims could not be judged since a row is missing.
+	// Unknown is true if the target could not be evaluated because a row was not measured.
 	Unknown bool `json:"unknown,omitempty"`
 }
 
-// judge holds the claim against the result.
-func (c Claim) judge(r Result) Judgement {
+// evaluate checks whether the measurements in r meet the target.
+func (c Claim) evaluate(r Result) ClaimResult {
 	unit := r.unit(c.Metric)
-	bound, word := c.AtMost, "at most"
+	bound := c.AtMost
+	relation := "at most"
 	if c.AtLeast != 0 {
-		bound, word = c.AtLeast, "at least"
+		bound = c.AtLeast
+		relation = "at least"
 	}
+
 	value, measured := r.median(c.Row, c.Metric)
-	limit, asked, explained := bound, format(bound, unit), ""
+	limit := bound
+	boundText := format(bound, unit)
+	limitText := ""
 	if c.Against != "" {
 		base, ok := r.median(c.Against, c.Metric)
 		measured = measured && ok
-		limit, asked = bound*base+c.Plus, fmt.Sprintf("%g × %s", bound, quoted(c.Against))
-		explained = ", limit " + format(limit, unit)
+		limit = bound*base + c.Plus
+		boundText = fmt.Sprintf("%g × %s", bound, quoteIfNeeded(c.Against))
+		limitText = ", limit " + format(limit, unit)
 		if c.Plus != 0 {
-			asked = format(c.Plus, unit) + " + " + asked
+			boundText = format(c.Plus, unit) + " + " + boundText
 		}
 	}
 
-	text := fmt.Sprintf("%s of %s: %s %s", quoted(c.Metric), quoted(c.Row), word, asked)
+	text := fmt.Sprintf("%s of %s: %s %s", quoteIfNeeded(c.Metric), quoteIfNeeded(c.Row), relation, boundText)
 	if !measured {
-		return Judgement{Text: text + "; not measured", Unknown: true}
+		return ClaimResult{Text: text + "; not measured", Unknown: true}
 	}
 	holds := value <= limit
 	if c.AtLeast != 0 {
 		holds = value >= limit
 	}
-	return Judgement{Text: text + "; measured " + format(value, unit) + explained, Holds: holds}
+	return ClaimResult{Text: text + "; measured " + format(value, unit) + limitText, Holds: holds}
 }
 
-// quoted puts a name in quotation marks if it has a comma, so that a reader sees where it ends.
-func quoted(name string) string {
+// quoteIfNeeded puts name in quotation marks if it contains a comma, so that the reader can see where it
+// ends.
+func quoteIfNeeded(name string) string {
 	if strings.Contains(name, ",") {
 		return `"` + name + `"`
 	}
 	return name
 }
 
-// format writes a value for people.
+// format returns value and its unit in human-readable form.
 func format(value float64, unit Unit) string {
 	switch unit {
 	case Seconds:
@@ -87,5 +94,5 @@ func format(value float64, unit Unit) string {
 	}
 }
 
-// formatRatio writes a ratio for people.
+// formatRatio formats a ratio with two decimal places.
 func formatRatio(value float64) string { return fmt.Sprintf("%.2f", value) }

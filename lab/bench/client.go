@@ -10,43 +10,52 @@ import (
 	"warren/verify/traffic"
 )
 
-// outageRate is how many messages each producer publishes in a second. At this rate an outage is measured to
-// 20 ms.
+// outageRate is the number of messages that each producer publishes per second. This rate measures an
+// outage with a resolution of 20 ms.
 const outageRate = 50
 
-// client is a producer and a consumer on every path, with a queue of their own, at work while a fault is
-// injected.
+// client describes an application that runs while a fault is injected. It has its own queue, and a producer
+// and a consumer on every path to the cluster.
 type client struct {
-	// peer has go-rabbitmq used instead of Warren's library.
+	// peer selects go-rabbitmq instead of Warren's client library.
 	peer bool
-	// place is where those that know all nodes connect first.
-	place place
+	// placement selects the first node to connect to on the path that lists all nodes.
+	placement placement
 }
 
-// place is a node, by its relation to the one that leads the queue.
-type place string
+// placement identifies a node relative to the node that hosts the queue's leader.
+type placement string
 
 const (
-	// onFirst is the first node of the cluster, whichever leads.
-	onFirst place = ""
+	// onFirst is the first node of the cluster, regardless of where the leader is.
+	onFirst placement = ""
 	// onLeader is the leader's node.
-	onLeader place = "-on-leader"
-	// onFollower is the node before it, so that a client which leaves it comes to the leader's node next.
-	onFollower place = "-on-follower"
+	onLeader placement = "-on-leader"
+	// onFollower is the node that precedes the leader's node in the list, so that a client that fails over
+	// tries the leader's node next.
+	onFollower placement = "-on-follower"
 )
 
-// order returns the nodes' endpoints, beginning with that of the place. leader is a position among them.
-func (p place) order(endpoints []string, leader int) []string {
-	first := map[place]int{onLeader: leader, onFollower: leader + len(endpoints) - 1}[p] % len(endpoints)
+// order rotates endpoints so that the node selected by p comes first. leader is the index of the leader's
+// node in endpoints.
+func (p placement) order(endpoints []string, leader int) []string {
+	first := 0
+	switch p {
+	case onLeader:
+		first = leader
+	case onFollower:
+		first = leader + len(endpoints) - 1
+	}
+	first %= len(endpoints)
 	return slices.Concat(endpoints[first:], endpoints[:first])
 }
 
-// name tells the queues and paths of clients apart that are at work at the same time.
+// name returns a name that distinguishes the queues and paths of clients that run at the same time.
 func (c client) name() string {
 	if c.peer {
-		return "peer" + string(c.place)
+		return "peer" + string(c.placement)
 	}
-	return "warren" + string(c.place)
+	return "warren" + string(c.placement)
 }
 
 // queue returns the name of the client's queue in a scenario.
@@ -55,25 +64,26 @@ func (c client) queue(scenario string) string { return scenario + "-" + c.name()
 // path returns the name of one of the client's paths in the history.
 func (c client) path(path string) string { return c.name() + ": " + path }
 
-// paths returns the client's ways to a cluster in which the node at a position leads.
+// paths returns the client's two paths to the cluster: through the load balancer, and directly to the
+// nodes. leader is the index of the leader's node.
 func (c client) paths(outputs topology.Outputs, leader int) []traffic.Path {
 	return []traffic.Path{
 		{Name: c.path(history.LoadBalancer), Endpoints: []string{outputs.AMQPURL}},
-		{Name: c.path(history.AnyNode), Endpoints: c.place.order(outputs.AMQPURLs, leader)},
+		{Name: c.path(history.AnyNode), Endpoints: c.placement.order(outputs.AMQPURLs, leader)},
 	}
 }
 
-// runningClient is a client at work.
+// runningClient is a client that has been started.
 type runningClient interface {
 	StopProducers(context.Context) error
 	Close(context.Context) error
 }
 
 func (c client) start(
-	queue string, paths []traffic.Path, secure *tls.Config, recorder *history.Recorder,
+	queue string, paths []traffic.Path, tlsConfig *tls.Config, recorder *history.Recorder,
 ) (runningClient, error) {
 	if !c.peer {
-		config := traffic.Config{Queue: queue, Paths: paths, Rate: outageRate, Size: 256, TLS: secure}
+		config := traffic.Config{Queue: queue, Paths: paths, Rate: outageRate, Size: 256, TLS: tlsConfig}
 		return traffic.Start(config, recorder)
 	}
 	program, err := buildPeer()

@@ -14,7 +14,7 @@ import (
 	"warren/verify/traffic"
 )
 
-func TestPeersAreStartedAgainAndStopped(t *testing.T) {
+func TestPeersAreRestartedAndStopped(t *testing.T) {
 	recorder := history.NewRecorder("test", "p")
 	const script = `#!/bin/sh
 case $1 in
@@ -23,31 +23,31 @@ consume) echo delivered p/1; exec sleep 60 ;;
 esac`
 	program := filepath.Join(t.TempDir(), "peer")
 	require.NoError(t, os.WriteFile(program, []byte(script), 0o700))
-	f := startPeers(program, "q", []traffic.Path{{Name: "p"}}, recorder)
+	processes := startPeers(program, "q", []traffic.Path{{Name: "p"}}, recorder)
 	assert.Eventually(t, func() bool {
 		return recorder.Counts().Confirmed >= 2 && recorder.Counts().Delivered == 1
 	},
 		10*time.Second, 10*time.Millisecond)
 	began := time.Now()
-	assert.NoError(t, f.Close(t.Context()))
+	assert.NoError(t, processes.Close(t.Context()))
 	assert.Less(t, time.Since(began), 10*time.Second)
 
 	h := recorder.History()
-	assert.NotEqual(t, h.Publishes[0].ID, h.Publishes[1].ID, "each life has ids of its own")
-	ended := 0
+	assert.NotEqual(t, h.Publishes[0].ID, h.Publishes[1].ID, "a restarted producer must use new message IDs")
+	exits := 0
 	for _, e := range h.Events {
 		if e.Subject == "producer p" && strings.Contains(e.Text, "exit status 3: oops") {
-			ended++
+			exits++
 		}
-		assert.NotEqual(t, "consumer p", e.Subject, "it was told to end")
+		assert.NotEqual(t, "consumer p", e.Subject, "a requested stop must not be recorded as an exit")
 	}
-	assert.Positive(t, ended)
+	assert.Positive(t, exits)
 }
 
-func TestWhatPeersSayIsRecorded(t *testing.T) {
+func TestPeerOutputIsRecorded(t *testing.T) {
 	recorder := history.NewRecorder("test")
-	f := &peers{recorder: recorder}
-	f.record(strings.NewReader("attempt p/1\nnoise\nconfirmed p/1\nattempt p/2\nfailed p/2 connection "+
+	processes := &peers{recorder: recorder}
+	processes.record(strings.NewReader("attempt p/1\nnoise\nconfirmed p/1\nattempt p/2\nfailed p/2 connection "+
 		"lost\nattempt p/3\nconfirmed p/9\ndelivered p/1\n"),
 		"producer", "path")
 	h := recorder.History()
@@ -62,11 +62,11 @@ func TestWhatPeersSayIsRecorded(t *testing.T) {
 	assert.Len(t, h.Deliveries, 1)
 }
 
-func TestClientsBeginInTheirPlace(t *testing.T) {
+func TestPlacementSelectsFirstEndpoint(t *testing.T) {
 	nodes := []string{"a", "b", "c"}
 	assert.Equal(t, nodes, onFirst.order(nodes, 1))
 	assert.Equal(t, []string{"b", "c", "a"}, onLeader.order(nodes, 1))
 	assert.Equal(t, []string{"c", "a", "b"}, onFollower.order(nodes, 0))
-	assert.NotEqual(t, client{place: onLeader}.queue("q"), client{place: onFollower}.queue("q"))
-	assert.NotEqual(t, client{place: onLeader}.path("p"), client{place: onFollower}.path("p"))
+	assert.NotEqual(t, client{placement: onLeader}.queue("q"), client{placement: onFollower}.queue("q"))
+	assert.NotEqual(t, client{placement: onLeader}.path("p"), client{placement: onFollower}.path("p"))
 }

@@ -11,32 +11,33 @@ import (
 	"warren/internal/suggest"
 )
 
-// Comparison measures the same thing on several sides.
+// Comparison is a benchmark that measures the same metrics for several variants, called sides.
 type Comparison struct {
-	// Name is what the user calls it by, such as "throughput/path". What comes before the slash is its group.
+	// Name identifies the comparison on the command line, for example "throughput/path". The part before the
+	// slash is its group.
 	Name string
-	// Shows says in a sentence what the numbers mean.
-	Shows string
-	// Metrics are what every sample has a value of. The first is what ratios are taken of.
+	// Description explains to the reader of the report what the numbers mean.
+	Description string
+	// Metrics lists the measured quantities. Ratios between rows are based on the first metric.
 	Metrics []Metric
-	// Sides are measured in turns: A B, A B.
+	// Sides are measured alternately: A, B, A, B.
 	Sides []Side
-	// Claims are what the comparison is to show.
+	// Claims lists the performance targets that the results should meet.
 	Claims []Claim
-	// Once keeps a comparison that takes very long to one repetition.
+	// Once limits a long-running comparison to a single repetition.
 	Once bool
 }
 
-// Metric is something that is measured.
+// Metric is a measured quantity.
 type Metric struct {
 	Name string `json:"name"`
 	Unit Unit   `json:"unit"`
 }
 
-// Unit is what a metric's values are counted in.
+// Unit is the unit of a metric's values.
 type Unit string
 
-// The units. Durations are in seconds.
+// These are the supported units. Durations are in seconds.
 const (
 	PerSecond Unit = "messages/s"
 	Seconds   Unit = "s"
@@ -46,29 +47,30 @@ const (
 	Bytes     Unit = "bytes"
 )
 
-// Side is one of the things compared.
+// Side is one of the variants in a comparison, such as Warren's settings or stock settings.
 type Side struct {
 	Name string
-	// Measure measures once, and records what it finds with the bench.
+	// Measure takes one measurement and records its samples in the Bench.
 	Measure func(context.Context, *Bench) error
 }
 
-// Sample is what one measurement found. Most sides give one row; a fault that several clients suffer at the
-// same time gives one for each.
+// Sample is the result of one measurement for one table row. Most sides produce a single row. A fault that
+// affects several clients at once produces a row for each client.
 type Sample struct {
-	// Row names the row of the table that the values belong to; empty for the side's name.
+	// Row names the table row that the values belong to. It defaults to the name of the side.
 	Row string
-	// Size is that of the cluster, such as its number of queues. Rows are compared with those of their size.
+	// Size is the scale of the measurement, such as the number of queues. A row is only compared with rows of
+	// the same size.
 	Size int
-	// Values are by name of the metric. One that is not there could not be measured on this row.
+	// Values maps metric names to values. Metrics that could not be measured for this row are absent.
 	Values map[string]float64
-	// Missing says why this row alone could not be measured; empty if it was.
+	// Missing explains why this row could not be measured. It is empty if the row was measured.
 	Missing string
-	// Opinion is what the tutorial says of the row, if that is to be shown beside what was measured.
+	// Opinion is the tutorial's assessment of this row. If set, it is shown next to the measurements.
 	Opinion string
 }
 
-// describe returns the sample as a line.
+// describe formats the sample as a single line.
 func (s Sample) describe(metrics []Metric) string {
 	var parts []string
 	for _, m := range metrics {
@@ -79,7 +81,7 @@ func (s Sample) describe(metrics []Metric) string {
 	return cmp.Or(s.Missing, strings.Join(parts, ", "))
 }
 
-// Names returns the names by which Select finds comparisons: their own and those of their groups.
+// Names returns the comparison names and group names that Select accepts.
 func Names(all []Comparison) []string {
 	var names []string
 	for _, c := range all {
@@ -91,30 +93,33 @@ func Names(all []Comparison) []string {
 	return names
 }
 
-// Select returns the comparisons whose name is one of names, or begins with one of them and a slash. No names
-// stand for all comparisons. The error tells every name that fits none.
+// Select returns the comparisons whose name or group is in names, or all comparisons if names is empty. The
+// error lists every name that matches no comparison.
 func Select(all []Comparison, names []string) ([]Comparison, error) {
 	if len(names) == 0 {
 		return all, nil
 	}
-	fits := func(c Comparison, name string) bool { return c.Name == name || strings.HasPrefix(c.Name, name+"/") }
+	matches := func(c Comparison, name string) bool {
+		return c.Name == name ||
+			strings.HasPrefix(c.Name, name+"/")
+	}
 	var problems []error
 	for _, name := range names {
-		if !slices.ContainsFunc(all, func(c Comparison) bool { return fits(c, name) }) {
+		if !slices.ContainsFunc(all, func(c Comparison) bool { return matches(c, name) }) {
 			problems = append(problems, fmt.Errorf("there is no comparison %q%s (--list shows all)",
 				name, suggest.DidYouMean(name, Names(all))))
 		}
 	}
 	var selected []Comparison
 	for _, c := range all {
-		if slices.ContainsFunc(names, func(name string) bool { return fits(c, name) }) {
+		if slices.ContainsFunc(names, func(name string) bool { return matches(c, name) }) {
 			selected = append(selected, c)
 		}
 	}
 	return selected, errors.Join(problems...)
 }
 
-// SideNames returns the names of the sides of comparisons, each once.
+// SideNames returns the distinct names of the sides in the given comparisons.
 func SideNames(all []Comparison) []string {
 	var names []string
 	for _, c := range all {
@@ -127,8 +132,8 @@ func SideNames(all []Comparison) []string {
 	return names
 }
 
-// OnlySides returns comparisons with the sides of these names alone, and drops those that have none of them.
-// No names stand for all sides. The error tells every name that no side has.
+// OnlySides reduces each comparison to the named sides, and omits comparisons that have none of them. If
+// names is empty, it keeps all sides. The error lists every name that matches no side.
 func OnlySides(all []Comparison, names []string) ([]Comparison, error) {
 	if len(names) == 0 {
 		return all, nil

@@ -12,54 +12,60 @@ import (
 	"warren/verify/traffic"
 )
 
-// The rows of the deployments.
+// These are the row names of the deployments comparison.
 const (
-	rowNothingToDo = "pulumi up, nothing to do"
-	rowOneRestart  = "docker restart of one node"
-	rowRoll        = "pulumi up, a roll of three nodes"
+	rowNothingToDo    = "pulumi up, nothing to do"
+	rowOneRestart     = "docker restart of one node"
+	rowRollingRestart = "pulumi up, rolling restart of three nodes"
 )
 
 const (
-	// rollOverhead is what a roll may take in addition to the restarts of its nodes, in seconds: Pulumi and its
-	// program start, and look at what is there.
-	rollOverhead = 10
-	// rollRestarts is how many restarts of one node a roll of three may take.
-	rollRestarts = 2.5
-	// deploymentRate is how many messages a second each producer publishes meanwhile.
+	// rollingRestartOverhead is the time, in seconds, that a rolling restart may take in addition to the node
+	// restarts. It covers starting Pulumi and the Pulumi program, and inspecting the existing resources.
+	rollingRestartOverhead = 10
+	// rollingRestartFactor is how long a rolling restart of three nodes may take, as a multiple of the time to
+	// restart one node.
+	rollingRestartFactor = 2.5
+	// deploymentRate is the number of messages per second that each producer publishes during a deployment.
 	deploymentRate = 25
 )
 
-// deployments measures what a deployment of a running cluster takes, under traffic. A restart of one node
-// ends when all of its replicas are online again, as a node's turn in a roll does.
+// deployments measures how long it takes to deploy a running cluster under traffic. The restart of a single
+// node counts as complete when all its replicas are online again, as it does in a rolling restart.
 func deployments() Comparison {
 	return Comparison{
 		Name: "deployments",
-		Shows: "Deployments of a running cluster under traffic: one that has nothing to do, and one that changes " +
-			"a setting of all nodes. Compared with the restart of one node until its replicas are back.",
+		Description: "Duration of two deployments of a running cluster under traffic: one without changes, and " +
+			"one that changes a setting on all nodes. The baseline is the time to restart one node and bring its " +
+			"replicas back online.",
 		Metrics: []Metric{
 			{Name: "time", Unit: Seconds}, {Name: "longest gap in confirms", Unit: Seconds},
 		},
 		Sides: []Side{{Name: sideWarren, Measure: measureDeployments}},
 		Claims: []Claim{
-			{Row: rowRoll, Metric: "time", Against: rowOneRestart, AtMost: rollRestarts, Plus: rollOverhead},
+			{Row: rowRollingRestart, Metric: "time", Against: rowOneRestart, AtMost: rollingRestartFactor,
+				Plus: rollingRestartOverhead},
 		},
 	}
 }
 
 func measureDeployments(ctx context.Context, b *Bench) error {
-	s, err := b.scratchWith(ctx)
+	s, err := b.ensureScratch(ctx)
 	if err != nil {
 		return err
 	}
 	c := s.cluster
 	restart := func(ctx context.Context) error {
-		return errors.Join(c.Restart(ctx, c.Nodes()[0].Container, time.Minute), waitRecovered(ctx, c))
+		if err := c.Restart(ctx, c.Nodes()[0].Container, time.Minute); err != nil {
+			return err
+		}
+		return waitRecovered(ctx, c)
 	}
 	for _, d := range []struct {
 		row string
 		do  func(context.Context) error
-	}{{rowNothingToDo, s.up}, {rowOneRestart, restart}, {rowRoll, s.roll}} {
-		values, err := underTraffic(ctx, c, d.do)
+	}{{rowNothingToDo, s.up}, {rowOneRestart, restart}, {rowRollingRestart, s.rollingRestart}} {
+		values, err := measureUnderTraffic(ctx, c, d.do)
 		if err != nil {
 			return fmt.Errorf("%s: %w", d.row, err)
 		}
@@ -68,10 +74,10 @@ func measureDeployments(ctx context.Context, b *Bench) error {
 	return nil
 }
 
-// underTraffic measures how long something takes that is done to a healthy cluster, and the longest gap in
-// confirms on all paths meanwhile.
-func underTraffic(
-	ctx context.Context, c *cluster.Cluster, do func(context.Context) error,
+// measureUnderTraffic runs operation on a healthy cluster under traffic. It returns the duration of the
+// operation and the longest time during which no path received a confirm.
+func measureUnderTraffic(
+	ctx context.Context, c *cluster.Cluster, operation func(context.Context) error,
 ) (map[string]float64, error) {
 	if err := waitRecovered(ctx, c); err != nil {
 		return nil, err
@@ -89,7 +95,7 @@ func underTraffic(
 		Name: "deployment", Timeout: stallTimeout, Drain: drainTimeout,
 	}.Do(ctx, func() error {
 		began := time.Now()
-		err := do(ctx)
+		err := operation(ctx)
 		took = time.Since(began)
 		return err
 	})

@@ -21,7 +21,7 @@ import (
 	"warren/verify/traffic"
 )
 
-// What counts as an alarm when nothing has failed.
+// These events count as false alarms if they occur although nothing has failed.
 const (
 	alarmElections   = "elections"
 	alarmLinks       = "links lost between nodes"
@@ -30,7 +30,7 @@ const (
 	alarmTotal       = "in all"
 )
 
-// falseAlarms counts alarms while the machine and the network are slow and nothing is broken.
+// falseAlarms counts how often a failure is detected while the machine and the network are merely slow.
 func falseAlarms() Comparison {
 	var metrics []Metric
 	for _, name := range []string{alarmTotal, alarmElections, alarmLinks, alarmServers, alarmConnections} {
@@ -38,8 +38,9 @@ func falseAlarms() Comparison {
 	}
 	comparison := Comparison{
 		Name: "false-alarms",
-		Shows: "Alarms without a failure, with both clusters under the same strain at the same time: full load " +
-			"on all cores, long garbage collections, round trips of 200 ms, nodes that freeze for 2 s.",
+		Description: "Failures detected although nothing has failed. Both clusters are put under the same " +
+			"stress at the same time: full load on all cores, long garbage collections, round trips of 200 ms, and " +
+			"nodes that freeze for 2 s.",
 		Metrics: metrics,
 		Sides:   []Side{{Name: "Warren and stock", Measure: watchForAlarms}},
 		Once:    true,
@@ -51,39 +52,39 @@ func falseAlarms() Comparison {
 	return comparison
 }
 
-// strain is something that slows a cluster down without breaking it.
-type strain struct {
+// stressor is a condition that slows a cluster down without breaking it.
+type stressor struct {
 	name string
-	// apply strains all clusters until ctx ends, and leaves nothing behind.
-	apply func(ctx context.Context, b *Bench, watched []*alarmCounter) error
+	// apply stresses all watched clusters until ctx is done, and then cleans up.
+	apply func(ctx context.Context, b *Bench, counters []*alarmCounter) error
 }
 
-// strains share the time of the run evenly.
-var strains = []strain{
+// stressors are applied one after the other, each for an equal share of Options.AlarmTime.
+var stressors = []stressor{
 	{"full load on all cores", overload},
 	{"long garbage collections", collectGarbage},
 	{"round trips of 200 ms", slowDown},
 	{"nodes that freeze for 2 s", freeze},
 }
 
-// restBetween lets the consequences of one strain show before the next begins.
-const restBetween = 10 * time.Second
+// pauseBetweenStressors gives the effects of one stressor time to appear before the next stressor starts.
+const pauseBetweenStressors = 10 * time.Second
 
 func watchForAlarms(ctx context.Context, b *Bench) error {
-	stock, err := b.control(ctx)
+	stock, err := b.controlCluster(ctx)
 	if err != nil {
 		return err
 	}
-	observers := []*alarmCounter{{row: rowWarren, cluster: b.target}, {row: rowStock, cluster: stock}}
-	for _, o := range observers {
-		defer b.cleanUp(ctx, o.end)
-		if err := o.begin(ctx); err != nil {
+	counters := []*alarmCounter{{row: rowWarren, cluster: b.testedCluster}, {row: rowStock, cluster: stock}}
+	for _, counter := range counters {
+		defer b.cleanUp(ctx, counter.end)
+		if err := counter.begin(ctx); err != nil {
 			return err
 		}
 	}
-	for _, s := range strains {
-		straining, cancel := context.WithTimeout(ctx, b.AlarmTime/time.Duration(len(strains)))
-		err := s.apply(straining, b, observers)
+	for _, s := range stressors {
+		stressCtx, cancel := context.WithTimeout(ctx, b.AlarmTime/time.Duration(len(stressors)))
+		err := s.apply(stressCtx, b, counters)
 		cancel()
 		if err == nil {
 			err = ctx.Err()
@@ -91,105 +92,107 @@ func watchForAlarms(ctx context.Context, b *Bench) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", s.name, err)
 		}
-		_ = wait.Sleep(ctx, restBetween)
+		_ = wait.Sleep(ctx, pauseBetweenStressors)
 	}
-	for _, o := range observers {
-		values, err := o.count(ctx)
+	for _, counter := range counters {
+		values, err := counter.count(ctx)
 		if err != nil {
 			return err
 		}
-		b.record(Sample{Row: o.row, Values: values})
+		b.record(Sample{Row: counter.row, Values: values})
 	}
 	return nil
 }
 
-// alarmCounter watches one cluster.
+// alarmCounter counts the false alarms of one cluster.
 type alarmCounter struct {
 	row     string
 	cluster *cluster.Cluster
 
-	rig      *rig
-	target   fault.Target
-	recorder *history.Recorder
-	clients  runningClient
-	flooded  traffic.Queue
-	began    time.Time
-	terms    map[string]float64
+	rig        *rig
+	target     fault.Target
+	recorder   *history.Recorder
+	clients    runningClient
+	floodQueue traffic.Queue
+	began      time.Time
+	terms      map[string]float64
 }
 
-// begin starts a steady flow of messages, and takes note of how things are.
-func (o *alarmCounter) begin(ctx context.Context) error {
-	o.rig = newRig(o.cluster, client{})
-	if err := o.rig.WaitHealthy(ctx); err != nil {
+// begin starts a steady flow of messages, and records the start time and the current Raft terms.
+func (counter *alarmCounter) begin(ctx context.Context) error {
+	counter.rig = newRig(counter.cluster, client{})
+	if err := counter.rig.WaitHealthy(ctx); err != nil {
 		return err
 	}
 	var err error
-	if o.target, err = o.rig.Prepare(ctx, "alarms"); err != nil {
+	if counter.target, err = counter.rig.Prepare(ctx, "alarms"); err != nil {
 		return err
 	}
-	o.flooded = traffic.Queue{Name: queuePrefix + "flooded", Type: topology.QuorumQueue}
-	if err := declareQueues(ctx, o.cluster, o.flooded); err != nil {
+	counter.floodQueue = traffic.Queue{Name: queuePrefix + "flooded", Type: topology.QuorumQueue}
+	if err := declareQueues(ctx, counter.cluster, counter.floodQueue); err != nil {
 		return err
 	}
-	o.recorder = history.NewRecorder("false-alarms", o.rig.Paths()...)
-	f, err := o.rig.Start(o.target, o.recorder)
+	counter.recorder = history.NewRecorder("false-alarms", counter.rig.Paths()...)
+	running, err := counter.rig.Start(counter.target, counter.recorder)
 	if err != nil {
 		return err
 	}
-	o.clients = f
-	if err := retry(ctx, f.Ready); err != nil {
+	counter.clients = running
+	if err := retry(ctx, running.Ready); err != nil {
 		return err
 	}
-	o.began = time.Now()
-	o.terms, err = raftTerms(ctx, o.cluster)
+	counter.began = time.Now()
+	counter.terms, err = raftTerms(ctx, counter.cluster)
 	return err
 }
 
-func (o *alarmCounter) end(ctx context.Context) error {
-	if o.clients == nil {
+func (counter *alarmCounter) end(ctx context.Context) error {
+	if counter.clients == nil {
 		return nil
 	}
-	return errors.Join(o.clients.Close(ctx), o.rig.Clear(ctx, o.target))
+	return errors.Join(counter.clients.Close(ctx), counter.rig.Clear(ctx, counter.target))
 }
 
-// count counts what happened since begin.
-func (o *alarmCounter) count(ctx context.Context) (map[string]float64, error) {
+// count returns the number of alarms of each kind since begin was called.
+func (counter *alarmCounter) count(ctx context.Context) (map[string]float64, error) {
 	now := time.Now()
-	terms, err := raftTerms(ctx, o.cluster)
+	terms, err := raftTerms(ctx, counter.cluster)
 	if err != nil {
 		return nil, err
 	}
 	values := map[string]float64{}
 	for group, term := range terms {
-		values[alarmElections] += term - o.terms[group]
+		values[alarmElections] += term - counter.terms[group]
 	}
-	for _, node := range o.cluster.Nodes() {
-		log, err := o.cluster.Logs(ctx, node.Container, o.began, now)
+	for _, node := range counter.cluster.Nodes() {
+		log, err := counter.cluster.Logs(ctx, node.Container, counter.began, now)
 		if err != nil {
 			return nil, err
 		}
 		values[alarmLinks] += float64(len(linkLost.FindAllString(log, -1)))
 	}
-	log, err := o.cluster.Logs(ctx, o.cluster.Outputs().LoadBalancer.Container, o.began, now)
+	log, err := counter.cluster.Logs(ctx, counter.cluster.Outputs().LoadBalancer.Container, counter.began, now)
 	if err != nil {
 		return nil, err
 	}
 	values[alarmServers] = float64(len(serverDown.FindAllString(log, -1)))
-	values[alarmConnections] = float64(countDisconnected(o.recorder.History()))
+	values[alarmConnections] = float64(countDisconnected(counter.recorder.History()))
 	values[alarmTotal] = values[alarmElections] + values[alarmLinks] + values[alarmServers] +
 		values[alarmConnections]
 	return values, nil
 }
 
 var (
-	// linkLost is what a node logs when it no longer hears another. Every loss is logged at both ends.
+	// linkLost matches the line that a node logs when it loses contact with another node. Both nodes log each
+	// lost link.
 	linkLost = regexp.MustCompile(`node \S+ down: `)
-	// serverDown is what HAProxy logs when it takes a server out of service. It warns on standard error as well;
-	// this is the line with nothing but the Engine's timestamp before it.
+	// serverDown matches the line that HAProxy logs when it takes a server out of service. HAProxy also prints
+	// a warning to standard error. To count each event once, the pattern only matches the line whose sole
+	// prefix is Docker's timestamp.
 	serverDown = regexp.MustCompile(`(?m)^\S+ Server amqp/\S+ is DOWN`)
 )
 
-// countDisconnected counts the times at which a client lost its connection.
+// countDisconnected returns the number of times that a client lost its connection.
 func countDisconnected(h history.History) int {
 	lost := 0
 	for _, e := range h.Events {
@@ -200,15 +203,16 @@ func countDisconnected(h history.History) int {
 	return lost
 }
 
-// raftTerm matches the current term of a Raft group in a node's metrics; its labels name the group.
+// raftTerm matches the current term of a Raft group in a node's metrics. The labels identify the group.
 var raftTerm = regexp.MustCompile(`(?m)^rabbitmq_(?:detailed_)?raft_term(?:_total)?(\{[^}]*\}) ([0-9.e+]+)$`)
 
-// raftTerms returns the highest terms that the nodes know of each Raft group: queues and the metadata store.
-// Every election begins a term.
+// raftTerms returns the highest term that any node reports for each Raft group, including the metadata
+// store. Every election starts a new term.
 func raftTerms(ctx context.Context, c *cluster.Cluster) (map[string]float64, error) {
-	found := map[string]float64{}
+	terms := map[string]float64{}
 	for _, node := range c.Nodes() {
-		// The port of the metrics is not published; bash reads it without starting an Erlang machine.
+		// The metrics port is not published, so read it inside the container. Using bash avoids starting an
+		// Erlang VM.
 		const get = `exec 3<>/dev/tcp/127.0.0.1/$0; printf 'GET %s HTTP/1.0\r\n\r\n' /metrics/per-object >&3; cat <&3`
 		metrics, err := c.Run(ctx, node.Container, "bash", "-c", get, strconv.Itoa(topology.PrometheusPort))
 		if err != nil {
@@ -217,41 +221,47 @@ func raftTerms(ctx context.Context, c *cluster.Cluster) (map[string]float64, err
 		for _, match := range raftTerm.FindAllStringSubmatch(metrics, -1) {
 			var term float64
 			if _, err := fmt.Sscan(match[2], &term); err != nil {
-				return nil, fmt.Errorf("metrics of %s: %w", node.Name, err)
+				return nil, fmt.Errorf("parsing the metrics of %s: %w", node.Name, err)
 			}
-			found[match[1]] = max(found[match[1]], term)
+			terms[match[1]] = max(terms[match[1]], term)
 		}
 	}
-	if len(found) == 0 {
-		return nil, errors.New("the nodes' metrics tell no Raft terms")
+	if len(terms) == 0 {
+		return nil, errors.New("the nodes' metrics contain no Raft terms")
 	}
-	return found, nil
+	return terms, nil
 }
 
 // overload floods every cluster with messages and also keeps every core busy.
-func overload(ctx context.Context, b *Bench, watched []*alarmCounter) error {
+func overload(ctx context.Context, b *Bench, counters []*alarmCounter) error {
 	stop, err := burnCPU(ctx, b)
 	if err != nil {
 		return err
 	}
 	defer stop()
-	flood := usualLoad
+	flood := baseLoad
 	flood.Consumers = 1
 	var group errgroup.Group
-	for _, o := range watched {
-		endpoint := o.cluster.Outputs().AMQPURL
+	for _, counter := range counters {
+		endpoint := counter.cluster.Outputs().AMQPURL
 		flood := flood
-		flood.TLS = o.cluster.TLS()
-		group.Go(func() error { return flood.Client.Produce(ctx, endpoint, o.flooded.Name, flood, &meter{}) })
-		group.Go(func() error { return flood.Client.Consume(ctx, endpoint, o.flooded.Name, flood, &meter{}) })
+		flood.TLS = counter.cluster.TLS()
+		group.Go(func() error {
+			return flood.Client.Produce(ctx, endpoint, counter.floodQueue.Name, flood,
+				&meter{})
+		})
+		group.Go(func() error {
+			return flood.Client.Consume(ctx, endpoint, counter.floodQueue.Name, flood,
+				&meter{})
+		})
 	}
 	return group.Wait()
 }
 
-// burnCPU starts a container that keeps every core busy. If nobody stops it, it ends by itself, and the
-// engine removes it.
+// burnCPU starts a container that keeps every core busy. If stop is never called, the container exits after
+// a timeout and Docker removes it.
 func burnCPU(ctx context.Context, b *Bench) (stop func(), err error) {
-	docker := b.target.Docker()
+	docker := b.testedCluster.Docker()
 	const spin = `for i in $(seq "$(nproc)"); do while :; do :; done & done; wait`
 	limit := fmt.Sprintf("%.0f", (b.AlarmTime + time.Minute).Seconds())
 	id, err := docker.RunDetached(ctx,
@@ -259,25 +269,25 @@ func burnCPU(ctx context.Context, b *Bench) (stop func(), err error) {
 			Labels: map[string]string{topology.LabelStack: "bench-burn"}},
 		&container.HostConfig{AutoRemove: true})
 	if err != nil {
-		return nil, fmt.Errorf("start a container that keeps all cores busy: %w", err)
+		return nil, fmt.Errorf("starting a container that keeps all cores busy: %w", err)
 	}
 	return func() {
 		b.cleanUp(ctx, func(ctx context.Context) error { return docker.Remove(ctx, id) })
 	}, nil
 }
 
-// collectGarbage makes every node build and collect a large heap over and over.
-func collectGarbage(ctx context.Context, _ *Bench, watched []*alarmCounter) error {
-	// Lists of three million numbers take 48 MB, and some more while they are copied by the collector.
+// collectGarbage makes every node repeatedly allocate and garbage-collect a large heap.
+func collectGarbage(ctx context.Context, _ *Bench, counters []*alarmCounter) error {
+	// A list of three million integers occupies 48 MB, and more while the garbage collector copies it.
 	const pressure = "[begin L = lists:seq(1, 3000000), erlang:garbage_collect(), length(L) end || _ <- " +
 		"lists:seq(1, 10)], [erlang:garbage_collect(P) || P <- processes()], ok."
 	var group errgroup.Group
-	for _, o := range watched {
-		for _, node := range o.cluster.Nodes() {
+	for _, counter := range counters {
+		for _, node := range counter.cluster.Nodes() {
 			group.Go(func() error {
 				for ctx.Err() == nil {
-					if _, err := o.cluster.Run(ctx, node.Container, "rabbitmqctl", "eval", pressure); err != nil &&
-						ctx.Err() == nil {
+					_, err := counter.cluster.Run(ctx, node.Container, "rabbitmqctl", "eval", pressure)
+					if err != nil && ctx.Err() == nil {
 						return err
 					}
 				}
@@ -288,17 +298,17 @@ func collectGarbage(ctx context.Context, _ *Bench, watched []*alarmCounter) erro
 	return group.Wait()
 }
 
-// slowDown delays what the nodes of a cluster send to each other.
-func slowDown(ctx context.Context, b *Bench, watched []*alarmCounter) error {
+// slowDown adds latency to the network between the nodes of each cluster.
+func slowDown(ctx context.Context, b *Bench, counters []*alarmCounter) error {
 	slow, err := fault.Find("slow-network")
 	if err != nil {
 		return err
 	}
-	for _, o := range watched {
-		if err := slow.Available(o.cluster); err != nil {
+	for _, counter := range counters {
+		if err := slow.Available(counter.cluster); err != nil {
 			return err
 		}
-		injection, err := slow.Inject(ctx, o.cluster, o.target)
+		injection, err := slow.Inject(ctx, counter.cluster, counter.target)
 		if err != nil {
 			return err
 		}
@@ -308,23 +318,23 @@ func slowDown(ctx context.Context, b *Bench, watched []*alarmCounter) error {
 	return nil
 }
 
-// freezeTime is how long a virtual machine may stand still, while it is migrated or its host is busy, without
-// having failed.
+// freezeTime is how long a healthy virtual machine may be paused, for example during a live migration or
+// while its host is busy.
 const freezeTime = 2 * time.Second
 
-// freeze freezes one node of each cluster after the other, at the same time in all clusters.
-func freeze(ctx context.Context, _ *Bench, watched []*alarmCounter) error {
-	const between = 6 * time.Second // lets everything that waits settle
+// freeze pauses the nodes one at a time, in all clusters simultaneously.
+func freeze(ctx context.Context, _ *Bench, counters []*alarmCounter) error {
+	const recoveryTime = 6 * time.Second // This lets pending work complete between pauses.
 	for i := 0; ctx.Err() == nil; i++ {
-		err := parallel.Each(watched, func(o *alarmCounter) error {
-			node := o.cluster.Nodes()[i%len(o.cluster.Nodes())]
-			_, err := fault.PauseFor(freezeTime)(ctx, o.cluster, fault.Target{Node: node})
+		err := parallel.Each(counters, func(counter *alarmCounter) error {
+			node := counter.cluster.Nodes()[i%len(counter.cluster.Nodes())]
+			_, err := fault.PauseFor(freezeTime)(ctx, counter.cluster, fault.Target{Node: node})
 			return err
 		})
 		if err != nil && (ctx.Err() == nil || errors.Is(err, fault.ErrNotHealed)) {
 			return err
 		}
-		_ = wait.Sleep(ctx, between)
+		_ = wait.Sleep(ctx, recoveryTime)
 	}
 	return nil
 }

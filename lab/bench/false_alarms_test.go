@@ -16,18 +16,19 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"warren/internal/progress"
 	"warren/operate/cluster"
 	"warren/topology"
 	"warren/verify/history"
 )
 
-// onEngine opens a cluster of one node on an engine that a handler plays.
-func onEngine(t *testing.T, play http.HandlerFunc) *cluster.Cluster {
+// openFakeCluster opens a single-node cluster whose Docker engine is simulated by handler.
+func openFakeCluster(t *testing.T, handler http.HandlerFunc) *cluster.Cluster {
 	t.Helper()
 	engine := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("API-Version", "1.47")
 		if path.Base(r.URL.Path) != "_ping" {
-			play(w, r)
+			handler(w, r)
 		}
 	}))
 	t.Cleanup(engine.Close)
@@ -41,39 +42,39 @@ func onEngine(t *testing.T, play http.HandlerFunc) *cluster.Cluster {
 	return c
 }
 
-// A run that is killed can't stop what keeps all cores busy.
-func TestCoresAreNotBusyForEver(t *testing.T) {
-	var made struct {
+// The container must exit and be removed on its own, because a benchmark run that is killed cannot stop it.
+func TestCPUBurnerStopsOnItsOwn(t *testing.T) {
+	var created struct {
 		Cmd        []string
 		HostConfig container.HostConfig
 	}
-	c := onEngine(t, func(w http.ResponseWriter, r *http.Request) {
+	c := openFakeCluster(t, func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case path.Base(r.URL.Path) == "create":
-			assert.NoError(t, json.NewDecoder(r.Body).Decode(&made))
+			assert.NoError(t, json.NewDecoder(r.Body).Decode(&created))
 			w.WriteHeader(http.StatusCreated)
 			fmt.Fprint(w, `{"Id":"burn"}`)
-		case r.Method == http.MethodDelete: // it has ended by itself
+		case r.Method == http.MethodDelete: // The container has already exited.
 			w.WriteHeader(http.StatusNotFound)
 		default:
 			w.WriteHeader(http.StatusNoContent)
 		}
 	})
 	var log strings.Builder
-	b := &Bench{Options: Options{AlarmTime: 10 * time.Minute}, Progress: &log, target: c}
+	b := &Bench{Options: Options{AlarmTime: 10 * time.Minute}, Progress: progress.To(&log), testedCluster: c}
 	stop, err := burnCPU(t.Context(), b)
 	require.NoError(t, err)
 	stop()
 	assert.Empty(t, log.String())
-	assert.Equal(t, []string{"timeout", "660"}, made.Cmd[:2])
-	assert.True(t, made.HostConfig.AutoRemove)
+	assert.Equal(t, []string{"timeout", "660"}, created.Cmd[:2])
+	assert.True(t, created.HostConfig.AutoRemove)
 }
 
-// The engine freezes a node also when nobody waits for its answer any more.
+// Docker pauses the container even if the request has been cancelled in the meantime.
 func TestInterruptedFreezeLeavesNoNodeFrozen(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	var frozen atomic.Bool
-	c := onEngine(t, func(w http.ResponseWriter, r *http.Request) {
+	c := openFakeCluster(t, func(w http.ResponseWriter, r *http.Request) {
 		switch path.Base(r.URL.Path) {
 		case "pause":
 			frozen.Store(true)

@@ -20,83 +20,87 @@ import (
 	"warren/verify/traffic"
 )
 
-// load is as many messages as a cluster takes, over one path into one queue.
+// load describes a throughput measurement, in which clients publish to one queue over one path as fast as
+// the cluster accepts messages.
 type load struct {
 	Client loadClient
 	Path   route
 	// Queue is "quorum" or "classic".
 	Queue string
-	// Size is that of a message's body, in bytes.
+	// Size is the size of the message body in bytes.
 	Size int
-	// Window is how many messages each producer has unconfirmed at once.
+	// Window is the maximum number of unconfirmed messages per producer.
 	Window               int
 	Producers, Consumers int
-	// Affinity has producers seek the node that leads the queue, if their client can.
+	// Affinity makes producers connect to the node that hosts the queue's leader, if their client supports it.
 	Affinity bool
-	// Leader is the node that leads the queue, by its position. EachLeader has the load measured once for each
-	// node that may lead it.
+	// Leader is the index of the node that hosts the queue's leader. If EachLeader is true, the load is
+	// measured once with the leader on each node.
 	Leader     int
 	EachLeader bool
 
-	// TLS is how clients recognise the nodes; nil without TLS.
+	// TLS is the clients' TLS configuration. It is nil if the cluster does not use TLS.
 	TLS *tls.Config
 
-	locate clients.Locator // the leader, for those who seek it
+	locate clients.Locator // finds the leader if Affinity is set
 }
 
-// route is a way to the queue.
+// route is the network path from a client to the queue.
 type route int
 
-// The ways: straight to the node that leads the queue, to another node, or through the load balancer.
+// A client connects directly to the leader's node, directly to another node, or through the load balancer.
 const (
 	toLeader route = iota
 	toOther
 	throughBalancer
 )
 
-// loadClient is a kind of producer and of consumer. Both work until ctx ends and report every confirm and
-// delivery.
+// loadClient is a client library under test. Both methods run until ctx is done, and report every confirm
+// or delivery to the meter.
 type loadClient interface {
 	Produce(ctx context.Context, endpoint, queue string, l load, m *meter) error
 	Consume(ctx context.Context, endpoint, queue string, l load, m *meter) error
 }
 
-// loadMetrics are those of a load.
+// loadMetrics lists the metrics that are measured for every load.
 var loadMetrics = []Metric{
 	{Name: "confirmed", Unit: PerSecond}, {Name: "latency p50", Unit: Seconds},
 	{Name: "p95", Unit: Seconds}, {Name: "p99", Unit: Seconds},
 }
 
-// deliveredRate is measured as well where there are consumers.
+// deliveredRate is an additional metric for loads that have consumers.
 var deliveredRate = Metric{Name: "delivered", Unit: PerSecond}
 
 const (
-	// warmUp is how long a load runs before it is measured: connections open, buffers fill, the JIT
-	// compiles.
+	// warmUp is how long a load runs before it is measured, so that connections are open, buffers are full and
+	// the JIT compiler has run.
 	warmUp = time.Second
-	// endTimeout is how long clients may take to end.
-	endTimeout = 20 * time.Second
+	// shutdownTimeout is how long a client may take to shut down.
+	shutdownTimeout = 20 * time.Second
 )
 
-// Loads that are compared take short turns. A broker's rate varies by a tenth from one second to the next,
-// which is more than clients or paths differ. In turns, that hits all loads alike.
+// The loads in a comparison take short turns. A broker's throughput varies by 10% from one second to the
+// next, which is more than the difference between clients or paths. With short turns, this variation
+// affects all loads equally.
 const (
 	turnTime = 200 * time.Millisecond
-	// handOverTime is not measured: one load's window empties, and that of the next fills.
-	handOverTime = 50 * time.Millisecond
+	// switchoverTime is the unmeasured time between two turns, during which the previous load's window empties
+	// and the next load's window fills.
+	switchoverTime = 50 * time.Millisecond
 )
 
-// loadResult is what was measured of a load.
+// loadResult contains the measurements of one load.
 type loadResult struct {
 	Values map[string]float64
-	// AtLeader reports whether the load balancer had connected all clients to the node that leads the queue.
+	// AtLeader reports whether the load balancer connected all clients to the leader's node.
 	AtLeader bool
 }
 
-// measureLoads runs each load into a queue of its own, and measures it for b.LoadTime. Several loads take
-// turns.
+// measureLoads runs each load against its own queue and measures it for b.LoadTime. If there are several
+// loads, they take turns.
 func (b *Bench) measureLoads(ctx context.Context, c *cluster.Cluster, loads ...load) ([]loadResult, error) {
-	queues, meters := make([]traffic.Queue, len(loads)), make([]*meter, len(loads))
+	queues := make([]traffic.Queue, len(loads))
+	meters := make([]*meter, len(loads))
 	for i, l := range loads {
 		queues[i] = traffic.Queue{Name: fmt.Sprintf("%s%d", queuePrefix, time.Now().UnixNano()),
 			Type: l.Queue, Node: c.Nodes()[l.Leader].NodeName}
@@ -106,22 +110,22 @@ func (b *Bench) measureLoads(ctx context.Context, c *cluster.Cluster, loads ...l
 		defer b.cleanUp(ctx, func(ctx context.Context) error { return queues[i].Delete(ctx, c) })
 	}
 
-	working, stop := context.WithCancel(ctx)
+	loadCtx, stop := context.WithCancel(ctx)
 	defer stop()
-	clients, working := errgroup.WithContext(working)
+	group, loadCtx := errgroup.WithContext(loadCtx)
 	for i, l := range loads {
 		meters[i] = &meter{}
-		l.start(working, clients, c, queues[i].Name, meters[i])
-		_ = wait.Sleep(working, warmUp)
+		l.start(loadCtx, group, c, queues[i].Name, meters[i])
+		_ = wait.Sleep(loadCtx, warmUp)
 		meters[i].gate.Lock()
 	}
-	takeTurns(working, meters, b.LoadTime)
+	takeTurns(loadCtx, meters, b.LoadTime)
 	results := make([]loadResult, len(loads))
-	var asked error
+	var lookupErr error
 	for i, l := range loads {
-		if l.Path == throughBalancer && asked == nil {
+		if l.Path == throughBalancer && lookupErr == nil {
 			var node string
-			node, asked = connectedTo(working, c, queues[i].Name)
+			node, lookupErr = connectedNode(loadCtx, c, queues[i].Name)
 			results[i].AtLeader = node == queues[i].Node
 		}
 	}
@@ -129,7 +133,7 @@ func (b *Bench) measureLoads(ctx context.Context, c *cluster.Cluster, loads ...l
 	for _, m := range meters {
 		m.gate.Unlock()
 	}
-	if err := errors.Join(clients.Wait(), asked); err != nil && ctx.Err() == nil {
+	if err := errors.Join(group.Wait(), lookupErr); err != nil && ctx.Err() == nil {
 		return nil, err
 	}
 	if ctx.Err() != nil {
@@ -147,7 +151,7 @@ func (b *Bench) measureLoads(ctx context.Context, c *cluster.Cluster, loads ...l
 	return results, nil
 }
 
-// start starts the load's clients, which work until ctx ends.
+// start starts the load's clients, which run until ctx is done.
 func (l load) start(ctx context.Context, group *errgroup.Group, c *cluster.Cluster, queue string, m *meter) {
 	if l.Affinity {
 		l.locate = c.Locate(traffic.VHost, queue)
@@ -161,20 +165,20 @@ func (l load) start(ctx context.Context, group *errgroup.Group, c *cluster.Clust
 	}
 }
 
-// takeTurns opens the gate of one meter after the other, until each has counted for the given time. All gates
-// are locked before and afterwards.
+// takeTurns unlocks the gate of each meter in turn, until every meter has counted for the total duration.
+// All gates must be locked when it is called, and are locked again when it returns.
 func takeTurns(ctx context.Context, meters []*meter, total time.Duration) {
 	turn := turnTime
 	if len(meters) == 1 {
 		turn = total
 	}
-	for left := total; left > 0; left -= turn {
+	for remaining := total; remaining > 0; remaining -= turn {
 		for _, m := range meters {
 			m.gate.Unlock()
-			_ = wait.Sleep(ctx, handOverTime)
+			_ = wait.Sleep(ctx, switchoverTime)
 			began := time.Now()
 			m.counting.Store(true)
-			_ = wait.Sleep(ctx, min(turn, left))
+			_ = wait.Sleep(ctx, min(turn, remaining))
 			m.counting.Store(false)
 			m.counted += time.Since(began)
 			m.gate.Lock()
@@ -194,10 +198,10 @@ func (l load) endpoint(c *cluster.Cluster) string {
 	return outputs.AMQPURLs[l.Leader]
 }
 
-// body returns what every message of the load carries.
+// body returns the message body that the load publishes.
 func (l load) body() []byte { return []byte(strings.Repeat("x", l.Size)) }
 
-// meter counts what happens during the turns of a load.
+// meter counts the confirms and deliveries during a load's turns.
 type meter struct {
 	gate                 sync.RWMutex // locked while it is not the load's turn
 	counting             atomic.Bool
@@ -208,20 +212,20 @@ type meter struct {
 	latencies []time.Duration
 }
 
-// awaitTurn waits until a producer may publish its next message. It reports false if ctx has ended.
+// awaitTurn blocks until a producer may publish its next message. It returns false if ctx is done.
 func (m *meter) awaitTurn(ctx context.Context) bool {
 	m.gate.RLock()
 	defer m.gate.RUnlock()
 	return ctx.Err() == nil
 }
 
-// confirm counts a confirmed message and, of every eighth, how long it took.
+// confirm counts a confirmed message. It records the latency of every eighth message.
 func (m *meter) confirm(latency time.Duration) {
 	if !m.counting.Load() {
 		return
 	}
-	const sampled = 8
-	if n := m.confirmed.Add(1); n%sampled == 0 {
+	const sampleEvery = 8
+	if n := m.confirmed.Add(1); n%sampleEvery == 0 {
 		m.mu.Lock()
 		m.latencies = append(m.latencies, latency)
 		m.mu.Unlock()
@@ -234,7 +238,7 @@ func (m *meter) deliver() {
 	}
 }
 
-// values returns the values of Metrics and Delivered.
+// values returns the values of loadMetrics and deliveredRate, keyed by metric name.
 func (m *meter) values() map[string]float64 {
 	elapsed := m.counted.Seconds()
 	m.mu.Lock()
@@ -247,12 +251,12 @@ func (m *meter) values() map[string]float64 {
 	}
 }
 
-// connectionName returns what the connections of a load into a queue are called.
+// connectionName returns the name of the connections that a load opens for queue.
 func connectionName(queue string) string { return "warren bench " + queue }
 
-// connectedTo returns the name of the node that has all connections of a load into a queue; empty if several
-// have.
-func connectedTo(ctx context.Context, c *cluster.Cluster, queue string) (node string, err error) {
+// connectedNode returns the name of the node that all of the load's connections for queue are on. It
+// returns an empty name if they are spread over several nodes.
+func connectedNode(ctx context.Context, c *cluster.Cluster, queue string) (node string, err error) {
 	err = retry(ctx, func(ctx context.Context) error {
 		nodes := map[string]bool{}
 		err := c.AskAny(ctx, func(api *rabbithole.Client) error {

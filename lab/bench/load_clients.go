@@ -13,7 +13,7 @@ import (
 	"warren/clients"
 )
 
-// warrenClient is the client of package clients.
+// warrenClient generates load with Warren's client library, package clients.
 type warrenClient struct{}
 
 // Produce implements loadClient.
@@ -44,17 +44,17 @@ func (warrenClient) Produce(ctx context.Context, endpoint, queue string, l load,
 		confirmations <- c
 	}
 	close(confirmations)
-	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), endTimeout)
+	closeCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 	defer cancel()
-	closed := p.Close(end)
+	closeErr := p.Close(closeCtx)
 	<-confirmed
 	if ctx.Err() != nil {
-		return nil // what the end found on its way does not matter
+		return nil // Errors caused by the end of the measurement are expected.
 	}
 	if err != nil {
 		return err
 	}
-	return closed
+	return closeErr
 }
 
 // Consume implements loadClient.
@@ -75,27 +75,28 @@ func (warrenClient) Consume(ctx context.Context, endpoint, queue string, l load,
 	return nil
 }
 
-// bareClient is a loop over amqp091-go that does nothing but publish the same messages as Warren's client and
-// wait for confirms: no reconnecting, no deadlines but for its end.
+// bareClient generates load with plain amqp091-go. It publishes the same messages as warrenClient and waits
+// for confirms, but it does not reconnect, and its only deadline is for closing the connection.
 type bareClient struct{}
 
-// closeTimeout is how long a connection may take to close. One that the broker has blocked does not.
+// closeTimeout is how long a connection may take to close. A connection that the broker has blocked would
+// otherwise never close.
 const closeTimeout = 2 * time.Second
 
-// openChannel connects, over TLS if the endpoint says so, and opens a channel. The caller closes the
-// connection.
-func openChannel(endpoint, queue string, secure *tls.Config) (*amqp.Connection, *amqp.Channel, error) {
+// openChannel connects to endpoint, using TLS for an amqps URI, and opens a channel. The caller must close
+// the connection.
+func openChannel(endpoint, queue string, tlsConfig *tls.Config) (*amqp.Connection, *amqp.Channel, error) {
 	properties := amqp.NewConnectionProperties()
 	properties.SetClientConnectionName(connectionName(queue))
 	conn, err := amqp.DialConfig(endpoint,
-		amqp.Config{Dial: amqp.DefaultDial(5 * time.Second), Properties: properties, TLSClientConfig: secure})
+		amqp.Config{Dial: amqp.DefaultDial(5 * time.Second), Properties: properties, TLSClientConfig: tlsConfig})
 	if err != nil {
-		return nil, nil, fmt.Errorf("connect with amqp091-go: %w", err)
+		return nil, nil, fmt.Errorf("connecting with amqp091-go: %w", err)
 	}
 	channel, err := conn.Channel()
 	if err != nil {
-		_ = conn.Close() // without a channel it is of no use
-		return nil, nil, fmt.Errorf("open a channel with amqp091-go: %w", err)
+		_ = conn.Close() // The channel error is the one to report.
+		return nil, nil, fmt.Errorf("opening a channel with amqp091-go: %w", err)
 	}
 	return conn, channel, nil
 }
@@ -107,21 +108,21 @@ func (bareClient) Produce(ctx context.Context, endpoint, queue string, l load, m
 		return err
 	}
 	defer conn.Close()
-	// Whatever waits for the broker when the time is over ends with the connection.
+	// Closing the connection unblocks any call that is still waiting for the broker when ctx is done.
 	defer context.AfterFunc(ctx, func() { _ = conn.CloseDeadline(time.Now().Add(closeTimeout)) })()
 	if err := channel.Confirm(false); err != nil {
-		return fmt.Errorf("select confirm mode with amqp091-go: %w", err)
+		return fmt.Errorf("enabling confirm mode with amqp091-go: %w", err)
 	}
 	type inFlight struct {
 		confirmation *amqp.DeferredConfirmation
 		sent         time.Time
 	}
 	window := make(chan struct{}, l.Window)
-	flight := make(chan inFlight, l.Window)
+	pending := make(chan inFlight, l.Window)
 	confirmed := make(chan struct{})
 	go func() {
 		defer close(confirmed)
-		for f := range flight {
+		for f := range pending {
 			if f.confirmation.Wait() {
 				m.confirm(time.Since(f.sent))
 			}
@@ -139,16 +140,16 @@ func (bareClient) Produce(ctx context.Context, endpoint, queue string, l load, m
 		if confirmation, err = channel.PublishWithDeferredConfirm("", queue, true, false, message); err != nil {
 			break
 		}
-		flight <- inFlight{confirmation, sent}
+		pending <- inFlight{confirmation, sent}
 	}
-	close(flight)
-	// the library ends the wait for what is still in flight
-	closed := conn.CloseDeadline(time.Now().Add(closeTimeout))
+	close(pending)
+	// Closing the connection ends the wait for the outstanding confirms.
+	closeErr := conn.CloseDeadline(time.Now().Add(closeTimeout))
 	<-confirmed
 	if ctx.Err() != nil {
-		return nil // what the end found on its way does not matter
+		return nil // Errors caused by the end of the measurement are expected.
 	}
-	return errors.Join(err, closed)
+	return errors.Join(err, closeErr)
 }
 
 // Consume implements loadClient.
@@ -159,11 +160,11 @@ func (bareClient) Consume(ctx context.Context, endpoint, queue string, l load, m
 	}
 	defer conn.Close()
 	if err := channel.Qos(l.Window, 0, false); err != nil {
-		return fmt.Errorf("set the prefetch with amqp091-go: %w", err)
+		return fmt.Errorf("setting the prefetch count with amqp091-go: %w", err)
 	}
 	deliveries, err := channel.Consume(queue, "", false, false, false, false, nil)
 	if err != nil {
-		return fmt.Errorf("consume with amqp091-go: %w", err)
+		return fmt.Errorf("consuming with amqp091-go: %w", err)
 	}
 	for {
 		select {
@@ -175,7 +176,7 @@ func (bareClient) Consume(ctx context.Context, endpoint, queue string, l load, m
 			}
 			m.deliver()
 			if err := d.Ack(false); err != nil {
-				return fmt.Errorf("acknowledge with amqp091-go: %w", err)
+				return fmt.Errorf("acknowledging with amqp091-go: %w", err)
 			}
 		}
 	}

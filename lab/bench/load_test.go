@@ -11,8 +11,9 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// The broker gets slower half way. That hits both loads alike, and the slower client is still seen.
-func TestLoadsInTurnsMeetTheSameBroker(t *testing.T) {
+// The broker slows down halfway through. Because the loads take turns, this affects both equally, and the
+// ratio between the two clients is still measured correctly.
+func TestTakingTurnsCancelsOutBrokerSlowdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const total = 4 * time.Second
 		ctx, stop := context.WithCancel(t.Context())
@@ -27,7 +28,9 @@ func TestLoadsInTurnsMeetTheSameBroker(t *testing.T) {
 			producers.Go(func() {
 				for ctx.Err() == nil {
 					time.Sleep(cost * time.Duration(slowdown.Load()))
-					if m.gate.TryRLock() { // virtual time stands still while anybody waits for a lock
+					// Do not block on the lock, because synctest's clock does not advance while a goroutine waits for a
+					// mutex.
+					if m.gate.TryRLock() {
 						m.gate.RUnlock()
 						m.confirm(cost)
 					}

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Machine is what the numbers were measured on.
+// Machine describes the machine that ran the benchmarks.
 type Machine struct {
 	CPU   string `json:"cpu"`
 	Cores int    `json:"cores"`
@@ -18,26 +18,28 @@ type Machine struct {
 	Go     string `json:"go"`
 }
 
-// String returns the machine in a line.
+// String returns a one-line description of the machine.
 func (m Machine) String() string {
 	return fmt.Sprintf("%d cores (%s), %.0f GiB of memory, %s, %s", m.Cores, m.CPU,
 		float64(m.Memory)/(1<<30), m.OS, m.Go)
 }
 
-// describeMachine reads what Linux tells; what it does not tell stays empty.
+// describeMachine reads the machine's description from Linux system files. Fields that are not available
+// are left empty.
 func describeMachine() Machine {
 	m := Machine{Cores: runtime.NumCPU(), Go: runtime.Version(),
-		CPU: field("/proc/cpuinfo", "model name", ":"),
-		OS:  strings.Trim(field("/etc/os-release", "PRETTY_NAME", "="), `"`)}
+		CPU: readField("/proc/cpuinfo", "model name", ":"),
+		OS:  strings.Trim(readField("/etc/os-release", "PRETTY_NAME", "="), `"`)}
 	var kilobytes int64
-	if _, err := fmt.Sscanf(field("/proc/meminfo", "MemTotal", ":"), "%d kB", &kilobytes); err == nil {
+	if _, err := fmt.Sscanf(readField("/proc/meminfo", "MemTotal", ":"), "%d kB", &kilobytes); err == nil {
 		m.Memory = kilobytes << 10
 	}
 	return m
 }
 
-// field finds the first line of a file that sets a key, and returns the value.
-func field(path, key, separator string) string {
+// readField returns the value from the first line of a file that has the form key, separator, value. It
+// returns an empty string if the file or the key is missing.
+func readField(path, key, separator string) string {
 	file, err := os.Open(path)
 	if err != nil {
 		return ""
@@ -53,8 +55,7 @@ func field(path, key, separator string) string {
 	return ""
 }
 
-// loadAverage returns how many processes wanted to run over the last minute; 0 where the system does not
-// tell.
+// loadAverage returns the one-minute load average, or 0 if it is not available.
 func loadAverage() float64 {
 	text, err := os.ReadFile("/proc/loadavg")
 	if err != nil {
@@ -67,18 +68,18 @@ func loadAverage() float64 {
 	return load
 }
 
-// cpuUsage returns the percentage of the processors' time that was used while something was done; 0 where the
-// system does not tell.
-func cpuUsage(while func()) float64 {
+// cpuUsage calls work and returns the machine's CPU utilization during the call, in percent. It returns 0
+// if the utilization is not available.
+func cpuUsage(work func()) float64 {
 	ticks := func() (used, all float64) {
 		var user, nice, system, idle, waiting, interrupts, soft float64
-		_, _ = fmt.Sscan(field("/proc/stat", "cpu", " "),
+		_, _ = fmt.Sscan(readField("/proc/stat", "cpu", " "),
 			&user, &nice, &system, &idle, &waiting, &interrupts, &soft)
 		used = user + nice + system + interrupts + soft
 		return used, used + idle + waiting
 	}
 	usedBefore, allBefore := ticks()
-	while()
+	work()
 	used, all := ticks()
 	return 100 * (used - usedBefore) / max(1, all-allBefore)
 }

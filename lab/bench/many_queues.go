@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,7 +15,7 @@ import (
 	"warren/verify/traffic"
 )
 
-// The metrics of many queues. Those in seconds are the longest pause of any queue.
+// These are the metrics of the many-queues comparison. Each duration is the longest pause of any queue.
 var (
 	pauseKilled    = Metric{Name: "node killed", Unit: Seconds}
 	pauseReturning = Metric{Name: "node coming back", Unit: Seconds}
@@ -29,26 +28,30 @@ var (
 )
 
 const (
-	// maxKills is how often a node is killed at each size, unless fewer repetitions are asked for.
+	// maxKills is the number of times that a node is killed at each size, unless the user requests fewer
+	// repetitions.
 	maxKills = 3
-	// ordinaryQueues is the size up to which Warren claims a faster failover, however busy the machine is.
-	ordinaryQueues = 2000
-	// fullMachine is the percentage of busy processors from which a larger size is too large for the machine.
-	fullMachine = 90
+	// ordinaryQueueCount is the largest number of queues at which Warren must fail over faster than stock
+	// settings, however busy the machine is.
+	ordinaryQueueCount = 2000
+	// saturatedCPUPercent is the CPU utilization at which a size above ordinaryQueueCount is considered too
+	// large for the machine.
+	saturatedCPUPercent = 90
 )
 
-// ManyQueuesFaults are the faults that many-queues can play.
+// ManyQueuesFaults lists the faults that the many-queues comparison can inject.
 var ManyQueuesFaults = []string{"leader-killed", "leader-isolated", "leader-paused", "roll"}
 
-// manyQueues compares failover with stock settings at each number of queues.
+// manyQueues compares the failover times of Warren's settings and stock settings at each queue count.
 func manyQueues(o Options) Comparison {
 	sizes := slices.Compact(slices.Sorted(slices.Values(o.Queues)))
 	warren := failoverSide{"Warren", topology.DetectFast, sizes}
 	stock := failoverSide{"stock settings", topology.DetectStock, sizes}
 	c := Comparison{
 		Name: "many-queues",
-		Shows: "The longest time for which any queue confirmed nothing, while all queues are active. A node is " +
-			"killed up to three times at each size. The other faults come once, and not with a single queue.",
+		Description: "The longest time without a confirm on any queue, while all queues are active. A node is " +
+			"killed up to three times at each size. The other faults are injected once, and are skipped with a " +
+			"single queue.",
 		Metrics: []Metric{pauseKilled, pauseReturning, pauseIsolated, pauseFrozen, pauseRolling,
 			termsPerLeader, busyProcessors, lostMessages},
 		Sides: []Side{{Name: sideWarren, Measure: warren.measure}, {Name: sideStock, Measure: stock.measure}},
@@ -62,7 +65,7 @@ func manyQueues(o Options) Comparison {
 		switch {
 		case n == 1:
 			atMost(pauseKilled, 0.5)
-		case n <= ordinaryQueues:
+		case n <= ordinaryQueueCount:
 			atMost(pauseKilled, 0.6)
 		default:
 			atMost(pauseKilled, 1.1)
@@ -72,14 +75,16 @@ func manyQueues(o Options) Comparison {
 				atMost(m, 1.1)
 			}
 		}
-		// A term has two votes at most, beside the candidate's own. So this is five votes for each leader.
+		// Each term has at most two votes besides the candidate's own, so this limit allows five votes per lost
+		// leader.
 		c.Claims = append(c.Claims, Claim{Row: warren.row(n), Metric: termsPerLeader.Name, AtMost: 250},
 			Claim{Row: warren.row(n), Metric: lostMessages.Name})
 	}
 	return c
 }
 
-// failoverSide is a stack of its own that grows through the sizes, which are in ascending order.
+// failoverSide measures one failure detection setting. It deploys its own stack and adds queues to it to
+// reach each of the sizes, which are in ascending order.
 type failoverSide struct {
 	name      string
 	detection topology.FailureDetection
@@ -89,7 +94,7 @@ type failoverSide struct {
 func (s failoverSide) row(queues int) string { return fmt.Sprintf("%s, queues: %d", s.name, queues) }
 
 func (s failoverSide) measure(ctx context.Context, b *Bench) error {
-	stack, err := b.newScratch(ctx, largeNodes, detecting(s.detection))
+	stack, err := b.newScratch(ctx, largeNodes, detectionSetting(s.detection))
 	if err != nil {
 		return err
 	}
@@ -97,13 +102,13 @@ func (s failoverSide) measure(ctx context.Context, b *Bench) error {
 	for _, n := range s.sizes {
 		run := failoverRun{bench: b, stack: stack, row: s.row(n), workload: traffic.ManyQueues(n)}
 		run.workload.Queue.Name = queuePrefix + "many"
-		b.logf("  %s: declaring", run.row)
+		b.logf("  %s: declaring queues", run.row)
 		if err := declareQueues(ctx, stack.cluster, run.workload.Queue.Family()[declared:]...); err != nil {
 			return err
 		}
 		declared = n
-		switch err := run.play(ctx); {
-		case errors.Is(err, errFull):
+		switch err := run.measure(ctx); {
+		case errors.Is(err, errCPUSaturated):
 			b.record(Sample{Row: run.row, Size: n, Missing: err.Error()})
 			return nil
 		case err != nil:
@@ -113,7 +118,7 @@ func (s failoverSide) measure(ctx context.Context, b *Bench) error {
 	return nil
 }
 
-// failoverRun plays the faults at one size, all under the same traffic.
+// failoverRun injects the faults at one size, under continuous traffic.
 type failoverRun struct {
 	bench    *Bench
 	stack    *scratchStack
@@ -122,69 +127,78 @@ type failoverRun struct {
 	windows  []window
 }
 
-// window is the time in which the longest pause is a value of a metric.
+// window is a time span whose longest pause in confirms is recorded as a value of metric.
 type window struct {
 	metric   Metric
 	from, to time.Time
 }
 
-var errFull = errors.New("the machine is full without a fault")
+var errCPUSaturated = errors.New("the machine's CPUs are saturated even without a fault")
 
 func (r *failoverRun) record(m Metric, value float64) {
 	r.bench.record(Sample{Row: r.row, Size: r.workload.Queue.Count, Values: map[string]float64{m.Name: value}})
 }
 
-// play plays the faults under traffic, and then reads the pauses from its history. The traffic ends in order
-// also after an interrupt or a fault that failed, so that the pauses until then are kept.
-func (r *failoverRun) play(ctx context.Context) error {
+// measure injects the faults under traffic, and then calculates the pauses from the history. The traffic
+// shuts down cleanly even after an interrupt or a failed fault, so that the pauses measured so far are
+// kept.
+func (r *failoverRun) measure(ctx context.Context) error {
 	queue := r.workload.Queue
-	var failure error
+	var faultErr error
 	h, missing, err := traffic.Around{
-		// Each queue gets a message every five seconds, and few queues get more.
+		// Each queue receives a message at least every five seconds, and more often if there are few queues.
 		Config: traffic.Config{
 			Queue: queue.Name, Workload: r.workload, Paths: traffic.Paths(r.stack.cluster.Outputs())[:1],
 			Rate: max(100, traffic.MinRate(queue.Count)), Size: 256,
 		},
 		Name: r.row, Before: checker.RateWindow, Timeout: stallTimeout, Drain: drainTimeout,
 	}.Do(context.WithoutCancel(ctx), func() error {
-		if failure = r.faults(ctx); len(r.windows) == 0 {
-			return failure
+		faultErr = r.injectFaults(ctx)
+		if len(r.windows) == 0 {
+			return faultErr
 		}
 		return nil
 	})
 	if err != nil {
-		return cmp.Or(failure, err)
+		if faultErr != nil {
+			return faultErr
+		}
+		return err
 	}
+
 	for _, w := range r.windows {
-		r.record(w.metric,
-			checker.LongestPause(h, history.Span{From: w.from.Sub(h.Started), To: w.to.Sub(h.Started)}).Seconds())
+		span := history.Span{From: w.from.Sub(h.Started), To: w.to.Sub(h.Started)}
+		r.record(w.metric, checker.LongestPause(h, span).Seconds())
 	}
-	if failure == nil { // else the cluster may still hold what is missing
-		r.record(lostMessages, float64(missing))
+	if faultErr != nil {
+		// Do not count the missing messages as lost, because they may still be in the cluster.
+		return faultErr
 	}
-	return failure
+	r.record(lostMessages, float64(missing))
+	return nil
 }
 
-func (r *failoverRun) faults(ctx context.Context) error {
+func (r *failoverRun) injectFaults(ctx context.Context) error {
 	busy := cpuUsage(func() { _ = wait.Sleep(ctx, 5*time.Second) })
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if r.record(busyProcessors, busy); busy >= fullMachine && r.workload.Queue.Count > ordinaryQueues {
-		return errFull
+	r.record(busyProcessors, busy)
+	if busy >= saturatedCPUPercent && r.workload.Queue.Count > ordinaryQueueCount {
+		return errCPUSaturated
 	}
 	for _, name := range r.bench.Faults {
 		var err error
 		switch {
 		case name == "leader-killed":
 			err = r.kill(ctx)
-		case r.workload.Queue.Count == 1: // the comparisons of outages have the others
+		case r.workload.Queue.Count == 1: // The outage benchmarks cover the remaining faults.
 		case name == "leader-isolated":
 			err = r.disconnect(ctx, name, pauseIsolated)
 		case name == "leader-paused":
 			err = r.disconnect(ctx, name, pauseFrozen)
 		case name == "roll":
-			err = r.roll(ctx)
+			err = r.rollingRestart(ctx)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
@@ -193,19 +207,21 @@ func (r *failoverRun) faults(ctx context.Context) error {
 	return nil
 }
 
-// kill kills a node several times. Its loss and its return have a window each.
+// kill kills a node several times. Each time, it measures the node's failure and its return in separate
+// windows.
 func (r *failoverRun) kill(ctx context.Context) error {
 	for range min(maxKills, r.bench.Repetitions) {
-		before, err := r.spread(ctx)
+		before, err := r.spreadLeaders(ctx)
 		if err != nil {
 			return err
 		}
-		down, back, err := r.inject(ctx, "leader-killed")
+		killedAt, restartedAt, err := r.inject(ctx, "leader-killed")
 		if err != nil {
 			return err
 		}
-		r.windows = append(r.windows, window{pauseKilled, down, back}, window{pauseReturning, back, time.Now()})
-		after, err := r.terms(ctx, "")
+		r.windows = append(r.windows, window{pauseKilled, killedAt, restartedAt},
+			window{pauseReturning, restartedAt, time.Now()})
+		after, err := r.sumTerms(ctx, "")
 		if err != nil {
 			return err
 		}
@@ -214,33 +230,36 @@ func (r *failoverRun) kill(ctx context.Context) error {
 	return nil
 }
 
-// disconnect plays a fault in which a node lives on. Its loss and its return have one window.
+// disconnect injects a fault that makes a node unreachable without killing it. A single window covers both
+// the fault and the recovery.
 func (r *failoverRun) disconnect(ctx context.Context, name string, metric Metric) error {
-	if _, err := r.spread(ctx); err != nil {
+	if _, err := r.spreadLeaders(ctx); err != nil {
 		return err
 	}
-	down, _, err := r.inject(ctx, name)
-	if err == nil {
-		r.windows = append(r.windows, window{metric, down, time.Now()})
+	injectedAt, _, err := r.inject(ctx, name)
+	if err != nil {
+		return err
 	}
-	return err
+	r.windows = append(r.windows, window{metric, injectedAt, time.Now()})
+	return nil
 }
 
-func (r *failoverRun) roll(ctx context.Context) error {
-	r.bench.logf("  %s: roll", r.row)
+func (r *failoverRun) rollingRestart(ctx context.Context) error {
+	r.bench.logf("  %s: rolling restart", r.row)
 	began := time.Now()
-	err := r.stack.roll(ctx)
-	if err == nil {
-		r.windows = append(r.windows, window{pauseRolling, began, time.Now()})
+	if err := r.stack.rollingRestart(ctx); err != nil {
+		return err
 	}
-	return err
+	r.windows = append(r.windows, window{pauseRolling, began, time.Now()})
+	return nil
 }
 
-// spreadLeaders gives each quorum queue the same leader each time, 64 queues at once. `rabbitmq-queues
-// rebalance` moved fewer than two a second among 2,000 active queues.
+// spreadLeadersScript moves the leader of each quorum queue to a node chosen by hashing the queue's name,
+// with 64 transfers in parallel. `rabbitmq-queues rebalance` is too slow: with 2,000 active queues, it moved
+// fewer than two leaders per second.
 //
 //nolint:lll // a script
-const spreadLeaders = `Nodes = lists:sort(rabbit_nodes:all_running()),
+const spreadLeadersScript = `Nodes = lists:sort(rabbit_nodes:all_running()),
 Place = fun(Q, Among) -> erlang:phash2(amqqueue:get_name(Q), Among) end,
 Moves = [{Q, To} || Q <- rabbit_amqqueue:list(), To <- [lists:nth(1 + Place(Q, length(Nodes)), Nodes)],
     element(2, amqqueue:get_pid(Q)) =/= To],
@@ -248,20 +267,22 @@ Move = fun(I) -> [catch rabbit_quorum_queue:transfer_leadership(Q, To) || {Q, To
 Workers = [spawn_monitor(fun() -> Move(I) end) || I <- lists:seq(0, 63)],
 [receive {'DOWN', Ref, _, _, _} -> ok end || {_, Ref} <- Workers], `
 
-// spread spreads the leaders evenly, and returns the terms after that.
-func (r *failoverRun) spread(ctx context.Context) (float64, error) {
+// spreadLeaders distributes the leaders evenly across the nodes, and returns the sum of the Raft terms
+// afterwards.
+func (r *failoverRun) spreadLeaders(ctx context.Context) (float64, error) {
 	if r.workload.Queue.Count == 1 {
-		return r.terms(ctx, "")
+		return r.sumTerms(ctx, "")
 	}
-	terms, err := r.terms(ctx, spreadLeaders)
-	_ = wait.Sleep(ctx, checker.RateWindow/2) // for the pauses that this causes to end
+	terms, err := r.sumTerms(ctx, spreadLeadersScript)
+	_ = wait.Sleep(ctx, checker.RateWindow/2) // Let the pauses caused by the transfers end.
 	return terms, err
 }
 
-// terms has a node evaluate some expressions, and then add up the Raft terms of the workload's queues.
-func (r *failoverRun) terms(ctx context.Context, first string) (float64, error) {
+// sumTerms returns the sum of the Raft terms of the workload's queues. The node first evaluates prelude,
+// which is either empty or a list of Erlang expressions with a trailing comma.
+func (r *failoverRun) sumTerms(ctx context.Context, prelude string) (float64, error) {
 	c := r.stack.cluster
-	sum, err := c.Run(ctx, c.Nodes()[0].Container, "rabbitmqctl", "eval", first+fmt.Sprintf(
+	sum, err := c.Run(ctx, c.Nodes()[0].Container, "rabbitmqctl", "eval", prelude+fmt.Sprintf(
 		`lists:sum([Term || {{Group, _}, #{term := Term}} <- maps:to_list(ra_counters:overview()),
 		string:find(atom_to_list(Group), %q) =/= nomatch]).`, r.workload.Queue.Name))
 	if err != nil {
@@ -270,10 +291,11 @@ func (r *failoverRun) terms(ctx context.Context, first string) (float64, error) 
 	return strconv.ParseFloat(sum, 64)
 }
 
-// inject plays a fault on the leader of the first queue. It returns when the fault and the healing began.
+// inject injects a fault on the leader of the first queue and heals it. It returns the times at which the
+// injection and the healing started.
 func (r *failoverRun) inject(ctx context.Context, name string) (injected, healed time.Time, err error) {
 	r.bench.logf("  %s: %s", r.row, name)
 	injected = time.Now()
-	healed, err = injectFor(ctx, r.stack.cluster, name, r.workload.Queue.Name, r.bench.Cut)
+	healed, err = injectAndHeal(ctx, r.stack.cluster, name, r.workload.Queue.Name, r.bench.Cut)
 	return injected, healed, err
 }

@@ -15,9 +15,8 @@ import (
 	"warren/verify/scenario"
 )
 
-// The metrics of an outage: the longest time without a confirm and without a delivery, through the load
-// balancer and straight to the nodes; and how many of the messages that count as confirmed were never
-// delivered.
+// outageMetrics contains the longest time without a confirm and without a delivery, both through the load
+// balancer and directly to the nodes, and the number of confirmed messages that were never delivered.
 var outageMetrics = []Metric{
 	{Name: "confirms, any node", Unit: Seconds},
 	{Name: "confirms, load balancer", Unit: Seconds},
@@ -26,13 +25,13 @@ var outageMetrics = []Metric{
 	{Name: "lost", Unit: Messages},
 }
 
-// The sides that several comparisons have.
+// These side names are shared by several comparisons.
 const (
 	sideWarren = "Warren"
 	sideStock  = "stock"
 )
 
-// The rows of the outages.
+// These are the row names of the outage comparisons.
 const (
 	rowWarren     = "Warren"
 	rowOnIsolated = "Warren, on the isolated node"
@@ -40,10 +39,11 @@ const (
 	rowPeer       = "Warren's cluster, go-rabbitmq v0.15.0"
 )
 
-// outages compares for how long nothing is confirmed, and nothing delivered, when something fails.
+// outages returns the comparisons that measure how long confirms and deliveries stop during a fault.
 func outages() []Comparison {
-	isolated := outage("leader-isolated", "The node that leads the queue is cut off from its peers, and "+
-		"clients still reach it. Those that know all nodes are on a healthy one, unless their row says otherwise.",
+	isolated := outage("leader-isolated", "The leader's node is isolated from its peers, but clients can "+
+		"still reach it. Clients that connect directly start on a healthy node, unless the row name indicates "+
+		"otherwise.",
 		outageClaims(4, 4)...)
 	for _, row := range []string{rowWarren, rowOnIsolated} {
 		isolated.Claims = append(isolated.Claims,
@@ -53,17 +53,18 @@ func outages() []Comparison {
 	isolated.Claims = append(isolated.Claims,
 		Claim{Row: rowStock, Metric: "confirms, any node", Against: rowWarren, AtLeast: 2.5},
 		Claim{Row: rowStock, Metric: "confirms, load balancer", Against: rowWarren, AtLeast: 2.5})
-	killed := outage("load-balancer-killed", "The load balancer is killed, and started again after a while.",
+	balancerKilled := outage("load-balancer-killed",
+		"The load balancer is killed, and started again after a while.",
 		Claim{Row: rowWarren, Metric: "confirms, any node", AtMost: 0.25},
 		Claim{Row: rowWarren, Metric: "deliveries, any node", AtMost: 0.25},
 		Claim{Row: rowWarren, Metric: afterRestart.Name, AtMost: 0.3},
 		Claim{Row: rowWarren, Metric: deliveredAfterRestart.Name, AtMost: 0.8})
-	killed.Metrics = slices.Concat(killed.Metrics, []Metric{afterRestart, deliveredAfterRestart})
-	crashed := outage("leader-killed", "The node that leads the queue is killed (SIGKILL).",
+	balancerKilled.Metrics = slices.Concat(balancerKilled.Metrics, []Metric{afterRestart, deliveredAfterRestart})
+	leaderKilled := outage("leader-killed", "The leader's node is killed (SIGKILL).",
 		outageClaims(0.3, 0.6)...)
-	crashed.Claims = append(crashed.Claims,
+	leaderKilled.Claims = append(leaderKilled.Claims,
 		Claim{Row: rowWarren, Metric: "confirms, any node", Against: rowStock, AtMost: 0.5})
-	for _, c := range []*Comparison{&crashed, &isolated} {
+	for _, c := range []*Comparison{&leaderKilled, &isolated} {
 		c.Metrics = slices.Concat(c.Metrics, breakdownMetrics)
 	}
 	rolling := outage("rolling-restart", "Every node is restarted gracefully, one after the other.",
@@ -72,39 +73,43 @@ func outages() []Comparison {
 		Claim{Row: rowWarren, Metric: "confirms, any node", Against: rowStock, AtMost: 1},
 		Claim{Row: rowWarren, Metric: "confirms, load balancer", Against: rowStock, AtMost: 1})
 	return []Comparison{
-		crashed,
+		leaderKilled,
 		isolated,
 		rolling,
-		killed,
+		balancerKilled,
 	}
 }
 
-// The outage through the load balancer from the moment at which it lets clients through again.
+// These metrics measure the remaining outage after a restarted load balancer accepts clients again.
 var (
 	afterRestart          = Metric{Name: "confirms, after its restart", Unit: Seconds}
 	deliveredAfterRestart = Metric{Name: "deliveries, after its restart", Unit: Seconds}
 )
 
-// outageClaims returns the claims on Warren's outages, in seconds: straight to the nodes and through the load
-// balancer; deliveries may take half a second more.
+// outageClaims returns the targets for Warren's outages. anyNode and balanced are the longest allowed gaps
+// in confirms, in seconds, for direct connections and through the load balancer. Gaps in deliveries may be
+// half a second longer.
 func outageClaims(anyNode, balanced float64) []Claim {
-	const delivery = 0.5
+	const deliveryAllowance = 0.5
 	return []Claim{
 		{Row: rowWarren, Metric: "confirms, any node", AtMost: anyNode},
 		{Row: rowWarren, Metric: "confirms, load balancer", AtMost: balanced},
-		{Row: rowWarren, Metric: "deliveries, any node", AtMost: anyNode + delivery},
-		{Row: rowWarren, Metric: "deliveries, load balancer", AtMost: balanced + delivery},
+		{Row: rowWarren, Metric: "deliveries, any node", AtMost: anyNode + deliveryAllowance},
+		{Row: rowWarren, Metric: "deliveries, load balancer", AtMost: balanced + deliveryAllowance},
 	}
 }
 
-// outage compares clients and settings under one fault: Warren's client with Warren's settings and with stock
-// settings, and go-rabbitmq with Warren's.
-func outage(name, what string, claims ...Claim) Comparison {
-	at, onIsolated := onFirst, []outageRow(nil)
-	if name == "leader-isolated" { // the outage depends on the client's node more than on the client
-		at, onIsolated = onFollower, []outageRow{{rowOnIsolated, client{place: onLeader}}}
+// outage returns a comparison of three sides under the named fault: Warren's client with Warren's settings,
+// go-rabbitmq with Warren's settings, and Warren's client with stock settings.
+func outage(name, description string, claims ...Claim) Comparison {
+	start := onFirst
+	warren := []outageRow{{rowWarren, client{placement: start}}}
+	if name == "leader-isolated" {
+		// With this fault, the outage depends more on the client's node than on the client library.
+		start = onFollower
+		warren = []outageRow{{rowWarren, client{placement: start}}, {rowOnIsolated, client{placement: onLeader}}}
 	}
-	warren := append([]outageRow{{rowWarren, client{place: at}}}, onIsolated...)
+
 	type opener = func(*Bench, context.Context) (*cluster.Cluster, error)
 	side := func(side string, open opener, rows ...outageRow) Side {
 		return Side{Name: side, Measure: func(ctx context.Context, b *Bench) error {
@@ -116,35 +121,38 @@ func outage(name, what string, claims ...Claim) Comparison {
 		}}
 	}
 	return Comparison{
-		Name:    "outage/" + name,
-		Shows:   what + " The longest time without a confirm, and without a delivery.",
-		Metrics: outageMetrics,
+		Name:        "outage/" + name,
+		Description: description + " The table shows the longest time without a confirm, and without a delivery.",
+		Metrics:     outageMetrics,
 		Sides: []Side{
-			side(sideWarren, (*Bench).underTest, warren...),
-			side("go-rabbitmq", (*Bench).underTest, outageRow{rowPeer, client{peer: true, place: at}}),
-			side(sideStock, (*Bench).control, outageRow{rowStock, client{place: at}}),
+			side(sideWarren, (*Bench).clusterUnderTest, warren...),
+			side("go-rabbitmq", (*Bench).clusterUnderTest, outageRow{rowPeer, client{peer: true, placement: start}}),
+			side(sideStock, (*Bench).controlCluster, outageRow{rowStock, client{placement: start}}),
 		},
 		Claims: claims,
 	}
 }
 
-// outageRow is a client, and the row of the table that shows it.
+// outageRow associates a client with the table row that shows its results.
 type outageRow struct {
 	row    string
 	client client
 }
 
-// measureOutage lets a fault hit the clients of all rows at the same time. They use the same library.
+// measureOutage injects the named fault once and measures the clients of all rows at the same time. All the
+// clients must use the same library.
 func (b *Bench) measureOutage(ctx context.Context, c *cluster.Cluster, name string, rows []outageRow) error {
 	f, err := fault.Find(name)
 	if err != nil {
 		return err
 	}
-	if err := f.Available(c); err != nil && !errors.Is(err, fault.ErrUnknown) { // what is not known is tried
-		return skipError(fmt.Sprintf("the cluster can't have the fault %s: %v", name, err))
+	// If it is unknown whether the fault is available, try it anyway.
+	if err := f.Available(c); err != nil && !errors.Is(err, fault.ErrUnknown) {
+		return skipError(fmt.Sprintf("the cluster does not support the fault %s: %v", name, err))
 	}
 	if rows[0].client.peer && c.TLS() != nil {
-		return skipError("the program with go-rabbitmq can't use TLS: measure a stack with warren:tls off")
+		return skipError("the go-rabbitmq client of this benchmark does not support TLS: measure a stack with " +
+			"warren:tls off")
 	}
 	rig := newRig(c)
 	for _, r := range rows {
@@ -163,31 +171,33 @@ func (b *Bench) measureOutage(ctx context.Context, c *cluster.Cluster, name stri
 		return errors.New(result.Error)
 	}
 	for _, r := range rows {
-		values := outageValues(result.Verdict, h, r.client, servedAgain(h))
-		maps.Copy(values, splitOutage(h, result.Logs, r.client, r.client.queue(rig.target)))
+		values := outageValues(result.Verdict, h, r.client, balancerRecoveryTime(h))
+		maps.Copy(values, splitOutage(h, result.Logs, r.client, r.client.queue(rig.queueNamePrefix)))
 		b.record(Sample{Row: r.row, Values: values})
 	}
 	return nil
 }
 
-// drainTimeout is how long a client that has lost its consumer may take to subscribe again after the fault.
+// drainTimeout is how long a client whose consumer was lost may take to resubscribe after the fault.
 const drainTimeout = 12 * time.Second
 
-// limits returns the usual ones for Warren's library. go-rabbitmq waits five seconds before it connects
-// again. It may also lose messages, so that every drain would take as long as it may.
+// limits returns the scenario limits for the client. Warren's library uses the defaults. go-rabbitmq needs
+// its own cool-down because it waits five seconds before reconnecting. It also gets a short drain timeout,
+// because it may lose messages and every drain would then last until the timeout.
 func (c client) limits() scenario.Limits {
 	limits := scenario.DefaultLimits()
 	limits.Healthy = stallTimeout
 	if c.peer {
-		limits.CoolDown, limits.Drain = 7*time.Second, drainTimeout
+		limits.CoolDown = 7 * time.Second
+		limits.Drain = drainTimeout
 	}
 	return limits
 }
 
-// outageValues returns the values of outageMetrics for one client. Served is when the load balancer let
-// clients through again after its restart; 0 if it was not restarted.
+// outageValues returns the values of outageMetrics for one client. balancerBackAt is the time at which the
+// restarted load balancer accepted clients again, or 0 if it was not restarted.
 func outageValues(
-	v checker.Result, h history.History, c client, served time.Duration,
+	v checker.Result, h history.History, c client, balancerBackAt time.Duration,
 ) map[string]float64 {
 	paths := map[string]checker.PathResult{}
 	for _, p := range v.Paths {
@@ -201,9 +211,9 @@ func outageValues(
 		"deliveries, load balancer": balanced.Deliveries.Longest.Length().Seconds(),
 		"lost":                      float64(countLost(h, c)),
 	}
-	if served > 0 {
-		values[afterRestart.Name] = max(0, (balanced.Confirms.Longest.To - served).Seconds())
-		values[deliveredAfterRestart.Name] = max(0, (balanced.Deliveries.Longest.To - served).Seconds())
+	if balancerBackAt > 0 {
+		values[afterRestart.Name] = max(0, (balanced.Confirms.Longest.To - balancerBackAt).Seconds())
+		values[deliveredAfterRestart.Name] = max(0, (balanced.Deliveries.Longest.To - balancerBackAt).Seconds())
 	}
 	return values
 }

@@ -42,35 +42,36 @@ func TestOutageIsTheLongestPauseOfAClientsPaths(t *testing.T) {
 	assert.InDelta(t, 0.8, values["confirms, load balancer"], 1e-9)
 	assert.InDelta(t, 0.9, values["deliveries, load balancer"], 1e-9)
 	assert.InDelta(t, 0.05, values[afterRestart.Name], 1e-9)
-	assert.Equal(t, 1.0, values["lost"], "the peer's losses are its own")
+	assert.Equal(t, 1.0, values["lost"], "messages lost by the other client must not be counted")
 	assert.NotContains(t, outageValues(checker.Check(h, nil), h, client{}, 0), afterRestart.Name)
 }
 
-// RabbitMQ may hold messages for minutes that it has sent to a consumer which is gone.
-func TestMessagesOfWarrensClientAreWaitedFor(t *testing.T) {
+// RabbitMQ may take minutes to redeliver messages that it sent to a consumer that has disappeared.
+func TestWarrenClientUsesFullDrainTimeout(t *testing.T) {
 	assert.Equal(t, scenario.DefaultLimits().Drain, client{}.limits().Drain)
 	assert.Equal(t, drainTimeout, client{peer: true}.limits().Drain)
 }
 
-func TestServedAgainFindsTheEvent(t *testing.T) {
+func TestBalancerRecoveryTime(t *testing.T) {
 	h := history.History{Events: []history.Event{{At: 3 * ms, Text: "hold"},
-		{At: 9 * ms, Kind: history.Note, Text: servesAgain}}}
-	assert.Equal(t, 9*ms, servedAgain(h))
-	assert.Zero(t, servedAgain(history.History{}))
+		{At: 9 * ms, Kind: history.Note, Text: balancerBackEvent}}}
+	assert.Equal(t, 9*ms, balancerRecoveryTime(h))
+	assert.Zero(t, balancerRecoveryTime(history.History{}))
 }
 
-func TestBreakdownTellsWhereTheTimeWent(t *testing.T) {
+func TestSplitOutageIntoPhases(t *testing.T) {
 	started := time.Date(2026, 11, 23, 3, 4, 40, 0, time.UTC)
-	at := func(ms int, text string) string {
+	logLine := func(ms int, text string) string {
 		return "2026-11-23T03:04:40Z " + started.Add(time.Duration(ms)*time.Millisecond).Format(
 			"2006-01-02 15:04:05.000000-07:00") + " [info] <0.1.0> " + text + "\n"
 	}
 	logs := []report.Log{{Container: "rabbit1",
-		Text: at(100, "queue 'q' in vhost '/': candidate -> leader in term: 1 machine version: 8") +
-			at(1050, "node rabbit@rabbit2 down: connection_closed") +
-			at(1060, "queue 'other' in vhost '/': candidate -> leader in term: 2")},
-		{Container: "rabbit3", Text: at(1040, "node rabbit@rabbit2 down: connection_closed") +
-			at(1190, "queue 'q' in vhost '/': candidate -> leader in term: 2 machine version: 8, last applied 64")}}
+		Text: logLine(100, "queue 'q' in vhost '/': candidate -> leader in term: 1 machine version: 8") +
+			logLine(1050, "node rabbit@rabbit2 down: connection_closed") +
+			logLine(1060, "queue 'other' in vhost '/': candidate -> leader in term: 2")},
+		{Container: "rabbit3", Text: logLine(1040, "node rabbit@rabbit2 down: connection_closed") +
+			logLine(1190,
+				"queue 'q' in vhost '/': candidate -> leader in term: 2 machine version: 8, last applied 64")}}
 	h := history.History{Started: started, Faults: []history.FaultWindow{{Begun: 990 * ms}}}
 	for path, moments := range map[string][]int{history.AnyNode: {980, 1000, 1200, 1220},
 		history.LoadBalancer: {990, 1400}} {

@@ -13,7 +13,7 @@ import (
 	"warren/verify/report"
 )
 
-// The files of the report.
+// These are the file names of the report.
 const (
 	HTMLFile = "bench.html"
 	jsonFile = "bench.json"
@@ -28,26 +28,31 @@ var page = template.Must(template.New("page").Funcs(template.FuncMap{
 	"plot":     plot,
 	"format":   format,
 	"ratio":    formatRatio,
-	"spread":   spread,
+	"spread":   formatRange,
 	"outcome":  outcome,
-	"opinions": func() string { return opinions },
+	"opinions": func() string { return opinionHeading },
 }).Parse(pageHTML))
 
-// write saves the run in a folder, as a page that stands alone and as JSON.
+// write saves the run in dir as a self-contained HTML page and as JSON.
 func (r Run) write(dir string) error {
 	var html, data bytes.Buffer
-	err := errors.Join(page.Execute(&html, r), r.PrintJSON(&data))
-	if err == nil {
-		err = errors.Join(report.Replace(filepath.Join(dir, HTMLFile), html.Bytes()),
-			report.Replace(filepath.Join(dir, jsonFile), data.Bytes()))
+	if err := page.Execute(&html, r); err != nil {
+		return fmt.Errorf("rendering the report: %w", err)
 	}
-	if err != nil {
-		return fmt.Errorf("save the results: %w", err)
+	if err := r.PrintJSON(&data); err != nil {
+		return fmt.Errorf("encoding the results: %w", err)
+	}
+
+	// Try to write both files, so that the results survive if only one write fails.
+	htmlErr := report.Replace(filepath.Join(dir, HTMLFile), html.Bytes())
+	jsonErr := report.Replace(filepath.Join(dir, jsonFile), data.Bytes())
+	if err := errors.Join(htmlErr, jsonErr); err != nil {
+		return fmt.Errorf("saving the results: %w", err)
 	}
 	return nil
 }
 
-// The layout of a plot, in units of its view box.
+// These constants define the layout of a plot, in SVG view box units.
 const (
 	plotWidth = 1000.0
 	barsLeft  = 330.0
@@ -57,9 +62,9 @@ const (
 	axisSpace = 26.0
 )
 
-// plot draws a metric of a comparison: a bar from zero to the median for each row, a line from the least to
-// the most, and a dot for every repetition. Where the rows differ by more than a hundred times, the scale is
-// logarithmic.
+// plot draws one metric of a comparison as SVG. Each row has a bar from zero to the median, a line from the
+// minimum to the maximum, and a dot for each repetition. The scale is logarithmic if the values differ by
+// more than a factor of 100.
 func plot(c Result, m Metric) template.HTML {
 	var rows []Row
 	for _, row := range c.Rows {
@@ -90,7 +95,7 @@ func plot(c Result, m Metric) template.HTML {
 		fmt.Fprintf(&b, `<rect class="bar%s" x="%.1f" y="%.1f" width="%.1f" height="%.1f"><title>%s</title></rect>`,
 			barClass(rows, i), barsLeft, y,
 			max(1, scale.x(s.Median)-barsLeft), barHeight, template.HTMLEscapeString(row.Name+": "+
-				format(s.Median, m.Unit)+" "+spread(s, m.Unit)))
+				format(s.Median, m.Unit)+" "+formatRange(s, m.Unit)))
 		fmt.Fprintf(&b, `<line class="spread" x1="%.1f" y1="%.1f" x2="%.1f" y2="%.1f"/>`, scale.x(s.Min), middle,
 			scale.x(s.Max), middle)
 		for _, value := range s.Values {
@@ -103,7 +108,8 @@ func plot(c Result, m Metric) template.HTML {
 	return template.HTML(b.String())
 }
 
-// barClass returns the class of the first bar of a size, which the others are compared with.
+// barClass returns the extra CSS class for the bar of rows[i]. The first bar of each size is highlighted,
+// because it is the baseline for the others.
 func barClass(rows []Row, i int) string {
 	if i == 0 || rows[i].Size != rows[i-1].Size {
 		return " first"
@@ -111,7 +117,7 @@ func barClass(rows []Row, i int) string {
 	return ""
 }
 
-// scale places values between barsLeft and barsRight.
+// scale maps values to x coordinates between barsLeft and barsRight.
 type scale struct {
 	low, high   float64
 	logarithmic bool
@@ -129,8 +135,8 @@ func newScale(rows []Row, metric string) scale {
 	if high <= 0 {
 		return scale{high: 1}
 	}
-	const tooFarApart = 100
-	if high/low > tooFarApart {
+	const maxLinearRatio = 100
+	if high/low > maxLinearRatio {
 		return scale{low: math.Pow(10, math.Floor(math.Log10(low))), high: high, logarithmic: true}
 	}
 	return scale{high: high}
@@ -144,7 +150,7 @@ func (s scale) x(value float64) float64 {
 	return barsLeft + (barsRight-barsLeft)*min(max(share, 0), 1)
 }
 
-// ticks returns round values along the scale.
+// ticks returns the round values at which the axis is labelled.
 func (s scale) ticks() []float64 {
 	var ticks []float64
 	if s.logarithmic {

@@ -15,9 +15,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// measured returns a run with a side that is fine, one that is missing and one that failed.
-func measured() Run {
-	c := Result{Name: "throughput/x", Shows: "What <it> shows.",
+// sampleRun returns a run with two measured rows, a skipped row and a failed row.
+func sampleRun() Run {
+	c := Result{Name: "throughput/x", Description: "What <it> shows.",
 		Metrics: []Metric{{Name: "confirmed", Unit: PerSecond},
 			{Name: "p99", Unit: Seconds}}, Repetitions: 2, Load: 0.4}
 	c.add(Sample{Row: "Warren", Values: map[string]float64{"confirmed": 12_000, "p99": 0.004}})
@@ -27,17 +27,17 @@ func measured() Run {
 	c.row("broken").Errors = []string{"no quorum"}
 	c.claims = []Claim{{Row: "Warren", Metric: "confirmed", Against: "a & b", AtLeast: 1.5},
 		{Row: "Warren", Metric: "p99", AtMost: 0.001}}
-	c.conclude()
-	c.claims = nil // which is not saved
+	c.finalize()
+	c.claims = nil // This field is not serialized.
 	return Run{Stack: "dev", Series: "4.3", Machine: Machine{Cores: 2, CPU: "a CPU"},
 		Started: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
 		Took:    time.Minute, Comparisons: []Result{c}}
 }
 
-func TestPrintTellsMediansSpreadRatiosAndClaims(t *testing.T) {
+func TestPrintShowsMediansRangesRatiosAndTargets(t *testing.T) {
 	var b strings.Builder
-	require.NoError(t, measured().Comparisons[0].print(&b))
-	require.NoError(t, measured().PrintSummary(&b))
+	require.NoError(t, sampleRun().Comparisons[0].print(&b))
+	require.NoError(t, sampleRun().PrintSummary(&b))
 	text := b.String()
 	for _, want := range []string{
 		"13,000/s  (12,000/s to 14,000/s)    5 ms  (4 ms to 6 ms)   1.00", "0.50",
@@ -45,62 +45,62 @@ func TestPrintTellsMediansSpreadRatiosAndClaims(t *testing.T) {
 		"broken FAILED once: no quorum",
 		"HOLDS  confirmed of Warren: at least 1.5 × a & b; measured 13,000/s, limit 9,750/s",
 		"BROKEN  p99 of Warren: at most 1 ms; measured 5 ms",
-		"1 claims do not hold",
+		"Targets not met: 1",
 	} {
 		assert.Contains(t, text, want)
 	}
 }
 
-func TestOpinionsStandBesideWhatWasMeasured(t *testing.T) {
-	run := measured()
+func TestOpinionsAreShownNextToMeasurements(t *testing.T) {
+	run := sampleRun()
 	var table strings.Builder
 	require.NoError(t, run.Comparisons[0].print(&table))
-	assert.NotContains(t, table.String(), opinions)
+	assert.NotContains(t, table.String(), opinionHeading)
 
 	run.Comparisons[0].add(Sample{Row: "Warren", Opinion: "fast, hardly safe"})
 	table.Reset()
 	require.NoError(t, run.Comparisons[0].print(&table))
-	assert.Regexp(t, `ratio +`+opinions+`\n`, table.String())
+	assert.Regexp(t, `ratio +`+opinionHeading+`\n`, table.String())
 	assert.Regexp(t, `Warren.* 1\.00 +fast, hardly safe\n`, table.String())
 
 	dir := t.TempDir()
 	require.NoError(t, run.write(dir))
 	page, err := os.ReadFile(filepath.Join(dir, HTMLFile))
 	require.NoError(t, err)
-	assert.Contains(t, string(page), "<th>"+opinions+"</th>")
+	assert.Contains(t, string(page), "<th>"+opinionHeading+"</th>")
 	assert.Contains(t, string(page), "<td>fast, hardly safe</td>")
 }
 
-func TestWriteLeavesAPageAndJSON(t *testing.T) {
+func TestWriteSavesHTMLAndJSON(t *testing.T) {
 	dir := t.TempDir()
-	require.NoError(t, measured().write(dir))
+	require.NoError(t, sampleRun().write(dir))
 
 	body, err := os.ReadFile(filepath.Join(dir, jsonFile))
 	require.NoError(t, err)
-	var back Run
-	require.NoError(t, json.Unmarshal(body, &back))
-	assert.Equal(t, measured(), back)
+	var decoded Run
+	require.NoError(t, json.Unmarshal(body, &decoded))
+	assert.Equal(t, sampleRun(), decoded)
 
 	page, err := os.ReadFile(filepath.Join(dir, HTMLFile))
 	require.NoError(t, err)
 	html := string(page)
 	assert.Equal(t, 2, strings.Count(html, "<svg "), "one plot per metric")
 	assert.NotContains(t, html, "<it>")
-	assert.NotContains(t, html, "http://", "the page stands alone")
+	assert.NotContains(t, html, "http://", "the page must be self-contained")
 	assert.NotContains(t, html, "ZgotmplZ")
-	assert.Contains(t, html, "1 claims do not hold")
+	assert.Contains(t, html, "Targets not met: 1")
 }
 
 func TestPlotIsWellFormed(t *testing.T) {
-	c := measured().Comparisons[0]
+	c := sampleRun().Comparisons[0]
 	for _, m := range c.Metrics {
 		decoder := xml.NewDecoder(strings.NewReader(string(plot(c, m))))
 		for {
-			if _, err := decoder.Token(); errors.Is(err, io.EOF) {
+			_, err := decoder.Token()
+			if errors.Is(err, io.EOF) {
 				break
-			} else {
-				require.NoError(t, err)
 			}
+			require.NoError(t, err)
 		}
 	}
 	assert.Empty(t, plot(c, Metric{Name: "not measured"}))
@@ -121,7 +121,7 @@ func TestScale(t *testing.T) {
 
 	logarithmic := newScale(rows(0.02, 20), "x")
 	assert.True(t, logarithmic.logarithmic)
-	assert.Equal(t, barsLeft, logarithmic.x(0), "nothing is at the left")
+	assert.Equal(t, barsLeft, logarithmic.x(0), "zero must map to the left edge")
 	assert.InDelta(t, barsRight, logarithmic.x(20), 1e-9)
 	assert.InDeltaSlice(t, []float64{0.01, 0.1, 1, 10}, logarithmic.ticks(), 1e-9)
 

@@ -22,7 +22,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// buildPeer builds the program that uses go-rabbitmq, once, and returns where it is.
+// buildPeer builds the go-rabbitmq client in lab/bench/peer on first use, and returns the path of the
+// binary.
 var buildPeer = sync.OnceValues(func() (string, error) {
 	root, err := project.Find(".")
 	if err != nil {
@@ -31,27 +32,27 @@ var buildPeer = sync.OnceValues(func() (string, error) {
 	program := filepath.Join(root, ".warren", "bench", "peer")
 	build := exec.CommandContext(context.Background(), "go", "build", "-o", program, ".")
 	build.Dir = filepath.Join(root, "lab", "bench", "peer")
-	if said, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build %s: %w: %s", build.Dir, err, bytes.TrimSpace(said))
+	if output, err := build.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("building %s: %w: %s", build.Dir, err, bytes.TrimSpace(output))
 	}
 	return program, nil
 })
 
-// The roles of that program.
+// These are the subcommands of the peer binary.
 const (
 	produce = "produce"
 	consume = "consume"
 )
 
 const (
-	// restartAfter is how long a supervisor waits before it starts a client again that has ended by itself.
-	restartAfter = time.Second
-	// killAfter is how long a client may take to end when asked to.
-	killAfter = 2 * time.Second
+	// restartDelay is how long the supervisor waits before it restarts a client that has exited.
+	restartDelay = time.Second
+	// killDelay is how long a client may take to exit after SIGTERM before it is killed.
+	killDelay = 2 * time.Second
 )
 
-// peers are processes of that program, which say on standard output what happens. One that ends by itself is
-// started again, as a supervisor would.
+// peers supervises the processes of the peer binary and records the events that they print to standard
+// output. A process that exits on its own is restarted.
 type peers struct {
 	program, queue string
 	recorder       *history.Recorder
@@ -62,45 +63,47 @@ type peers struct {
 
 // startPeers starts a consumer and a producer for every path.
 func startPeers(program, queue string, paths []traffic.Path, recorder *history.Recorder) *peers {
-	producing, stopProducers := context.WithCancel(context.Background())
-	consuming, stopConsumers := context.WithCancel(context.Background())
+	producerCtx, stopProducers := context.WithCancel(context.Background())
+	consumerCtx, stopConsumers := context.WithCancel(context.Background())
 	p := &peers{
 		program: program, queue: queue, recorder: recorder,
 		stopProducers: stopProducers, stopConsumers: stopConsumers,
 	}
 	for _, path := range paths {
-		p.consumers.Go(func() { p.supervise(consuming, path, consume) })
-		p.producers.Go(func() { p.supervise(producing, path, produce) })
+		p.consumers.Go(func() { p.supervise(consumerCtx, path, consume) })
+		p.producers.Go(func() { p.supervise(producerCtx, path, produce) })
 	}
 	return p
 }
 
-// supervise runs a client until ctx ends.
+// supervise runs a client and restarts it whenever it exits, until ctx is done.
 func (p *peers) supervise(ctx context.Context, path traffic.Path, role string) {
 	name := map[string]string{produce: "producer ", consume: "consumer "}[role] + path.Name
-	for life := 1; ctx.Err() == nil; life++ {
-		if life > 1 {
-			_ = wait.Sleep(ctx, restartAfter)
+	for generation := 1; ctx.Err() == nil; generation++ {
+		if generation > 1 {
+			_ = wait.Sleep(ctx, restartDelay)
 		}
-		if err := p.live(ctx, path, role, name, life); ctx.Err() == nil {
-			p.recorder.Event(history.Client, name, "ended by itself: "+err.Error())
+		if err := p.runOnce(ctx, path, role, name, generation); ctx.Err() == nil {
+			p.recorder.Event(history.Client, name, "exited unexpectedly: "+err.Error())
 		}
 	}
 }
 
-// live runs a client once, records what it says, and returns why it has ended.
-func (p *peers) live(ctx context.Context, path traffic.Path, role, name string, life int) error {
+// runOnce runs a client until it exits, and records its events. It always returns an error that describes
+// the exit.
+func (p *peers) runOnce(ctx context.Context, path traffic.Path, role, name string, generation int) error {
 	args := []string{role, p.queue}
-	if role == produce { // the ids of the messages of each life have a prefix of their own
-		prefix := strings.ReplaceAll(path.Name, " ", "-") + strings.Repeat("'", life-1)
+	// Each generation uses a different prefix, so that message IDs stay unique after a restart.
+	if role == produce {
+		prefix := strings.ReplaceAll(path.Name, " ", "-") + strings.Repeat("'", generation-1)
 		args = append(args, prefix, strconv.Itoa(outageRate))
 	}
 	cmd := exec.CommandContext(ctx, p.program, args...)
 	cmd.Env = append(os.Environ(), "RABBITMQ_URLS="+strings.Join(path.Endpoints, " "))
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	cmd.WaitDelay = killAfter
-	var said bytes.Buffer
-	cmd.Stderr = &said
+	cmd.WaitDelay = killDelay
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
 	stdout, err := cmd.StdoutPipe()
 	if err != nil {
 		return err
@@ -110,19 +113,20 @@ func (p *peers) live(ctx context.Context, path traffic.Path, role, name string, 
 	}
 	p.record(stdout, name, path.Name)
 	if err := cmd.Wait(); err != nil {
-		const most = 500
-		return fmt.Errorf("%w: %s", err, bytes.TrimSpace(said.Bytes()[max(0, said.Len()-most):]))
+		const maxTailBytes = 500
+		tail := stderr.Bytes()[max(0, stderr.Len()-maxTailBytes):]
+		return fmt.Errorf("%w: %s", err, bytes.TrimSpace(tail))
 	}
 	return errors.New("exit status 0")
 }
 
-// record records events, one per line, until there are no more.
+// record reads one event per line and adds it to the history, until the end of the input.
 func (p *peers) record(events io.Reader, name, path string) {
 	attempts := map[string]history.Attempt{}
 	lines := bufio.NewScanner(events)
 	for lines.Scan() {
-		event, rest, _ := strings.Cut(lines.Text(), " ")
-		id, reason, _ := strings.Cut(rest, " ")
+		event, arguments, _ := strings.Cut(lines.Text(), " ")
+		id, reason, _ := strings.Cut(arguments, " ")
 		switch event {
 		case "attempt":
 			attempts[id] = p.recorder.Attempt(name, path, id)
@@ -143,14 +147,14 @@ func (p *peers) record(events io.Reader, name, path string) {
 	}
 }
 
-// StopProducers ends the producers. What they have not told by then remains unknown.
+// StopProducers stops the producers. Publishes that they have not reported on keep an unknown outcome.
 func (p *peers) StopProducers(context.Context) error {
 	p.stopProducers()
 	p.producers.Wait()
 	return nil
 }
 
-// Close ends the consumers as well.
+// Close stops the producers and then the consumers.
 func (p *peers) Close(ctx context.Context) error {
 	err := p.StopProducers(ctx)
 	p.stopConsumers()

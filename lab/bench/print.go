@@ -9,29 +9,29 @@ import (
 	"warren/verify/report"
 )
 
-// PrintSummary writes what the run was measured on, and the claims that do not hold.
+// PrintSummary prints the environment of the run and the targets that were not met.
 func (r Run) PrintSummary(w io.Writer) error {
 	fmt.Fprintf(w, "\n%s\nRabbitMQ %s, stack %s, %s, took %s\n", r.Machine, r.Series, r.Stack,
 		r.Started.Format("2006-01-02 15:04 MST"), report.Duration(r.Took))
 	broken := r.Broken()
 	if len(broken) == 0 {
-		_, err := fmt.Fprintln(w, "\nEvery claim that was measured holds.")
+		_, err := fmt.Fprintln(w, "\nAll measured targets were met.")
 		return err
 	}
-	fmt.Fprintf(w, "\n%d claims do not hold:\n", len(broken))
-	for _, j := range broken {
-		fmt.Fprintf(w, "  - %s\n", j.Text)
+	fmt.Fprintf(w, "\nTargets not met: %d\n", len(broken))
+	for _, claim := range broken {
+		fmt.Fprintf(w, "  - %s\n", claim.Text)
 	}
 	return nil
 }
 
-// print writes the result as a table for the terminal: medians, in brackets the least and the most, and the
-// ratio of the first column to that of the first row.
+// print writes the result as a text table. The table shows each median, the minimum and maximum in
+// parentheses, and the ratio of the first metric to its value in the first row.
 func (r Result) print(w io.Writer) error {
 	fmt.Fprintf(w, "\n%s (repetitions: %d, load average before: %.1f)\n%s\n", r.Name, r.Repetitions, r.Load,
-		r.Shows)
+		r.Description)
 	table := printWide
-	if len(r.Metrics) > widest {
+	if len(r.Metrics) > maxWideMetrics {
 		table = printLong
 	}
 	if err := table(w, r); err != nil {
@@ -45,19 +45,20 @@ func (r Result) print(w io.Writer) error {
 			fmt.Fprintf(w, "  %s FAILED once: %s\n", row.Name, e)
 		}
 	}
-	for _, j := range r.Claims {
-		fmt.Fprintf(w, "  %s  %s\n", outcome(j), j.Text)
+	for _, claim := range r.Claims {
+		fmt.Fprintf(w, "  %s  %s\n", outcome(claim), claim.Text)
 	}
 	return nil
 }
 
-// widest is how many metrics fit beside each other.
-const widest = 5
+// maxWideMetrics is the number of metrics that fit side by side in a table.
+const maxWideMetrics = 5
 
-// opinions is the head of the column with what the tutorial says.
-const opinions = "the tutorial says"
+// opinionHeading is the heading of the column that shows the tutorial's assessment.
+const opinionHeading = "according to the tutorial"
 
-// printWide prints a line for every row, and in it what the tutorial says of that.
+// printWide prints one line per row, with a column for each metric and for the tutorial's assessment, if
+// any.
 func printWide(w io.Writer, c Result) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprint(table, "\t")
@@ -66,14 +67,14 @@ func printWide(w io.Writer, c Result) error {
 	}
 	fmt.Fprint(table, "ratio\t")
 	if c.HasOpinions() {
-		fmt.Fprint(table, opinions+"\t")
+		fmt.Fprint(table, opinionHeading+"\t")
 	}
 	fmt.Fprintln(table)
 	for _, row := range c.Rows {
 		fmt.Fprintf(table, "%s\t", row.Name)
 		for _, m := range c.Metrics {
 			if s, ok := row.Values[m.Name]; ok {
-				fmt.Fprintf(table, "%s\t%s\t", format(s.Median, m.Unit), spread(s, m.Unit))
+				fmt.Fprintf(table, "%s\t%s\t", format(s.Median, m.Unit), formatRange(s, m.Unit))
 			} else {
 				fmt.Fprint(table, "-\t\t")
 			}
@@ -90,12 +91,13 @@ func printWide(w io.Writer, c Result) error {
 	return table.Flush()
 }
 
-// printLong prints, for every metric, a line for every row that has it, with the ratio to the first of
-// its size.
+// printLong prints one line per metric and row, with the ratio to the first row of the same size.
 func printLong(w io.Writer, c Result) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, m := range c.Metrics {
-		name, base, size := m.Name, Summary{}, 0
+		name := m.Name // This is only printed on the metric's first line.
+		var base Summary
+		size := 0
 		for _, row := range c.Rows {
 			s, ok := row.Values[m.Name]
 			if !ok {
@@ -104,31 +106,32 @@ func printLong(w io.Writer, c Result) error {
 			if name != "" || row.Size != size {
 				base, size = s, row.Size
 			}
-			against := ""
+			ratio := ""
 			if base.Median != 0 {
-				against = formatRatio(s.Median / base.Median)
+				ratio = formatRatio(s.Median / base.Median)
 			}
 			fmt.Fprintf(table, "  %s\t%s\t%s\t%s\t%s\n", name, row.Name, format(s.Median, m.Unit),
-				spread(s, m.Unit), against)
+				formatRange(s, m.Unit), ratio)
 			name = ""
 		}
 	}
 	return table.Flush()
 }
 
-// spread returns the least and the most of what was measured.
-func spread(s Summary, unit Unit) string {
+// formatRange formats the minimum and maximum. It returns an empty string if there are fewer than two
+// values.
+func formatRange(s Summary, unit Unit) string {
 	if len(s.Values) < 2 {
 		return ""
 	}
 	return fmt.Sprintf("(%s to %s)", format(s.Min, unit), format(s.Max, unit))
 }
 
-func outcome(j Judgement) string {
+func outcome(claim ClaimResult) string {
 	switch {
-	case j.Unknown:
+	case claim.Unknown:
 		return "UNKNOWN"
-	case j.Holds:
+	case claim.Holds:
 		return "HOLDS"
 	}
 	return "BROKEN"
@@ -141,11 +144,11 @@ func (r Run) PrintJSON(w io.Writer) error {
 	return encoder.Encode(r)
 }
 
-// PrintList writes the names of comparisons and what they show.
+// PrintList prints the name, description and sides of each comparison.
 func PrintList(w io.Writer, comparisons []Comparison) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, c := range comparisons {
-		fmt.Fprintf(table, "%s\t%s\n", c.Name, c.Shows)
+		fmt.Fprintf(table, "%s\t%s\n", c.Name, c.Description)
 		for _, side := range c.Sides {
 			fmt.Fprintf(table, "\t  %s\n", side.Name)
 		}

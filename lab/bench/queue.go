@@ -12,12 +12,12 @@ import (
 	"warren/verify/traffic"
 )
 
-// queuePrefix begins the names of the queues that benchmarks declare, so that those of a run that was killed
-// are found and deleted.
+// queuePrefix is the name prefix of all benchmark queues. It identifies the queues that a killed run has
+// left behind, so that they can be deleted.
 const queuePrefix = "warren-bench-"
 
-// declareQueues declares queues, a few at a time. A request that was given up may have left half a queue,
-// without replicas, which another one would take for whole: it is deleted before the next try.
+// declareQueues declares queues, a few at a time. A failed request can leave a queue without replicas,
+// which a retry would mistake for a complete queue. The queue is therefore deleted before each retry.
 func declareQueues(ctx context.Context, c *cluster.Cluster, queues ...traffic.Queue) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(8)
@@ -35,12 +35,13 @@ func declareQueues(ctx context.Context, c *cluster.Cluster, queues ...traffic.Qu
 	return group.Wait()
 }
 
-// sweepQueues deletes all queues of the benchmarks.
+// sweepQueues deletes all benchmark queues.
 func sweepQueues(ctx context.Context, c *cluster.Cluster) error {
 	return retry(ctx, func(ctx context.Context) error { return traffic.Sweep(ctx, c, queuePrefix) })
 }
 
-// retry tries for a minute: a cluster that has just come up, or a busy machine, may not answer in time.
+// retry calls try until it succeeds, for up to a minute. A cluster that has just started or runs on a busy
+// machine may not respond in time.
 func retry(ctx context.Context, try func(context.Context) error) error {
 	return wait.Within(ctx, time.Minute, 500*time.Millisecond, "the cluster to answer", try)
 }

@@ -17,29 +17,30 @@ import (
 	"warren/verify/traffic"
 )
 
-// What is measured of a type of queue beside throughput.
+// These metrics are measured for each queue type in addition to throughput.
 var (
 	outageOfType = Metric{Name: "outage, node killed", Unit: Seconds}
 	lostWithDisk = Metric{Name: "lost with a disk", Unit: Percent}
 )
 
-// queueTypes measures what the tutorial's table of queue types has opinions about. Mirrored queues need
-// RabbitMQ 3.
+// queueTypes measures the properties that the tutorial's table of queue types rates. Mirrored queues
+// require RabbitMQ 3.
 func queueTypes() Comparison {
-	quorum := ofType(topology.QuorumQueue, "good speed, very safe, recommended")
-	stream := ofType(topology.StreamQueue, "nothing")
-	classic := ofType(topology.ClassicQueue, "fast, hardly safe, not recommended")
-	mirrored := ofType(topology.ClassicQueue, "not so fast, safer, deprecated")
-	mirrored.name, mirrored.mirrored = "classic, mirrored", true
+	quorum := newQueueType(topology.QuorumQueue, "good speed, very safe, recommended")
+	stream := newQueueType(topology.StreamQueue, "not covered")
+	classic := newQueueType(topology.ClassicQueue, "fast, hardly safe, not recommended")
+	mirrored := newQueueType(topology.ClassicQueue, "not so fast, safer, deprecated")
+	mirrored.name = "classic, mirrored"
+	mirrored.mirrored = true
 	return Comparison{
 		Name: "queue-types",
-		Shows: "Each type of queue: what a producer gets confirmed, the longest time without a confirm when the " +
-			"node that leads the queue is killed, and how much of what waits in the queue is lost when that node " +
-			"loses its disk.",
+		Description: "For each queue type: the confirm rate of one producer, the longest time without a confirm " +
+			"when the leader's node is killed, and the share of queued messages that is lost when that node loses " +
+			"its disk.",
 		Metrics: []Metric{loadMetrics[0], loadMetrics[1], outageOfType, lostWithDisk},
 		Sides: []Side{
-			typesSide("4.3", topology.DefaultImage, quorum, stream, classic),
-			typesSide("3.10", topology.ImagePrefix+"rabbitmq:3.10", quorum, stream, classic, mirrored),
+			queueTypesSide("4.3", topology.DefaultImage, quorum, stream, classic),
+			queueTypesSide("3.10", topology.ImagePrefix+"rabbitmq:3.10", quorum, stream, classic, mirrored),
 		},
 		Claims: []Claim{
 			{Row: "quorum, 4.3", Metric: lostWithDisk.Name},
@@ -49,25 +50,25 @@ func queueTypes() Comparison {
 	}
 }
 
-// queueType is a type of queue.
+// queueType describes one of the queue types in the comparison.
 type queueType struct {
 	name string
-	// workload is the name of the workload that uses it, which is that of the type in RabbitMQ.
+	// workload names the traffic workload for this type. It equals RabbitMQ's name for the queue type.
 	workload string
-	// mirrored queues have a copy on every node, by a policy.
+	// mirrored is true if a policy mirrors the queue to every node.
 	mirrored bool
-	// opinion is what the tutorial's table says of it.
+	// opinion is the assessment of this type in the tutorial's table.
 	opinion string
 }
 
-func ofType(name, opinion string) queueType {
+func newQueueType(name, opinion string) queueType {
 	return queueType{name: name, workload: name, opinion: opinion}
 }
 
-// typesSide measures types of queues on a stack of its own, with another image.
-func typesSide(series, image string, types ...queueType) Side {
+// queueTypesSide returns a side that measures the given queue types on a scratch stack that runs image.
+func queueTypesSide(series, image string, types ...queueType) Side {
 	measure := func(ctx context.Context, b *Bench) error {
-		s, err := b.scratchWith(ctx, "warren:image="+image)
+		s, err := b.ensureScratch(ctx, "warren:image="+image)
 		if err != nil {
 			return err
 		}
@@ -86,43 +87,44 @@ func typesSide(series, image string, types ...queueType) Side {
 func (t queueType) measure(ctx context.Context, b *Bench, s *scratchStack) (map[string]float64, error) {
 	c := s.cluster
 	if t.mirrored {
-		if err := mirror(ctx, c); err != nil {
+		if err := enableMirroring(ctx, c); err != nil {
 			return nil, err
 		}
 	}
-	l := usualLoad
+	l := baseLoad
 	l.Queue = t.workload
-	loaded, err := b.measureLoads(ctx, c, l)
+	results, err := b.measureLoads(ctx, c, l)
 	if err != nil {
 		return nil, err
 	}
-	values := loaded[0].Values
-	killed, err := t.during(ctx, c, func(queue string) error {
-		_, err := injectFor(ctx, c, "leader-killed", queue, killedFor)
+	values := results[0].Values
+	killHistory, err := t.recordDuring(ctx, c, func(queue string) error {
+		_, err := injectAndHeal(ctx, c, "leader-killed", queue, killedDowntime)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	var removed time.Time
-	replaced, err := t.during(ctx, c, func(queue string) error {
+	var removedAt time.Time
+	replaceHistory, err := t.recordDuring(ctx, c, func(queue string) error {
 		leader, err := c.Leader(ctx, traffic.VHost, queue)
 		if err != nil {
 			return err
 		}
-		removed = time.Now()
+		removedAt = time.Now()
 		return s.replaceVolume(ctx, leader)
 	})
 	if err != nil {
 		return nil, err
 	}
-	values[outageOfType.Name] = checker.Check(killed, nil).Overall.Confirms.Longest.Length().Seconds()
-	values[lostWithDisk.Name] = lostOfStored(replaced, removed)
+	values[outageOfType.Name] = checker.Check(killHistory, nil).Overall.Confirms.Longest.Length().Seconds()
+	values[lostWithDisk.Name] = percentOfBacklogLost(replaceHistory, removedAt)
 	return values, nil
 }
 
-// lostOfStored returns how much was lost, in percent, of what waited to be consumed at a moment.
-func lostOfStored(h history.History, at time.Time) float64 {
+// percentOfBacklogLost returns the percentage of lost messages among those that were waiting to be consumed
+// at the given time.
+func percentOfBacklogLost(h history.History, at time.Time) float64 {
 	h.Publishes = slices.DeleteFunc(slices.Clone(h.Publishes), func(p history.Publish) bool {
 		return p.Path != history.Stored || p.Done > at.Sub(h.Started)
 	})
@@ -130,11 +132,11 @@ func lostOfStored(h history.History, at time.Time) float64 {
 	return 100 * float64(v.Lost.Count) / float64(max(1, v.Acknowledged))
 }
 
-// during has messages flow through a queue of this type while something is done to its leader, and returns
-// what happened to them. Another producer fills a second queue on the same node, which nobody consumes until
-// the end.
-func (t queueType) during(
-	ctx context.Context, c *cluster.Cluster, do func(queue string) error,
+// recordDuring sends traffic through a queue of this type while disrupt acts on the queue's leader, and
+// returns the history. An additional producer fills a second queue on the same node, which is not consumed
+// until the end.
+func (t queueType) recordDuring(
+	ctx context.Context, c *cluster.Cluster, disrupt func(queue string) error,
 ) (history.History, error) {
 	if err := waitRecovered(ctx, c); err != nil {
 		return history.History{}, err
@@ -154,23 +156,23 @@ func (t queueType) during(
 			Queue: queue.Name, Workload: workload, Paths: traffic.Paths(c.Outputs()), Rate: deploymentRate,
 			Size: 256, Stored: traffic.Stored{Queue: queue.Stored().Name, Endpoints: c.Outputs().AMQPURLs},
 		},
-		Name: "queue type", Before: undisturbed, After: undisturbed,
+		Name: "queue type", Before: steadyTrafficTime, After: steadyTrafficTime,
 		Timeout: stallTimeout, Drain: scenario.DefaultLimits().Drain,
-	}.Do(ctx, func() error { return do(queue.Name) })
+	}.Do(ctx, func() error { return disrupt(queue.Name) })
 	for _, q := range queue.Family() {
 		err = errors.Join(err, q.Delete(ctx, c))
 	}
 	return h, err
 }
 
-// undisturbed is how long messages flow before and after a fault.
-const undisturbed = 5 * time.Second
+// steadyTrafficTime is how long messages flow before and after a fault.
+const steadyTrafficTime = 5 * time.Second
 
-// killedFor is how long a killed node stays down.
-const killedFor = 6 * time.Second
+// killedDowntime is how long a killed node stays down.
+const killedDowntime = 6 * time.Second
 
-// mirror gives every classic queue of the benchmarks a copy on each node.
-func mirror(ctx context.Context, c *cluster.Cluster) error {
+// enableMirroring sets a policy that mirrors every classic benchmark queue to all nodes.
+func enableMirroring(ctx context.Context, c *cluster.Cluster) error {
 	return c.AskAny(ctx, func(api *rabbithole.Client) error {
 		response, err := api.PutPolicy(traffic.VHost, queuePrefix+"mirrored", rabbithole.Policy{
 			Pattern: "^" + queuePrefix, ApplyTo: "queues",

@@ -9,8 +9,9 @@ import (
 	"warren/verify/history"
 )
 
-// What was consumed at once, and what came after the disk was lost, could not be lost with it.
-func TestLossesAreThoseOfWhatWaited(t *testing.T) {
+// Messages that were consumed immediately or published after the loss of the disk were never at risk, so
+// they must not count towards the total.
+func TestLossPercentageOnlyCountsBacklog(t *testing.T) {
 	h := history.History{Started: time.Now(), Drained: true}
 	publish := func(id, path string, done time.Duration, delivered bool) {
 		h.Publishes = append(h.Publishes,
@@ -23,6 +24,6 @@ func TestLossesAreThoseOfWhatWaited(t *testing.T) {
 	publish("lost", history.Stored, 2*ms, false)
 	publish("kept", history.Stored, 3*ms, true)
 	publish("later", history.Stored, 9*ms, true)
-	assert.InDelta(t, 50, lostOfStored(h, h.Started.Add(5*ms)), 1e-9)
+	assert.InDelta(t, 50, percentOfBacklogLost(h, h.Started.Add(5*ms)), 1e-9)
 	assert.Len(t, h.Publishes, 4)
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Run is everything that one run of the benchmarks found.
+// Run contains all results of one benchmark run.
 type Run struct {
 	Stack   string  `json:"stack"`
 	Series  string  `json:"rabbitmqSeries"`
@@ -16,46 +16,47 @@ type Run struct {
 	Comparisons []Result      `json:"comparisons"`
 }
 
-// Result is what a comparison found.
+// Result contains the measurements of one comparison.
 type Result struct {
-	Name    string   `json:"name"`
-	Shows   string   `json:"shows"`
-	Metrics []Metric `json:"metrics"`
-	// Repetitions is how often each side was to be measured.
+	Name        string   `json:"name"`
+	Description string   `json:"shows"`
+	Metrics     []Metric `json:"metrics"`
+	// Repetitions is the planned number of measurements per side.
 	Repetitions int   `json:"repetitions"`
 	Rows        []Row `json:"rows"`
-	// Claims are judged by what has been measured so far.
-	Claims []Judgement `json:"claims,omitempty"`
-	// Load is the machine's load average over the last minute when the comparison began: what else it had to do.
+	// Claims contains the outcome of each target, based on the measurements so far.
+	Claims []ClaimResult `json:"claims,omitempty"`
+	// Load is the machine's one-minute load average at the start of the comparison. It shows how busy the
+	// machine was with other work.
 	Load float64       `json:"load"`
 	Took time.Duration `json:"took"`
 
 	claims []Claim
 }
 
-// Row is what was measured of one side, or of one of its clients.
+// Row contains the measurements of one side, or of one of its clients.
 type Row struct {
 	Name string `json:"name"`
-	// Size is that of its samples.
+	// Size is the [Sample.Size] of the row's samples.
 	Size int `json:"size,omitempty"`
-	// Values are by name of the metric.
+	// Values maps metric names to their summaries.
 	Values map[string]Summary `json:"values"`
-	// Ratio is the first metric's median to that of the first row of its size.
+	// Ratio is the median of the first metric, divided by the same median in the first row of the same size.
 	Ratio float64 `json:"ratio,omitempty"`
-	// Missing says why this side could not be measured, and what to do about it.
+	// Missing explains why this row could not be measured and how to fix that.
 	Missing string `json:"missing,omitempty"`
-	// Errors are those of repetitions that failed.
+	// Errors contains the error message of each failed repetition.
 	Errors []string `json:"errors,omitempty"`
-	// Opinion is what the tutorial says of the row.
+	// Opinion is the tutorial's assessment of this row.
 	Opinion string `json:"opinion,omitempty"`
 }
 
-// HasOpinions reports whether the tutorial says something of any row.
+// HasOpinions reports whether any row has an assessment from the tutorial.
 func (r Result) HasOpinions() bool {
 	return slices.ContainsFunc(r.Rows, func(row Row) bool { return row.Opinion != "" })
 }
 
-// row finds a row by its name, and makes it if it is new.
+// row returns the row with the given name, and creates it if necessary.
 func (r *Result) row(name string) *Row {
 	for i := range r.Rows {
 		if r.Rows[i].Name == name {
@@ -69,19 +70,21 @@ func (r *Result) row(name string) *Row {
 // add adds a sample to its row.
 func (r *Result) add(s Sample) {
 	row := r.row(s.Row)
-	row.Size, row.Missing, row.Opinion = s.Size, s.Missing, s.Opinion
+	row.Size = s.Size
+	row.Missing = s.Missing
+	row.Opinion = s.Opinion
 	for metric, value := range s.Values {
 		row.Values[metric] = summarize(append(row.Values[metric].Values, value))
 	}
 }
 
-// conclude sorts the rows by size, takes the ratios and judges the claims.
-func (r *Result) conclude() {
-	main := r.Metrics[0].Name
+// finalize sorts the rows by size, calculates the ratios and evaluates the targets.
+func (r *Result) finalize() {
+	firstMetric := r.Metrics[0].Name
 	slices.SortStableFunc(r.Rows, func(a, b Row) int { return a.Size - b.Size })
 	var base float64
 	for i, row := range r.Rows {
-		summary, measured := row.Values[main]
+		summary, measured := row.Values[firstMetric]
 		if i == 0 || row.Size != r.Rows[i-1].Size {
 			base = summary.Median
 		}
@@ -91,7 +94,7 @@ func (r *Result) conclude() {
 	}
 	r.Claims = nil
 	for _, c := range r.claims {
-		r.Claims = append(r.Claims, c.judge(*r))
+		r.Claims = append(r.Claims, c.evaluate(*r))
 	}
 }
 
@@ -115,7 +118,7 @@ func (r Result) unit(metric string) Unit {
 	return ""
 }
 
-// Failed reports whether some repetition failed. Sides that can't be measured here have not failed.
+// Failed reports whether any repetition failed. A skipped side does not count as a failure.
 func (r Run) Failed() bool {
 	for _, c := range r.Comparisons {
 		for _, row := range c.Rows {
@@ -127,30 +130,30 @@ func (r Run) Failed() bool {
 	return false
 }
 
-// Broken returns the claims that do not hold.
-func (r Run) Broken() []Judgement {
-	var broken []Judgement
+// Broken returns the targets that were measured and not met.
+func (r Run) Broken() []ClaimResult {
+	var broken []ClaimResult
 	for _, c := range r.Comparisons {
-		for _, j := range c.Claims {
-			if !j.Holds && !j.Unknown {
-				broken = append(broken, j)
+		for _, claim := range c.Claims {
+			if !claim.Holds && !claim.Unknown {
+				broken = append(broken, claim)
 			}
 		}
 	}
 	return broken
 }
 
-// Summary describes the values that the repetitions of a measurement gave.
+// Summary contains the statistics of a metric over all repetitions.
 type Summary struct {
 	Median float64 `json:"median"`
 	Min    float64 `json:"min"`
 	Max    float64 `json:"max"`
-	// Values are all of them, in the order in which they were measured.
+	// Values contains the individual values in the order in which they were measured.
 	Values []float64 `json:"values"`
 }
 
-// summarize describes values, of which there must be at least one. Of an even number of values the median is
-// the mean of the middle two.
+// summarize calculates the statistics of values, which must not be empty. For an even number of values, the
+// median is the mean of the middle two.
 func summarize(values []float64) Summary {
 	sorted := slices.Sorted(slices.Values(values))
 	n := len(sorted)

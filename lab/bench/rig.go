@@ -19,14 +19,14 @@ import (
 	"warren/verify/traffic"
 )
 
-// rig plays scenarios with several clients at once. It heals a cluster as the rig of `warren verify` does.
+// rig is a scenario.Rig that runs several clients at once. It heals the cluster in the same way as `warren
+// verify`.
 type rig struct {
 	scenario.ClusterRig
-	clients []client
-	// target is the beginning of the names of the scenario's queues, and running are its clients.
-	target  string
-	running *runningClients
-	leader  int // the position of the node that leads the queues
+	clients         []client
+	queueNamePrefix string          // the common prefix of the scenario's queue names
+	running         *runningClients // the clients that Start has started
+	leader          int             // the index of the node that hosts the queues' leaders
 }
 
 var _ scenario.Rig = (*rig)(nil)
@@ -44,8 +44,8 @@ func (r *rig) Paths() []string {
 	return names
 }
 
-// Logs implements scenario.Rig. They say where the time of an outage went; a log that can't be read says
-// nothing.
+// Logs implements scenario.Rig. The node logs are used to split an outage into phases. Logs that cannot be
+// read are omitted.
 func (r *rig) Logs(ctx context.Context, since, until time.Time) []report.Log {
 	var logs []report.Log
 	for _, node := range r.Cluster.Nodes() {
@@ -56,8 +56,8 @@ func (r *rig) Logs(ctx context.Context, since, until time.Time) []report.Log {
 	return logs
 }
 
-// Prepare implements scenario.Rig: a queue for every client, all led by the same node, so that the
-// fault hits all of them.
+// Prepare implements scenario.Rig. It declares a queue for each client, with all leaders on the same node
+// so that the fault affects every client.
 func (r *rig) Prepare(ctx context.Context, name string) (fault.Target, error) {
 	now := time.Now()
 	nodes := discNodes(r.Cluster)
@@ -65,20 +65,20 @@ func (r *rig) Prepare(ctx context.Context, name string) (fault.Target, error) {
 	r.leader = slices.IndexFunc(r.Cluster.Nodes(), func(n topology.NodeOutput) bool {
 		return n.Name == leader.Name
 	})
-	r.target = fmt.Sprintf("%s%s-%d", queuePrefix, name, now.Unix())
+	r.queueNamePrefix = fmt.Sprintf("%s%s-%d", queuePrefix, name, now.Unix())
 	for _, c := range r.clients {
 		q := traffic.Queue{
-			Name: c.queue(r.target), Type: topology.QuorumQueue, Replicas: len(r.Cluster.Nodes()),
+			Name: c.queue(r.queueNamePrefix), Type: topology.QuorumQueue, Replicas: len(r.Cluster.Nodes()),
 			Node: leader.NodeName,
 		}
 		if err := declareQueues(ctx, r.Cluster, q); err != nil {
 			return fault.Target{}, err
 		}
 	}
-	return fault.Target{VHost: traffic.VHost, Queue: r.clients[0].queue(r.target)}, nil
+	return fault.Target{VHost: traffic.VHost, Queue: r.clients[0].queue(r.queueNamePrefix)}, nil
 }
 
-// discNodes returns the nodes that the faults may strike: all but the RAM nodes.
+// discNodes returns the nodes that faults may be injected on, which excludes RAM nodes.
 func discNodes(c *cluster.Cluster) []topology.NodeOutput {
 	return slices.DeleteFunc(slices.Clone(c.Nodes()), func(n topology.NodeOutput) bool {
 		return n.Type == topology.RAM
@@ -91,95 +91,101 @@ func (r *rig) Clear(ctx context.Context, _ fault.Target) error { return sweepQue
 // Start implements scenario.Rig.
 func (r *rig) Start(_ fault.Target, recorder *history.Recorder) (scenario.RunningTraffic, error) {
 	ctx := context.Background()
-	f := &runningClients{recorder: recorder}
-	f.watching, f.stopWatching = context.WithCancel(ctx)
+	running := &runningClients{recorder: recorder}
+	running.watchCtx, running.stopWatching = context.WithCancel(ctx)
 	for _, c := range r.clients {
 		paths := c.paths(r.Cluster.Outputs(), r.leader)
-		started, err := c.start(c.queue(r.target), paths, r.Cluster.TLS(), recorder)
+		started, err := c.start(c.queue(r.queueNamePrefix), paths, r.Cluster.TLS(), recorder)
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("start %s: %w", c.name(), err), f.Close(ctx))
+			return nil, errors.Join(fmt.Errorf("starting %s: %w", c.name(), err), running.Close(ctx))
 		}
-		f.all = append(f.all, started)
+		running.all = append(running.all, started)
 	}
-	r.running = f
-	return f, nil
+	r.running = running
+	return running, nil
 }
 
-// runningClients are the clients that are compared.
+// runningClients is the set of clients that run during a scenario.
 type runningClients struct {
 	recorder *history.Recorder
 	all      []runningClient
 
-	watching     context.Context
+	watchCtx     context.Context
 	stopWatching context.CancelFunc
 	watchers     sync.WaitGroup
 }
 
 // Ready implements scenario.RunningTraffic.
-func (f *runningClients) Ready(ctx context.Context) error {
+func (rc *runningClients) Ready(ctx context.Context) error {
 	return wait.Until(ctx, 50*time.Millisecond, "traffic", func(context.Context) error {
-		if silent := f.recorder.Silent(); len(silent) > 0 {
-			return fmt.Errorf("traffic does not flow over %q", silent)
+		if silent := rc.recorder.Silent(); len(silent) > 0 {
+			return fmt.Errorf("there is no traffic on the paths %q", silent)
 		}
 		return nil
 	})
 }
 
 // StopProducers implements scenario.RunningTraffic.
-func (f *runningClients) StopProducers(ctx context.Context) error {
-	return parallel.Each(f.all, func(c runningClient) error { return c.StopProducers(ctx) })
+func (rc *runningClients) StopProducers(ctx context.Context) error {
+	return parallel.Each(rc.all, func(c runningClient) error { return c.StopProducers(ctx) })
 }
 
 // Close implements scenario.RunningTraffic.
-func (f *runningClients) Close(ctx context.Context) error {
-	f.stopWatching()
-	f.watchers.Wait()
-	return parallel.Each(f.all, func(c runningClient) error { return c.Close(ctx) })
+func (rc *runningClients) Close(ctx context.Context) error {
+	rc.stopWatching()
+	rc.watchers.Wait()
+	return parallel.Each(rc.all, func(c runningClient) error { return c.Close(ctx) })
 }
 
 // Drain implements scenario.RunningTraffic.
-func (f *runningClients) Drain(ctx context.Context, timeout time.Duration) (missing int, err error) {
-	delivered, last := f.recorder.Counts().Delivered, time.Now()
+func (rc *runningClients) Drain(ctx context.Context, timeout time.Duration) (missing int, err error) {
+	delivered := rc.recorder.Counts().Delivered
+	lastProgress := time.Now()
 	for {
-		if now := f.recorder.Counts().Delivered; now != delivered {
-			delivered, last = now, time.Now()
+		if count := rc.recorder.Counts().Delivered; count != delivered {
+			delivered = count
+			lastProgress = time.Now()
 		}
-		missing = f.recorder.Missing()
-		if missing == 0 || time.Since(last) >= timeout {
+		missing = rc.recorder.Missing()
+		if missing == 0 || time.Since(lastProgress) >= timeout {
 			return missing, nil
 		}
 		if err := wait.Sleep(ctx, 100*time.Millisecond); err != nil {
-			return missing, fmt.Errorf("drain: %w", err)
+			return missing, fmt.Errorf("draining the queues: %w", err)
 		}
 	}
 }
 
-// The event that notes when the load balancer lets clients through again.
-const servesAgain = "lets clients through again"
+// balancerBackEvent is the text of the history event that marks when the load balancer accepts clients
+// again.
+const balancerBackEvent = "accepts clients again"
 
-// inject is how a fault is injected.
-type inject = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error)
+// injectFunc is a function that injects a fault.
+type injectFunc = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error)
 
-// watchBalancer wraps an injection after which the load balancer is down, to note when it is back.
-func (r *rig) watchBalancer(do inject) inject {
+// watchBalancer wraps a fault that stops the load balancer. The returned function also records an event
+// when the load balancer accepts clients again.
+func (r *rig) watchBalancer(inject injectFunc) injectFunc {
 	return func(ctx context.Context, c *cluster.Cluster, target fault.Target) (*fault.Injection, error) {
-		injection, err := do(ctx, c, target)
-		if err == nil {
-			f := r.running
-			f.watchers.Go(func() {
-				if firstGreeting(f.watching, c.GreetBalanced) == nil {
-					f.recorder.Event(history.Note, history.LoadBalancer, servesAgain)
-				}
-			})
+		injection, err := inject(ctx, c, target)
+		if err != nil {
+			return injection, err
 		}
-		return injection, err
+		running := r.running
+		running.watchers.Go(func() {
+			if err := waitForHandshake(running.watchCtx, c.GreetBalanced); err == nil {
+				running.recorder.Event(history.Note, history.LoadBalancer, balancerBackEvent)
+			}
+		})
+		return injection, nil
 	}
 }
 
-// servedAgain returns when the load balancer let clients through again; 0 if that was not watched.
-func servedAgain(h history.History) time.Duration {
+// balancerRecoveryTime returns the time at which the load balancer accepted clients again, or 0 if the
+// history does not contain that event.
+func balancerRecoveryTime(h history.History) time.Duration {
 	for _, e := range h.Events {
-		if e.Text == servesAgain {
+		if e.Text == balancerBackEvent {
 			return e.At
 		}
 	}
@@ -187,15 +193,17 @@ func servedAgain(h history.History) time.Duration {
 }
 
 const (
-	// probeInterval is short: it limits how well the outage of a load balancer is told from that of its clients.
+	// probeInterval is short because it determines how precisely the load balancer's downtime can be separated
+	// from the clients' reconnection time.
 	probeInterval = 10 * time.Millisecond
-	// probeTimeout is far longer than a load balancer that serves takes to answer.
+	// probeTimeout is much longer than the response time of a working load balancer.
 	probeTimeout = 100 * time.Millisecond
 )
 
-// firstGreeting returns nil as soon as a broker answers a greeting. It starts new greetings without waiting
-// for earlier ones, because one that came a moment too early may hang while a later one succeeds.
-func firstGreeting(ctx context.Context, greet func(context.Context) error) error {
+// waitForHandshake calls greet repeatedly and returns nil as soon as one call succeeds. It starts new
+// attempts without waiting for earlier ones, because an attempt made slightly too early may hang while a
+// later attempt succeeds.
+func waitForHandshake(ctx context.Context, greet func(context.Context) error) error {
 	var probes sync.WaitGroup
 	defer probes.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -216,7 +224,7 @@ func firstGreeting(ctx context.Context, greet func(context.Context) error) error
 				if greet(ctx) == nil {
 					select {
 					case answered <- struct{}{}:
-					default: // another one was first
+					default: // Another probe has already succeeded.
 					}
 				}
 			})

@@ -15,8 +15,9 @@ import (
 	"warren/verify/history"
 )
 
-// A full queue may take longer to empty than the timeout: it ends only when nothing arrives.
-func TestDrainGoesOnWhileMessagesArrive(t *testing.T) {
+// A full queue may take longer than the timeout to drain. The timeout only applies while no messages
+// arrive.
+func TestDrainContinuesWhileMessagesArrive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 10 * time.Second
 		recorder := history.NewRecorder("drain", "path")
@@ -37,8 +38,8 @@ func TestDrainGoesOnWhileMessagesArrive(t *testing.T) {
 	})
 }
 
-// greeting greets the broker at a listener.
-func greeting(l net.Listener) func(context.Context) error {
+// handshakeWith returns a function that starts an AMQP handshake with the listener.
+func handshakeWith(l net.Listener) func(context.Context) error {
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
@@ -46,9 +47,9 @@ func greeting(l net.Listener) func(context.Context) error {
 	}
 }
 
-// A greeting that hangs, as one does that reaches a load balancer while it starts, does not hold up those
-// after it.
-func TestFirstGreeting(t *testing.T) {
+// A handshake can hang if it reaches a load balancer that is still starting. This must not delay later
+// attempts.
+func TestWaitForHandshakeIgnoresHangingAttempts(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer listener.Close()
@@ -67,16 +68,16 @@ func TestFirstGreeting(t *testing.T) {
 	}()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
-	require.NoError(t, firstGreeting(ctx, greeting(listener)))
+	require.NoError(t, waitForHandshake(ctx, handshakeWith(listener)))
 	require.GreaterOrEqual(t, conns.Load(), int64(3))
 }
 
-// Without an answer, it waits until it is told to stop.
-func TestNoGreeting(t *testing.T) {
+// If no broker responds, waitForHandshake waits until its context is done.
+func TestWaitForHandshakeStopsWithContext(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	require.NoError(t, listener.Close())
 	ctx, cancel := context.WithTimeout(t.Context(), 5*probeInterval)
 	defer cancel()
-	require.Error(t, firstGreeting(ctx, greeting(listener)))
+	require.Error(t, waitForHandshake(ctx, handshakeWith(listener)))
 }

@@ -15,37 +15,40 @@ import (
 	"warren/verify/traffic"
 )
 
-// The metrics of the sizes.
+// These are the metrics of the sizes benchmarks.
 var (
-	peakMemory  = Metric{Name: "most memory of a node", Unit: Bytes}
-	timeToFill  = Metric{Name: "filled", Unit: Seconds}
-	timeToBoot  = Metric{Name: "killed node back", Unit: Seconds}
-	timeToRoll  = Metric{Name: "roll", Unit: Seconds}
-	timeToCopy  = Metric{Name: "volume replaced", Unit: Seconds}
-	timeToList  = Metric{Name: "time", Unit: Seconds}
-	agentMemory = Metric{Name: "most memory of an agent", Unit: Bytes}
+	peakMemory          = Metric{Name: "most memory of a node", Unit: Bytes}
+	timeToFill          = Metric{Name: "filled", Unit: Seconds}
+	timeToBoot          = Metric{Name: "killed node back", Unit: Seconds}
+	timeToRestartAll    = Metric{Name: "roll", Unit: Seconds}
+	timeToReplaceVolume = Metric{Name: "volume replaced", Unit: Seconds}
+	timeToList          = Metric{Name: "time", Unit: Seconds}
+	agentMemory         = Metric{Name: "most memory of an agent", Unit: Bytes}
 )
 
-// replacedNode is the position of the node that gets a new volume.
+// replacedNode is the index of the node whose volume is replaced.
 const replacedNode = 1
 
-// scaled returns a share of a number, one at least.
+// scaled returns n multiplied by scale, but at least 1.
 func scaled(n int, scale float64) int { return max(1, int(float64(n)*scale)) }
 
-// repairs measures what large clusters need to get over the loss of a node, a roll and the loss of a volume.
+// repairs measures the time and memory that a heavily loaded cluster needs to recover from a killed node, a
+// rolling restart and a lost volume.
 func repairs(scale float64) Comparison {
 	c := Comparison{
 		Name: "sizes/repairs",
-		Shows: "Three nodes of 3 GiB are filled. Then one is killed and started, all are rolled, and one gets a " +
-			"new volume. Each time lasts until all replicas and clients are back.",
-		Metrics: []Metric{peakMemory, timeToFill, timeToBoot, timeToRoll, timeToCopy, lostMessages},
-		Once:    true,
+		Description: "Three nodes with 3 GiB of memory each are filled. Then one node is killed and started, " +
+			"all nodes go through a rolling restart, and one node's volume is replaced. Each step is timed until " +
+			"all replicas and clients are back.",
+		Metrics: []Metric{peakMemory, timeToFill, timeToBoot, timeToRestartAll, timeToReplaceVolume,
+			lostMessages},
+		Once: true,
 	}
-	add := func(side string, held contents) {
+	add := func(side string, data contents) {
 		c.Sides = append(c.Sides, Side{Name: side, Measure: func(ctx context.Context, b *Bench) error {
-			return b.measureRepairs(ctx, held)
+			return b.measureRepairs(ctx, data)
 		}})
-		c.Claims = append(c.Claims, Claim{Row: held.String(), Metric: lostMessages.Name})
+		c.Claims = append(c.Claims, Claim{Row: data.String(), Metric: lostMessages.Name})
 	}
 	add("small-messages", backlog{messages: scaled(5_000_000, scale), size: smallMessage})
 	add("large-messages", backlog{messages: scaled(5_000, scale), size: 1_000_000})
@@ -54,87 +57,97 @@ func repairs(scale float64) Comparison {
 	return c
 }
 
-func (b *Bench) measureRepairs(ctx context.Context, held contents) error {
-	// A new stack, because nodes keep memory that earlier contents needed.
+func (b *Bench) measureRepairs(ctx context.Context, data contents) error {
+	// Deploy a new stack, because nodes retain the memory that a previous measurement allocated.
 	s, err := b.newScratch(ctx, largeNodes)
 	if err != nil {
 		return err
 	}
 	c := s.cluster
-	ctx, end := context.WithCancel(ctx)
-	defer end()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	peak := watchMemory(ctx, c)
-	killed := c.Nodes()[0].Container
-	for _, step := range []struct {
+
+	values := map[string]float64{}
+	defer func() {
+		// Record the peak memory even after a failure, because it may explain the failure.
+		values[peakMemory.Name] = peak()
+		b.record(Sample{Row: data.String(), Values: values})
+	}()
+
+	killAndStart := func() error {
+		container := c.Nodes()[0].Container
+		killErr := c.Kill(ctx, container)
+		return errors.Join(killErr, c.Start(ctx, container))
+	}
+	steps := []struct {
 		metric Metric
-		do     func() error
+		run    func() error
 	}{
-		{timeToFill, func() error { return held.fill(ctx, c, b.logf) }},
-		{timeToBoot, func() error { return errors.Join(c.Kill(ctx, killed), c.Start(ctx, killed)) }},
-		{timeToRoll, func() error { return s.roll(ctx) }},
-		{timeToCopy, func() error { return s.replaceVolume(ctx, c.Nodes()[replacedNode]) }},
-	} {
+		{timeToFill, func() error { return data.fill(ctx, c, b.logf) }},
+		{timeToBoot, killAndStart},
+		{timeToRestartAll, func() error { return s.rollingRestart(ctx) }},
+		{timeToReplaceVolume, func() error { return s.replaceVolume(ctx, c.Nodes()[replacedNode]) }},
+	}
+	for _, step := range steps {
 		began := time.Now()
-		if err = step.do(); err == nil {
-			err = waitRecovered(ctx, c)
+		if err := step.run(); err != nil {
+			return fmt.Errorf("%s: %w", step.metric.Name, err)
 		}
-		if err == nil {
-			err = held.settle(ctx)
+		if err := waitRecovered(ctx, c); err != nil {
+			return fmt.Errorf("%s: %w", step.metric.Name, err)
 		}
-		if err != nil {
-			err = fmt.Errorf("%s: %w", step.metric.Name, err)
-			break
+		if err := data.waitForClients(ctx); err != nil {
+			return fmt.Errorf("%s: %w", step.metric.Name, err)
 		}
 		took := time.Since(began).Seconds()
-		b.record(Sample{Row: held.String(), Values: map[string]float64{step.metric.Name: took}})
-		b.logf("    %s so far: %s", peakMemory.Name, format(peak(), Bytes))
+		b.record(Sample{Row: data.String(), Values: map[string]float64{step.metric.Name: took}})
+		b.logf("    peak memory of a node so far: %s", format(peak(), Bytes))
 	}
-	values := map[string]float64{}
-	if err == nil {
-		var lost int
-		if lost, err = held.countLost(ctx, c, b.logf); err == nil {
-			values[lostMessages.Name] = float64(lost)
-		}
+
+	lost, err := data.countLost(ctx, c, b.logf)
+	if err != nil {
+		return err
 	}
-	values[peakMemory.Name] = peak() // also after a failure, which it may explain
-	b.record(Sample{Row: held.String(), Values: values})
-	return err
+	values[lostMessages.Name] = float64(lost)
+	return nil
 }
 
-// watchMemory looks at the nodes' containers every second, until ctx ends. The function returns the most
-// bytes that one has had, without the page cache, which the kernel takes back when it needs to.
+// watchMemory samples the memory usage of the node containers every second until ctx is done. The returned
+// function reports the highest usage of any node so far, in bytes. It excludes the page cache, which the
+// kernel can reclaim.
 func watchMemory(ctx context.Context, c *cluster.Cluster) func() float64 {
-	var most atomic.Uint64
+	var peak atomic.Uint64
 	go func() {
 		for wait.Sleep(ctx, time.Second) == nil {
 			for _, node := range c.Nodes() {
 				stats, err := c.Docker().Stats(ctx, node.Container)
 				if err != nil {
-					continue // it is being replaced
+					continue // The container is being replaced.
 				}
 				used := stats.MemoryStats.Stats
-				most.Store(max(most.Load(), used["anon"], used["total_rss"])) // cgroups v2 and v1
+				peak.Store(max(peak.Load(), used["anon"], used["total_rss"])) // cgroups v2 and v1
 			}
 		}
 	}()
-	return func() float64 { return float64(most.Load()) }
+	return func() float64 { return float64(peak.Load()) }
 }
 
-// The rows of sizes/status.
+// These are the row names of the sizes/status comparison.
 const (
 	rowStatus  = "warren status"
 	rowListing = "one listing by the management API"
 )
 
-// statusCost measures what it costs to watch thousands of queues.
+// statusCost measures the time and memory needed to monitor thousands of queues.
 func statusCost(scale float64) Comparison {
 	queues := scaled(5000, scale)
 	measure := func(ctx context.Context, b *Bench) error { return b.measureStatus(ctx, queues) }
 	return Comparison{
-		Name:    "sizes/status",
-		Shows:   "What it costs to watch " + report.Number(queues) + " idle quorum queues.",
-		Metrics: []Metric{timeToList, agentMemory},
-		Sides:   []Side{{Name: "status", Measure: measure}},
+		Name:        "sizes/status",
+		Description: "The cost of monitoring " + report.Number(queues) + " idle quorum queues.",
+		Metrics:     []Metric{timeToList, agentMemory},
+		Sides:       []Side{{Name: "status", Measure: measure}},
 		Claims: []Claim{
 			{Row: rowStatus, Metric: timeToList.Name, Against: rowListing, AtMost: 2},
 			{Row: rowStatus, Metric: agentMemory.Name, AtMost: 100 << 20},
@@ -160,7 +173,7 @@ func (b *Bench) measureStatus(ctx context.Context, count int) error {
 	for range 3 {
 		began := time.Now()
 		if _, err := c.Management(ctx, c.Nodes()[0]).ListQueues(); err != nil {
-			return fmt.Errorf("list the queues: %w", err)
+			return fmt.Errorf("listing the queues: %w", err)
 		}
 		b.record(Sample{Row: rowListing, Values: map[string]float64{timeToList.Name: time.Since(began).Seconds()}})
 		began = time.Now()
@@ -169,19 +182,20 @@ func (b *Bench) measureStatus(ctx context.Context, count int) error {
 		}
 		b.record(Sample{Row: rowStatus, Values: map[string]float64{timeToList.Name: time.Since(began).Seconds()}})
 	}
-	most := 0.0
+
+	peakBytes := 0.0
 	for _, node := range c.Nodes() {
-		name := node.Container // whose first process is the agent
-		var kib float64
-		line, err := c.Run(ctx, name, "grep", "VmHWM", "/proc/1/status")
-		if err == nil {
-			_, err = fmt.Sscanf(line, "VmHWM: %g kB", &kib)
-		}
+		// The agent is the container's first process.
+		line, err := c.Run(ctx, node.Container, "grep", "VmHWM", "/proc/1/status")
 		if err != nil {
-			return fmt.Errorf("read the memory of the agent in %s: %w", name, err)
+			return fmt.Errorf("reading the memory usage of the agent in %s: %w", node.Container, err)
 		}
-		most = max(most, kib*1024)
+		var kib float64
+		if _, err := fmt.Sscanf(line, "VmHWM: %g kB", &kib); err != nil {
+			return fmt.Errorf("parsing the memory usage of the agent in %s: %w", node.Container, err)
+		}
+		peakBytes = max(peakBytes, kib*1024)
 	}
-	b.record(Sample{Row: rowStatus, Values: map[string]float64{agentMemory.Name: most}})
+	b.record(Sample{Row: rowStatus, Values: map[string]float64{agentMemory.Name: peakBytes}})
 	return nil
 }

@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -22,13 +21,14 @@ import (
 	"warren/verify/traffic"
 )
 
-// contents are what a cluster holds while it is killed, rolled and repaired.
+// contents represents the messages, queues or connections that a cluster is filled with for the
+// sizes/repairs comparison.
 type contents interface {
 	fmt.Stringer
 	fill(context.Context, *cluster.Cluster, logFunc) error
-	// settle waits until the clients have recovered.
-	settle(context.Context) error
-	// countLost counts the messages that were confirmed and are gone. It takes the others out of their queues.
+	// waitForClients waits until the clients have recovered.
+	waitForClients(context.Context) error
+	// countLost consumes the remaining messages and returns the number of confirmed messages that are missing.
 	countLost(context.Context, *cluster.Cluster, logFunc) (int, error)
 }
 
@@ -38,22 +38,22 @@ type logFunc func(format string, args ...any)
 // smallMessage is the size of a small message, in bytes.
 const smallMessage = 100
 
-// progressInterval is how often a long piece of work says how far it is.
+// progressInterval is the time between progress reports of a long operation.
 const progressInterval = 30 * time.Second
 
-// sizeQueue is the quorum queue of a backlog, and of what connections publish.
+// sizeQueue is the quorum queue that backlog and connections publish to.
 var sizeQueue = traffic.Queue{Name: queuePrefix + "size", Type: topology.QuorumQueue}
 
-// backlog is one quorum queue with numbered messages that nobody consumes.
+// backlog is a single quorum queue that contains numbered messages and has no consumers.
 type backlog struct{ messages, size int }
 
 func (b backlog) String() string {
 	return fmt.Sprintf("%s messages of %s B", report.Number(b.messages), report.Number(b.size))
 }
 
-func (backlog) settle(context.Context) error { return nil }
+func (backlog) waitForClients(context.Context) error { return nil }
 
-// window returns how many messages are on their way at once.
+// window returns the maximum number of messages in flight.
 func (b backlog) window() int { return min(2000, 16<<20/b.size) }
 
 func (b backlog) fill(ctx context.Context, c *cluster.Cluster, logf logFunc) error {
@@ -69,7 +69,7 @@ func (b backlog) fill(ctx context.Context, c *cluster.Cluster, logf logFunc) err
 	})
 	defer watchdog.Stop()
 	progress := rate.Sometimes{Interval: progressInterval}
-	return onChannel(ctx, c.Outputs().AMQPURLs[0], func(channel *amqp.Channel) error {
+	return withChannel(ctx, c.Outputs().AMQPURLs[0], func(channel *amqp.Channel) error {
 		for first := 0; first < b.messages; first += b.window() {
 			progress.Do(func() { logf("    published %d of %s", first, b) })
 			if err := publishNumbered(channel, q.Name, first, min(first+b.window(), b.messages), b.size); err != nil {
@@ -90,22 +90,25 @@ func (b backlog) countLost(ctx context.Context, c *cluster.Cluster, logf logFunc
 	return b.drain(ctx, endpoint, slices.Repeat([]bool{true}, b.messages), logf)
 }
 
-// drain consumes until the messages have arrived whose numbers are set in awaited, or no more come. It
-// returns how many have not.
+// drain consumes until every message whose number is true in awaited has arrived, or until nothing arrives
+// for a minute. It returns the number of awaited messages that did not arrive.
 func (b backlog) drain(ctx context.Context, endpoint string, awaited []bool, logf logFunc) (int, error) {
 	missing := 0
-	for _, is := range awaited {
-		if is {
+	for _, isAwaited := range awaited {
+		if isAwaited {
 			missing++
 		}
 	}
 	progress := rate.Sometimes{Interval: progressInterval}
-	err := onChannel(ctx, endpoint, func(channel *amqp.Channel) error {
+	err := withChannel(ctx, endpoint, func(channel *amqp.Channel) error {
 		if err := channel.Qos(b.window(), 0, false); err != nil {
 			return err
 		}
 		deliveries, err := channel.Consume(sizeQueue.Name, "", false, false, false, false, nil)
-		for err == nil && missing > 0 {
+		if err != nil {
+			return err
+		}
+		for missing > 0 {
 			progress.Do(func() { logf("    %d messages are still to be read", missing) })
 			select {
 			case d, open := <-deliveries:
@@ -113,28 +116,31 @@ func (b backlog) drain(ctx context.Context, endpoint string, awaited []bool, log
 					return amqp.ErrClosed
 				}
 				if n := int(binary.BigEndian.Uint32(d.Body)); n < len(awaited) && awaited[n] {
-					awaited[n], missing = false, missing-1
+					awaited[n] = false
+					missing--
 				}
 				if d.DeliveryTag%uint64(b.window()/2) == 0 {
-					err = d.Ack(true)
+					if err := d.Ack(true); err != nil {
+						return err
+					}
 				}
 			case <-time.After(time.Minute):
 				return nil
 			}
 		}
-		return err
+		return nil
 	})
 	return missing, err
 }
 
-// connections are clients that know all nodes and stay connected. Each publishes a message with a new number
-// whenever it has connected.
+// connections is a set of long-lived clients that can connect to any node. Each client publishes one
+// message with a new number every time it connects.
 type connections struct {
 	count int
 	open  atomic.Int64
 
 	mu        sync.Mutex
-	confirmed []bool // by number
+	confirmed []bool // indexed by message number
 	endpoints []string
 }
 
@@ -144,21 +150,23 @@ func (cs *connections) fill(ctx context.Context, c *cluster.Cluster, _ logFunc) 
 	if err := declareQueues(ctx, c, sizeQueue); err != nil {
 		return err
 	}
-	if cs.resolve(ctx, c); len(cs.endpoints) == 0 {
+	cs.refreshEndpoints(ctx, c)
+	if len(cs.endpoints) == 0 {
 		return errors.New("no node's container has an address")
 	}
 	go func() {
 		for wait.Sleep(ctx, time.Second) == nil {
-			cs.resolve(ctx, c)
+			cs.refreshEndpoints(ctx, c)
 		}
 	}()
-	connecting := make(chan struct{}, 200) // as clients that wait for a random time do not come all at once
+	// Limit concurrent connection attempts, to imitate clients that reconnect after a random delay.
+	connecting := make(chan struct{}, 200)
 	for range cs.count {
 		go func() {
 			for ctx.Err() == nil {
 				connecting <- struct{}{}
 				connected := sync.OnceFunc(func() { <-connecting })
-				_ = cs.hold(ctx, connected) // whatever has ended it, the client tries again
+				_ = cs.holdConnection(ctx, connected) // The client reconnects after any error.
 				connected()
 				_ = wait.Sleep(ctx, time.Second)
 			}
@@ -167,9 +175,10 @@ func (cs *connections) fill(ctx context.Context, c *cluster.Cluster, _ logFunc) 
 	return nil
 }
 
-// resolve finds the addresses of the nodes' containers. Clients do not use the published ports: Docker's
-// proxy needs up to six file descriptors for each connection, and would run out of them before any node.
-func (cs *connections) resolve(ctx context.Context, c *cluster.Cluster) {
+// refreshEndpoints looks up the addresses of the node containers. The clients avoid the published ports,
+// because Docker's proxy needs up to six file descriptors per connection and would run out before any node
+// does.
+func (cs *connections) refreshEndpoints(ctx context.Context, c *cluster.Cluster) {
 	var endpoints []string
 	for i, node := range c.Nodes() {
 		inspected, err := c.Inspect(ctx, node.Container)
@@ -189,14 +198,15 @@ func (cs *connections) resolve(ctx context.Context, c *cluster.Cluster) {
 	}
 }
 
-// hold connects to the next node, publishes, calls connected, and returns when the connection ends.
-func (cs *connections) hold(ctx context.Context, connected func()) error {
+// holdConnection connects to the next node, publishes a message, calls connected, and blocks until the
+// connection closes.
+func (cs *connections) holdConnection(ctx context.Context, connected func()) error {
 	cs.mu.Lock()
 	n := len(cs.confirmed)
 	cs.confirmed = append(cs.confirmed, false)
 	endpoint := cs.endpoints[n%len(cs.endpoints)]
 	cs.mu.Unlock()
-	return onChannel(ctx, endpoint, func(channel *amqp.Channel) error {
+	return withChannel(ctx, endpoint, func(channel *amqp.Channel) error {
 		closed := channel.NotifyClose(make(chan *amqp.Error, 1))
 		if err := publishNumbered(channel, sizeQueue.Name, n, n+1, smallMessage); err != nil {
 			return err
@@ -206,14 +216,14 @@ func (cs *connections) hold(ctx context.Context, connected func()) error {
 		cs.mu.Unlock()
 		connected()
 		cs.open.Add(1)
-		for range closed { // until the connection ends, for whatever reason
+		for range closed { // Block until the connection closes.
 		}
 		cs.open.Add(-1)
 		return nil
 	})
 }
 
-func (cs *connections) settle(ctx context.Context) error {
+func (cs *connections) waitForClients(ctx context.Context) error {
 	return wait.Within(ctx, 2*stallTimeout, time.Second, "the clients", func(context.Context) error {
 		if open := int(cs.open.Load()); open < cs.count {
 			return fmt.Errorf("%d of %d are connected", open, cs.count)
@@ -226,19 +236,20 @@ func (cs *connections) countLost(ctx context.Context, c *cluster.Cluster, logf l
 	cs.mu.Lock()
 	awaited := slices.Clone(cs.confirmed)
 	cs.mu.Unlock()
-	// The other nodes have taken over this one's clients, and may have room for no more.
+	// Use the replaced node. The other nodes have taken over its clients and may not accept more connections.
 	return backlog{size: smallMessage}.drain(ctx, c.Outputs().AMQPURLs[replacedNode], awaited, logf)
 }
 
-// classicQueues are so many durable classic queues with one message each, on the nodes in turn.
+// classicQueues is a number of durable classic queues that contain one message each. They are distributed
+// across the nodes round-robin.
 type classicQueues int
 
 func (q classicQueues) String() string { return report.Number(int(q)) + " classic queues" }
 
-func (classicQueues) settle(context.Context) error { return nil }
+func (classicQueues) waitForClients(context.Context) error { return nil }
 
-// each does something with every queue, over a connection to its node.
-func (q classicQueues) each(
+// forEach calls do for every queue, with a channel to the node that hosts the queue.
+func (q classicQueues) forEach(
 	ctx context.Context, c *cluster.Cluster, do func(channel *amqp.Channel, node int, queue string) error,
 ) error {
 	endpoints := c.Outputs().AMQPURLs
@@ -247,11 +258,13 @@ func (q classicQueues) each(
 	for worker := range workers {
 		node := worker % len(endpoints)
 		group.Go(func() error {
-			return onChannel(ctx, endpoints[node], func(channel *amqp.Channel) (err error) {
-				for i := worker; i < int(q) && err == nil; i += workers {
-					err = do(channel, node, fmt.Sprintf("%sclassic-%d", queuePrefix, i))
+			return withChannel(ctx, endpoints[node], func(channel *amqp.Channel) error {
+				for i := worker; i < int(q); i += workers {
+					if err := do(channel, node, fmt.Sprintf("%sclassic-%d", queuePrefix, i)); err != nil {
+						return err
+					}
 				}
-				return err
+				return nil
 			})
 		})
 	}
@@ -261,7 +274,7 @@ func (q classicQueues) each(
 func (q classicQueues) fill(ctx context.Context, c *cluster.Cluster, _ logFunc) error {
 	arguments := amqp.Table{
 		topology.QueueTypeArgument: topology.ClassicQueue, "x-queue-leader-locator": "client-local"}
-	return q.each(ctx, c, func(channel *amqp.Channel, _ int, queue string) error {
+	return q.forEach(ctx, c, func(channel *amqp.Channel, _ int, queue string) error {
 		if _, err := channel.QueueDeclare(queue, true, false, false, false, arguments); err != nil {
 			return err
 		}
@@ -269,10 +282,11 @@ func (q classicQueues) fill(ctx context.Context, c *cluster.Cluster, _ logFunc) 
 	})
 }
 
-// countLost leaves out the queues of the node that got a new volume: nobody else had them.
+// countLost skips the queues on the node whose volume was replaced, because classic queues are not
+// replicated.
 func (q classicQueues) countLost(ctx context.Context, c *cluster.Cluster, _ logFunc) (int, error) {
 	var lost atomic.Int64
-	err := q.each(ctx, c, func(channel *amqp.Channel, node int, queue string) error {
+	err := q.forEach(ctx, c, func(channel *amqp.Channel, node int, queue string) error {
 		if node == replacedNode {
 			return nil
 		}
@@ -285,8 +299,9 @@ func (q classicQueues) countLost(ctx context.Context, c *cluster.Cluster, _ logF
 	return int(lost.Load()), err
 }
 
-// onChannel works on a channel in confirm mode. The connection ends with the work, or with ctx.
-func onChannel(ctx context.Context, endpoint string, work func(*amqp.Channel) error) error {
+// withChannel calls work with a channel in confirm mode. It closes the connection when work returns or ctx
+// is done.
+func withChannel(ctx context.Context, endpoint string, work func(*amqp.Channel) error) error {
 	connection, channel, err := openChannel(endpoint, sizeQueue.Name, nil)
 	if err != nil {
 		return err
@@ -298,12 +313,16 @@ func onChannel(ctx context.Context, endpoint string, work func(*amqp.Channel) er
 		return err
 	}
 	if err := work(channel); err != nil {
-		return cmp.Or(context.Cause(ctx), err)
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		return err
 	}
 	return nil
 }
 
-// publishNumbered publishes the persistent messages from first up to end, and waits for their confirms.
+// publishNumbered publishes persistent messages with the numbers first to end-1, and waits for their
+// confirms.
 func publishNumbered(channel *amqp.Channel, queue string, first, end, size int) error {
 	body := make([]byte, size)
 	var confirmations []*amqp.DeferredConfirmation
@@ -312,7 +331,7 @@ func publishNumbered(channel *amqp.Channel, queue string, first, end, size int) 
 		confirmation, err := channel.PublishWithDeferredConfirm("", queue, false, false,
 			amqp.Publishing{DeliveryMode: amqp.Persistent, Body: body})
 		if err != nil {
-			return fmt.Errorf("publish to %s: %w", queue, err)
+			return fmt.Errorf("publishing to %s: %w", queue, err)
 		}
 		confirmations = append(confirmations, confirmation)
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -24,52 +23,56 @@ import (
 )
 
 const (
-	// scratchName is the stack that the benchmarks deploy, change and delete. Pulumi.bench.yaml describes it.
+	// scratchName is the name of the temporary stack that the benchmarks deploy, change and delete. Its
+	// settings are in Pulumi.bench.yaml.
 	scratchName = "bench"
-	// deployLog is the file in the report's folder that gets the output of its deployments.
+	// deployLog is the file in the report directory that receives the output of the scratch stack's
+	// deployments.
 	deployLog = "bench-deployments.log"
-	// largeNodes is the setting of the stacks that carry thousands of queues, or a large backlog.
+	// largeNodes is the setting for stacks with thousands of queues or a large backlog.
 	largeNodes = "warren:memoryLimit=3GiB"
-	// stallTimeout is how long a cluster or its clients may make no progress.
+	// stallTimeout is how long to wait for a cluster or its clients when they make no progress.
 	stallTimeout = 4 * time.Minute
 )
 
-// underTest returns the running stack. At first it heals the faults and deletes the queues that a killed run
-// has left there, for they would be measured as well.
-func (b *Bench) underTest(ctx context.Context) (*cluster.Cluster, error) {
-	if b.target != nil {
-		return b.target, nil
+// clusterUnderTest returns the cluster of the user's running stack. The first call heals any faults and
+// deletes any queues that a killed run has left behind, because they would distort the measurements.
+func (b *Bench) clusterUnderTest(ctx context.Context) (*cluster.Cluster, error) {
+	if b.testedCluster != nil {
+		return b.testedCluster, nil
 	}
 	outputs, err := b.Outputs(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if b.target, err = cluster.Open(outputs); err != nil {
+	if b.testedCluster, err = cluster.Open(outputs); err != nil {
 		return nil, err
 	}
-	if err := b.prepareTarget(ctx); err != nil {
-		b.closeTarget()
+	if err := b.prepareTestedCluster(ctx); err != nil {
+		b.closeTestedCluster()
 		return nil, err
 	}
-	b.run.Stack, b.run.Series = b.target.Stack(), outputs.RabbitMQSeries
-	return b.target, nil
+	b.run.Stack = b.testedCluster.Stack()
+	b.run.Series = outputs.RabbitMQSeries
+	return b.testedCluster, nil
 }
 
-func (b *Bench) prepareTarget(ctx context.Context) (err error) {
-	c := b.target
+func (b *Bench) prepareTestedCluster(ctx context.Context) (err error) {
+	c := b.testedCluster
 	switch {
 	case c.Stack() == scratchName:
-		return fmt.Errorf("stack %s is the one that the benchmarks deploy and delete: measure another, such as dev",
+		return fmt.Errorf("stack %s is reserved, because the benchmarks deploy and delete it: measure another "+
+			"stack, such as dev",
 			scratchName)
 	case c.Outputs().Protected:
-		return fmt.Errorf("stack %s is protected, and was left alone: the benchmarks would break it. To allow "+
-			"that, write `warren:protect: false` into Pulumi.%[1]s.yaml, and run `warren up --stack %[1]s`", c.Stack())
+		return fmt.Errorf("stack %s is protected, and the benchmarks would disrupt it: to allow that, set "+
+			"`warren:protect: false` in Pulumi.%[1]s.yaml and run `warren up --stack %[1]s`", c.Stack())
 	}
 	if b.release, err = fault.Claim(ctx, c); err != nil {
 		return err
 	}
 	if err := scenario.Heal(ctx, scenario.ClusterRig{Cluster: c}, scenario.DefaultLimits().Heal); err != nil {
-		return fmt.Errorf("heal what an earlier run left behind: %w", err)
+		return fmt.Errorf("healing the faults of a previous run: %w", err)
 	}
 	if err := sweepQueues(ctx, c); err != nil {
 		return err
@@ -77,45 +80,49 @@ func (b *Bench) prepareTarget(ctx context.Context) (err error) {
 	return waitRecovered(ctx, c)
 }
 
-func (b *Bench) closeTarget() {
+func (b *Bench) closeTestedCluster() {
 	if b.release != nil {
 		b.release()
 	}
-	if b.target != nil {
-		_ = b.target.Close() // it has only idle connections
+	if b.testedCluster != nil {
+		_ = b.testedCluster.Close() // Only idle connections remain.
 	}
-	b.target, b.release = nil, nil
+	b.testedCluster, b.release = nil, nil
 }
 
-// control returns a stack like that under test, but which detects failures as Erlang, RabbitMQ and HAProxy do
-// when left alone.
-func (b *Bench) control(ctx context.Context) (*cluster.Cluster, error) {
-	c, err := b.underTest(ctx)
+// controlCluster returns a cluster that matches the stack under test, except that it uses the default
+// failure detection of Erlang, RabbitMQ and HAProxy.
+func (b *Bench) controlCluster(ctx context.Context) (*cluster.Cluster, error) {
+	c, err := b.clusterUnderTest(ctx)
 	if err != nil {
 		return nil, err
 	}
-	settings, err := settingsLike(ctx, c)
+	settings, err := matchingSettings(ctx, c)
 	if err != nil {
 		return nil, err
 	}
-	s, err := b.scratchWith(ctx, append(settings, detecting(topology.DetectStock))...)
+	s, err := b.ensureScratch(ctx, append(settings, detectionSetting(topology.DetectStock))...)
 	if err != nil {
 		return nil, err
 	}
 	return s.cluster, nil
 }
 
-// detecting returns the setting of a failure detection.
-func detecting(d topology.FailureDetection) string { return "warren:failureDetection=" + string(d) }
+// detectionSetting returns the stack setting that selects the failure detection mode d.
+func detectionSetting(d topology.FailureDetection) string {
+	return "warren:failureDetection=" + string(d)
+}
 
-// settingsLike returns the settings that make the same nodes from the same image as in a running stack.
-func settingsLike(ctx context.Context, c *cluster.Cluster) ([]string, error) {
+// matchingSettings returns the settings for a stack with the same nodes and image as c. It returns a
+// skipError if c uses TLS or several hosts.
+func matchingSettings(ctx context.Context, c *cluster.Cluster) ([]string, error) {
 	outputs := c.Outputs()
 	switch {
 	case c.TLS() != nil:
-		return nil, skipError("the control has no TLS: measure a stack with warren:tls off")
+		return nil, skipError("the control cluster does not support TLS: measure a stack with warren:tls off")
 	case len(outputs.Hosts) > 0:
-		return nil, skipError("the control is on one engine: measure a stack without warren:hosts")
+		return nil,
+			skipError("the control cluster runs on a single Docker engine: measure a stack without warren:hosts")
 	}
 	first, err := c.Inspect(ctx, outputs.Nodes[0].Container)
 	if err != nil {
@@ -126,32 +133,36 @@ func settingsLike(ctx context.Context, c *cluster.Cluster) ([]string, error) {
 		nodes = append(nodes, map[string]any{"name": node.Name, "type": node.Type})
 	}
 	list, err := json.Marshal(nodes)
+	if err != nil {
+		return nil, err
+	}
 	return []string{
 		"warren:image=" + first.Config.Image, "warren:series=" + outputs.RabbitMQSeries,
 		"warren:nodes=" + string(list),
-	}, err
+	}, nil
 }
 
-// scratchStack is the stack that the benchmarks deploy, change and delete.
+// scratchStack is the temporary stack that the benchmarks deploy, change and delete.
 type scratchStack struct {
-	root string // the project's folder
-	// settings are those of every deployment, such as "warren:image=warren/rabbitmq:4.3".
-	settings []string
-	rolls    int
-	log      string // the file that gets the output of deployments
+	root string // the project directory
+	// settings apply to every deployment, for example "warren:image=warren/rabbitmq:4.3".
+	settings     []string
+	restartCount int
+	log          string // the file that receives the output of deployments
 
 	cluster *cluster.Cluster
 }
 
-// scratchWith returns the scratch stack with settings. It is deployed from nothing, unless it runs with them.
-func (b *Bench) scratchWith(ctx context.Context, settings ...string) (*scratchStack, error) {
+// ensureScratch returns a scratch stack with the given settings. It reuses the running scratch stack if the
+// settings match, and deploys a new stack otherwise.
+func (b *Bench) ensureScratch(ctx context.Context, settings ...string) (*scratchStack, error) {
 	if b.scratch != nil && slices.Equal(b.scratch.settings, settings) {
 		return b.scratch, nil
 	}
 	return b.newScratch(ctx, settings...)
 }
 
-// newScratch deploys the scratch stack from nothing.
+// newScratch removes any existing scratch stack and deploys a new one.
 func (b *Bench) newScratch(ctx context.Context, settings ...string) (*scratchStack, error) {
 	b.removeScratch(ctx)
 	root, err := project.Find(".")
@@ -161,8 +172,8 @@ func (b *Bench) newScratch(ctx context.Context, settings ...string) (*scratchSta
 	b.logf("  deploying stack %s %s", scratchName, strings.Join(settings, " "))
 	s := &scratchStack{root: root, settings: settings, log: filepath.Join(b.Report, deployLog)}
 	b.scratch = s
-	// A run that was killed may have left the stack.
-	err = s.do(ctx, (*deploy.Stack).Down, (*deploy.Stack).Images, (*deploy.Stack).Init)
+	// Start with Down, because a killed run may have left the stack behind.
+	err = s.runSteps(ctx, (*deploy.Stack).Down, (*deploy.Stack).Images, (*deploy.Stack).Init)
 	if err != nil {
 		return nil, err
 	}
@@ -173,14 +184,15 @@ func (b *Bench) newScratch(ctx context.Context, settings ...string) (*scratchSta
 	if err != nil {
 		return nil, err
 	}
-	if b.target == nil {
-		b.run.Stack, b.run.Series = scratchName, cmp.Or(b.run.Series, outputs.RabbitMQSeries)
+	if b.testedCluster == nil {
+		b.run.Stack = scratchName
+		b.run.Series = cmp.Or(b.run.Series, outputs.RabbitMQSeries)
 	}
 	s.cluster, err = cluster.Open(outputs)
 	return s, err
 }
 
-// removeScratch deletes the scratch stack if it was deployed, also when ctx has ended.
+// removeScratch deletes the scratch stack if it was deployed, even if ctx has been cancelled.
 func (b *Bench) removeScratch(ctx context.Context) {
 	s := b.scratch
 	if s == nil {
@@ -188,29 +200,31 @@ func (b *Bench) removeScratch(ctx context.Context) {
 	}
 	b.scratch = nil
 	if s.cluster != nil {
-		_ = s.cluster.Close() // it has only idle connections
+		_ = s.cluster.Close() // Only idle connections remain.
 	}
-	b.cleanUp(ctx, func(ctx context.Context) error { return s.do(ctx, (*deploy.Stack).Down) })
+	b.cleanUp(ctx, func(ctx context.Context) error { return s.runSteps(ctx, (*deploy.Stack).Down) })
 }
 
-func (s *scratchStack) up(ctx context.Context) error { return s.do(ctx, (*deploy.Stack).Up) }
+func (s *scratchStack) up(ctx context.Context) error { return s.runSteps(ctx, (*deploy.Stack).Up) }
 
-// roll deploys a change of a setting of all nodes.
-func (s *scratchStack) roll(ctx context.Context) error {
-	s.rolls++
+// rollingRestart causes a rolling restart by deploying a new heartbeat setting to all nodes.
+func (s *scratchStack) rollingRestart(ctx context.Context) error {
+	s.restartCount++
 	return s.up(ctx)
 }
 
 // config returns the settings of the next deployment.
 func (s *scratchStack) config() []string {
-	if s.rolls == 0 {
+	if s.restartCount == 0 {
 		return s.settings
 	}
-	return append(slices.Clone(s.settings), fmt.Sprintf("warren:heartbeatSeconds=%d", 30+s.rolls))
+	return append(slices.Clone(s.settings), fmt.Sprintf("warren:heartbeatSeconds=%d", 30+s.restartCount))
 }
 
-// do works on the stack with its settings, in steps such as [deploy.Stack.Up].
-func (s *scratchStack) do(ctx context.Context, steps ...func(*deploy.Stack, context.Context) error) error {
+// runSteps opens the stack with its current settings and runs steps such as [deploy.Stack.Up] in order.
+func (s *scratchStack) runSteps(
+	ctx context.Context, steps ...func(*deploy.Stack, context.Context) error,
+) error {
 	log, err := os.OpenFile(s.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return err
@@ -228,27 +242,27 @@ func (s *scratchStack) do(ctx context.Context, steps ...func(*deploy.Stack, cont
 	return nil
 }
 
-// replaceVolume removes a node with its volume, and deploys the stack to get a new one.
+// replaceVolume removes a node's container and volume, and deploys the stack to recreate them.
 func (s *scratchStack) replaceVolume(ctx context.Context, node topology.NodeOutput) error {
 	engine := s.cluster.DockerOf(node.Container)
-	err := errors.Join(
-		engine.Remove(ctx, node.Container),
-		engine.RemoveVolume(ctx, node.Container+topology.VolumeSuffix),
-	)
-	if err != nil {
+	if err := engine.Remove(ctx, node.Container); err != nil {
+		return err
+	}
+	if err := engine.RemoveVolume(ctx, node.Container+topology.VolumeSuffix); err != nil {
 		return err
 	}
 	return s.up(ctx)
 }
 
-// waitRecovered waits until a cluster is healthy, as long as it makes progress.
+// waitRecovered waits until the cluster is healthy. It fails if the cluster makes no progress for
+// stallTimeout.
 func waitRecovered(ctx context.Context, c *cluster.Cluster) error {
 	return doctor.WaitRecovered(ctx, c, stallTimeout)
 }
 
-// injectFor lets a fault strike the leader of a queue, heals it after a while, and waits until the cluster
-// has recovered. It returns when the healing began.
-func injectFor(
+// injectAndHeal injects the named fault on the leader of queue, heals it after hold, and waits until the
+// cluster has recovered. It returns the time at which the healing started.
+func injectAndHeal(
 	ctx context.Context, c *cluster.Cluster, name, queue string, hold time.Duration,
 ) (healed time.Time, err error) {
 	f, err := fault.Find(name)
@@ -259,7 +273,7 @@ func injectFor(
 	if err != nil {
 		return healed, err
 	}
-	_ = wait.Sleep(ctx, hold) // the end of ctx is seen below
+	_ = wait.Sleep(ctx, hold) // waitRecovered reports a cancelled ctx.
 	healed = time.Now()
 	if err := injection.Heal(context.WithoutCancel(ctx)); err != nil {
 		return healed, err

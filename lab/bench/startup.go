@@ -26,30 +26,31 @@ import (
 	"warren/topology"
 )
 
-// The rows of the startup.
+// These are the row names of the startup comparison.
 const (
-	rowFromNothing = "warren up"
-	rowByHand      = "the same containers by hand"
-	rowTested      = "warren up, from nothing, with an image that has been tested"
-	rowAgain       = "warren up, nothing to do"
+	rowFirstUp           = "warren up"
+	rowByHand            = "the same containers by hand"
+	rowUpWithTestedImage = "warren up, from nothing, with an image that has been tested"
+	rowUpUnchanged       = "warren up, nothing to do"
 )
 
-// startup measures how long it takes from nothing to a healthy cluster, with toolchain and images present.
+// startup measures how long it takes to create a healthy cluster when the toolchain and images are already
+// present.
 func startup() Comparison {
 	return Comparison{
 		Name: "startup",
-		Shows: "From nothing to a healthy cluster of three nodes: `warren up` in a folder of `warren init`, and " +
-			"the same containers with the same files, created and started all at once through the engine's API, " +
-			"until the jobs among them have ended.",
+		Description: "Time to create a healthy three-node cluster with `warren up`, in a directory set up by " +
+			"`warren init`. The baseline creates and starts the same containers with the same files all at once " +
+			"through the Docker API, and waits until the job containers have exited.",
 		Metrics: []Metric{{Name: "time", Unit: Seconds}},
 		Sides:   []Side{{Name: sideWarren, Measure: measureStartup}},
-		Claims:  []Claim{{Row: rowFromNothing, Metric: "time", Against: rowByHand, AtMost: 1.5}},
+		Claims:  []Claim{{Row: rowFirstUp, Metric: "time", Against: rowByHand, AtMost: 1.5}},
 	}
 }
 
 func measureStartup(ctx context.Context, b *Bench) error {
 	b.removeScratch(ctx)
-	warren, err := newInstalled(ctx)
+	warren, err := newInstallation(ctx)
 	if err != nil {
 		return err
 	}
@@ -59,109 +60,134 @@ func measureStartup(ctx context.Context, b *Bench) error {
 	}
 	defer docker.Close()
 	defer b.cleanUp(ctx, func(ctx context.Context) error {
-		return errors.Join(docker.RemoveStack(ctx, scratchName), os.RemoveAll(warren.folder))
+		return errors.Join(docker.RemoveStack(ctx, scratchName), os.RemoveAll(warren.dir))
 	})
-	var copies []containerCopy
-	for _, step := range []struct {
-		row string // empty for what is not timed
-		do  func() error
-	}{
-		{"", tempnode.ForgetSelfTests},
-		{rowFromNothing, func() error { return warren.run(ctx, "up") }},
-		{rowAgain, func() error { return warren.run(ctx, "up") }},
-		{"", func() (err error) { copies, err = copyContainers(ctx, docker); return err }},
-		{"", func() error { return warren.run(ctx, "down") }},
-		{rowTested, func() error { return warren.run(ctx, "up") }},
-		{"", func() error { return warren.run(ctx, "down") }},
-		{rowByHand, func() error { return startByHand(ctx, docker, copies) }},
-	} {
+
+	measure := func(row string, operation func() error) error {
 		began := time.Now()
-		if err := step.do(); err != nil {
+		if err := operation(); err != nil {
 			return err
 		}
-		if step.row != "" {
-			b.record(Sample{Row: step.row, Values: map[string]float64{"time": time.Since(began).Seconds()}})
-		}
+		b.record(Sample{Row: row, Values: map[string]float64{"time": time.Since(began).Seconds()}})
+		return nil
 	}
-	return nil
+	up := func() error { return warren.run(ctx, "up") }
+
+	// The first deployment includes the image's self-test. The second has nothing to change.
+	if err := tempnode.ForgetSelfTests(); err != nil {
+		return err
+	}
+	if err := measure(rowFirstUp, up); err != nil {
+		return err
+	}
+	if err := measure(rowUpUnchanged, up); err != nil {
+		return err
+	}
+	copies, err := copyContainers(ctx, docker)
+	if err != nil {
+		return err
+	}
+	if err := warren.run(ctx, "down"); err != nil {
+		return err
+	}
+
+	// Deploy again, now that the image has passed its self-test.
+	if err := measure(rowUpWithTestedImage, up); err != nil {
+		return err
+	}
+	if err := warren.run(ctx, "down"); err != nil {
+		return err
+	}
+
+	return measure(rowByHand, func() error { return startByHand(ctx, docker, copies) })
 }
 
-// installed is a folder of `warren init` with the scratch stack, and the command that works in it.
-type installed struct{ folder, program string }
+// installation is a directory that `warren init` has set up for the scratch stack, together with the warren
+// binary to run in it.
+type installation struct{ dir, binary string }
 
-// newInstalled makes one with the clone's command, or with the one that WARREN_PROGRAM names, such as a
-// release.
-func newInstalled(ctx context.Context) (w installed, err error) {
+// newInstallation creates an installation in a temporary directory. It uses the binary named by
+// WARREN_PROGRAM, such as a release, or otherwise the repository's bin/warren.
+func newInstallation(ctx context.Context) (w installation, err error) {
 	root, _, err := deploy.Activate(ctx, ".", io.Discard)
 	if err != nil {
 		return w, err
 	}
-	w.program = cmp.Or(os.Getenv(project.ProgramVariable), filepath.Join(root, "bin", "warren"))
+	w.binary = cmp.Or(os.Getenv(project.ProgramVariable), filepath.Join(root, "bin", "warren"))
 	settings, err := os.ReadFile(filepath.Join(root, project.StackFile(scratchName)))
 	if err != nil {
 		return w, err
 	}
-	if w.folder, err = os.MkdirTemp("", "warren-"); err != nil {
+	if w.dir, err = os.MkdirTemp("", "warren-"); err != nil {
 		return w, err
 	}
 	settings = append(settings, "  warren:application: app.yaml\n"...)
-	file := filepath.Join(w.folder, project.StackFile(scratchName))
-	return w, errors.Join(w.run(ctx, "init", scratchName), os.WriteFile(file, settings, 0o600),
-		w.run(ctx, "images"))
+	file := filepath.Join(w.dir, project.StackFile(scratchName))
+	if err := w.run(ctx, "init", scratchName); err != nil {
+		return w, err
+	}
+	if err := os.WriteFile(file, settings, 0o600); err != nil {
+		return w, err
+	}
+	return w, w.run(ctx, "images")
 }
 
-func (w installed) run(ctx context.Context, args ...string) error {
-	command := exec.CommandContext(ctx, w.program, args...)
-	command.Dir = w.folder
-	if said, err := command.CombinedOutput(); err != nil {
-		return fmt.Errorf("warren %s: %w\n%s", args[0], err, said)
+func (w installation) run(ctx context.Context, args ...string) error {
+	command := exec.CommandContext(ctx, w.binary, args...)
+	command.Dir = w.dir
+	if output, err := command.CombinedOutput(); err != nil {
+		return fmt.Errorf("warren %s: %w\n%s", args[0], err, output)
 	}
 	return nil
 }
 
-// containerCopy is what it takes to make a container again.
+// containerCopy contains everything needed to recreate a container.
 type containerCopy struct {
 	container.InspectResponse
-	// archives have the folders in /etc with its files.
+	// archives contains a tar archive of each of the container's configuration directories in /etc.
 	archives [][]byte
 }
 
-// copyContainers reads the containers of the scratch stack that have run.
+// copyContainers returns copies of the scratch stack's containers, except for the trial node.
 func copyContainers(ctx context.Context, docker *engine.Client) (copies []containerCopy, err error) {
 	all, err := docker.Containers(ctx, engine.OfStack(scratchName))
+	if err != nil {
+		return nil, err
+	}
 	for _, c := range all {
-		role, folders := c.Labels[topology.LabelRole], []string{topology.UploadPath}
+		role := c.Labels[topology.LabelRole]
+		dirs := []string{topology.UploadPath}
 		if role == topology.RoleTrial {
 			continue
 		}
 		if role == topology.RoleNode {
-			folders = append(folders, topology.RabbitMQConfFolder)
+			dirs = append(dirs, topology.RabbitMQConfFolder)
 		}
-		var one containerCopy
-		if one.InspectResponse, err = docker.Inspect(ctx, c.ID); err != nil {
+		var snapshot containerCopy
+		if snapshot.InspectResponse, err = docker.Inspect(ctx, c.ID); err != nil {
 			return nil, err
 		}
-		for _, folder := range folders {
-			read, err := docker.CopyFromContainer(ctx, c.ID, moby.CopyFromContainerOptions{SourcePath: folder})
+		for _, dir := range dirs {
+			response, err := docker.CopyFromContainer(ctx, c.ID, moby.CopyFromContainerOptions{SourcePath: dir})
 			if err != nil {
 				return nil, err
 			}
-			archive, err := io.ReadAll(read.Content)
-			if err := errors.Join(err, read.Content.Close()); err != nil {
+			archive, err := io.ReadAll(response.Content)
+			if err := errors.Join(err, response.Content.Close()); err != nil {
 				return nil, err
 			}
-			one.archives = append(one.archives, archive)
+			snapshot.archives = append(snapshot.archives, archive)
 		}
-		copies = append(copies, one)
+		copies = append(copies, snapshot)
 	}
-	return copies, err
+	return copies, nil
 }
 
-// startByHand makes and starts containers at once, and waits until the jobs among them have ended.
+// startByHand creates and starts all containers concurrently, and waits until the job containers have
+// exited.
 func startByHand(ctx context.Context, docker *engine.Client, copies []containerCopy) error {
-	name, labels := (&topology.Cluster{Stack: scratchName}).NetworkName(), map[string]string{
-		topology.LabelStack: scratchName,
-	}
+	name := (&topology.Cluster{Stack: scratchName}).NetworkName()
+	labels := map[string]string{topology.LabelStack: scratchName}
 	if _, err := docker.NetworkCreate(ctx, name, moby.NetworkCreateOptions{Labels: labels}); err != nil {
 		return err
 	}
@@ -181,24 +207,40 @@ func startByHand(ctx context.Context, docker *engine.Client, copies []containerC
 			}
 		}
 		created, err := docker.ContainerCreate(ctx, options)
-		for _, archive := range c.archives {
-			if err == nil {
-				_, err = docker.CopyToContainer(ctx, created.ID, moby.CopyToContainerOptions{
-					DestinationPath: "/etc", Content: bytes.NewReader(archive),
-				})
-			}
-		}
-		if err := cmp.Or(err, docker.Start(ctx, created.ID)); err != nil || c.State.Running {
+		if err != nil {
 			return err
 		}
-		return wait.Within(ctx, stallTimeout, 250*time.Millisecond, options.Name, func(ctx context.Context) error {
-			switch now, err := docker.Inspect(ctx, created.ID); {
-			case err != nil || now.State.Running:
-				return cmp.Or(err, errors.New("it runs"))
-			case now.State.ExitCode != 0:
-				return wait.Abort(fmt.Errorf("it has ended with status %d", now.State.ExitCode))
+		for _, archive := range c.archives {
+			_, err := docker.CopyToContainer(ctx, created.ID, moby.CopyToContainerOptions{
+				DestinationPath: "/etc", Content: bytes.NewReader(archive),
+			})
+			if err != nil {
+				return err
 			}
-			return nil
-		})
+		}
+		if err := docker.Start(ctx, created.ID); err != nil {
+			return err
+		}
+		if c.State.Running {
+			return nil // The original container was still running, so it is not a job.
+		}
+		return waitForJob(ctx, docker, created.ID, options.Name)
+	})
+}
+
+// waitForJob waits until a job container exits. It returns an error if the exit status is not 0.
+func waitForJob(ctx context.Context, docker *engine.Client, id, name string) error {
+	return wait.Within(ctx, stallTimeout, 250*time.Millisecond, name, func(ctx context.Context) error {
+		job, err := docker.Inspect(ctx, id)
+		if err != nil {
+			return err
+		}
+		if job.State.Running {
+			return errors.New("the container is still running")
+		}
+		if job.State.ExitCode != 0 {
+			return wait.Abort(fmt.Errorf("the container exited with status %d", job.State.ExitCode))
+		}
+		return nil
 	})
 }

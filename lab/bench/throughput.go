@@ -8,21 +8,22 @@ import (
 	"warren/topology"
 )
 
-// usualLoad is the load that the comparisons of throughput vary: 1 KiB messages, straight to the leader's
-// node.
-var usualLoad = load{Client: warrenClient{}, Path: toLeader, Queue: topology.QuorumQueue, Size: 1 << 10,
+// baseLoad is the load that the throughput comparisons vary. It publishes 1 KiB messages directly to the
+// leader's node.
+var baseLoad = load{Client: warrenClient{}, Path: toLeader, Queue: topology.QuorumQueue, Size: 1 << 10,
 	Window: 256, Producers: 1}
 
-// throughput compares how many messages are confirmed in a second, and how long a confirm takes.
+// throughput returns the comparisons that measure confirmed messages per second and confirm latency.
 func throughput() []Comparison {
 	return []Comparison{
 		{
 			Name: "throughput/client",
-			Shows: "One producer of persistent 1 KiB messages into a quorum queue, straight to the leader's node: " +
-				"what the client costs.",
+			Description: "The overhead of the client library. One producer publishes persistent 1 KiB messages to " +
+				"a quorum queue, directly on the leader's node.",
 			Metrics: loadMetrics,
 			Sides: []Side{
-				interleaved("Warren and amqp091-go", named("Warren", usualLoad), named("amqp091-go", usualLoad, bare)),
+				interleaved("Warren and amqp091-go", variant("Warren", baseLoad),
+					variant("amqp091-go", baseLoad, useBareClient)),
 			},
 			Claims: []Claim{
 				{Row: "Warren", Metric: "confirmed", Against: "amqp091-go", AtLeast: 0.95},
@@ -30,88 +31,89 @@ func throughput() []Comparison {
 		},
 		{
 			Name: "throughput/path",
-			Shows: "The same by the way to the queue: straight to its leader's node, to another node, through the " +
-				"load balancer.",
+			Description: "Throughput by network path: directly to the leader's node, to another node, or through " +
+				"the load balancer.",
 			Metrics: loadMetrics,
 			Sides: []Side{interleaved("all paths", append(
 				withBare(
-					named("leader's node", usualLoad, eachLeader),
-					named("other node", usualLoad, eachLeader, func(l *load) { l.Path = toOther }),
-					named("load balancer", usualLoad, eachLeader, func(l *load) { l.Path = throughBalancer }),
+					variant("leader's node", baseLoad, onEachLeader),
+					variant("other node", baseLoad, onEachLeader, func(l *load) { l.Path = toOther }),
+					variant("load balancer", baseLoad, onEachLeader, func(l *load) { l.Path = throughBalancer }),
 				),
-				named("load balancer, seeking the leader", usualLoad, eachLeader,
+				variant("load balancer, seeking the leader", baseLoad, onEachLeader,
 					func(l *load) { l.Path, l.Affinity = throughBalancer, true }),
 			)...)},
 			Claims: []Claim{
 				{Row: "load balancer, seeking the leader", Metric: "confirmed", Against: "leader's node", AtLeast: 0.9},
-				// What the load balancer itself costs. Where it lands is not its choice.
+				// This target covers the overhead of the load balancer itself, which cannot know where the leader is.
 				{Row: atLeaderRow("load balancer"), Metric: "confirmed", Against: "leader's node", AtLeast: 0.9},
 			},
 		},
 		{
-			Name:    "throughput/size",
-			Shows:   "The same by the size of a message.",
-			Metrics: loadMetrics,
+			Name:        "throughput/size",
+			Description: "Throughput by message size.",
+			Metrics:     loadMetrics,
 			Sides: sidesWithBare(
-				named("100 B", usualLoad, func(l *load) { l.Size = 100 }),
-				named("1 KiB", usualLoad),
-				named("64 KiB", usualLoad, func(l *load) { l.Size = 64 << 10 }),
+				variant("100 B", baseLoad, func(l *load) { l.Size = 100 }),
+				variant("1 KiB", baseLoad),
+				variant("64 KiB", baseLoad, func(l *load) { l.Size = 64 << 10 }),
 			),
 		},
 		{
-			Name:    "throughput/window",
-			Shows:   "The same by how many messages may be unconfirmed at once: what waiting for every confirm costs.",
+			Name: "throughput/window",
+			Description: "Throughput by the maximum number of unconfirmed messages. This shows the cost of waiting " +
+				"for each confirm.",
 			Metrics: loadMetrics,
-			Sides:   sidesWithBare(windows(1, 16, 64, 256, 1024)...),
+			Sides:   sidesWithBare(windowVariants(1, 16, 64, 256, 1024)...),
 		},
 		{
-			Name:    "throughput/clients",
-			Shows:   "The same by how many producers and consumers work on the queue.",
-			Metrics: append(slices.Clone(loadMetrics), deliveredRate),
-			Sides:   sidesWithBare(fanOuts([2]int{1, 0}, [2]int{1, 1}, [2]int{4, 0}, [2]int{4, 4})...),
+			Name:        "throughput/clients",
+			Description: "Throughput by the number of producers and consumers on the queue.",
+			Metrics:     append(slices.Clone(loadMetrics), deliveredRate),
+			Sides:       sidesWithBare(clientCountVariants([2]int{1, 0}, [2]int{1, 1}, [2]int{4, 0}, [2]int{4, 4})...),
 		},
 		{
-			Name:    "throughput/queue",
-			Shows:   "The same by the type of the queue: what three replicas cost.",
-			Metrics: loadMetrics,
+			Name:        "throughput/queue",
+			Description: "Throughput by queue type. This shows the cost of three replicas.",
+			Metrics:     loadMetrics,
 			Sides: sidesWithBare(
-				named("quorum", usualLoad),
-				named("classic", usualLoad, func(l *load) { l.Queue = topology.ClassicQueue }),
+				variant("quorum", baseLoad),
+				variant("classic", baseLoad, func(l *load) { l.Queue = topology.ClassicQueue }),
 			),
 		},
 	}
 }
 
-// namedLoad is a load as it appears in a table.
+// namedLoad is a load together with the name of its table row.
 type namedLoad struct {
 	name string
 	load load
 }
 
-// named returns a load with what is different about it.
-func named(name string, l load, changes ...func(*load)) namedLoad {
+// variant returns a named copy of l with the changes applied.
+func variant(name string, l load, changes ...func(*load)) namedLoad {
 	for _, change := range changes {
 		change(&l)
 	}
 	return namedLoad{name, l}
 }
 
-// bare makes it the load of the bare client library.
-func bare(l *load) { l.Client = bareClient{} }
+// useBareClient makes a load use plain amqp091-go.
+func useBareClient(l *load) { l.Client = bareClient{} }
 
-// eachLeader has it measured once for each node that may lead the queue.
-func eachLeader(l *load) { l.EachLeader = true }
+// onEachLeader makes a load run once with the queue's leader on each node.
+func onEachLeader(l *load) { l.EachLeader = true }
 
-// withBare returns loads, each followed by the same with the bare client library.
+// withBare returns the given loads, each followed by a copy that uses plain amqp091-go.
 func withBare(loads ...namedLoad) []namedLoad {
 	var all []namedLoad
 	for _, l := range loads {
-		all = append(all, l, named(l.name+", amqp091-go", l.load, bare))
+		all = append(all, l, variant(l.name+", amqp091-go", l.load, useBareClient))
 	}
 	return all
 }
 
-// sidesWithBare returns the loads of withBare as sides of a comparison, each measured by itself.
+// sidesWithBare returns a separate side for each of the loads that withBare returns.
 func sidesWithBare(loads ...namedLoad) []Side {
 	var all []Side
 	for _, l := range withBare(loads...) {
@@ -120,51 +122,51 @@ func sidesWithBare(loads ...namedLoad) []Side {
 	return all
 }
 
-// windows returns the usual load with other windows.
-func windows(sizes ...int) []namedLoad {
+// windowVariants returns a variant of baseLoad for each window size.
+func windowVariants(sizes ...int) []namedLoad {
 	var loads []namedLoad
 	for _, size := range sizes {
-		loads = append(loads, named(fmt.Sprintf("window %d", size), usualLoad, func(l *load) {
+		loads = append(loads, variant(fmt.Sprintf("window %d", size), baseLoad, func(l *load) {
 			l.Window = size
 		}))
 	}
 	return loads
 }
 
-// fanOuts returns the usual load with numbers of producers and consumers.
-func fanOuts(counts ...[2]int) []namedLoad {
+// clientCountVariants returns a variant of baseLoad for each pair of producer and consumer counts.
+func clientCountVariants(counts ...[2]int) []namedLoad {
 	var loads []namedLoad
 	for _, n := range counts {
-		loads = append(loads, named(fmt.Sprintf("%d producing, %d consuming", n[0], n[1]), usualLoad,
+		loads = append(loads, variant(fmt.Sprintf("%d producing, %d consuming", n[0], n[1]), baseLoad,
 			func(l *load) { l.Producers, l.Consumers = n[0], n[1] }))
 	}
 	return loads
 }
 
-// A load balancer does not know which node leads a queue. In a cluster of three, one in three connections
-// reaches the leader's node by chance; messages on the others take an extra hop. To tell the cost of the load
-// balancer from that of the hop, each path is measured once for every node that may lead the queue. Loads
-// that reached the leader's node through the load balancer have a row of their own. Producers that seek the
-// leader should all end up there.
-
-// atLeaderRow returns the row of the loads through the load balancer that landed on the leader's node.
+// atLeaderRow returns the name of the row for loads that the load balancer sent to the leader's node.
+//
+// A load balancer does not know which node hosts a queue's leader. In a three-node cluster, one in three
+// connections reaches that node by chance, and messages on the other connections take an extra hop. To
+// separate the cost of the load balancer from the cost of that hop, each path is measured once with the
+// leader on each node, and the loads that reached the leader's node get their own row. Producers with
+// leader affinity should always end up on that node.
 func atLeaderRow(row string) string { return row + ", landed on the leader's node" }
 
-// interleaved returns a side that measures loads in short turns, each for its row of a table. The first one
-// says whether they are measured for each leader.
-func interleaved(name string, named ...namedLoad) Side {
+// interleaved returns a side that measures several loads in short alternating turns and records a row for
+// each. The EachLeader field of the first load applies to all of them.
+func interleaved(name string, variants ...namedLoad) Side {
 	measure := func(ctx context.Context, b *Bench) error {
-		c, err := b.underTest(ctx)
+		c, err := b.clusterUnderTest(ctx)
 		if err != nil {
 			return err
 		}
 		leaders := 1
-		if named[0].load.EachLeader {
+		if variants[0].load.EachLeader {
 			leaders = len(c.Nodes())
 		}
 		for leader := range leaders {
 			var loads []load
-			for _, l := range named {
+			for _, l := range variants {
 				l.load.Leader = leader
 				loads = append(loads, l.load)
 			}
@@ -173,9 +175,9 @@ func interleaved(name string, named ...namedLoad) Side {
 				return err
 			}
 			for i, r := range results {
-				b.record(Sample{Row: named[i].name, Values: r.Values})
+				b.record(Sample{Row: variants[i].name, Values: r.Values})
 				if r.AtLeader && !loads[i].Affinity {
-					b.record(Sample{Row: atLeaderRow(named[i].name), Values: r.Values})
+					b.record(Sample{Row: atLeaderRow(variants[i].name), Values: r.Values})
 				}
 			}
 		}

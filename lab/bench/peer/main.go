@@ -1,11 +1,12 @@
-// Command peer produces or consumes with github.com/wagslane/go-rabbitmq, as its examples do, for the
-// benchmark of outages. It is a module of its own so that only the benchmark depends on that library.
+// Command peer is a producer or consumer for the outage benchmarks. It uses github.com/wagslane/go-rabbitmq
+// in the same way as that library's examples. It is a separate module so that only the benchmarks depend on
+// the library.
 //
 //	peer produce QUEUE PREFIX RATE
 //	peer consume QUEUE
 //
-// RABBITMQ_URLS holds the AMQP URIs of the endpoints, separated by blanks. What happens is written to
-// standard output, one event per line: "attempt ID", "confirmed ID", "failed ID REASON", "delivered ID".
+// RABBITMQ_URLS contains the AMQP URIs of the endpoints, separated by spaces. The command prints one event
+// per line to standard output: "attempt ID", "confirmed ID", "failed ID REASON" or "delivered ID".
 package main
 
 import (
@@ -21,8 +22,8 @@ import (
 	rabbitmq "github.com/wagslane/go-rabbitmq"
 )
 
-// patience is how long a confirm is waited for; the library itself waits forever.
-const patience = 10 * time.Second
+// confirmTimeout is how long to wait for a confirm. The library itself would wait forever.
+const confirmTimeout = 10 * time.Second
 
 func main() {
 	if err := run(os.Args[1:]); err != nil {
@@ -54,30 +55,30 @@ func produce(conn *rabbitmq.Conn, queue, prefix string, rate float64) error {
 	if err != nil {
 		return err
 	}
-	due := time.NewTicker(time.Duration(float64(time.Second) / rate))
+	ticker := time.NewTicker(time.Duration(float64(time.Second) / rate))
 	for n := 1; ; n++ {
-		<-due.C
+		<-ticker.C
 		id := fmt.Sprintf("%s/%06d", prefix, n)
-		event("attempt", id)
+		printEvent("attempt", id)
 		confirmations, err := publisher.PublishWithDeferredConfirmWithContext(context.Background(), []byte(id),
 			[]string{queue},
 			rabbitmq.WithPublishOptionsPersistentDelivery, rabbitmq.WithPublishOptionsMandatory)
 		switch {
 		case err != nil:
-			event("failed", id, err)
+			printEvent("failed", id, err)
 		case len(confirmations) == 0 || confirmations[0] == nil:
-			event("failed", id, "the library gave no confirmation to wait for")
+			printEvent("failed", id, "the library returned no confirmation to wait for")
 		default:
 			go func() {
-				ctx, cancel := context.WithTimeout(context.Background(), patience)
+				ctx, cancel := context.WithTimeout(context.Background(), confirmTimeout)
 				defer cancel()
 				switch confirmed, err := confirmations[0].WaitContext(ctx); {
 				case err != nil:
-					event("failed", id, err)
+					printEvent("failed", id, err)
 				case !confirmed:
-					event("failed", id, "not confirmed")
+					printEvent("failed", id, "not confirmed")
 				default:
-					event("confirmed", id)
+					printEvent("confirmed", id)
 				}
 			}()
 		}
@@ -90,16 +91,16 @@ func consume(conn *rabbitmq.Conn, queue string) error {
 		return err
 	}
 	return consumer.Run(func(d rabbitmq.Delivery) rabbitmq.Action {
-		event("delivered", string(d.Body))
+		printEvent("delivered", string(d.Body))
 		return rabbitmq.Ack
 	})
 }
 
-// printing keeps lines whole.
-var printing sync.Mutex
+// stdoutMutex prevents concurrent events from being interleaved.
+var stdoutMutex sync.Mutex
 
-func event(words ...any) {
-	printing.Lock()
-	defer printing.Unlock()
+func printEvent(words ...any) {
+	stdoutMutex.Lock()
+	defer stdoutMutex.Unlock()
 	fmt.Println(words...)
 }

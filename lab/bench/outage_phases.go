@@ -1,0 +1,87 @@
+package bench
+
+import (
+	"regexp"
+	"time"
+
+	"warren/verify/history"
+	"warren/verify/report"
+)
+
+// These metrics split an outage into phases, using the node logs. Detection lasts until a follower notices
+// that the leader is down. Election lasts until there is a new leader. The last phase lasts until the
+// client receives its next confirm, and is measured on both paths.
+var (
+	partDetection = Metric{Name: "until noticed", Unit: Seconds}
+	partElection  = Metric{Name: "then until elected", Unit: Seconds}
+	partAnyNode   = Metric{Name: "then until confirmed, any node", Unit: Seconds}
+	partBalanced  = Metric{Name: "then until confirmed, load balancer", Unit: Seconds}
+)
+
+var breakdownMetrics = []Metric{partDetection, partElection, partAnyNode, partBalanced}
+
+// raftEvent matches a log line that reports a node going down or a queue electing a leader. It captures the
+// timestamp and, for an election, the queue name.
+var raftEvent = regexp.MustCompile(
+	`(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+[+-]\d\d:\d\d) \[\w+\] <[^>]*> ` +
+		`(?:node \S+ down: |queue '([^']*)' in vhost '[^']*': .* -> leader in term)`)
+
+const raftTime = "2006-01-02 15:04:05.999999-07:00"
+
+// splitOutage returns the duration in seconds of each phase of a client's outage, keyed by metric name. It
+// returns nil if the node logs do not show an election.
+func splitOutage(h history.History, logs []report.Log, c client, queue string) map[string]float64 {
+	if len(h.Faults) == 0 {
+		return nil
+	}
+	faultStart := h.Faults[0].Begun
+	var noticedAt, electedAt time.Duration
+	for _, log := range logs {
+		for _, match := range raftEvent.FindAllStringSubmatch(log.Text, -1) {
+			instant, err := time.Parse(raftTime, match[1])
+			offset := instant.Sub(h.Started)
+			switch {
+			case err != nil || offset < faultStart:
+			case match[2] == "":
+				noticedAt = earlier(noticedAt, offset)
+			case match[2] == queue:
+				electedAt = earlier(electedAt, offset)
+			}
+		}
+	}
+	if noticedAt == 0 || electedAt < noticedAt {
+		return nil
+	}
+	parts := map[string]float64{partElection.Name: (electedAt - noticedAt).Seconds()}
+	if last, next := confirmsAround(h, c.path(history.AnyNode), electedAt); next > 0 {
+		parts[partDetection.Name] = max(0, (noticedAt - last).Seconds())
+		parts[partAnyNode.Name] = (next - electedAt).Seconds()
+	}
+	if _, next := confirmsAround(h, c.path(history.LoadBalancer), electedAt); next > 0 {
+		parts[partBalanced.Name] = (next - electedAt).Seconds()
+	}
+	return parts
+}
+
+// confirmsAround returns the times of the last confirm before moment and the first confirm after it on the
+// given path. A time is 0 if there is no such confirm.
+func confirmsAround(h history.History, path string, moment time.Duration) (last, next time.Duration) {
+	for _, p := range h.Publishes {
+		switch {
+		case p.Path != path || p.Outcome != history.Confirmed:
+		case p.Done <= moment:
+			last = max(last, p.Done)
+		default:
+			next = earlier(next, p.Done)
+		}
+	}
+	return last, next
+}
+
+// earlier returns the earlier of a and b. If a is 0, which means unknown, it returns b.
+func earlier(a, b time.Duration) time.Duration {
+	if a == 0 || b < a {
+		return b
+	}
+	return a
+}

@@ -82,44 +82,101 @@ type goal struct {
 	rerun func() bool
 }
 
-// awaitGoal waits until a goal is reached, and calls report from time to time with what a job waits for. Its
-// error has the reasons, from the job or from the logs.
-func awaitGoal(ctx context.Context, docker *engine.Client, g goal, report func(waits string)) error {
-	began, reported, restarts := time.Now(), time.Now(), map[string]int{}
-	crashes := func(c container.InspectResponse) bool {
-		if _, known := restarts[c.ID]; !known {
-			restarts[c.ID] = c.RestartCount
-		}
-		return c.RestartCount-restarts[c.ID] >= crashLimit
+// awaitGoal waits until a container has reached its goal. While a job runs, it periodically calls report with
+// the condition that the job is waiting for. The error contains the reason, taken from the job's status or
+// from the logs.
+func awaitGoal(ctx context.Context, docker *engine.Client, g goal, report func(condition string)) error {
+	if g.job {
+		return awaitJob(ctx, docker, g, report)
 	}
+	return awaitHealthy(ctx, docker, g)
+}
+
+// awaitJob waits until a job has exited with status 0. It gives up if the job's subject keeps crashing.
+func awaitJob(ctx context.Context, docker *engine.Client, g goal, report func(condition string)) error {
+	restarts := restartCounts{}
 	for {
-		switch c, err := docker.Inspect(ctx, g.container); {
-		case cerrdefs.IsNotFound(err):
-			return g.explain(ctx, docker)
-		case err != nil:
-			return fmt.Errorf("wait for %s: %w", g.container, err)
-		case g.job && c.State.Status == container.StateExited && c.State.ExitCode == 0:
-			return nil
-		case !c.State.Running || crashes(c) || !g.job && time.Since(began) > serverTimeout:
-			return g.explain(ctx, docker)
-		case !g.job && c.State.Health != nil && c.State.Health.Status == container.Healthy:
-			return nil
-		}
 		if g.subject != "" {
-			if subject, err := docker.Inspect(ctx, g.subject); err == nil && crashes(subject) {
+			subject, err := docker.Inspect(ctx, g.subject)
+			if err == nil && restarts.keepsCrashing(subject) {
 				return g.explain(ctx, docker)
 			}
 		}
-		if g.job && time.Since(reported) > reportEvery {
-			if waits := jobStatus(ctx, docker, g.container).Waiting; waits != "" {
-				report(waits)
-			}
-			reported = time.Now()
+
+		exited, err := exitsWithin(ctx, docker, g.container, reportEvery)
+		if cerrdefs.IsNotFound(err) {
+			return g.explain(ctx, docker)
+		}
+		if err != nil {
+			return fmt.Errorf("waiting for %s: %w", g.container, err)
+		}
+		if exited {
+			break
+		}
+		if condition := jobStatus(ctx, docker, g.container).Waiting; condition != "" {
+			report(condition)
+		}
+	}
+
+	// The exit status alone is not enough, because it is also 0 for a container that never started.
+	job, err := docker.Inspect(ctx, g.container)
+	if err != nil && !cerrdefs.IsNotFound(err) {
+		return fmt.Errorf("inspecting %s: %w", g.container, err)
+	}
+	if err == nil && job.State.Status == container.StateExited && job.State.ExitCode == 0 {
+		return nil
+	}
+	return g.explain(ctx, docker)
+}
+
+// exitsWithin waits for a container to exit, and reports whether it did so before the timeout.
+func exitsWithin(
+	ctx context.Context, docker *engine.Client, name string, timeout time.Duration,
+) (bool, error) {
+	waitCtx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	_, err := docker.WaitForExit(waitCtx, name)
+	if err != nil && waitCtx.Err() != nil {
+		return false, context.Cause(ctx) // This is nil if only the timeout has expired.
+	}
+	return err == nil, err
+}
+
+// awaitHealthy polls a server's container until its health check passes. It gives up if the container exits,
+// keeps crashing, or is still not healthy after serverTimeout.
+func awaitHealthy(ctx context.Context, docker *engine.Client, g goal) error {
+	start := time.Now()
+	restarts := restartCounts{}
+	for {
+		server, err := docker.Inspect(ctx, g.container)
+		if cerrdefs.IsNotFound(err) {
+			return g.explain(ctx, docker)
+		}
+		if err != nil {
+			return fmt.Errorf("waiting for %s: %w", g.container, err)
+		}
+		if !server.State.Running || restarts.keepsCrashing(server) || time.Since(start) > serverTimeout {
+			return g.explain(ctx, docker)
+		}
+		if server.State.Health != nil && server.State.Health.Status == container.Healthy {
+			return nil
 		}
 		if err := wait.Sleep(ctx, interval); err != nil {
 			return err
 		}
 	}
+}
+
+// restartCounts maps the ID of a container to its restart count at the time it was first inspected.
+type restartCounts map[string]int
+
+// keepsCrashing reports whether a container has been restarted at least crashLimit times since it was first
+// passed to this method.
+func (r restartCounts) keepsCrashing(c container.InspectResponse) bool {
+	if _, known := r[c.ID]; !known {
+		r[c.ID] = c.RestartCount
+	}
+	return c.RestartCount-r[c.ID] >= crashLimit
 }
 
 // explain says why the goal was not reached.
@@ -154,21 +211,21 @@ func runToEnd(ctx context.Context, docker *engine.Client, name string) error {
 	if err := docker.Start(ctx, name); err != nil {
 		return fmt.Errorf("the engine does not start the container: %w", err)
 	}
-	for {
-		switch c, err := docker.Inspect(ctx, name); {
-		case err != nil:
-			return err
-		case c.State.OOMKilled:
-			return errors.New("the container was killed at its memory limit")
-		case !c.State.Running && c.State.ExitCode == 0:
-			return nil
-		case !c.State.Running:
-			return errors.New(strings.TrimSpace(logEnds(ctx, docker, name)))
-		}
-		if err := wait.Sleep(ctx, interval); err != nil {
-			return err
-		}
+	exitCode, err := docker.WaitForExit(ctx, name)
+	if err != nil {
+		return err
 	}
+	inspected, err := docker.Inspect(ctx, name)
+	if err != nil {
+		return err
+	}
+	if inspected.State.OOMKilled {
+		return errors.New("the container was killed because it reached its memory limit")
+	}
+	if exitCode != 0 {
+		return errors.New(strings.TrimSpace(logEnds(ctx, docker, name)))
+	}
+	return nil
 }
 
 const (

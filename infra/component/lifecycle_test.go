@@ -2,6 +2,8 @@ package component
 
 import (
 	"encoding/json"
+	"fmt"
+	"net/http"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -51,61 +53,89 @@ func TestAwait(t *testing.T) {
 	done, failed := enginetest.State{Exited: true}, enginetest.State{Exited: true, ExitCode: 1}
 	job, server := goal{container: "c", failure: "Failed.", job: true}, goal{container: "c", failure: "Failed."}
 	join := goal{container: "c", failure: "Failed.", job: true, subject: "node"}
-	for name, c := range map[string]struct {
-		goal          goal
-		states        states
-		status, fails string
+	for name, test := range map[string]struct {
+		goal goal
+		// runtime is how long a job runs before it exits.
+		runtime         time.Duration
+		states          states
+		status, wantErr string
 	}{
-		"a job succeeds":              {job, states{running, done}, "", ""},
-		"a job refuses":               {job, states{running, failed}, string(refused), "orders"},
-		"a job makes no progress":     {job, states{failed}, `{"waiting": "x serves"}`, "It waits until x serves."},
-		"a job is gone":               {job, nil, "", "The container c is gone"},
-		"a job was killed":            {job, states{{Exited: true, ExitCode: 137}}, "", "Failed."},
-		"its node keeps crashing":     {join, states{running, running, running, {Restarts: 3}}, "", "node"},
-		"a server keeps crashing":     {server, states{{Restarts: 7}, {Restarts: 10}, healthy}, "", "Failed."},
-		"a server has crashed before": {server, states{{Restarts: 7}, {Restarts: 9}, healthy}, "", ""},
-		"a server has ended":          {server, states{done}, "", "Failed."},
-		"a server is slow":            {server, states{unhealthy, unhealthy, healthy}, "", ""},
-		"a server stays unhealthy":    {server, states{unhealthy}, "", "Failed."},
+		"a job succeeds":                   {job, time.Minute, states{done}, "", ""},
+		"a job reports a refusal":          {job, time.Minute, states{failed}, string(refused), "orders"},
+		"a job makes no progress":          {job, 0, states{failed}, `{"waiting": "x serves"}`, "It waits until x serves."},
+		"a job was removed":                {job, 0, nil, "", "The container c is gone"},
+		"a job was killed":                 {job, 0, states{{Exited: true, ExitCode: 137}}, "", "Failed."},
+		"the node of a job keeps crashing": {join, time.Hour, states{running, running, {Restarts: 3}}, "", "node"},
+		"a server keeps crashing": {server, 0, states{{Restarts: 7}, {Restarts: 10}, healthy}, "",
+			"Failed."},
+		"a server crashed earlier": {server, 0, states{{Restarts: 7}, {Restarts: 9}, healthy}, "", ""},
+		"a server exits":           {server, 0, states{done}, "", "Failed."},
+		"a server is slow":         {server, 0, states{unhealthy, unhealthy, healthy}, "", ""},
+		"a server stays unhealthy": {server, 0, states{unhealthy}, "", "Failed."},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				docker := &enginetest.Fake{States: c.states, Files: map[string]string{topology.JobStatusPath: c.status}}
-				engine := docker.Client()
-				defer engine.Close() // a connection for a request that was given up would outlive the bubble
-				if err := awaitGoal(t.Context(), engine, c.goal, func(string) {}); c.fails == "" {
+				fake := &enginetest.Fake{
+					States:  test.states,
+					Files:   map[string]string{topology.JobStatusPath: test.status},
+					Answers: exitAfter(test.runtime, 0),
+				}
+				docker := fake.Client()
+				defer docker.Close() // Otherwise an idle connection would outlive the synctest bubble.
+
+				err := awaitGoal(t.Context(), docker, test.goal, func(string) {})
+				if test.wantErr == "" {
 					assert.NoError(t, err)
 				} else {
-					assert.ErrorContains(t, err, c.fails)
+					assert.ErrorContains(t, err, test.wantErr)
 				}
 			})
 		})
 	}
 }
 
-// A large replica takes longer to copy than the 20 minutes that the provider waits.
+// exitAfter returns the handlers for a fake engine whose container exits with exitCode after runtime.
+func exitAfter(runtime time.Duration, exitCode int) map[string]http.HandlerFunc {
+	exitTime := time.Now().Add(runtime)
+	return map[string]http.HandlerFunc{
+		"POST /containers/{name}/wait": func(w http.ResponseWriter, r *http.Request) {
+			select {
+			case <-time.After(time.Until(exitTime)):
+				fmt.Fprintf(w, `{"StatusCode": %d}`, exitCode)
+			case <-r.Context().Done():
+			}
+		},
+	}
+}
+
+// Copying a large replica can take longer than the 20 minutes that the Docker provider would wait.
 func TestAJobMayTakeLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		docker := &enginetest.Fake{
-			States: append(make([]enginetest.State, 30*time.Minute/interval), enginetest.State{Exited: true}),
-			Files:  map[string]string{topology.JobStatusPath: `{"waiting": "orders has caught up"}`},
+		fake := &enginetest.Fake{
+			States:  []enginetest.State{{Exited: true}},
+			Files:   map[string]string{topology.JobStatusPath: `{"waiting": "orders has caught up"}`},
+			Answers: exitAfter(30*time.Minute, 0),
 		}
-		var waits string
-		require.NoError(t, awaitGoal(t.Context(), docker.Client(), goal{container: "job", job: true},
-			func(text string) { waits = text }))
-		assert.Equal(t, "orders has caught up", waits)
+		docker := fake.Client()
+		defer docker.Close()
+
+		var reported string
+		report := func(condition string) { reported = condition }
+		require.NoError(t, awaitGoal(t.Context(), docker, goal{container: "job", job: true}, report))
+		assert.Equal(t, "orders has caught up", reported)
 	})
 }
 
-func TestRun(t *testing.T) {
+func TestRunToCompletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		docker := &enginetest.Fake{States: []enginetest.State{{}, {Exited: true}}}
+		docker := &enginetest.Fake{States: []enginetest.State{{Exited: true}}, Answers: exitAfter(time.Minute, 0)}
 		require.NoError(t, runToEnd(t.Context(), docker.Client(), "trial"))
 		assert.Equal(t, []string{"trial"}, docker.Started)
 
 		docker = &enginetest.Fake{
-			States: []enginetest.State{{Exited: true, ExitCode: 1}},
-			Logs:   map[string]string{"trial": "no such setting"},
+			States:  []enginetest.State{{Exited: true, ExitCode: 1}},
+			Logs:    map[string]string{"trial": "no such setting"},
+			Answers: exitAfter(time.Minute, 1),
 		}
 		assert.ErrorContains(t, runToEnd(t.Context(), docker.Client(), "trial"), "no such setting")
 	})

@@ -179,14 +179,25 @@ func (c *Client) Run(
 		return Result{}, err
 	}
 	defer func() { err = errors.Join(err, c.Discard(ctx, id)) }()
-	waiting := c.ContainerWait(ctx, id, client.ContainerWaitOptions{})
-	select {
-	case end := <-waiting.Result:
-		var stdout, stderr strings.Builder
-		err := c.CopyLogs(ctx, id, client.ContainerLogsOptions{}, &stdout, &stderr)
-		return Result{int(end.StatusCode), stdout.String(), stderr.String()}, err
-	case err := <-waiting.Error:
+
+	exitCode, err := c.WaitForExit(ctx, id)
+	if err != nil {
 		return Result{}, err
+	}
+	var stdout, stderr strings.Builder
+	err = c.CopyLogs(ctx, id, client.ContainerLogsOptions{}, &stdout, &stderr)
+	return Result{exitCode, stdout.String(), stderr.String()}, err
+}
+
+// WaitForExit waits until a container is no longer running, and returns its exit status. It returns
+// immediately if the container has already exited. For a container that was never started, the status is 0.
+func (c *Client) WaitForExit(ctx context.Context, name string) (exitCode int, err error) {
+	pending := c.ContainerWait(ctx, name, client.ContainerWaitOptions{})
+	select {
+	case result := <-pending.Result:
+		return int(result.StatusCode), nil
+	case err := <-pending.Error:
+		return 0, err
 	}
 }
 

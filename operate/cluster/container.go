@@ -52,16 +52,16 @@ func (c *Cluster) Kill(ctx context.Context, containerName string) error {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), killTimeout)
 	defer cancel()
-	waiting := c.DockerOf(containerName).ContainerWait(ctx, containerName, client.ContainerWaitOptions{})
-	if err := c.DockerOf(containerName).Kill(ctx, containerName, "SIGKILL"); err != nil {
-		return fmt.Errorf("kill %s: %w", containerName, err)
+
+	docker := c.DockerOf(containerName)
+	if err := docker.Kill(ctx, containerName, "SIGKILL"); err != nil {
+		return fmt.Errorf("killing %s: %w", containerName, err)
 	}
-	select {
-	case <-waiting.Result:
-		return nil
-	case err := <-waiting.Error:
-		return fmt.Errorf("kill %s: wait for its end: %w", containerName, err)
+	// The engine may already have removed a container that was created with AutoRemove.
+	if _, err := docker.WaitForExit(ctx, containerName); err != nil && !errdefs.IsNotFound(err) {
+		return fmt.Errorf("waiting for %s to exit after SIGKILL: %w", containerName, err)
 	}
+	return nil
 }
 
 // engineSlack is how much longer than the grace period of a container the engine may take to stop it.

@@ -3,7 +3,6 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -134,24 +133,40 @@ func (g Group) Close() error {
 	return errors.Join(problems...)
 }
 
-// contextHost returns the address of the engine in the Docker context that `docker` uses, if that is another
-// than the one which Docker's libraries and Pulumi's provider use; otherwise it is empty.
-var contextHost = sync.OnceValue(func() string {
+// CurrentContext returns the name of the Docker context that the docker command uses, and the address of
+// that context's engine. Both are empty if DOCKER_HOST is set, or if the docker command is missing or fails.
+func CurrentContext(ctx context.Context) (name, address string) {
 	if os.Getenv(client.EnvOverrideHost) != "" {
+		return "", ""
+	}
+	output, err := exec.CommandContext(ctx, "docker", "context", "inspect", "--format",
+		"{{.Name}} {{.Endpoints.docker.Host}}").Output()
+	if err != nil {
+		return "", ""
+	}
+	name, address, _ = strings.Cut(strings.TrimSpace(string(output)), " ")
+	return name, address
+}
+
+// contextHost returns the address of the engine in the current Docker context. It returns an empty string if
+// that is the default engine, which Docker's libraries and Pulumi's provider use anyway.
+var contextHost = sync.OnceValue(func() string {
+	_, address := CurrentContext(context.Background())
+	if address == "" || resolveSocket(address) == resolveSocket(client.DefaultDockerHost) {
 		return ""
 	}
-	output, err := exec.CommandContext(context.Background(), "docker", "context", "inspect", "--format",
-		"{{.Endpoints.docker.Host}}").Output()
-	socket := func(address string) string {
-		path, _ := filepath.EvalSymlinks(strings.TrimPrefix(address, "unix://"))
-		return cmp.Or(path, address)
-	}
-	host := strings.TrimSpace(string(output))
-	if err != nil || socket(host) == socket(client.DefaultDockerHost) {
-		return ""
-	}
-	return host
+	return address
 })
+
+// resolveSocket returns the real path of the Unix socket at an engine address. If the address does not refer
+// to an existing socket, it is returned unchanged.
+func resolveSocket(address string) string {
+	path, err := filepath.EvalSymlinks(strings.TrimPrefix(address, "unix://"))
+	if err != nil {
+		return address
+	}
+	return path
+}
 
 // RefuseContext returns an error if Warren would look at one engine, and Pulumi would change another, because
 // of a Docker context. The provider prefers a context that is named to every address, also to those of hosts,

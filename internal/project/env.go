@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"warren/internal/engine"
 )
 
 const passphraseFile = "PULUMI_CONFIG_PASSPHRASE_FILE"
@@ -177,16 +179,14 @@ func createPassphrase(file string) error {
 // contextHost returns the engine that `docker context use` has chosen, which Pulumi does not follow by
 // itself. It is empty if the environment chooses one, or nothing does.
 func contextHost(ctx context.Context) string {
-	if os.Getenv("DOCKER_HOST")+os.Getenv("DOCKER_CONTEXT") != "" {
+	if os.Getenv("DOCKER_CONTEXT") != "" {
 		return ""
 	}
-	output, err := exec.CommandContext(ctx, "docker", "context", "inspect", "--format",
-		"{{.Name}} {{.Endpoints.docker.Host}}").Output()
-	name, host, _ := strings.Cut(strings.TrimSpace(string(output)), " ")
-	if err != nil || name == "default" {
+	name, address := engine.CurrentContext(ctx)
+	if name == "default" {
 		return ""
 	}
-	return host
+	return address
 }
 
 func exists(path string) bool {

@@ -118,9 +118,6 @@ func (c *Cluster) JoinJobName(n Node) string {
 // TrialContainerName is the name that the trial has on each host with a node.
 func (c *Cluster) TrialContainerName() string { return c.NetworkName() + "-" + TrialHost }
 
-// ReplacedSuffix ends the name of a stopped container that has a successor, until Pulumi deletes it.
-const ReplacedSuffix = ".replaced"
-
 // ReconcileJobName is the name of the container that makes the cluster consist of the stack's nodes.
 func (c *Cluster) ReconcileJobName() string { return c.NetworkName() + "-" + ReconcileJobHost }
 

@@ -61,6 +61,22 @@ func TestANewerStackIsRefused(t *testing.T) {
 	assert.Empty(t, r.Resources)
 }
 
+func TestAStackFromADevelopmentBuildIsRefused(t *testing.T) {
+	for name, change := range map[string]func(outputs map[string]any){
+		"without a self-test": func(outputs map[string]any) { delete(outputs, "selfTest") },
+		"with a single Prometheus": func(outputs map[string]any) {
+			outputs["monitoring"] = map[string]any{"prometheusUrl": "http://127.0.0.1:9090"}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := &pulumitest.Recorder{Outputs: outputsBefore(), Kept: keeps()}
+			change(r.Outputs)
+			require.ErrorContains(t, deployWith(t, r, running(), nil), "was deployed by a development build")
+			assert.Empty(t, r.Resources)
+		})
+	}
+}
+
 func TestOutputs(t *testing.T) {
 	args := ClusterArgs{
 		Secrets:       topology.Secrets{AdminPassword: "s3cret", StatsPassword: "s3cret"},

@@ -35,9 +35,6 @@ func (d *deployment) keep(
 	ctx *pulumi.Context, part string, first pulumi.Input, opts ...pulumi.ResourceOption,
 ) (any, error) {
 	opts = append(opts, pulumi.Parent(d.cluster), pulumi.IgnoreChanges([]string{"input"}))
-	if d.args.PlainNames { // before the first release, it was beside the component
-		opts = append(opts, pulumi.Aliases([]pulumi.Alias{{NoParent: pulumi.Bool(true)}}))
-	}
 	stash, err := pulumi.NewStash(ctx, d.name(part), &pulumi.StashArgs{Input: first}, opts...)
 	if err != nil {
 		return nil, err

@@ -30,7 +30,7 @@ func running() *enginetest.Fake {
 // outputsBefore returns those of a deployment.
 func outputsBefore() map[string]any {
 	return map[string]any{
-		"stack": enginetest.Stack, "owner": "0123", "rabbitmqSeries": "4.3",
+		"stack": enginetest.Stack, "owner": "0123", "rabbitmqSeries": "4.3", "selfTest": map[string]any{},
 		"nodes": []any{
 			map[string]any{"name": "rabbit1", "nodeName": "rabbit@rabbit1"},
 			map[string]any{"name": "rabbit2", "nodeName": "rabbit@rabbit2"},

@@ -11,7 +11,6 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
-	"github.com/moby/moby/client"
 
 	"warren/agent/reconcile"
 	"warren/internal/engine"
@@ -59,12 +58,6 @@ func stopContainer(
 func removeContainer(ctx context.Context, docker *engine.Client, name, stack, owner string) error {
 	old, err := stopContainer(ctx, docker, name, stack, owner)
 	if old == nil {
-		return err
-	}
-	if old.Config.Labels[topology.LabelInputs] == "" {
-		// An earlier version of Warren has told the provider to stop it, which fails if it is gone.
-		_, err := docker.ContainerRename(ctx, old.ID,
-			client.ContainerRenameOptions{NewName: name + topology.ReplacedSuffix})
 		return err
 	}
 	return docker.Remove(ctx, old.ID)

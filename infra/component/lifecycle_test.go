@@ -19,22 +19,18 @@ import (
 )
 
 func TestRemove(t *testing.T) {
-	remove := func(owner, inputs string) (*enginetest.Fake, error) {
+	remove := func(owner string) (*enginetest.Fake, error) {
 		docker := &enginetest.Fake{States: []enginetest.State{{Labels: map[string]string{
-			topology.LabelStack: "dev", topology.LabelOwner: owner, topology.LabelInputs: inputs,
+			topology.LabelStack: "dev", topology.LabelOwner: owner,
 		}}}}
 		return docker, removeContainer(t.Context(), docker.Client(), "old", "dev", "us")
 	}
-	docker, err := remove("us", "ports=1")
+	docker, err := remove("us")
 	require.NoError(t, err)
-	assert.Equal(t, [][]string{{"old"}, {"old"}}, [][]string{docker.Stopped, docker.Removed})
+	assert.Equal(t, []string{"old"}, docker.Stopped)
+	assert.Equal(t, []string{"old"}, docker.Removed)
 
-	docker, err = remove("us", "")
-	require.NoError(t, err)
-	assert.Contains(t, docker.Requests(), "POST /containers/old/rename", "the provider will want to stop it")
-	assert.Empty(t, docker.Removed)
-
-	docker, err = remove("them", "ports=1")
+	docker, err = remove("them")
 	require.ErrorContains(t, err, "was not made from this stack's state")
 	assert.Empty(t, docker.Stopped)
 

@@ -103,16 +103,11 @@ func (s *LiveState) OpenFiles(cluster *topology.Cluster, host string) int {
 	return 0
 }
 
-// CancelReconcile kills the reconcile job of an earlier deployment that was interrupted. Otherwise it might
-// remove nodes that this deployment adds.
-//
-// It also kills the resident containers that stacks once had instead of jobs, and that Pulumi deletes only at
-// the end. They would act beside the jobs, and one that is stopped tells the nodes that the stack is being
-// destroyed.
+// CancelReconcile kills the reconcile job of an earlier deployment that was interrupted. Otherwise the job
+// might remove nodes that this deployment adds.
 func (s *LiveState) CancelReconcile(ctx context.Context, docker engine.Group) error {
-	roles := []string{topology.RoleReconcileJob, "formation", "membership"}
 	for at, c := range s.Containers {
-		if !c.Running || !slices.Contains(roles, c.Role) {
+		if !c.Running || c.Role != topology.RoleReconcileJob {
 			continue
 		}
 		err := docker.On(at.Host).Kill(ctx, c.ID, "KILL")

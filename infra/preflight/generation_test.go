@@ -20,7 +20,7 @@ func TestJobsAtWorkThatMayDoHarmAreKilled(t *testing.T) {
 		state container.ContainerState
 	}{
 		{topology.RoleReconcileJob, container.StateRunning}, {topology.RoleReconcileJob, container.StateExited},
-		{topology.RoleJoinJob, container.StateRunning}, {"formation", container.StateRunning},
+		{topology.RoleJoinJob, container.StateRunning},
 	} {
 		docker.Containers = append(docker.Containers, container.Summary{
 			ID: c.role + "-" + string(c.state), State: c.state,
@@ -30,7 +30,7 @@ func TestJobsAtWorkThatMayDoHarmAreKilled(t *testing.T) {
 	found, err := Observe(t.Context(), docker.Group(), three(t), LastDeployment{})
 	require.NoError(t, err)
 	require.NoError(t, found.CancelReconcile(t.Context(), docker.Group()))
-	assert.ElementsMatch(t, []string{"reconcile-running", "formation-running"}, docker.Killed)
+	assert.ElementsMatch(t, []string{"reconcile-running"}, docker.Killed)
 }
 
 func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -56,9 +55,6 @@ func list(
 	if err != nil {
 		return of, fmt.Errorf("list the containers of stack %s: %w", stack, err)
 	}
-	of.containers = slices.DeleteFunc(of.containers, func(c container.Summary) bool {
-		return strings.HasSuffix(nameOf(c), topology.ReplacedSuffix)
-	})
 	volumes, err := docker.Volumes(ctx, ours)
 	if err != nil {
 		return of, fmt.Errorf("list the volumes of stack %s: %w", stack, err)

@@ -40,25 +40,48 @@ type LastDeployment struct {
 	AMQPUser string
 }
 
-// ReadLastDeployment reads what the state of the stack that ctx deploys says of the cluster of a name.
+// ReadLastDeployment reads the last deployment of the named cluster from the state of the stack that ctx
+// deploys. It returns an error if a development build from before the first release deployed the cluster.
 func ReadLastDeployment(ctx *pulumi.Context, cluster string) (LastDeployment, error) {
 	types, err := readTypes(ctx)
 	if err != nil {
 		return LastDeployment{}, err
 	}
-	// Stacks of before the first release have these outputs in the stack's own resource only.
+	// The root resource is searched as well. If it alone has the outputs, the stack must not be mistaken for a
+	// new one.
 	for _, wanted := range []string{topology.ClusterType, "pulumi:pulumi:Stack"} {
 		for urn, r := range types {
 			if r.Type != wanted {
 				continue
 			}
 			outputs, err := readOutputs(ctx, urn)
-			if err != nil || outputs["stack"] == cluster {
-				return ParseLastDeployment(outputs), err
+			if err != nil {
+				return LastDeployment{}, err
 			}
+			if outputs["stack"] != cluster {
+				continue
+			}
+			last := ParseLastDeployment(outputs)
+			if last.Deployed && !hasReleasedFormat(outputs) {
+				return LastDeployment{}, fmt.Errorf("stack %s was deployed by a development build of Warren, and this "+
+					"version cannot update it without risking its volumes. Nothing was changed. Either keep using the "+
+					"build that deployed it, or deploy a new stack and move the messages there with `warren migrate`",
+					cluster)
+			}
+			return last, nil
 		}
 	}
 	return LastDeployment{}, nil
+}
+
+// hasReleasedFormat reports whether a cluster's outputs have the format of the first release. Development
+// builds that declared different resources either lack the selfTest output or describe a single Prometheus.
+// Pulumi would replace or delete some of the resources of such a stack.
+func hasReleasedFormat(outputs map[string]any) bool {
+	_, hasSelfTest := outputs["selfTest"]
+	monitoring, _ := outputs["monitoring"].(map[string]any)
+	_, hasSinglePrometheus := monitoring["prometheusUrl"]
+	return hasSelfTest && !hasSinglePrometheus
 }
 
 // InState reports whether the state of the stack that ctx deploys has a resource.

@@ -70,7 +70,7 @@ func Check(
 	}
 	problems = slices.Concat(problems, closed,
 		found.directoryProblems(ctx, docker, cluster, desired.Owner, &report),
-		found.formerMonitorProblems(cluster), found.Problems(cluster, desired))
+		found.Problems(cluster, desired))
 	if len(problems) > 0 {
 		return report, &Error{problems}
 	}

@@ -51,17 +51,3 @@ func monitoringEngine(reachable engine.Group, cluster *topology.Cluster) *engine
 	}
 	return reachable[0]
 }
-
-// formerMonitorProblems refuses a stack on several hosts whose monitoring was deployed before each host's
-// containers had names of their own. Their successors would fail to get the ports.
-func (s *LiveState) formerMonitorProblems(cluster *topology.Cluster) []string {
-	former := topology.Monitor{Cluster: cluster}.ContainerName(topology.PrometheusHost)
-	for at := range s.Containers {
-		if at.Host != "" && at.Name == former && cluster.HasPrometheus() {
-			return []string{"the stack's monitoring was deployed by an earlier Warren: deploy once with " +
-				"warren:monitoring turned off, and then turn it on again. That deletes the stored metrics, the " +
-				"silences and the dashboards that were made in Grafana, and no alerts are sent in between"}
-		}
-	}
-	return nil
-}

@@ -27,7 +27,7 @@ import (
 	"warren/topology/stackconfig"
 )
 
-func TestTheEngineIsAskedForOpenFiles(t *testing.T) {
+func TestProbesOfTheEngine(t *testing.T) {
 	docker, err := Connect(topology.Host{})
 	require.NoError(t, err)
 	cluster, err := stackconfig.New("dev", topology.Config{})
@@ -35,60 +35,61 @@ func TestTheEngineIsAskedForOpenFiles(t *testing.T) {
 	before, err := docker.Containers(t.Context(), nil)
 	require.NoError(t, err)
 
-	few, err := docker.OpenFiles(t.Context(), cluster.Image, 1024)
+	lowLimit, err := docker.OpenFiles(t.Context(), cluster.Image, 1024)
 	require.NoError(t, err)
-	assert.Equal(t, 1024, few)
-	most, err := docker.OpenFiles(t.Context(), cluster.Image, 1<<30)
+	assert.Equal(t, 1024, lowLimit)
+	maxLimit, err := docker.OpenFiles(t.Context(), cluster.Image, 1<<30)
 	require.NoError(t, err)
-	assert.Less(t, most, 1<<30, "no kernel grants that")
-	assert.GreaterOrEqual(t, most, 1024)
-	t.Logf("the engine grants %d, which is enough for %d connections", most, topology.MostConnections(most))
+	assert.Less(t, maxLimit, 1<<30, "no kernel allows this many open files")
+	assert.GreaterOrEqual(t, maxLimit, 1024)
+	t.Logf("the engine allows %d open files, which is enough for %d connections", maxLimit,
+		topology.MostConnections(maxLimit))
 
 	free, err := docker.FreeDisk(t.Context(), cluster.Image, "")
 	require.NoError(t, err)
 	assert.Positive(t, free)
 
 	for address, want := range map[string]bool{"127.0.0.1": true, "192.0.2.1": false} {
-		has, err := docker.HasAddress(t.Context(), cluster.Image, address)
+		hasAddress, err := docker.HasAddress(t.Context(), cluster.Image, address)
 		require.NoError(t, err)
-		assert.Equal(t, want, has, address)
+		assert.Equal(t, want, hasAddress, address)
 	}
 
 	after, err := docker.Containers(t.Context(), nil)
 	require.NoError(t, err)
-	was := func(c container.Summary) bool {
+	existedBefore := func(c container.Summary) bool {
 		return slices.ContainsFunc(before, func(b container.Summary) bool { return b.ID == c.ID })
 	}
 	for _, c := range after {
-		if !was(c) {
-			assert.NotRegexp(t, "ulimit|stat -f|true", c.Command, "nothing is left")
+		if !existedBefore(c) {
+			assert.NotRegexp(t, "ulimit|stat -f|true", c.Command, "a probe container was left behind")
 		}
 	}
 }
 
-// An exec takes over its connection, which each way does differently. And an old engine must give what the
-// types of the new client can read.
-func TestEveryWayToAnEngine(t *testing.T) {
-	own, err := Connect(topology.Host{})
+// An exec hijacks its connection, and each transport implements that differently. The test also checks that
+// the current client library can decode the responses of an older engine.
+func TestEveryTransport(t *testing.T) {
+	local, err := Connect(topology.Host{})
 	require.NoError(t, err)
-	if !own.IsLocal() {
-		t.Skip("the engine has no socket here")
+	if !local.IsLocal() {
+		t.Skip("the engine is not reachable through a local socket")
 	}
-	for way, host := range map[string]func(*testing.T, *Client) topology.Host{
+	for transport, host := range map[string]func(*testing.T, *Client) topology.Host{
 		"socket": func(*testing.T, *Client) topology.Host { return topology.Host{} },
-		"SSH":    bySSH,
-		"TLS":    byTLS,
+		"SSH":    hostOverSSH,
+		"TLS":    hostOverTLS,
 	} {
-		t.Run(way, func(t *testing.T) {
-			docker, err := Connect(host(t, own))
+		t.Run(transport, func(t *testing.T) {
+			docker, err := Connect(host(t, local))
 			require.NoError(t, err)
 			defer docker.Close()
-			useContainer(t, docker)
+			exerciseContainer(t, docker)
 		})
 	}
 }
 
-func useContainer(t *testing.T, docker *Client) {
+func exerciseContainer(t *testing.T, docker *Client) {
 	ctx, stack := t.Context(), "test-engine-"+strings.ToLower(rand.Text())
 	defer func() { assert.NoError(t, docker.RemoveStack(ctx, stack)) }()
 	id, err := docker.RunDetached(ctx, &container.Config{
@@ -119,17 +120,19 @@ func useContainer(t *testing.T, docker *Client) {
 	assert.Regexp(t, `^version \d`, docker.DescribeImage(ctx, inspected.Image))
 }
 
-// bySSH puts an ssh on the path that runs its command on this machine.
-func bySSH(t *testing.T, _ *Client) topology.Host {
-	folder := t.TempDir()
+// hostOverSSH returns a host that is reached over SSH. It puts a fake ssh command on PATH that connects to
+// the local engine.
+func hostOverSSH(t *testing.T, _ *Client) topology.Host {
+	dir := t.TempDir()
 	script := "#!/bin/sh\nexec docker system dial-stdio\n"
-	require.NoError(t, os.WriteFile(filepath.Join(folder, "ssh"), []byte(script), 0o700))
-	t.Setenv("PATH", folder+":"+os.Getenv("PATH"))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "ssh"), []byte(script), 0o700))
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	return topology.Host{Name: "h1", Engine: "ssh://operator@elsewhere"}
 }
 
-// byTLS puts a proxy before an engine, which wants a certificate of its clients.
-func byTLS(t *testing.T, engine *Client) topology.Host {
+// hostOverTLS returns a host that is reached over TLS. It starts a proxy in front of the engine that
+// requires a client certificate.
+func hostOverTLS(t *testing.T, engine *Client) topology.Host {
 	root, err := certificate.NewAuthority("test", time.Now())
 	require.NoError(t, err)
 	authority, err := certificate.ReadAuthority(root)
@@ -137,12 +140,12 @@ func byTLS(t *testing.T, engine *Client) topology.Host {
 	subject := certificate.Subject{Name: "h1", Names: []string{"127.0.0.1"}, Peer: true}
 	pair, err := authority.Issue(subject, "", time.Now())
 	require.NoError(t, err)
-	folder := t.TempDir()
+	dir := t.TempDir()
 	files := map[string]string{"ca.pem": root.Chain, "cert.pem": pair.Chain, "key.pem": pair.Key}
 	for name, text := range files {
-		require.NoError(t, os.WriteFile(filepath.Join(folder, name), []byte(text), 0o600))
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
-	own, err := tls.X509KeyPair([]byte(pair.Chain), []byte(pair.Key))
+	serverCertificate, err := tls.X509KeyPair([]byte(pair.Chain), []byte(pair.Key))
 	require.NoError(t, err)
 	proxy := httptest.NewUnstartedServer(&httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: "engine"}) },
@@ -150,8 +153,9 @@ func byTLS(t *testing.T, engine *Client) topology.Host {
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return engine.Dialer()(ctx) },
 		},
 	})
-	proxy.TLS = &tls.Config{Certificates: []tls.Certificate{own}, ClientAuth: tls.RequireAnyClientCert}
+	proxy.TLS = &tls.Config{Certificates: []tls.Certificate{serverCertificate},
+		ClientAuth: tls.RequireAnyClientCert}
 	proxy.StartTLS()
 	t.Cleanup(proxy.Close)
-	return topology.Host{Name: "h1", Engine: "tcp://" + proxy.Listener.Addr().String(), CertPath: folder}
+	return topology.Host{Name: "h1", Engine: "tcp://" + proxy.Listener.Addr().String(), CertPath: dir}
 }

@@ -22,19 +22,20 @@ import (
 )
 
 const (
-	// removalTimeout bounds the removal of a container that somebody else has begun, or that outlasts its
-	// context. It is polled every removalInterval.
-	removalTimeout  = time.Minute
+	// removalTimeout limits the wait for a removal that another process has started, and a removal that
+	// continues after its context was canceled.
+	removalTimeout = time.Minute
+	// removalInterval is how often Remove checks whether a removal by another process has finished.
 	removalInterval = 100 * time.Millisecond
 )
 
-// Inspect returns what the engine knows of a container.
+// Inspect returns the configuration and state of a container.
 func (c *Client) Inspect(ctx context.Context, name string) (container.InspectResponse, error) {
 	result, err := c.ContainerInspect(ctx, name, client.ContainerInspectOptions{})
 	return result.Container, err
 }
 
-// Stats returns one sample of what a container uses.
+// Stats returns one sample of a container's resource usage.
 func (c *Client) Stats(ctx context.Context, name string) (stats container.StatsResponse, err error) {
 	result, err := c.ContainerStats(ctx, name, client.ContainerStatsOptions{})
 	if err != nil {
@@ -45,55 +46,57 @@ func (c *Client) Stats(ctx context.Context, name string) (stats container.StatsR
 	return stats, err
 }
 
-// Start starts a container; one that runs is left alone.
+// Start starts a container. It does nothing if the container is already running.
 func (c *Client) Start(ctx context.Context, name string) error {
 	_, err := c.ContainerStart(ctx, name, client.ContainerStartOptions{})
 	return err
 }
 
-// Stop stops a container within the grace period that it was created with.
+// Stop stops a container, using the grace period that the container was created with.
 func (c *Client) Stop(ctx context.Context, name string) error {
 	_, err := c.ContainerStop(ctx, name, client.ContainerStopOptions{})
 	return err
 }
 
-// Kill sends a signal, such as "KILL" or "HUP", to the first process of a container.
+// Kill sends a signal, such as "KILL" or "HUP", to the main process of a container.
 func (c *Client) Kill(ctx context.Context, name, signal string) error {
 	_, err := c.ContainerKill(ctx, name, client.ContainerKillOptions{Signal: signal})
 	return err
 }
 
-// Remove removes a container, whatever it does, with its anonymous volumes. It succeeds if there is no such
-// container. If somebody else is removing it already, Remove waits until it is gone.
+// Remove removes a container and its anonymous volumes, even if the container is running. It succeeds if
+// the container does not exist. If another process is already removing the container, Remove waits until it
+// is gone.
 func (c *Client) Remove(ctx context.Context, name string) error {
 	_, err := c.ContainerRemove(ctx, name, client.ContainerRemoveOptions{Force: true, RemoveVolumes: true})
 	if err == nil || cerrdefs.IsNotFound(err) {
 		return nil
 	}
-	if !cerrdefs.IsConflict(err) { // which is "removal is already in progress"
-		return fmt.Errorf("remove container %s: %w", name, err)
+	// A conflict means that the removal is already in progress.
+	if !cerrdefs.IsConflict(err) {
+		return fmt.Errorf("removing container %s: %w", name, err)
 	}
 	return wait.Within(ctx, removalTimeout, removalInterval, "the removal of a container",
 		func(ctx context.Context) error {
-			switch _, err := c.Inspect(ctx, name); {
-			case cerrdefs.IsNotFound(err):
+			_, err := c.Inspect(ctx, name)
+			if cerrdefs.IsNotFound(err) {
 				return nil
-			case err == nil:
-				return fmt.Errorf("container %s is still there", name)
-			default:
+			}
+			if err != nil {
 				return err
 			}
+			return fmt.Errorf("container %s still exists", name)
 		})
 }
 
-// Discard is Remove for a throw-away container: it is also removed when ctx has ended.
+// Discard removes a temporary container. Unlike Remove, it works even if ctx has been canceled.
 func (c *Client) Discard(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removalTimeout)
 	defer cancel()
 	return c.Remove(ctx, name)
 }
 
-// ReadFile returns a file of a container, which need not run.
+// ReadFile returns the contents of a file in a container. The container does not have to be running.
 func (c *Client) ReadFile(ctx context.Context, name, path string) ([]byte, error) {
 	copied, err := c.CopyFromContainer(ctx, name, client.CopyFromContainerOptions{SourcePath: path})
 	if err != nil {
@@ -107,14 +110,14 @@ func (c *Client) ReadFile(ctx context.Context, name, path string) ([]byte, error
 	return io.ReadAll(archive)
 }
 
-// File is a file for a container. It belongs to root.
+// File is a file to copy into a container. It will be owned by root.
 type File struct {
 	Path, Content string
-	// Mode are its permissions. By default, everybody may read it.
+	// Mode contains the permission bits. The default is 0444.
 	Mode int64
 }
 
-// CopyTo puts files into a container, which need not run.
+// CopyTo copies files into a container. The container does not have to be running.
 func (c *Client) CopyTo(ctx context.Context, name string, files ...File) error {
 	if len(files) == 0 {
 		return nil
@@ -140,7 +143,7 @@ func (c *Client) CopyTo(ctx context.Context, name string, files ...File) error {
 	return err
 }
 
-// Create creates a container without a name, with files in it, and returns its ID.
+// Create creates an unnamed container, copies files into it, and returns its ID.
 func (c *Client) Create(
 	ctx context.Context, config *container.Config, host *container.HostConfig, files ...File,
 ) (id string, err error) {
@@ -154,14 +157,17 @@ func (c *Client) Create(
 	return created.ID, nil
 }
 
-// ErrStart is the error of a container that was created and does not start: the engine lacks what it needs.
-var ErrStart = errors.New("the container does not start")
+// ErrStart means that a container was created but failed to start, because the engine could not provide
+// something that the container needs.
+var ErrStart = errors.New("the container failed to start")
 
-// RunDetached creates a container and starts it. One that does not start is removed.
+// RunDetached creates and starts a container, and returns its ID. If the container fails to start, it is
+// removed.
 func (c *Client) RunDetached(
 	ctx context.Context, config *container.Config, host *container.HostConfig, files ...File,
 ) (id string, err error) {
-	if id, err = c.Create(ctx, config, host, files...); err != nil {
+	id, err = c.Create(ctx, config, host, files...)
+	if err != nil {
 		return "", err
 	}
 	if err := c.Start(ctx, id); err != nil {
@@ -170,7 +176,7 @@ func (c *Client) RunDetached(
 	return id, nil
 }
 
-// Run runs a container to its end and removes it. An exit status other than 0 is no error.
+// Run runs a container until it exits, and then removes it. A non-zero exit status is not an error.
 func (c *Client) Run(
 	ctx context.Context, config *container.Config, host *container.HostConfig, files ...File,
 ) (result Result, err error) {
@@ -201,34 +207,37 @@ func (c *Client) WaitForExit(ctx context.Context, name string) (exitCode int, er
 	}
 }
 
-// Result is the exit status and the output of a command that has ended.
+// Result contains the exit status and the output of a finished command.
 type Result struct {
 	ExitCode       int
 	Stdout, Stderr string
 }
 
-// Output is all that the command has printed, without space around it.
+// Output returns standard output followed by standard error, without leading and trailing white space.
 func (r Result) Output() string { return strings.TrimSpace(r.Stdout + r.Stderr) }
 
-// Exec runs a command in a container and waits for its end. It runs in the root directory, because the
-// container's own may be on a disk that is gone. An exit status other than 0 is no error. When ctx ends
-// first, the command goes on in the container: the engine has no way to stop it.
+// Exec runs a command in a container and waits for it to exit. A non-zero exit status is not an error. The
+// command runs in the root directory, because the container's working directory may be on a disk that is no
+// longer available. If ctx is canceled, the command keeps running in the container, because the engine has
+// no API to stop it.
 func (c *Client) Exec(ctx context.Context, name string, command ...string) (Result, error) {
 	return c.ExecWith(ctx, name, client.ExecCreateOptions{Cmd: command, WorkingDir: "/"})
 }
 
-// ExecWith is Exec with a user, an environment or a directory.
+// ExecWith is like Exec, but accepts options such as the user, the environment and the working directory.
 func (c *Client) ExecWith(
 	ctx context.Context, name string, options client.ExecCreateOptions,
 ) (Result, error) {
 	return c.exec(ctx, name, "", options)
 }
 
-// exec is ExecWith for a command that reads input from its standard input, unless input is empty.
+// exec is like ExecWith, but also writes input to the command's standard input, unless input is empty.
 func (c *Client) exec(
 	ctx context.Context, name, input string, options client.ExecCreateOptions,
 ) (Result, error) {
-	options.AttachStdin, options.AttachStdout, options.AttachStderr = input != "", true, true
+	options.AttachStdin = input != ""
+	options.AttachStdout = true
+	options.AttachStderr = true
 	created, err := c.ExecCreate(ctx, name, options)
 	if err != nil {
 		return Result{}, err
@@ -238,35 +247,43 @@ func (c *Client) exec(
 		return Result{}, err
 	}
 	defer attached.Close()
-	// The stream is a hijacked connection, which knows nothing of ctx: close it when ctx ends.
+	// The stream is a hijacked connection that ignores ctx, so it has to be closed when ctx is canceled.
 	stop := context.AfterFunc(ctx, attached.Close)
 	defer stop()
 	if input != "" {
-		go func() { // If this fails, the command has exited, and its exit status says why.
+		// A write only fails if the command has exited, and then its exit status explains why.
+		go func() {
 			_, _ = io.WriteString(attached.Conn, input)
 			_ = attached.CloseWrite()
 		}()
 	}
+
 	var stdout, stderr strings.Builder
 	output := &io.LimitedReader{R: attached.Reader, N: maxExecOutput}
 	if _, err := stdcopy.StdCopy(&stdout, &stderr, output); err != nil {
-		return Result{}, cmp.Or(context.Cause(ctx), err)
+		if ctx.Err() != nil {
+			return Result{}, context.Cause(ctx)
+		}
+		return Result{}, err
 	}
 	if output.N == 0 {
-		return Result{}, fmt.Errorf("a command in %s has printed more than %d MiB", name, maxExecOutput>>20)
+		return Result{}, fmt.Errorf("a command in %s printed more than %d MiB", name, maxExecOutput>>20)
 	}
-	ended, err := c.ExecInspect(ctx, created.ID, client.ExecInspectOptions{})
-	return Result{ended.ExitCode, stdout.String(), stderr.String()}, err
+	inspected, err := c.ExecInspect(ctx, created.ID, client.ExecInspectOptions{})
+	return Result{inspected.ExitCode, stdout.String(), stderr.String()}, err
 }
 
-// maxExecOutput bounds the output of a command, because a container can run code from an untrusted archive.
+// maxExecOutput limits the output of a command, in bytes, because a container can run code from an
+// untrusted backup archive.
 const maxExecOutput = 256 << 20
 
-// CopyLogs copies both streams of a container that has no terminal, as far as the options select.
+// CopyLogs copies the part of a container's log that options select to stdout and stderr. The container
+// must not have a TTY.
 func (c *Client) CopyLogs(
 	ctx context.Context, name string, options client.ContainerLogsOptions, stdout, stderr io.Writer,
 ) error {
-	options.ShowStdout, options.ShowStderr = true, true
+	options.ShowStdout = true
+	options.ShowStderr = true
 	stream, err := c.ContainerLogs(ctx, name, options)
 	if err != nil {
 		return err
@@ -276,7 +293,8 @@ func (c *Client) CopyLogs(
 	return err
 }
 
-// Logs returns the last lines of a container's log without space around them; all lines for 0.
+// Logs returns the last lines of a container's log, without leading and trailing white space. If lines is
+// 0, it returns the whole log.
 func (c *Client) Logs(ctx context.Context, name string, lines int) (string, error) {
 	var options client.ContainerLogsOptions
 	if lines > 0 {
@@ -287,27 +305,33 @@ func (c *Client) Logs(ctx context.Context, name string, lines int) (string, erro
 	return strings.TrimSpace(log.String()), err
 }
 
-// RunTethered starts a container that does nothing, for commands and copies. It is tethered to this process:
-// when release is called or the process ends, also by SIGKILL, the engine removes it with its anonymous
-// volumes. It sets the entry point and the standard input of config.
+// RunTethered starts an idle container in which the caller can run commands and copy files. The container's
+// lifetime is tied to this process. When release is called or the process exits, even by SIGKILL, the
+// engine removes the container and its anonymous volumes. RunTethered overwrites the entry point and the
+// standard input settings of config.
 func (c *Client) RunTethered(
 	ctx context.Context, config *container.Config, host *container.HostConfig,
 ) (id string, release func() error, err error) {
-	config.Entrypoint, config.Cmd = []string{"cat"}, nil
-	config.OpenStdin, config.StdinOnce, config.AttachStdin, host.AutoRemove = true, true, true, true
-	if id, err = c.Create(context.WithoutCancel(ctx), config, host); err != nil {
+	config.Entrypoint = []string{"cat"}
+	config.Cmd = nil
+	config.OpenStdin = true
+	config.StdinOnce = true
+	config.AttachStdin = true
+	host.AutoRemove = true
+	id, err = c.Create(context.WithoutCancel(ctx), config, host)
+	if err != nil {
 		return "", nil, err
 	}
-	var input io.Closer = io.NopCloser(nil)
+
+	attached, err := c.ContainerAttach(ctx, id, client.ContainerAttachOptions{Stream: true, Stdin: true})
+	if err != nil {
+		return "", nil, errors.Join(err, c.Discard(ctx, id))
+	}
 	release = func() error {
-		defer input.Close()
+		defer attached.Conn.Close()
 		return c.Discard(ctx, id)
 	}
-	attached, err := c.ContainerAttach(ctx, id, client.ContainerAttachOptions{Stream: true, Stdin: true})
-	if err == nil {
-		input, err = attached.Conn, c.Start(ctx, id)
-	}
-	if err != nil {
+	if err := c.Start(ctx, id); err != nil {
 		return "", nil, errors.Join(err, release())
 	}
 	return id, release, nil

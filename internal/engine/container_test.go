@@ -24,7 +24,7 @@ func TestExec(t *testing.T) {
 	assert.Equal(t, "false", result.Output())
 }
 
-func TestAContainerThatHasRunIsRemoved(t *testing.T) {
+func TestRunRemovesTheContainer(t *testing.T) {
 	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"POST /containers/{name}/wait": enginetest.Says(`{"StatusCode": 137}`),
 		"GET /containers/{name}/logs": enginetest.Says(
@@ -46,7 +46,7 @@ func TestAContainerThatDoesNotStartIsRemoved(t *testing.T) {
 	assert.Equal(t, []string{"created"}, fake.Removed)
 }
 
-func TestAContainerThatDoesNotTakeItsFilesIsRemoved(t *testing.T) {
+func TestAContainerIsRemovedIfCopyingItsFilesFails(t *testing.T) {
 	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"PUT /containers/{name}/archive": func(w http.ResponseWriter, r *http.Request) {
 			archive := tar.NewReader(r.Body)
@@ -64,13 +64,13 @@ func TestAContainerThatDoesNotTakeItsFilesIsRemoved(t *testing.T) {
 }
 
 func TestRemove(t *testing.T) {
-	var looks atomic.Int64
+	var inspections atomic.Int64
 	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
-		"DELETE /containers/none":   enginetest.Missing,
-		"DELETE /containers/broken": enginetest.Fails(http.StatusInternalServerError, "the disk is full"),
-		"DELETE /containers/going":  enginetest.Fails(http.StatusConflict, "removal is already in progress"),
-		"GET /containers/going/json": func(w http.ResponseWriter, r *http.Request) {
-			if looks.Add(1) == 1 {
+		"DELETE /containers/none":     enginetest.Missing,
+		"DELETE /containers/broken":   enginetest.Fails(http.StatusInternalServerError, "the disk is full"),
+		"DELETE /containers/removing": enginetest.Fails(http.StatusConflict, "removal is already in progress"),
+		"GET /containers/removing/json": func(w http.ResponseWriter, r *http.Request) {
+			if inspections.Add(1) == 1 {
 				enginetest.Says("{}")(w, r)
 				return
 			}
@@ -79,8 +79,8 @@ func TestRemove(t *testing.T) {
 	}}
 	docker := fake.Client()
 	require.NoError(t, docker.Remove(t.Context(), "none"))
-	require.NoError(t, docker.Remove(t.Context(), "going"))
-	assert.EqualValues(t, 2, looks.Load(), "it was there, and then gone")
+	require.NoError(t, docker.Remove(t.Context(), "removing"))
+	assert.EqualValues(t, 2, inspections.Load(), "Remove should poll until the container is gone")
 	assert.ErrorContains(t, docker.Remove(t.Context(), "broken"), "the disk is full")
 }
 

@@ -9,22 +9,23 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// relay joins its standard input and output to a TCP connection, and ends when either side closes.
-const relay = `exec 3<>"/dev/tcp/$0/$1" || exit; cat <&3 & cat <&0 >&3 & wait -n; kill $(jobs -p)`
+// relayScript connects its standard input and output to a TCP connection. It exits when either side closes.
+const relayScript = `exec 3<>"/dev/tcp/$0/$1" || exit; cat <&3 & cat <&0 >&3 & wait -n; kill $(jobs -p)`
 
-// Dial opens a TCP connection to an address as a container sees it, through the engine's API. So it works
-// wherever the engine is reached, whatever ports are published. The container needs bash. If nothing listens
-// at the address, reading from the connection finds its end.
+// Dial opens a TCP connection from inside a container to an address, and tunnels it through the engine's
+// API. It therefore works wherever the engine is reachable, regardless of which ports are published. The
+// container must have bash. If nothing is listening at the address, reading from the connection returns
+// io.EOF.
 func (c *Client) Dial(ctx context.Context, container, address string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err
 	}
-	return c.Pipe(ctx, container, "bash", "-c", relay, host, port)
+	return c.Pipe(ctx, container, "bash", "-c", relayScript, host, port)
 }
 
-// Pipe runs a command in a container, and returns a connection to its standard input and output. Its input
-// ends when the connection is closed, or this process ends.
+// Pipe runs a command in a container, and returns a connection to the command's standard input and output.
+// The command's input is closed when the connection is closed or this process exits.
 func (c *Client) Pipe(ctx context.Context, container string, command ...string) (net.Conn, error) {
 	created, err := c.ExecCreate(ctx, container,
 		client.ExecCreateOptions{Cmd: command, AttachStdin: true, AttachStdout: true})
@@ -35,14 +36,14 @@ func (c *Client) Pipe(ctx context.Context, container string, command ...string) 
 	if err != nil {
 		return nil, err
 	}
-	near, far := net.Pipe()
+	callerEnd, relayEnd := net.Pipe()
 	go func() {
-		_, _ = io.Copy(attached.Conn, far) // until one of them is closed
+		_, _ = io.Copy(attached.Conn, relayEnd) // This returns when either connection is closed.
 		attached.Close()
 	}()
 	go func() {
-		_, _ = stdcopy.StdCopy(far, io.Discard, attached.Reader)
-		_ = far.Close()
+		_, _ = stdcopy.StdCopy(relayEnd, io.Discard, attached.Reader)
+		_ = relayEnd.Close()
 	}()
-	return near, nil
+	return callerEnd, nil
 }

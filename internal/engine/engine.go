@@ -1,5 +1,6 @@
-// Package engine is the one way to the Docker engines of a stack. A Client is one engine, with short calls
-// for what Warren does often; a Group is the engines of all hosts.
+// Package engine is Warren's client for Docker engines. A [Client] talks to one engine, and has convenience
+// methods for the operations that Warren uses often. A [Group] contains the clients for all hosts of a
+// stack.
 package engine
 
 import (
@@ -20,23 +21,26 @@ import (
 	"warren/topology"
 )
 
-// Client is the Docker engine of a host. What it has no call for is asked of the embedded client.
+// Client is a client for the Docker engine of one host. Operations without a convenience method are
+// available through the embedded client.
 type Client struct {
 	*client.Client
-	// Host is the name of the host, empty for the only engine of a stack without hosts.
+	// Host is the name of the host. It is empty if the stack has no hosts and runs on a single engine.
 	Host string
 }
 
 const sshScheme = "ssh://"
 
-// Connect returns a client of a host's engine: at a socket, at an address with TLS or without, or by SSH, for
-// which it runs `ssh` with the user's own settings and `docker system dial-stdio` on the host. It does not
-// talk to the engine yet. Without an engine, it is the one that `docker` uses: that of DOCKER_HOST or of the
-// current context. A host without a name, which is that of docker:host, takes certificates from the
-// environment as well.
+// Connect returns a client for a host's engine, without contacting the engine yet. The address can be a
+// Unix socket, a TCP address with or without TLS, or an SSH destination. For SSH, the client runs `ssh`
+// with the user's own configuration, and `docker system dial-stdio` on the host.
+//
+// If host.Engine is empty, Connect uses the same engine as the docker command, which is selected by
+// DOCKER_HOST or the current context. A host without a name represents the docker:host setting. For such a
+// host, TLS certificates are also read from the environment.
 func Connect(host topology.Host) (*Client, error) {
-	if own := os.Getenv(client.EnvOverrideHost); host.Engine == "" && strings.HasPrefix(own, sshScheme) {
-		host.Engine = own // which FromEnv does not understand
+	if envHost := os.Getenv(client.EnvOverrideHost); host.Engine == "" && strings.HasPrefix(envHost, sshScheme) {
+		host.Engine = envHost // client.FromEnv does not support SSH addresses.
 	}
 	if host.Engine == "" {
 		host.Engine = contextHost()
@@ -75,39 +79,42 @@ func newClient(host topology.Host) (*client.Client, error) {
 	return client.New(opts...)
 }
 
-// IsLocal reports whether the engine runs on this machine, so that its ports and its disk can be examined
-// from here.
+// IsLocal reports whether the engine runs on this machine, in which case its ports and its disk can be
+// examined directly.
 func (c *Client) IsLocal() bool { return strings.HasPrefix(c.DaemonHost(), "unix://") }
 
-// Ping returns an error if the engine does not answer.
+// Ping returns an error if the engine does not respond.
 func (c *Client) Ping(ctx context.Context) error {
 	_, err := c.Client.Ping(ctx, client.PingOptions{})
 	return err
 }
 
-// Info describes the engine and its machine.
+// Info returns information about the engine and the machine that it runs on.
 func (c *Client) Info(ctx context.Context) (system.Info, error) {
 	result, err := c.Client.Info(ctx, client.InfoOptions{})
 	return result.Info, err
 }
 
-// Group is the engines of a stack: one for each host, or a single one without a name.
+// Group contains the clients for a stack's engines. There is one client for each host, or a single unnamed
+// client if the stack has no hosts.
 type Group []*Client
 
-// ConnectHosts returns the engines of hosts, as Connect does.
+// ConnectHosts calls [Connect] for each host. The error lists every host that failed.
 func ConnectHosts(hosts ...topology.Host) (Group, error) {
-	group, problems := make(Group, len(hosts)), make([]error, len(hosts))
+	group := make(Group, len(hosts))
+	errs := make([]error, len(hosts))
 	for i, host := range hosts {
-		group[i], problems[i] = Connect(host)
+		group[i], errs[i] = Connect(host)
 	}
-	if err := errors.Join(problems...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
 	return group, nil
 }
 
-// ConnectAll returns the engines that Pulumi's Docker provider uses for a cluster: those of its hosts, or the
-// only one. setting returns a setting of the provider, such as docker:host for "host", or empty text.
+// ConnectAll returns clients for the engines that Pulumi's Docker provider uses for a cluster. The setting
+// function returns a setting of the provider, or an empty string if it is not set. For example,
+// setting("host") returns docker:host.
 func ConnectAll(cluster *topology.Cluster, setting func(name string) string) (Group, error) {
 	if err := RefuseContext(setting("context"), setting("host"), cluster.HasHosts()); err != nil {
 		return nil, err
@@ -118,19 +125,20 @@ func ConnectAll(cluster *topology.Cluster, setting func(name string) string) (Gr
 	return ConnectHosts(cluster.Hosts...)
 }
 
-// On returns the engine of a host. For a host that is not in the group, such as one that is unreachable, it
-// returns the first engine. That finds nothing of the host, for names are unique across a stack.
+// On returns the client for a host. If the host is not in the group, for example because it is unreachable,
+// On returns the first client. That client will not find any of the host's resources, because their names
+// are unique across the stack.
 func (g Group) On(host string) *Client {
 	return g[max(0, slices.IndexFunc(g, func(c *Client) bool { return c.Host == host }))]
 }
 
 // Close releases the connections to all engines.
 func (g Group) Close() error {
-	var problems []error
+	var errs []error
 	for _, c := range g {
-		problems = append(problems, c.Close())
+		errs = append(errs, c.Close())
 	}
-	return errors.Join(problems...)
+	return errors.Join(errs...)
 }
 
 // CurrentContext returns the name of the Docker context that the docker command uses, and the address of
@@ -168,26 +176,31 @@ func resolveSocket(address string) string {
 	return path
 }
 
-// RefuseContext returns an error if Warren would look at one engine, and Pulumi would change another, because
-// of a Docker context. The provider prefers a context that is named to every address, also to those of hosts,
-// and does not follow `docker context use`. configured is docker:context and host docker:host, which do not
-// apply to the hosts of a stack that has some.
-func RefuseContext(configured, host string, hasHosts bool) error {
-	name, remove := os.Getenv("DOCKER_CONTEXT"), "unset DOCKER_CONTEXT"
-	if configured != "" && !hasHosts {
-		name, remove = configured, "pulumi config rm docker:context"
+// CheckContext returns an error if a Docker context would make Pulumi change a different engine from the
+// one that Warren inspects. The Docker provider prefers an explicitly named context to any address,
+// including the addresses of hosts, and it ignores `docker context use`.
+//
+// contextSetting and hostSetting are the values of docker:context and docker:host. Neither applies if the
+// stack has hosts.
+func RefuseContext(contextSetting, hostSetting string, hasHosts bool) error {
+	name := os.Getenv("DOCKER_CONTEXT")
+	unsetCommand := "unset DOCKER_CONTEXT"
+	if contextSetting != "" && !hasHosts {
+		name = contextSetting
+		unsetCommand = "pulumi config rm docker:context"
 	}
-	if name == "" && host == "" && !hasHosts && contextHost() != "" {
-		return fmt.Errorf("your Docker context is the engine at %s, and Pulumi would use another one: run `export "+
-			"DOCKER_HOST=%[1]s`, or set docker:host", contextHost())
+	if name == "" && hostSetting == "" && !hasHosts && contextHost() != "" {
+		return fmt.Errorf("your Docker context selects the engine at %s, but Pulumi would use a different "+
+			"engine: run `export DOCKER_HOST=%[1]s`, or set docker:host", contextHost())
 	}
 	if name == "" {
 		return nil
 	}
-	then := ""
+
+	nextStep := ""
 	if !hasHosts {
-		then = fmt.Sprintf(". Then set docker:host to the address that `docker context inspect %s` shows", name)
+		nextStep = fmt.Sprintf(". Then set docker:host to the address that `docker context inspect %s` shows", name)
 	}
-	return fmt.Errorf("the Docker provider would use the context %s, which Warren can't follow: run `%s`%s",
-		name, remove, then)
+	return fmt.Errorf("the Docker provider would use the context %s, which Warren does not support: run `%s`%s",
+		name, unsetCommand, nextStep)
 }

@@ -13,28 +13,28 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// An engine at DOCKER_HOST may be reached by SSH, as one of warren:hosts may.
-func TestEnginesBySSH(t *testing.T) {
-	folder := t.TempDir()
-	said := filepath.Join(folder, "said")
-	script := "#!/bin/sh\necho \"$@\" >" + said + "\n"
-	require.NoError(t, os.WriteFile(filepath.Join(folder, "ssh"), []byte(script), 0o700))
-	t.Setenv("PATH", folder+":"+os.Getenv("PATH"))
+// SSH addresses must work in DOCKER_HOST as well as in warren:hosts.
+func TestConnectOverSSH(t *testing.T) {
+	dir := t.TempDir()
+	argumentsFile := filepath.Join(dir, "arguments")
+	script := "#!/bin/sh\necho \"$@\" >" + argumentsFile + "\n"
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "ssh"), []byte(script), 0o700))
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	t.Setenv("DOCKER_HOST", "ssh://operator@elsewhere")
 	for _, host := range []topology.Host{{}, {Name: "h1", Engine: "ssh://operator@elsewhere"}} {
 		docker, err := engine.Connect(host)
 		require.NoError(t, err)
-		require.Error(t, docker.Ping(t.Context()), "nobody answers")
+		require.Error(t, docker.Ping(t.Context()), "the fake ssh command does not connect to an engine")
 		require.NoError(t, docker.Close())
-		command, err := os.ReadFile(said)
+		command, err := os.ReadFile(argumentsFile)
 		require.NoError(t, err)
 		assert.Contains(t, string(command), "operator")
 		assert.Contains(t, string(command), "elsewhere")
-		require.NoError(t, os.Remove(said))
+		require.NoError(t, os.Remove(argumentsFile))
 	}
 }
 
-func TestAddressesThatAreNone(t *testing.T) {
+func TestConnectRejectsInvalidAddresses(t *testing.T) {
 	_, err := engine.Connect(topology.Host{Name: "h1", Engine: "nonsense"})
 	require.ErrorContains(t, err, "engine of host h1 at nonsense")
 	t.Setenv("DOCKER_HOST", "nonsense")
@@ -68,28 +68,28 @@ func TestConnectAll(t *testing.T) {
 	assert.Equal(t, "tcp://127.0.0.1:1", docker.On("").DaemonHost())
 }
 
-// settings are those of the Docker provider.
+// settings contains the settings of the Docker provider.
 type settings map[string]string
 
 func (s settings) get(name string) string { return s[name] }
 
 func TestAContextIsRefused(t *testing.T) {
-	one, err := stackconfig.New("dev", topology.Config{})
+	singleEngine, err := stackconfig.New("dev", topology.Config{})
 	require.NoError(t, err)
-	several, err := stackconfig.New("dev", topology.Config{Hosts: []topology.Host{
+	multiHost, err := stackconfig.New("dev", topology.Config{Hosts: []topology.Host{
 		{Name: "h1", Engine: "tcp://192.0.2.1:2375", Address: "192.0.2.1"},
 		{Name: "h2", Engine: "tcp://192.0.2.2:2375", Address: "192.0.2.2"},
 		{Name: "h3", Engine: "tcp://192.0.2.3:2375", Address: "192.0.2.3"},
 	}})
 	require.NoError(t, err)
 	configured := settings{"host": "tcp://127.0.0.1:1", "context": "prod"}.get
-	_, err = engine.ConnectAll(one, configured)
+	_, err = engine.ConnectAll(singleEngine, configured)
 	assert.ErrorContains(t, err, "run `pulumi config rm docker:context`. Then set docker:host")
-	_, err = engine.ConnectAll(several, configured)
-	require.NoError(t, err, "the providers of hosts do not take it")
+	_, err = engine.ConnectAll(multiHost, configured)
+	require.NoError(t, err, "docker:context does not apply to the providers of hosts")
 
 	t.Setenv("DOCKER_CONTEXT", "prod")
-	for _, cluster := range []*topology.Cluster{one, several} {
+	for _, cluster := range []*topology.Cluster{singleEngine, multiHost} {
 		_, err = engine.ConnectAll(cluster, settings{"host": "tcp://127.0.0.1:1"}.get)
 		assert.ErrorContains(t, err, "run `unset DOCKER_CONTEXT`")
 	}

@@ -24,8 +24,8 @@ const versionScript = `rabbitmqctl version || haproxy -v || prometheus --version
 
 var versionNumber = regexp.MustCompile(`\d+\.\d+\.\d+`)
 
-// DescribeImage names an image for people, as far as the engine and the image tell: "version 4.3.6
-// (1a2b3c4d5e6f of 2026-11-02)".
+// DescribeImage returns a human-readable description of an image, such as "version 4.3.6 (1a2b3c4d5e6f of
+// 2026-11-02)". Details that cannot be determined are omitted.
 func (c *Client) DescribeImage(ctx context.Context, id string) string {
 	text := fmt.Sprintf("%.12s", strings.TrimPrefix(id, "sha256:"))
 	if image, err := c.ImageInspect(ctx, id); err == nil && image.Created != "" {
@@ -37,37 +37,45 @@ func (c *Client) DescribeImage(ctx context.Context, id string) string {
 	return "the image " + text
 }
 
-// imageVersion returns the version of the server in an image, such as "4.3.6"; empty if it does not tell.
+// imageVersion returns the version of the server in an image, such as "4.3.6". It returns an empty string
+// if the version cannot be determined.
 func (c *Client) imageVersion(ctx context.Context, image string) string {
 	result, _ := c.Probe(ctx, image, []string{"sh", "-c", versionScript})
 	return versionNumber.FindString(result.Output())
 }
 
-// CopyImages brings images to another engine, which can't pull them. It returns the names of those that it
-// has copied, because the other had none or an older one, and of those of which the other has kept a newer
-// one. It fails if one of Warren's own is for another processor than the other engine's.
+// CopyImages copies images to another engine that cannot pull them. It returns the images that it copied
+// because they were missing or older on the destination, and the images that it skipped because the
+// destination has a newer version. It fails if one of Warren's own images was built for a different
+// architecture than the destination's.
 func (c *Client) CopyImages(
-	ctx context.Context, to *Client, names ...string,
+	ctx context.Context, destination *Client, names ...string,
 ) (copied, kept []string, err error) {
-	target, err := to.ServerVersion(ctx, client.ServerVersionOptions{})
+	target, err := destination.ServerVersion(ctx, client.ServerVersionOptions{})
 	if err != nil {
 		return nil, nil, err
 	}
 	for _, name := range names {
-		own, err := c.ImageInspect(ctx, name)
+		source, err := c.ImageInspect(ctx, name)
 		if err != nil {
-			return nil, nil, fmt.Errorf("image %s: %w", name, err)
+			return nil, nil, fmt.Errorf("inspecting image %s: %w", name, err)
 		}
-		switch there, err := to.ImageInspect(ctx, name); {
-		case err != nil && !cerrdefs.IsNotFound(err):
+		existing, err := destination.ImageInspect(ctx, name)
+		if err != nil && !cerrdefs.IsNotFound(err) {
 			return nil, nil, err
-		case err == nil && fingerprint(there) == fingerprint(own):
-		case err == nil && created(there).After(created(own)):
+		}
+		exists := err == nil
+
+		switch {
+		case exists && fingerprint(existing) == fingerprint(source):
+		// The destination already has this image.
+		case exists && creationTime(existing).After(creationTime(source)):
 			kept = append(kept, name)
-		case own.Architecture != target.Arch && !strings.HasPrefix(name, topology.ImagePrefix): // the host pulls it
-		case own.Architecture != target.Arch:
-			return nil, nil, fmt.Errorf("image %s is for %s, and the host is %s: make the image on a machine like it",
-				name, own.Architecture, target.Arch)
+		case source.Architecture != target.Arch && !strings.HasPrefix(name, topology.ImagePrefix):
+		// The destination will pull the image for its own architecture.
+		case source.Architecture != target.Arch:
+			return nil, nil, fmt.Errorf("image %s is for %s, but the host is %s: build the image on a machine with "+
+				"the host's architecture", name, source.Architecture, target.Arch)
 		default:
 			copied = append(copied, name)
 		}
@@ -80,33 +88,38 @@ func (c *Client) CopyImages(
 		return nil, nil, err
 	}
 	defer saved.Close()
-	return copied, kept, to.loadImages(ctx, saved)
+	return copied, kept, destination.loadImages(ctx, saved)
 }
 
-// created is when an image was made; the zero time if it does not say so.
-func created(image client.ImageInspectResult) time.Time {
-	at, _ := time.Parse(time.RFC3339Nano, image.Created)
-	return at
+// creationTime returns the time at which an image was created, or the zero time if the image does not
+// record it.
+func creationTime(image client.ImageInspectResult) time.Time {
+	createdAt, _ := time.Parse(time.RFC3339Nano, image.Created)
+	return createdAt
 }
 
-// loadImages loads saved images. It reads the engine's answer to its end, which is when all is loaded. The
-// engine says there what went wrong, after a status that promised success.
+// loadImages loads an archive of saved images into the engine. It reads the whole response, because loading
+// is only complete when the response ends, and because the engine reports errors in the body after it has
+// sent a success status.
 func (c *Client) loadImages(ctx context.Context, saved io.Reader) error {
-	answer, err := c.ImageLoad(ctx, saved, client.ImageLoadWithQuiet(true))
+	response, err := c.ImageLoad(ctx, saved, client.ImageLoadWithQuiet(true))
 	if err != nil {
 		return err
 	}
-	defer answer.Close()
-	for decoder := json.NewDecoder(answer); ; {
+	defer response.Close()
+	decoder := json.NewDecoder(response)
+	for {
 		var message struct {
 			Error string `json:"error"`
 		}
-		switch err := decoder.Decode(&message); {
-		case errors.Is(err, io.EOF):
+		err := decoder.Decode(&message)
+		if errors.Is(err, io.EOF) {
 			return nil
-		case err != nil:
+		}
+		if err != nil {
 			return err
-		case message.Error != "":
+		}
+		if message.Error != "" {
 			return errors.New(message.Error)
 		}
 	}
@@ -117,14 +130,14 @@ func (c *Client) loadImages(ctx context.Context, saved io.Reader) error {
 func (c *Client) ImageFingerprint(ctx context.Context, image string) (string, error) {
 	inspected, err := c.ImageInspect(ctx, image)
 	if err != nil {
-		return "", fmt.Errorf("inspect the image %s: %w", image, err)
+		return "", fmt.Errorf("inspecting image %s: %w", image, err)
 	}
 	return fingerprint(inspected), nil
 }
 
 // fingerprint hashes the digests of an image's uncompressed layers, its creation time and its configuration.
 func fingerprint(image client.ImageInspectResult) string {
-	content := fmt.Appendf(nil, "%q %d", image.RootFS.Layers, created(image).UnixNano())
+	content := fmt.Appendf(nil, "%q %d", image.RootFS.Layers, creationTime(image).UnixNano())
 	if c := image.Config; c != nil {
 		content = fmt.Appendf(content, "%q", []any{
 			c.Env, c.Entrypoint, c.Cmd, c.User, c.WorkingDir, c.Volumes, c.Labels, c.StopSignal,

@@ -13,56 +13,60 @@ import (
 	"warren/test/enginetest"
 )
 
-func image(id, day, processor string) http.HandlerFunc {
+// image returns a handler that describes an image which was created on the given day of December 2026.
+func image(id, day, architecture string) http.HandlerFunc {
 	return enginetest.Says(fmt.Sprintf(`{"Id": %q, "Created": "2026-12-%sT10:00:00.123Z", "Architecture": %q}`,
-		id, day, processor))
+		id, day, architecture))
 }
 
 func TestCopyImages(t *testing.T) {
-	here, a := image("here", "10", "amd64"), []string{"warren/a"}
+	source := image("source", "10", "amd64")
+	names := []string{"warren/a"}
 	for name, c := range map[string]struct {
-		here, there  http.HandlerFunc
-		answer       string
-		copied, kept []string
-		fails        string
+		source, destination http.HandlerFunc
+		loadResponse        string
+		copied, kept        []string
+		wantErr             string
 	}{
-		"it is missing":     {here: here, there: enginetest.Missing, copied: a},
-		"it is the same":    {here: here, there: here},
-		"it is older there": {here: here, there: image("b", "09", "amd64"), copied: a},
-		"it is newer there": {here: here, there: image("b", "11", "amd64"), kept: a},
-		"it is for another processor": {here: image("a", "10", "arm64"), there: enginetest.Missing,
-			fails: "image warren/a is for arm64, and the host is amd64"},
-		"the engine can't take it all": {here: here, there: enginetest.Missing,
-			answer: `{"stream":"x"}{"error":"no space left"}`, fails: "no space left"},
+		"missing on the destination": {source: source, destination: enginetest.Missing, copied: names},
+		"same on the destination":    {source: source, destination: source},
+		"older on the destination":   {source: source, destination: image("b", "09", "amd64"), copied: names},
+		"newer on the destination":   {source: source, destination: image("b", "11", "amd64"), kept: names},
+		"different architecture": {source: image("a", "10", "arm64"), destination: enginetest.Missing,
+			wantErr: "image warren/a is for arm64, but the host is amd64"},
+		"destination disk is full": {source: source, destination: enginetest.Missing,
+			loadResponse: `{"stream":"x"}{"error":"no space left"}`, wantErr: "no space left"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var saved []string
 			from := enginetest.Fake{Answers: map[string]http.HandlerFunc{
-				"GET /images/warren/a/json": c.here,
+				"GET /images/warren/a/json": c.source,
 				"GET /images/get": func(_ http.ResponseWriter, r *http.Request) {
 					saved = r.URL.Query()["names"]
 				},
 			}}
 			to := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 				"GET /version":              enginetest.Says(`{"Arch": "amd64"}`),
-				"GET /images/warren/a/json": c.there,
+				"GET /images/warren/a/json": c.destination,
 				"POST /images/load": func(w http.ResponseWriter, r *http.Request) {
 					_, _ = io.Copy(io.Discard, r.Body)
-					enginetest.Says(c.answer)(w, r)
+					enginetest.Says(c.loadResponse)(w, r)
 				},
 			}}
 			copied, kept, err := from.Client().CopyImages(t.Context(), to.Client(), "warren/a")
-			if c.fails != "" {
-				require.ErrorContains(t, err, c.fails)
+			if c.wantErr != "" {
+				require.ErrorContains(t, err, c.wantErr)
 				return
 			}
 			require.NoError(t, err)
-			assert.Equal(t, [][]string{c.copied, c.copied, c.kept}, [][]string{saved, copied, kept})
+			assert.Equal(t, c.copied, saved)
+			assert.Equal(t, c.copied, copied)
+			assert.Equal(t, c.kept, kept)
 		})
 	}
 }
 
-func TestAHostWithAnotherProcessorPullsAnOfficialImageItself(t *testing.T) {
+func TestOfficialImagesAreNotCopiedToAnotherArchitecture(t *testing.T) {
 	from := enginetest.Fake{Answers: map[string]http.HandlerFunc{"GET /images/": image("a", "10", "arm64")}}
 	to := enginetest.Fake{Answers: map[string]http.HandlerFunc{
 		"GET /version": enginetest.Says(`{"Arch": "amd64"}`), "GET /images/": enginetest.Missing,
@@ -72,7 +76,7 @@ func TestAHostWithAnotherProcessorPullsAnOfficialImageItself(t *testing.T) {
 	assert.Empty(t, copied)
 }
 
-func TestAnImageThatIsNotHere(t *testing.T) {
+func TestCopyImagesFailsIfTheSourceImageIsMissing(t *testing.T) {
 	fake := enginetest.Fake{Missing: map[string]error{"a": nil}}
 	_, _, err := fake.Client().CopyImages(t.Context(), fake.Client(), "a")
 	assert.ErrorIs(t, err, cerrdefs.ErrNotFound)

@@ -19,15 +19,15 @@ import (
 	"warren/internal/rabbitmq/erlang"
 )
 
-// Probe runs a command in a throw-away container of an image, with files in it and without a network. That
-// finds out what an engine does not tell.
+// Probe runs a command in a temporary container that has the given files and no network. It is used to find
+// out things that the engine's API does not report.
 func (c *Client) Probe(ctx context.Context, image string, command []string, files ...File) (Result, error) {
 	return c.Run(ctx, &container.Config{Image: image, Entrypoint: command},
 		&container.HostConfig{NetworkMode: network.NetworkNone}, files...)
 }
 
-// OpenFiles returns how many files a process in a container may open if so many are asked for. It is fewer if
-// the engine has a lower limit that it can't raise.
+// OpenFiles returns the open file limit that a container gets when it requests the wanted limit. The result
+// is lower than wanted if the engine has a lower limit that it cannot raise.
 func (c *Client) OpenFiles(ctx context.Context, image string, wanted int) (int, error) {
 	config := &container.Config{Image: image, Entrypoint: []string{"sh", "-c", "ulimit -Hn"}}
 	host := &container.HostConfig{NetworkMode: network.NetworkNone}
@@ -45,18 +45,20 @@ func (c *Client) OpenFiles(ctx context.Context, image string, wanted int) (int, 
 	}
 	granted, err := strconv.Atoi(result.Output())
 	if err != nil {
-		return 0, fmt.Errorf("what a container may open: %w", err)
+		return 0, fmt.Errorf("parsing the open file limit of a container: %w", err)
 	}
 	return min(granted, wanted), nil
 }
 
-// FreeDisk returns how many bytes are free in a directory of the engine's machine or, if that is empty, where
-// the engine keeps its volumes.
+// FreeDisk returns the number of free bytes in a directory on the engine's machine. If directory is empty,
+// it measures the disk on which the engine stores its volumes.
 func (c *Client) FreeDisk(ctx context.Context, image, directory string) (int64, error) {
-	// The root of a container can be on another disk than its volumes, as with the containerd image store.
+	// A container's root file system can be on a different disk than its volumes, for example with the
+	// containerd image store.
 	probe := mount.Mount{Type: mount.TypeVolume, Target: "/probe"}
 	if directory != "" {
-		probe.Type, probe.Source = mount.TypeBind, directory
+		probe.Type = mount.TypeBind
+		probe.Source = directory
 	}
 	result, err := c.Run(ctx,
 		&container.Config{Image: image, Entrypoint: []string{"stat", "-f", "-c", "%a %S", probe.Target}},
@@ -66,19 +68,19 @@ func (c *Client) FreeDisk(ctx context.Context, image, directory string) (int64, 
 	}
 	var blocks, size int64
 	if _, err := fmt.Sscan(result.Output(), &blocks, &size); err != nil {
-		return 0, fmt.Errorf("free disk space: %q: %w", result.Output(), err)
+		return 0, fmt.Errorf("parsing the free disk space from %q: %w", result.Output(), err)
 	}
 	return blocks * size, nil
 }
 
-// HasAddress reports whether the engine's machine has an IP address, so that ports of containers can be
-// published there.
+// HasAddress reports whether the engine's machine has an IP address, and can therefore publish container
+// ports on it.
 func (c *Client) HasAddress(ctx context.Context, image, address string) (bool, error) {
 	ip, err := netip.ParseAddr(address)
 	if err != nil {
 		return false, err
 	}
-	port := network.MustParsePort("1/tcp") // any; the engine chooses the one on the machine
+	port := network.MustParsePort("1/tcp") // Any port will do. The engine chooses the host port.
 	_, err = c.Run(ctx,
 		&container.Config{Image: image, Entrypoint: []string{"true"}, ExposedPorts: network.PortSet{port: {}}},
 		&container.HostConfig{PortBindings: network.PortMap{port: {{HostIP: ip}}}})
@@ -88,79 +90,83 @@ func (c *Client) HasAddress(ctx context.Context, image, address string) (bool, e
 	return err == nil, err
 }
 
-// reachTimeout bounds the test of the ports between hosts. A firewall that silently drops a connection takes
-// 10 s of it.
-const reachTimeout = time.Minute
+// portTestTimeout limits the test of the ports between hosts. A firewall that silently drops connections
+// uses up 10 seconds of it.
+const portTestTimeout = time.Minute
 
-// HostPorts is a host with the ports that the other hosts must reach.
+// HostPorts describes a host and the ports on it that the other hosts must be able to reach.
 type HostPorts struct {
 	*Client
-	// Address is where the other hosts reach the ports.
+	// Address is the IP address at which the other hosts reach the ports.
 	Address string
 	Ports   []int
-	// Listening reports that something listens at the ports already. Otherwise the test itself does.
+	// Listening is true if a service is already listening on the ports. Otherwise the test opens them itself.
 	Listening bool
 }
 
-// UnreachablePort is a port of host To that host From does not reach.
+// UnreachablePort is a port on host To that cannot be reached from host From.
 type UnreachablePort struct {
 	From, To string
 	Port     int
 }
 
-// UnreachablePorts tests which ports of hosts the other hosts can't reach. Only containers can test that,
-// because Docker forwards published ports past the host's own firewall. So each host gets a container of the
-// given image, which needs bash and Erlang, and which is removed afterwards. A host where that fails is left
-// out, and is named in the error. tried has the names of the others.
+// UnreachablePorts returns the ports that the hosts cannot reach on each other, and the names of the hosts
+// from which the test ran. The test has to run in containers, because Docker forwards published ports past
+// the host's own firewall. Each host therefore gets a temporary container from the given image, which must
+// contain bash and Erlang. If that container fails to start, the host is skipped and is named in the error.
 func UnreachablePorts(
 	ctx context.Context, hosts []HostPorts, image string,
-) (missed []UnreachablePort, tried []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
+) (unreachable []UnreachablePort, testedHosts []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, portTestTimeout)
 	defer cancel()
 	probes := make([]*portProbe, len(hosts))
 	for i, host := range hosts {
 		probes[i] = &portProbe{HostPorts: host}
 	}
-	_ = parallel.Each(probes, func(p *portProbe) error { // each keeps its own failure
-		p.failure = p.listen(ctx, image)
+	// Each probe records its own error.
+	_ = parallel.Each(probes, func(p *portProbe) error {
+		p.listenErr = p.listen(ctx, image)
 		return nil
 	})
 	defer func() {
 		err = errors.Join(err, parallel.Each(probes, func(p *portProbe) error { return p.close(ctx) }))
 	}()
-	started := slices.DeleteFunc(slices.Clone(probes), func(p *portProbe) bool { return p.failure != nil })
+
+	started := slices.DeleteFunc(slices.Clone(probes), func(p *portProbe) bool { return p.listenErr != nil })
 	err = parallel.Each(started, func(p *portProbe) error { return p.dial(ctx, probes) })
 	for _, p := range started {
-		missed, tried = append(missed, p.missed...), append(tried, p.Host)
+		unreachable = append(unreachable, p.unreachable...)
+		testedHosts = append(testedHosts, p.Host)
 	}
 	for _, p := range probes {
-		if p.failure != nil {
-			err = errors.Join(err, fmt.Errorf("host %s: %w", p.Host, p.failure))
+		if p.listenErr != nil {
+			err = errors.Join(err, fmt.Errorf("host %s: %w", p.Host, p.listenErr))
 		}
 	}
-	return missed, tried, err
+	return unreachable, testedHosts, err
 }
 
-// portProbe is the test on one host, with its container.
+// portProbe runs the port test on one host.
 type portProbe struct {
 	HostPorts
 
-	id      string
-	failure error
-	missed  []UnreachablePort
+	containerID string
+	listenErr   error
+	unreachable []UnreachablePort
 }
 
-// awaitScript waits until something listens at ports of the container.
+// awaitScript waits until the ports in its arguments accept connections inside the container.
 const awaitScript = `for port; do until (: <"/dev/tcp/127.0.0.1/$port") 2>/dev/null; do sleep 0.1; done; done`
 
-// dialScript connects to addresses with ports, all at once, and prints those that do not answer.
+// dialScript connects to all the address:port pairs in its arguments concurrently, and prints the pairs
+// that do not accept the connection.
 const dialScript = `
 for target; do
 	timeout 10 bash -c ': <"/dev/tcp/${0%:*}/${0##*:}"' "$target" 2>/dev/null || echo "$target" &
 done
 wait`
 
-// listen starts the container and waits until it listens.
+// listen starts the probe's container and waits until it accepts connections.
 func (p *portProbe) listen(ctx context.Context, image string) error {
 	ip, err := netip.ParseAddr(p.Address)
 	if err != nil {
@@ -179,45 +185,48 @@ func (p *portProbe) listen(ctx context.Context, image string) error {
 			config.Cmd = append(config.Cmd, port.Port())
 		}
 	}
-	if p.id, err = p.RunDetached(ctx, config, host); err != nil {
+	p.containerID, err = p.RunDetached(ctx, config, host)
+	if err != nil {
 		return err
 	}
-	_, err = p.bash(ctx, awaitScript, config.Cmd)
+	_, err = p.runScript(ctx, awaitScript, config.Cmd)
 	return err
 }
 
-// dial finds out which ports of the other hosts do not answer.
+// dial records the ports of the other hosts that do not accept connections from this host.
 func (p *portProbe) dial(ctx context.Context, all []*portProbe) error {
 	targets := map[string]UnreachablePort{}
 	for _, other := range all {
-		if other == p || other.failure != nil && !other.Listening {
+		if other == p || other.listenErr != nil && !other.Listening {
 			continue
 		}
-		for _, port := range other.Ports { // bash takes an IPv6 address without brackets
+		// Bash expects an IPv6 address without brackets.
+		for _, port := range other.Ports {
 			targets[other.Address+":"+strconv.Itoa(port)] = UnreachablePort{p.Host, other.Host, port}
 		}
 	}
-	printed, err := p.bash(ctx, dialScript, slices.Sorted(maps.Keys(targets)))
-	for target := range strings.FieldsSeq(printed) {
-		if missed, known := targets[target]; known {
-			p.missed = append(p.missed, missed)
+	output, err := p.runScript(ctx, dialScript, slices.Sorted(maps.Keys(targets)))
+	for target := range strings.FieldsSeq(output) {
+		if port, known := targets[target]; known {
+			p.unreachable = append(p.unreachable, port)
 		}
 	}
 	return err
 }
 
-func (p *portProbe) bash(ctx context.Context, script string, args []string) (string, error) {
-	result, err := p.Exec(ctx, p.id, append([]string{"bash", "-c", script, "warren"}, args...)...)
+// runScript runs a bash script in the probe's container and returns its standard output.
+func (p *portProbe) runScript(ctx context.Context, script string, args []string) (string, error) {
+	result, err := p.Exec(ctx, p.containerID, append([]string{"bash", "-c", script, "warren"}, args...)...)
 	if err == nil && result.ExitCode != 0 {
 		err = fmt.Errorf("host %s: exit status %d: %s", p.Host, result.ExitCode, result.Output())
 	}
 	return result.Stdout, err
 }
 
-// close removes the container, if there is one.
+// close removes the probe's container, if it was created.
 func (p *portProbe) close(ctx context.Context) error {
-	if p.id == "" {
+	if p.containerID == "" {
 		return nil
 	}
-	return p.Discard(ctx, p.id)
+	return p.Discard(ctx, p.containerID)
 }

@@ -15,24 +15,25 @@ import (
 	"github.com/docker/cli/cli/config"
 	"github.com/moby/moby/client"
 
+	"warren/internal/progress"
 	"warren/topology"
 )
 
 // pullProgressInterval is the time between two reports of a pull's progress.
 const pullProgressInterval = 3 * time.Second
 
-// Pull gets an image from its registry, unless the engine has it. It logs in with the credentials that
-// `docker login` has stored on this machine, and calls progress with a sentence every few seconds. The error
-// says why the pull has failed, and what to do.
+// Pull pulls an image from its registry, unless the engine already has it. It uses the credentials that
+// `docker login` has stored on this machine, and reports progress every few seconds. The error explains why
+// the pull failed and what to do.
 //
-// Warren's own images are never pulled, because their names belong to somebody else in a public registry.
-func (c *Client) Pull(ctx context.Context, image string, progress func(text string)) error {
+// Warren's own images are never pulled, because their names belong to someone else in the public registry.
+func (c *Client) Pull(ctx context.Context, image string, report progress.Func) error {
 	_, err := c.ImageInspect(ctx, image)
 	if err == nil {
 		return nil
 	}
 	if !cerrdefs.IsNotFound(err) {
-		return fmt.Errorf("look up the image %s: %w", image, err)
+		return fmt.Errorf("inspecting image %s: %w", image, err)
 	}
 	if topology.IsOwnImage(image) {
 		return fmt.Errorf("the engine at %s does not have the image %s. Warren builds that image with `warren "+
@@ -40,16 +41,16 @@ func (c *Client) Pull(ctx context.Context, image string, progress func(text stri
 	}
 	named, err := reference.ParseNormalizedNamed(image)
 	if err != nil {
-		return fmt.Errorf("%q is not the name of an image: %w", image, err)
+		return fmt.Errorf("%q is not a valid image name: %w", image, err)
 	}
 	registry := reference.Domain(named)
 	label := "Pulling " + image
 	if c.Host != "" {
 		label += " on host " + c.Host
 	}
-	progress(label + ".")
+	report.Printf("%s.", label)
 	err = c.pull(ctx, image, credentials(registry), func(done, total int64) {
-		progress(fmt.Sprintf("%s: %d of %d MB.", label, done/1e6, total/1e6))
+		report.Printf("%s: %d of %d MB.", label, done/1e6, total/1e6)
 	})
 	if err == nil {
 		return nil
@@ -60,16 +61,19 @@ func (c *Client) Pull(ctx context.Context, image string, progress func(text stri
 	return explainPullError(image, registry, err)
 }
 
-// pull reads the engine's answer to its end. The engine reports errors there, after a status of success.
-func (c *Client) pull(ctx context.Context, image, auth string, progress func(done, total int64)) error {
-	answer, err := c.ImagePull(ctx, image, client.ImagePullOptions{RegistryAuth: auth})
+// pull requests the image and reads the whole response, because the engine reports errors in the body after
+// it has sent a success status.
+func (c *Client) pull(ctx context.Context, image, auth string, onProgress func(done, total int64)) error {
+	response, err := c.ImagePull(ctx, image, client.ImagePullOptions{RegistryAuth: auth})
 	if err != nil {
 		return err
 	}
-	defer answer.Close()
+	defer response.Close()
 	type layer struct{ Current, Total int64 }
-	layers, reported := map[string]layer{}, time.Now()
-	for decoder := json.NewDecoder(answer); ; {
+	layers := map[string]layer{}
+	lastReport := time.Now()
+	decoder := json.NewDecoder(response)
+	for {
 		var message struct {
 			ID, Status     string
 			ProgressDetail layer
@@ -92,21 +96,21 @@ func (c *Client) pull(ctx context.Context, image, auth string, progress func(don
 			size := layers[message.ID].Total
 			layers[message.ID] = layer{size, size}
 		}
-		if time.Since(reported) >= pullProgressInterval {
+		if time.Since(lastReport) >= pullProgressInterval {
 			var sum layer
 			for _, l := range layers {
 				sum.Current += l.Current
 				sum.Total += l.Total
 			}
-			progress(sum.Current, sum.Total)
-			reported = time.Now()
+			onProgress(sum.Current, sum.Total)
+			lastReport = time.Now()
 		}
 	}
 }
 
-// credentials returns the user's login for a registry in the form that the engine accepts. It is empty if
-// there is none or it cannot be read. Public images are then still pulled, and the error for any other image
-// recommends `docker login`.
+// credentials returns the user's login for a registry, encoded for the engine's API. It returns an empty
+// string if there is no login or it cannot be read. Public images can still be pulled in that case, and the
+// error for any other image recommends `docker login`.
 func credentials(registry string) string {
 	if registry == "docker.io" {
 		registry = "https://index.docker.io/v1/" // This is the key under which `docker login` stores it.
@@ -126,8 +130,9 @@ func credentials(registry string) string {
 	return base64.URLEncoding.EncodeToString(text)
 }
 
-// pullFailures are the usual reasons for a failed pull, in the order in which they are tried. The engine only
-// reports them as text, which differs between its two image stores. A format receives the registry's name.
+// pullFailures lists the common reasons for a failed pull, in the order in which they are matched. The
+// engine only reports them as text, which differs between its two image stores. Both reason and remedy are
+// format strings that receive the name of the registry.
 var pullFailures = []struct {
 	pattern        *regexp.Regexp
 	reason, remedy string

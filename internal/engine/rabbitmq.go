@@ -10,8 +10,8 @@ import (
 	"warren/topology"
 )
 
-// RunAsRabbitMQ runs a command in a container as the user that RabbitMQ runs as, and returns its standard
-// output. The command reads input from its standard input. An exit status other than 0 is an error.
+// RunAsRabbitMQ runs a command in a container as the rabbitmq user, and returns its standard output. It
+// writes input to the command's standard input. A non-zero exit status is an error.
 func (c *Client) RunAsRabbitMQ(
 	ctx context.Context, container, input string, command ...string,
 ) (string, error) {
@@ -27,7 +27,7 @@ func (c *Client) RunAsRabbitMQ(
 	return result.Stdout, nil
 }
 
-// Evaluator returns the function with which an [erlang.Call] reaches the node in a container.
+// Evaluator returns a function that evaluates an [erlang.Call] on the node in a container.
 func (c *Client) Evaluator(container string) erlang.Evaluator {
 	return func(ctx context.Context, script string) (string, error) {
 		return c.RunAsRabbitMQ(ctx, container, script, "rabbitmqctl", "eval")

@@ -19,57 +19,63 @@ import (
 
 const passphraseFile = "PULUMI_CONFIG_PASSPHRASE_FILE"
 
-// ProgramVariable names the file of the command warren, for the language plugin in a project's folder.
+// ProgramVariable is the environment variable that contains the path of the warren executable. The language
+// plugin in a project's directory uses it.
 const ProgramVariable = "WARREN_PROGRAM"
 
-// Home returns the folder of what an installed Warren keeps for its user: states, passphrase and downloads.
+// Home returns the directory in which an installed Warren stores the user's Pulumi state, passphrase and
+// downloads.
 func Home() string {
-	user, _ := os.UserHomeDir() // without one, it is in the working directory
-	return filepath.Join(user, ".warren")
+	userHome, _ := os.UserHomeDir() // Without a home directory, the path is relative to the working directory.
+	return filepath.Join(userHome, ".warren")
 }
 
-// Tools returns the folder of Warren's own Pulumi: that of tools/install in a clone, else the download.
+// Tools returns the directory that contains Warren's own copy of Pulumi. In a clone, this is where
+// tools/install puts it. Otherwise it is the download directory.
 func Tools(root string) string {
 	if Read(root).Installed() {
-		return downloadFolder()
+		return downloadDir()
 	}
 	return filepath.Join(root, ".warren", "tools")
 }
 
-// Backend returns where the state of a project's stacks is, in the environment of [Activate]. It is empty if
-// that is where Pulumi is logged in.
+// Backend returns the URL of the backend that stores the project's state, in the environment that
+// [Activate] sets up. It returns an empty string if Pulumi uses the backend that it is logged in to.
 func Backend(root string) string {
 	return cmp.Or(os.Getenv("PULUMI_BACKEND_URL"), Read(root).Backend.URL)
 }
 
-// BackendFolder returns the folder of a backend that keeps state in files.
-func BackendFolder(backend string) (folder string, ok bool) {
+// BackendDir returns the directory of a file:// backend. It returns false for any other backend.
+func BackendFolder(backend string) (dir string, ok bool) {
 	address, err := url.Parse(backend)
 	if err != nil || address.Scheme != "file" {
 		return "", false
 	}
-	folder = filepath.FromSlash(address.Host + address.Path) // file://~ and file://./state have a host
-	if rest, ok := strings.CutPrefix(folder, "~"); ok {
-		user, err := os.UserHomeDir()
-		return user + rest, err == nil
+	// URLs such as file://~ and file://./state are parsed as having a host.
+	dir = filepath.FromSlash(address.Host + address.Path)
+	if relative, ok := strings.CutPrefix(dir, "~"); ok {
+		userHome, err := os.UserHomeDir()
+		return userHome + relative, err == nil
 	}
-	return folder, true
+	return dir, true
 }
 
-// Env returns what Pulumi needs beyond the environment of this process, by the names of the variables:
-// Warren's own toolchain, and its own state and passphrase unless others are named. It creates nothing.
+// Env returns the environment variables that Pulumi needs in addition to those of this process. They select
+// Warren's own toolchain and, unless the user has configured others, Warren's own state and passphrase. Env
+// does not create any files.
 func Env(ctx context.Context, root string) map[string]string {
 	env := map[string]string{
-		// The salt of a stack's secrets is taken from its state, so that Pulumi never writes it into
+		// Pulumi takes the salt for a stack's secrets from the state, so that it never writes the salt into
 		// Pulumi.<stack>.yaml.
 		"PULUMI_FALLBACK_TO_STATE_SECRETS_MANAGER": "true",
 		"PULUMI_SKIP_UPDATE_CHECK":                 "true",
 	}
-	path, data := os.Getenv("PATH"), dataFolder(ctx, root)
+	path := os.Getenv("PATH")
+	data := dataDir(ctx, root)
 	if Read(root).Installed() {
-		env[ProgramVariable], _ = os.Executable() // if it is empty, the one on PATH is taken
+		env[ProgramVariable], _ = os.Executable() // If this is empty, the plugin uses warren from PATH.
 		_, err := exec.LookPath("pulumi")
-		// Warren downloads Pulumi only if none is on PATH, or that one is too old.
+		// Warren only downloads Pulumi if there is none on PATH, or if the installed version is too old.
 		if err != nil || exists(filepath.Join(Tools(root), "pulumi")) && !hasRecentPulumi(ctx) {
 			env["PATH"] = Tools(root) + ":" + path
 		}
@@ -77,7 +83,7 @@ func Env(ctx context.Context, root string) map[string]string {
 		if !slices.Contains(filepath.SplitList(path), Tools(root)) {
 			env["PATH"] = Tools(root) + ":" + filepath.Join(root, "bin") + ":" + path
 		}
-		// Our own Pulumi, or our own build of its Docker plugin, keeps its plugins in the project.
+		// Warren's own Pulumi, and its own build of the Docker plugin, store their plugins in the project.
 		plugins := filepath.Join(root, ".warren", "pulumi")
 		if exists(filepath.Join(Tools(root), "pulumi")) || exists(filepath.Join(plugins, "plugins")) {
 			env["PULUMI_HOME"] = plugins
@@ -86,8 +92,9 @@ func Env(ctx context.Context, root string) map[string]string {
 			env["PULUMI_BACKEND_URL"] = "file://" + filepath.Join(data, "state")
 		}
 	}
-	if folder, isFile := BackendFolder(Backend(root)); isFile && !filepath.IsAbs(folder) {
-		env["PULUMI_BACKEND_URL"] = "file://" + filepath.Join(root, folder) // Pulumi is run in other folders too
+	if dir, isFile := BackendFolder(Backend(root)); isFile && !filepath.IsAbs(dir) {
+		// The path must be absolute, because Pulumi also runs in other directories.
+		env["PULUMI_BACKEND_URL"] = "file://" + filepath.Join(root, dir)
 	}
 	if _, set := os.LookupEnv("PULUMI_CONFIG_PASSPHRASE"); !set && os.Getenv(passphraseFile) == "" {
 		env[passphraseFile] = filepath.Join(data, "passphrase")
@@ -95,13 +102,13 @@ func Env(ctx context.Context, root string) map[string]string {
 	return env
 }
 
-// Activate puts [Env] into the environment of this process, and returns what it has set. The first time, it
-// creates the project's state and passphrase.
+// Activate sets the variables of [Env] in the environment of this process, and returns the variables that
+// it has set. On first use, it creates the project's state directory and passphrase.
 func Activate(ctx context.Context, root string) (map[string]string, error) {
 	env := Env(ctx, root)
-	data := dataFolder(ctx, root)
-	// Pulumi makes no folder for a state. One in Warren's folder or the project's is made here. Another may be
-	// on a disk that is missing.
+	data := dataDir(ctx, root)
+	// Pulumi does not create the state directory. It is created here only if it is inside Warren's data
+	// directory or the project, because any other path may be on a disk that is not mounted.
 	state, _ := BackendFolder(cmp.Or(env["PULUMI_BACKEND_URL"], Backend(root)))
 	if !strings.HasPrefix(state, data) && !strings.HasPrefix(state, root) {
 		state = data
@@ -109,9 +116,9 @@ func Activate(ctx context.Context, root string) (map[string]string, error) {
 	if err := os.MkdirAll(state, 0o700); err != nil {
 		return nil, err
 	}
-	if file, own := env[passphraseFile]; own && !exists(file) {
+	if file, ok := env[passphraseFile]; ok && !exists(file) {
 		if err := createPassphrase(file); err != nil {
-			return nil, fmt.Errorf("create the passphrase for the stacks' secrets: %w", err)
+			return nil, fmt.Errorf("creating the passphrase for the stacks' secrets: %w", err)
 		}
 	}
 	if host := contextHost(ctx); host != "" {
@@ -125,59 +132,62 @@ func Activate(ctx context.Context, root string) (map[string]string, error) {
 	return env, nil
 }
 
-// Manages reports whether a stack is one that Warren deploys in the environment of [Env], and not one of
-// somebody's own Pulumi program.
+// Manages reports whether Warren deploys a stack in the environment of [Env], as opposed to a Pulumi
+// program that the user has written.
 func Manages(ctx context.Context, root, stack string) bool {
 	if Read(root).Installed() {
 		return true
 	}
-	stacks := filepath.Join(dataFolder(ctx, root), "state", ".pulumi", "stacks")
+	stacks := filepath.Join(dataDir(ctx, root), "state", ".pulumi", "stacks")
 	matches, err := filepath.Glob(filepath.Join(stacks, "*", stack+".json*"))
 	return err == nil && len(matches) > 0
 }
 
-// dataFolder returns the folder of Warren's own state and passphrase, where `git clean` does not delete them.
-// Those of a clone are in git's own folder, or in .warren if it was deployed before it was in git.
-func dataFolder(ctx context.Context, root string) string {
+// dataDir returns the directory for Warren's own state and passphrase. It is chosen so that `git clean`
+// does not delete them. For a clone, it is inside the .git directory, unless the clone was deployed before
+// it became a git repository. In that case it is .warren.
+func dataDir(ctx context.Context, root string) string {
 	if Read(root).Installed() {
 		return Home()
 	}
 	output, err := exec.CommandContext(ctx, "git", "-C", root, "rev-parse", "--path-format=absolute",
 		"--git-common-dir", "--show-prefix").Output()
-	git, prefix, _ := strings.Cut(strings.TrimSpace(string(output)), "\n")
-	inGit, own := filepath.Join(git, "warren", prefix), filepath.Join(root, ".warren")
-	if err != nil || exists(filepath.Join(own, "state")) && !exists(filepath.Join(inGit, "state")) {
-		return own
+	gitDir, prefix, _ := strings.Cut(strings.TrimSpace(string(output)), "\n")
+	inGit := filepath.Join(gitDir, "warren", prefix)
+	inProject := filepath.Join(root, ".warren")
+	if err != nil || exists(filepath.Join(inProject, "state")) && !exists(filepath.Join(inGit, "state")) {
+		return inProject
 	}
 	return inGit
 }
 
-// PassphraseError says what to do if what Pulumi has said of a stack is about its passphrase, and is nil
-// otherwise.
-func PassphraseError(stack, said string) error {
-	if !strings.Contains(said, "incorrect passphrase") && !strings.Contains(said, "passphrase must be set") {
+// PassphraseError returns an error with advice if Pulumi's output reports that a stack's passphrase is
+// wrong or missing. Otherwise it returns nil.
+func PassphraseError(stack, output string) error {
+	if !strings.Contains(output, "incorrect passphrase") && !strings.Contains(output, "passphrase must be set") {
 		return nil
 	}
-	return fmt.Errorf("stack %q: incorrect passphrase, or none: set %s or PULUMI_CONFIG_PASSPHRASE as when it "+
-		"was brought up", stack, passphraseFile)
+	return fmt.Errorf("stack %q: incorrect passphrase, or none is set: set %s or PULUMI_CONFIG_PASSPHRASE to "+
+		"the value that the stack was deployed with", stack, passphraseFile)
 }
 
-// createPassphrase writes a random passphrase. The link, unlike a rename, never replaces one that a
-// concurrent run has just made.
+// createPassphrase writes a random passphrase to a file. It uses a hard link instead of a rename, so that
+// it never replaces a passphrase that a concurrent run has just created.
 func createPassphrase(file string) error {
-	fresh := file + "." + rand.Text()
-	if err := os.WriteFile(fresh, []byte(rand.Text()+rand.Text()), 0o600); err != nil {
+	tempFile := file + "." + rand.Text()
+	if err := os.WriteFile(tempFile, []byte(rand.Text()+rand.Text()), 0o600); err != nil {
 		return err
 	}
-	defer os.Remove(fresh)
-	if err := os.Link(fresh, file); !errors.Is(err, fs.ErrExist) {
+	defer os.Remove(tempFile)
+	if err := os.Link(tempFile, file); !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	return nil
 }
 
-// contextHost returns the engine that `docker context use` has chosen, which Pulumi does not follow by
-// itself. It is empty if the environment chooses one, or nothing does.
+// contextHost returns the address of the engine that was selected with `docker context use`, which Pulumi
+// ignores. It returns an empty string if the environment selects an engine, or if the default context is in
+// use.
 func contextHost(ctx context.Context) string {
 	if os.Getenv("DOCKER_CONTEXT") != "" {
 		return ""

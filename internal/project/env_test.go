@@ -13,7 +13,7 @@ import (
 	"warren/internal/project"
 )
 
-// cleanEnv takes Pulumi's variables out of the environment for the time of a test.
+// cleanEnv unsets Pulumi's environment variables for the duration of a test.
 func cleanEnv(t *testing.T) {
 	t.Helper()
 	t.Setenv("PATH", os.Getenv("PATH"))
@@ -58,10 +58,11 @@ func TestStateAndPassphraseAreInTheProject(t *testing.T) {
 
 	cleanEnv(t)
 	git(t, root, "init", "-q")
-	assert.Equal(t, file, activate(t, root)["PULUMI_CONFIG_PASSPHRASE_FILE"], "git came later")
-	again, err := os.ReadFile(file)
+	assert.Equal(t, file, activate(t, root)["PULUMI_CONFIG_PASSPHRASE_FILE"],
+		"the path must not change when the project becomes a git repository")
+	reread, err := os.ReadFile(file)
 	require.NoError(t, err)
-	assert.Equal(t, passphrase, again, "a second call must not replace the passphrase")
+	assert.Equal(t, passphrase, reread, "a second call must not replace the passphrase")
 }
 
 func TestGitCleanLeavesStateAndPassphrase(t *testing.T) {
@@ -74,20 +75,20 @@ func TestGitCleanLeavesStateAndPassphrase(t *testing.T) {
 	assert.FileExists(t, env["PULUMI_CONFIG_PASSPHRASE_FILE"])
 }
 
-// What the doctor and the alerts print can be pasted.
+// The commands that the doctor and the alerts suggest must work when they are pasted into a shell.
 func TestWarrenIsOnThePath(t *testing.T) {
 	root := t.TempDir()
 	assert.Contains(t, filepath.SplitList(project.Env(t.Context(), root)["PATH"]), filepath.Join(root, "bin"))
 }
 
-func TestTheUsersOwnStateAndPassphraseComeFirst(t *testing.T) {
+func TestTheUsersOwnStateAndPassphraseTakePrecedence(t *testing.T) {
 	cleanEnv(t)
 	t.Setenv("PULUMI_BACKEND_URL", "s3://states")
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "")
 	root := t.TempDir()
 	env := activate(t, root)
 	assert.NotContains(t, env, "PULUMI_BACKEND_URL")
-	assert.NotContains(t, env, "PULUMI_CONFIG_PASSPHRASE_FILE", "an empty passphrase is a passphrase")
+	assert.NotContains(t, env, "PULUMI_CONFIG_PASSPHRASE_FILE", "an empty passphrase counts as set")
 	assert.NoFileExists(t, filepath.Join(root, ".warren/passphrase"))
 }
 

@@ -1,5 +1,5 @@
-// Package project finds the folder of the Pulumi project and the stacks that it describes, and says in which
-// environment Pulumi works on them.
+// Package project locates the Pulumi project and its stacks, and sets up the environment in which Pulumi
+// runs.
 package project
 
 import (
@@ -12,59 +12,66 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Find returns the folder with Pulumi.yaml: dir or one above it.
+// Find returns the closest directory that contains Pulumi.yaml, starting at dir and moving up.
 func Find(dir string) (string, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
-		return "", fmt.Errorf("find Pulumi.yaml: %w", err)
+		return "", fmt.Errorf("looking for Pulumi.yaml: %w", err)
 	}
-	for at := dir; ; at = filepath.Dir(at) {
-		if _, err := os.Stat(filepath.Join(at, "Pulumi.yaml")); err == nil {
-			return at, nil
-		} else if !errors.Is(err, os.ErrNotExist) {
-			return "", fmt.Errorf("find Pulumi.yaml: %w", err)
+	for current := dir; ; current = filepath.Dir(current) {
+		_, err := os.Stat(filepath.Join(current, "Pulumi.yaml"))
+		if err == nil {
+			return current, nil
 		}
-		if at == filepath.Dir(at) {
-			return "", fmt.Errorf("no Pulumi.yaml in %s or above: run this in the project's folder, or make one with "+
-				"`warren init`", dir)
+		if !errors.Is(err, os.ErrNotExist) {
+			return "", fmt.Errorf("looking for Pulumi.yaml: %w", err)
+		}
+		if current == filepath.Dir(current) {
+			return "", fmt.Errorf("no Pulumi.yaml in %s or above: run this command in the project directory, or "+
+				"create a project with `warren init`", dir)
 		}
 	}
 }
 
-// Runtime is the runtime of a project whose program is in the command warren.
+// Runtime is the Pulumi runtime of a project whose program is built into the warren command.
 const Runtime = "warren"
 
-// File is what Warren needs of a project's Pulumi.yaml.
+// File contains the fields of Pulumi.yaml that Warren uses.
 type File struct {
 	Name string
-	// Main is the folder of the program, which is infra in a clone.
+	// Main is the directory of the Pulumi program. In a clone, it is "infra".
 	Main string
-	// Runtime is a name, or a map with a name and options.
+	// Runtime is either a name, or a map with a name and options.
 	Runtime any
 	Backend struct{ URL string }
 }
 
-// Read reads the Pulumi.yaml in a folder. What is wrong with it is for Pulumi to say.
+// Read reads the Pulumi.yaml in a directory. It ignores errors, because Pulumi reports them itself.
 func Read(root string) (file File) {
 	text, _ := os.ReadFile(filepath.Join(root, "Pulumi.yaml"))
 	_ = yaml.Unmarshal(text, &file)
 	return file
 }
 
-// Installed reports whether `warren init` has made the project, so that it needs no clone.
+// Installed reports whether the project was created by `warren init`, and therefore works without a clone
+// of Warren.
 func (f File) Installed() bool { return f.Runtime == Runtime }
 
-// Foreign reports whether the project has a program of the user's own, which Warren does not deploy.
+// HasCustomProgram reports whether the project contains the user's own Pulumi program, which Warren does
+// not deploy.
 func (f File) Foreign() bool { return !f.Installed() && f.Main != "infra" && f.Runtime != nil }
 
-const filePrefix, fileSuffix = "Pulumi.", ".yaml"
+const (
+	filePrefix = "Pulumi."
+	fileSuffix = ".yaml"
+)
 
-// StackFile returns the name of the file with a stack's configuration, which is in the project's folder.
+// StackFile returns the name of a stack's configuration file in the project directory.
 func StackFile(stack string) string { return filePrefix + stack + fileSuffix }
 
-// Stacks returns the names of the stacks that have such a file in a folder.
+// Stacks returns the names of the stacks that have a configuration file in a directory.
 func Stacks(dir string) []string {
-	files, _ := filepath.Glob(filepath.Join(dir, StackFile("*"))) // the pattern is right
+	files, _ := filepath.Glob(filepath.Join(dir, StackFile("*"))) // Glob only fails for a malformed pattern.
 	names := make([]string, len(files))
 	for i, file := range files {
 		names[i] = strings.TrimSuffix(strings.TrimPrefix(filepath.Base(file), filePrefix), fileSuffix)

@@ -11,22 +11,23 @@ import (
 	"warren/internal/project"
 )
 
-func TestProjectsFolderIsFound(t *testing.T) {
+func TestFind(t *testing.T) {
 	dir := t.TempDir()
-	below := filepath.Join(dir, "a", "b")
-	require.NoError(t, os.MkdirAll(below, 0o755))
-	_, err := project.Find(below)
-	assert.ErrorContains(t, err, "no Pulumi.yaml in "+below+" or above: run this in the project's folder")
+	subdir := filepath.Join(dir, "a", "b")
+	require.NoError(t, os.MkdirAll(subdir, 0o755))
+	_, err := project.Find(subdir)
+	assert.ErrorContains(t, err,
+		"no Pulumi.yaml in "+subdir+" or above: run this command in the project directory")
 
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "Pulumi.yaml"), nil, 0o600))
-	for _, at := range []string{dir, below} {
-		found, err := project.Find(at)
+	for _, start := range []string{dir, subdir} {
+		root, err := project.Find(start)
 		require.NoError(t, err)
-		assert.Equal(t, dir, found)
+		assert.Equal(t, dir, root)
 	}
 }
 
-func TestStacksHaveFiles(t *testing.T) {
+func TestStacksAreListedFromTheirFiles(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"Pulumi.yaml", "Pulumi.dev.yaml", "Pulumi.a.b.yaml", "other.yaml"} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))

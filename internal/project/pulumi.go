@@ -23,19 +23,20 @@ import (
 	"golang.org/x/mod/semver"
 )
 
-// ErrNoPulumi says that there is no Pulumi CLI, neither on PATH nor among Warren's own tools.
-var ErrNoPulumi = errors.New("there is no pulumi on PATH: `warren preview` downloads it, and in a clone " +
-	"`make tools`")
+// ErrNoPulumi means that the Pulumi CLI is neither on PATH nor among Warren's own tools.
+var ErrNoPulumi = errors.New("there is no pulumi on PATH: run `warren preview` to download it, or `make " +
+	"tools` in a clone")
 
-// checksums are those of Pulumi's archives, as sha256sum prints them.
+// checksums contains the checksums of Pulumi's release archives, in the format of sha256sum.
 //
 //go:embed pulumi.sha256
 var checksums string
 
-// pulumiVersion is that of the archives, such as "v3.259.0".
+// pulumiVersion is the version of the archives in checksums, such as "v3.259.0".
 var pulumiVersion = regexp.MustCompile(`pulumi-(v[\d.]+)-`).FindStringSubmatch(checksums)[1]
 
-// oldestPulumi is the oldest CLI that Warren works with, as in requiredPulumiVersion of its projects.
+// oldestPulumi is the oldest version of the CLI that Warren supports. It matches requiredPulumiVersion in
+// the projects that Warren creates.
 const oldestPulumi = "v3.250.0"
 
 // hasRecentPulumi reports whether there is a Pulumi CLI on PATH that is not known to be too old.
@@ -50,38 +51,46 @@ func hasRecentPulumi(ctx context.Context) bool {
 	return err != nil || !semver.IsValid(version) || semver.Compare(version, oldestPulumi) >= 0
 }
 
-func downloadFolder() string { return filepath.Join(Home(), "pulumi-"+pulumiVersion) }
+func downloadDir() string { return filepath.Join(Home(), "pulumi-"+pulumiVersion) }
 
-// GetPulumi downloads the Pulumi CLI into Warren's directory in the user's home, and reports that on
-// progress. It does nothing if the CLI is already there, or if a recent enough version is on PATH.
-// PULUMI_RELEASES may name a mirror. Nothing is written if the archive has an unknown checksum.
+// GetPulumi downloads the Pulumi CLI into Warren's directory in the user's home, and prints a progress
+// message. It does nothing if the CLI has already been downloaded, or if a recent enough version is on
+// PATH. The environment variable PULUMI_RELEASES can point to a mirror. Nothing is written if the archive
+// has an unknown checksum.
 func GetPulumi(ctx context.Context, progress io.Writer) error {
-	file := filepath.Join(downloadFolder(), "pulumi")
+	file := filepath.Join(downloadDir(), "pulumi")
 	if exists(file) || hasRecentPulumi(ctx) {
 		return nil
 	}
-	name := fmt.Sprintf("pulumi-%s-%s-%s.tar.gz", pulumiVersion, runtime.GOOS,
-		strings.Replace(runtime.GOARCH, "amd64", "x64", 1))
-	address := cmp.Or(os.Getenv("PULUMI_RELEASES"), "https://get.pulumi.com/releases/sdk") + "/" + name
-	archive, err := download(ctx, address, func(size int64) {
-		fmt.Fprintf(progress, "Downloading Pulumi %s (%d MB) into %s\n", pulumiVersion, size/1e6, downloadFolder())
-	})
-	sum := fmt.Sprintf("%x", sha256.Sum256(archive))
-	if err == nil && !strings.Contains(checksums, sum+"  "+name) {
-		err = fmt.Errorf("%s has the unknown SHA-256 %s", address, sum)
-	}
-	if err == nil {
-		err = extract(archive, "pulumi/pulumi", file)
-	}
-	if err != nil {
-		return fmt.Errorf("there is no pulumi %s or later on PATH, and it can't be downloaded (%w). Nothing was "+
-			"changed: install Pulumi, or set PULUMI_RELEASES to a mirror of its releases", oldestPulumi, err)
+	if err := installPulumi(ctx, file, progress); err != nil {
+		return fmt.Errorf("there is no pulumi %s or later on PATH, and it cannot be downloaded (%w). Nothing "+
+			"was changed: install Pulumi, or set PULUMI_RELEASES to a mirror of its releases", oldestPulumi, err)
 	}
 	return nil
 }
 
-// download returns what is at an address. It calls begin with the size, once the server has answered.
-func download(ctx context.Context, address string, begin func(size int64)) ([]byte, error) {
+// installPulumi downloads the release archive for this machine, verifies its checksum, and extracts the CLI
+// to file.
+func installPulumi(ctx context.Context, file string, progress io.Writer) error {
+	architecture := strings.Replace(runtime.GOARCH, "amd64", "x64", 1)
+	name := fmt.Sprintf("pulumi-%s-%s-%s.tar.gz", pulumiVersion, runtime.GOOS, architecture)
+	address := cmp.Or(os.Getenv("PULUMI_RELEASES"), "https://get.pulumi.com/releases/sdk") + "/" + name
+	archive, err := download(ctx, address, func(size int64) {
+		fmt.Fprintf(progress, "Downloading Pulumi %s (%d MB) into %s\n", pulumiVersion, size/1e6, downloadDir())
+	})
+	if err != nil {
+		return err
+	}
+
+	sum := fmt.Sprintf("%x", sha256.Sum256(archive))
+	if !strings.Contains(checksums, sum+"  "+name) {
+		return fmt.Errorf("%s has the unknown SHA-256 %s", address, sum)
+	}
+	return extract(archive, "pulumi/pulumi", file)
+}
+
+// download returns the contents of a URL. It calls onStart with the size as soon as the server responds.
+func download(ctx context.Context, address string, onStart func(size int64)) ([]byte, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
 		return nil, err
@@ -94,33 +103,37 @@ func download(ctx context.Context, address string, begin func(size int64)) ([]by
 	if response.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s: %s", address, response.Status)
 	}
-	begin(response.ContentLength)
+	onStart(response.ContentLength)
 	return io.ReadAll(response.Body)
 }
 
-// extract writes a program in a gzipped tar archive to a file, which is whole or not there.
+// extract copies the named executable from a gzipped tar archive to a file. The file is created atomically.
 func extract(archive []byte, name, file string) error {
 	unzipped, err := gzip.NewReader(bytes.NewReader(archive))
 	if err != nil {
 		return err
 	}
-	for files := tar.NewReader(unzipped); ; {
+	files := tar.NewReader(unzipped)
+	for {
 		header, err := files.Next()
 		if err != nil {
-			return fmt.Errorf("find %s in the archive: %w", name, err)
+			return fmt.Errorf("looking for %s in the archive: %w", name, err)
 		}
 		if header.Name != name {
 			continue
 		}
 		content, err := io.ReadAll(files)
-		if err := cmp.Or(err, os.MkdirAll(filepath.Dir(file), 0o700)); err != nil {
+		if err != nil {
 			return err
 		}
-		fresh := file + "." + rand.Text()
-		defer os.Remove(fresh)
-		if err := os.WriteFile(fresh, content, 0o755); err != nil {
+		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 			return err
 		}
-		return os.Rename(fresh, file)
+		tempFile := file + "." + rand.Text()
+		defer os.Remove(tempFile)
+		if err := os.WriteFile(tempFile, content, 0o755); err != nil {
+			return err
+		}
+		return os.Rename(tempFile, file)
 	}
 }

@@ -29,9 +29,9 @@ func TestPulumiIsDownloadedOnceIfItsChecksumIsKnown(t *testing.T) {
 	}
 	require.NoError(t, files.Close())
 	require.NoError(t, zipped.Close())
-	var asked []string
+	var requested []string
 	mirror := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		asked = append(asked, path.Base(r.URL.Path))
+		requested = append(requested, path.Base(r.URL.Path))
 		_, _ = w.Write(archive.Bytes())
 	}))
 	defer mirror.Close()
@@ -41,14 +41,14 @@ func TestPulumiIsDownloadedOnceIfItsChecksumIsKnown(t *testing.T) {
 
 	require.ErrorContains(t, GetPulumi(t.Context(), io.Discard), "has the unknown SHA-256")
 	assert.NoDirExists(t, Home())
-	assert.Contains(t, checksums, asked[0], "the archive for this machine is pinned")
+	assert.Contains(t, checksums, requested[0], "the archive for this machine must have a pinned checksum")
 
 	defer func(pinned string) { checksums = pinned }(checksums)
-	checksums = fmt.Sprintf("%x  %s\n", sha256.Sum256(archive.Bytes()), asked[0])
+	checksums = fmt.Sprintf("%x  %s\n", sha256.Sum256(archive.Bytes()), requested[0])
 	require.NoError(t, GetPulumi(t.Context(), io.Discard))
 	require.NoError(t, GetPulumi(t.Context(), io.Discard))
-	assert.Len(t, asked, 2)
-	content, err := os.ReadFile(filepath.Join(downloadFolder(), "pulumi"))
+	assert.Len(t, requested, 2)
+	content, err := os.ReadFile(filepath.Join(downloadDir(), "pulumi"))
 	require.NoError(t, err)
 	assert.Equal(t, "pulumi/pulumi", string(content))
 }
@@ -64,12 +64,12 @@ func TestAPulumiThatIsTooOldDoesNotPreventTheDownload(t *testing.T) {
 	install(oldestPulumi)
 	require.NoError(t, GetPulumi(t.Context(), io.Discard))
 	install("v3.99.0")
-	assert.ErrorContains(t, GetPulumi(t.Context(), io.Discard), "can't be downloaded")
+	assert.ErrorContains(t, GetPulumi(t.Context(), io.Discard), "cannot be downloaded")
 
 	root := t.TempDir()
 	installed := []byte("name: a\nruntime: warren")
 	require.NoError(t, os.WriteFile(filepath.Join(root, "Pulumi.yaml"), installed, 0o600))
-	require.NoError(t, os.MkdirAll(downloadFolder(), 0o700))
-	require.NoError(t, os.WriteFile(filepath.Join(downloadFolder(), "pulumi"), nil, 0o700))
-	assert.Equal(t, downloadFolder()+":"+bin, Env(t.Context(), root)["PATH"])
+	require.NoError(t, os.MkdirAll(downloadDir(), 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(downloadDir(), "pulumi"), nil, 0o700))
+	assert.Equal(t, downloadDir()+":"+bin, Env(t.Context(), root)["PATH"])
 }

@@ -14,41 +14,41 @@ import (
 	"warren/internal/engine"
 )
 
-// Exec runs a command in a container. An exit status other than 0 is no error.
+// Exec runs a command in a container. A non-zero exit status is not an error.
 func (c *Cluster) Exec(ctx context.Context, containerName string, command ...string) (engine.Result, error) {
 	result, err := c.DockerOf(containerName).Exec(ctx, containerName, command...)
 	if err != nil {
-		return result, fmt.Errorf("exec %s in %s: %w", command[0], containerName, err)
+		return result, fmt.Errorf("running %s in %s: %w", command[0], containerName, err)
 	}
 	return result, nil
 }
 
-// Run is Exec for a command that must succeed: it returns its standard output, trimmed, or an error that
-// quotes what the command said.
+// Run runs a command that must succeed in a container, and returns its standard output without leading and
+// trailing white space. If the command fails, the error includes its output.
 func (c *Cluster) Run(ctx context.Context, containerName string, command ...string) (string, error) {
 	result, err := c.Exec(ctx, containerName, command...)
 	if err != nil {
 		return "", err
 	}
 	if result.ExitCode != 0 {
-		said := strings.TrimSpace(result.Stderr + result.Stdout)
+		output := strings.TrimSpace(result.Stderr + result.Stdout)
 		return "", fmt.Errorf("%s in %s: exit status %d: %s",
-			strings.Join(command, " "), containerName, result.ExitCode, said)
+			strings.Join(command, " "), containerName, result.ExitCode, output)
 	}
 	return strings.TrimSpace(result.Stdout), nil
 }
 
-// killTimeout is how long the processes of a container that was killed may take to end on a slow machine.
+// killTimeout is how long the processes of a killed container may take to exit on a slow machine.
 const killTimeout = 5 * time.Minute
 
-// Kill ends a container's processes with SIGKILL, as a crash would, and returns when they are gone. The
-// Engine counts it as stopped by hand, so that no restart policy brings it back.
+// Kill sends SIGKILL to a container to simulate a crash, and returns when its processes have exited. The
+// engine treats the container as stopped manually, so its restart policy does not bring it back.
 //
-// Until then the container counts as running, so that the engine would not start it. So Kill waits for its
-// end also when ctx ends.
+// Until the processes have exited, the engine considers the container to be running and would ignore a
+// request to start it. Kill therefore keeps waiting even if ctx is canceled.
 func (c *Cluster) Kill(ctx context.Context, containerName string) error {
 	if err := context.Cause(ctx); err != nil {
-		return fmt.Errorf("kill %s: %w", containerName, err)
+		return fmt.Errorf("killing %s: %w", containerName, err)
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), killTimeout)
 	defer cancel()
@@ -64,33 +64,33 @@ func (c *Cluster) Kill(ctx context.Context, containerName string) error {
 	return nil
 }
 
-// engineSlack is how much longer than the grace period of a container the engine may take to stop it.
-const engineSlack = time.Minute
+// stopTimeoutMargin is how much longer than a container's grace period the engine may take to stop it.
+const stopTimeoutMargin = time.Minute
 
-// Stop asks a container to end (SIGTERM) and kills it if it has not ended after the grace period.
+// Stop sends SIGTERM to a container, and kills it if it has not exited after the grace period.
 //
-// The engine goes on with a stop that nobody waits for any more, and would stop what was started meanwhile.
-// So Stop waits for the end of the container also when ctx ends.
+// The engine completes a stop even if the client has disconnected, and it would then stop a container that
+// had been started again in the meantime. Stop therefore keeps waiting even if ctx is canceled.
 func (c *Cluster) Stop(ctx context.Context, containerName string, grace time.Duration) error {
 	seconds := int(grace.Seconds())
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), grace+engineSlack)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), grace+stopTimeoutMargin)
 	defer cancel()
-	if _, err := c.DockerOf(containerName).ContainerStop(ctx, containerName,
-		client.ContainerStopOptions{Timeout: &seconds}); err != nil {
-		return fmt.Errorf("stop %s: %w", containerName, err)
+	options := client.ContainerStopOptions{Timeout: &seconds}
+	if _, err := c.DockerOf(containerName).ContainerStop(ctx, containerName, options); err != nil {
+		return fmt.Errorf("stopping %s: %w", containerName, err)
 	}
 	return nil
 }
 
-// Start starts a container; one that runs is left alone.
+// Start starts a container. It does nothing if the container is already running.
 func (c *Cluster) Start(ctx context.Context, containerName string) error {
 	if err := c.DockerOf(containerName).Start(ctx, containerName); err != nil {
-		return fmt.Errorf("start %s: %w", containerName, err)
+		return fmt.Errorf("starting %s: %w", containerName, err)
 	}
 	return nil
 }
 
-// Restart is Stop and Start.
+// Restart stops a container and starts it again.
 func (c *Cluster) Restart(ctx context.Context, containerName string, grace time.Duration) error {
 	if err := c.Stop(ctx, containerName, grace); err != nil {
 		return err
@@ -98,39 +98,39 @@ func (c *Cluster) Restart(ctx context.Context, containerName string, grace time.
 	return c.Start(ctx, containerName)
 }
 
-// Pause freezes all processes of a container; their connections stay open and silent.
+// Pause freezes all processes of a container. Their connections stay open, but carry no traffic.
 func (c *Cluster) Pause(ctx context.Context, containerName string) error {
 	_, err := c.DockerOf(containerName).ContainerPause(ctx, containerName, client.ContainerPauseOptions{})
 	if err != nil {
-		return fmt.Errorf("pause %s: %w", containerName, err)
+		return fmt.Errorf("pausing %s: %w", containerName, err)
 	}
 	return nil
 }
 
-// Unpause thaws a container.
+// Unpause resumes the processes of a paused container.
 func (c *Cluster) Unpause(ctx context.Context, containerName string) error {
 	_, err := c.DockerOf(containerName).ContainerUnpause(ctx, containerName, client.ContainerUnpauseOptions{})
 	if err != nil {
-		return fmt.Errorf("unpause %s: %w", containerName, err)
+		return fmt.Errorf("unpausing %s: %w", containerName, err)
 	}
 	return nil
 }
 
-// Inspect returns what the Engine knows of a container.
+// Inspect returns the configuration and state of a container.
 func (c *Cluster) Inspect(ctx context.Context, containerName string) (container.InspectResponse, error) {
 	inspected, err := c.DockerOf(containerName).Inspect(ctx, containerName)
 	if err != nil {
-		return inspected, fmt.Errorf("inspect %s: %w", containerName, err)
+		return inspected, fmt.Errorf("inspecting %s: %w", containerName, err)
 	}
 	return inspected, nil
 }
 
-// Logs returns what a container wrote between two instants, with the Engine's timestamps.
+// Logs returns the lines that a container logged between since and until, with the engine's timestamps.
 func (c *Cluster) Logs(ctx context.Context, containerName string, since, until time.Time) (string, error) {
 	var log strings.Builder
 	options := client.ContainerLogsOptions{Timestamps: true, Since: unixTime(since), Until: unixTime(until)}
 	if err := c.DockerOf(containerName).CopyLogs(ctx, containerName, options, &log, &log); err != nil {
-		return "", fmt.Errorf("logs of %s: %w", containerName, err)
+		return "", fmt.Errorf("reading the log of %s: %w", containerName, err)
 	}
 	return log.String(), nil
 }
@@ -138,39 +138,40 @@ func (c *Cluster) Logs(ctx context.Context, containerName string, since, until t
 // StateMissing is the state of a container that does not exist.
 const StateMissing = "missing"
 
-// StateUnreachable is the state of a container on one of several hosts whose engine does not answer.
+// StateUnreachable is the state of a container whose host's engine does not respond. It only occurs in a
+// stack with several hosts.
 const StateUnreachable = "unreachable"
 
-// State returns the state of a container, StateMissing if there is none of that name.
+// State returns the state of a container, or StateMissing if the container does not exist.
 func (c *Cluster) State(ctx context.Context, containerName string) (container.ContainerState, error) {
 	condition, err := c.Condition(ctx, containerName)
 	return condition.State, err
 }
 
-// Condition is what the Engine says of a container.
+// Condition describes the state and health of a container, as reported by its engine.
 type Condition struct {
-	// State is such as "running", "exited", or StateMissing.
+	// State is a Docker container state such as "running" or "exited", or StateMissing or StateUnreachable.
 	State container.ContainerState
-	// Health is what the health check has found: "starting", "healthy", "unhealthy", or empty if there is none.
+	// Health is "starting", "healthy" or "unhealthy". It is empty if the container has no health check.
 	Health container.HealthStatus
-	// Said is what the health check printed when it was last made.
+	// HealthOutput is the output of the most recent health check.
 	Said string
 	// ExitCode is the exit status of a container that has exited or is about to be restarted.
 	ExitCode int
-	// Restarts is how often the engine has restarted the container.
+	// Restarts is the number of times that the engine has restarted the container.
 	Restarts int
 }
 
-// Condition returns the state of a container together with what its health check has found.
+// Condition returns the state of a container and the result of its health check.
 func (c *Cluster) Condition(ctx context.Context, containerName string) (Condition, error) {
-	asking, cancel := context.WithTimeoutCause(ctx, conditionTimeout, errNoEngine)
+	inspectCtx, cancel := context.WithTimeoutCause(ctx, conditionTimeout, errNoEngine)
 	defer cancel()
-	inspected, err := c.Inspect(asking, containerName)
+	inspected, err := c.Inspect(inspectCtx, containerName)
 	switch {
 	case errdefs.IsNotFound(err):
 		return Condition{State: StateMissing}, nil
 	case err != nil && ctx.Err() == nil && len(c.outputs.Hosts) > 0:
-		// The other hosts go on, and so does the look at them.
+		// One unreachable host must not prevent the caller from examining the other hosts.
 		return Condition{State: StateUnreachable}, nil
 	case err != nil:
 		return Condition{}, err
@@ -187,13 +188,13 @@ func (c *Cluster) Condition(ctx context.Context, containerName string) (Conditio
 	return condition, nil
 }
 
-// conditionTimeout bounds the wait for an engine that does not answer. It answers at once, but for one that
-// starts a container or is paged out.
+// conditionTimeout limits the wait for an unresponsive engine. An engine normally responds immediately,
+// unless it is starting a container or has been swapped out.
 const conditionTimeout = 10 * time.Second
 
 var errNoEngine = errors.New("the engine does not answer")
 
-// unixTime is an instant as the Engine's API takes it.
+// unixTime formats a time for the engine's API.
 func unixTime(t time.Time) string {
 	return fmt.Sprintf("%d.%09d", t.Unix(), t.Nanosecond())
 }

@@ -31,15 +31,16 @@ import (
 	"warren/topology"
 )
 
-// settleTime is how long HAProxy's checks and the management interface's statistics may lag behind a
+// settleTime is how long HAProxy's health checks and the management API's statistics may lag behind a
 // deployment.
 const settleTime = 5 * time.Minute
 
-// oldConnections is longer than proxies usually leave the connections from before a reload, 30 s.
-const oldConnections = 45 * time.Second
+// reloadGracePeriod is longer than the 30 seconds for which proxies typically keep existing connections
+// open after a reload.
+const reloadGracePeriod = 45 * time.Second
 
-// TestLifeOfACluster takes a cluster from nothing to nothing left.
-func TestLifeOfACluster(t *testing.T) {
+// TestClusterLifecycle deploys a cluster, changes it, repairs it and destroys it.
+func TestClusterLifecycle(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:pluginFiles": []string{pulumitest.PluginArchive(t, "our_plugin-1.ez", "our_plugin", "1")},
 		"warren:plugins":     []string{"our_plugin"},
@@ -59,7 +60,7 @@ func TestLifeOfACluster(t *testing.T) {
 	requireNoSecrets(t, s, out.Password, out.StatsPassword)
 	s.Run("rabbit3", "rabbitmqctl", "eval", "true = lists:member(our_plugin, rabbit_plugins:active()).")
 
-	t.Log("the jobs have ended")
+	t.Log("the jobs have exited")
 	running, err := s.Docker.Running(t.Context(), engine.OfStack(s.Cluster))
 	require.NoError(t, err)
 	assert.Len(t, running, 4, "three nodes and HAProxy")
@@ -69,54 +70,54 @@ func TestLifeOfACluster(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, []string{"same"}, names(*result.Summary.ResourceChanges))
 
-	t.Log("another configuration of the load balancer replaces no HAProxy, and closes and refuses no connection")
+	t.Log("a new load balancer configuration does not replace HAProxy, and does not close or refuse connections")
 	connection, err := amqp.Dial(out.AMQPURL)
 	require.NoError(t, err)
 	defer connection.Close()
-	failures := failuresUntil(t, 5*time.Millisecond, func() error { return greet(out.LoadBalancer.AMQPPort) })
-	another := auto.ConfigValue{Value: "another", Secret: true}
-	require.NoError(t, s.Pulumi.SetConfig(t.Context(), "warren:statsPassword", another))
+	failures := collectFailures(t, 5*time.Millisecond, func() error { return greet(out.LoadBalancer.AMQPPort) })
+	newPassword := auto.ConfigValue{Value: "another", Secret: true}
+	require.NoError(t, s.Pulumi.SetConfig(t.Context(), "warren:statsPassword", newPassword))
 	result, err = s.Up(t.Context())
 	require.NoError(t, err)
-	assert.Equal(t, 1, (*result.Summary.ResourceChanges)["replace"], "the configuration alone")
+	assert.Equal(t, 1, (*result.Summary.ResourceChanges)["replace"], "only the config job may be replaced")
 	_, err = connection.Channel()
-	assert.NoError(t, err, "a connection from before")
-	assert.Empty(t, failures(), "new connections reach a node at any time")
+	assert.NoError(t, err, "an existing connection must stay open")
+	assert.Empty(t, failures(), "new connections must succeed throughout the reload")
 	requireAMQP(t, out.AMQPURL)
 	out.StatsPassword = "another"
 	requireServersUp(t, out)
-	require.NoError(t, wait.Sleep(t.Context(), oldConnections))
+	require.NoError(t, wait.Sleep(t.Context(), reloadGracePeriod))
 	_, err = connection.Channel()
-	assert.NoError(t, err, "a connection from before the reload goes on for good")
+	assert.NoError(t, err, "an existing connection must stay open long after the reload")
 
-	t.Log("a node that was reset by hand joins its cluster again")
+	t.Log("a node that was reset manually rejoins its cluster")
 	s.Run("rabbit2", "rabbitmqctl", "stop_app")
 	s.Run("rabbit2", "rabbitmqctl", "reset")
 	s.Run("rabbit2", "rabbitmqctl", "start_app")
 	s.MustUp()
 	requireRunning(t, out)
 
-	t.Log("destroying leaves nothing")
+	t.Log("destroying the stack leaves nothing behind")
 	s.Destroy()
 	s.NothingLeft()
 }
 
-// TestWhatCanNotBeDeployed is reported at once, in full, before anything is created.
-func TestWhatCanNotBeDeployed(t *testing.T) {
-	taken, err := net.Listen("tcp", "127.0.0.1:0")
+// All problems must be reported together, before anything is created.
+func TestProblemsAreReportedBeforeDeploying(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	defer taken.Close()
-	port := taken.Addr().(*net.TCPAddr).Port
+	defer listener.Close()
+	port := listener.Addr().(*net.TCPAddr).Port
 
 	for name, tc := range map[string]struct {
 		config map[string]any
-		says   []string
+		want   []string
 	}{
-		"mistakes in the configuration": {
+		"invalid settings": {
 			map[string]any{"warren:nodes": "none", "warren:partitionHandling": "hope", "warren:imgae": "rabbitmq:4.3"},
 			[]string{"3 mistakes", "warren:nodes", "warren:partitionHandling", "warren:imgae"},
 		},
-		"problems of the machine": {
+		"unsuitable machine": {
 			map[string]any{
 				"warren:image": "localhost:1/rabbitmq:4.3", "warren:haproxyImage": "warren/haproxy:0.1",
 				"warren:memoryLimit": "4TiB", "warren:diskFreeLimit": "4000TB",
@@ -124,13 +125,13 @@ func TestWhatCanNotBeDeployed(t *testing.T) {
 			},
 			[]string{"localhost:1/rabbitmq:4.3 cannot be pulled", "run `warren images",
 				"warren:memoryLimit", "warren:diskFreeLimit",
-				"port " + strconv.Itoa(port) + " (a, AMQP) can't be used: another process listens there"},
+				"port " + strconv.Itoa(port) + " (a, AMQP) cannot be used: another process listens there"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := livestack.New(t, tc.config)
 			_, err := s.Up(t.Context())
-			for _, text := range tc.says {
+			for _, text := range tc.want {
 				assert.ErrorContains(t, err, text)
 			}
 			s.NothingLeft()
@@ -144,19 +145,20 @@ func TestWhatCanNotBeDeployed(t *testing.T) {
 	})
 }
 
-// eventually waits until check finds nothing missing.
-func eventually(t *testing.T, what string, check func(ctx context.Context) error) {
+// eventually waits until check returns nil. The description appears in the failure message.
+func eventually(t *testing.T, description string, check func(ctx context.Context) error) {
 	t.Helper()
-	require.NoError(t, wait.Within(t.Context(), settleTime, 250*time.Millisecond, what, check))
+	require.NoError(t, wait.Within(t.Context(), settleTime, 250*time.Millisecond, description, check))
 }
 
-// requireRunning waits until the cluster has the stack's nodes and no other, and they all run.
+// requireRunning waits until the cluster consists of exactly the stack's nodes, and all of them are
+// running.
 func requireRunning(t *testing.T, out topology.Outputs) {
 	t.Helper()
 	eventually(t, "all nodes to run", func(ctx context.Context) error {
 		status, body := get(ctx, out.ManagementURL+"/api/nodes", out.Username, out.Password)
 		if status != 200 {
-			return fmt.Errorf("the management interface answers %d", status)
+			return fmt.Errorf("the management API returned status %d", status)
 		}
 		var nodes []struct {
 			Name    string `json:"name"`
@@ -172,19 +174,19 @@ func requireRunning(t *testing.T, out topology.Outputs) {
 			}
 		}
 		if want := len(out.Nodes); running != want || len(nodes) != want {
-			return fmt.Errorf("%d of %d nodes run: %s", running, len(nodes), body)
+			return fmt.Errorf("%d of %d nodes are running: %s", running, len(nodes), body)
 		}
 		return nil
 	})
 }
 
-// requireServersUp waits until HAProxy finds every server of every backend up.
+// requireServersUp waits until HAProxy reports every server of every backend as up.
 func requireServersUp(t *testing.T, out topology.Outputs) {
 	t.Helper()
 	eventually(t, "HAProxy to find all servers up", func(ctx context.Context) error {
 		status, body := get(ctx, out.StatsURL+";csv", out.Username, out.StatsPassword)
 		if status != 200 {
-			return fmt.Errorf("the statistics page answers %d", status)
+			return fmt.Errorf("the statistics page returned status %d", status)
 		}
 		rows, err := csv.NewReader(bytes.NewReader(body)).ReadAll()
 		if err != nil {
@@ -196,18 +198,19 @@ func requireServersUp(t *testing.T, out topology.Outputs) {
 			if server == "FRONTEND" || server == "BACKEND" || strings.HasPrefix(proxy, "#") {
 				continue
 			}
-			if servers++; state != "UP" {
+			servers++
+			if state != "UP" {
 				return fmt.Errorf("server %s of %s is %s", server, proxy, state)
 			}
 		}
 		if servers < 2*len(out.Nodes) {
-			return fmt.Errorf("there are %d servers for AMQP and management", servers)
+			return fmt.Errorf("there are only %d servers for AMQP and management", servers)
 		}
 		return nil
 	})
 }
 
-// requireAMQP opens a connection and a channel.
+// requireAMQP requires that a connection and a channel can be opened.
 func requireAMQP(t *testing.T, url string) {
 	t.Helper()
 	connection, err := amqp.DialConfig(url, amqp.Config{Dial: amqp.DefaultDial(5 * time.Second)})
@@ -217,7 +220,8 @@ func requireAMQP(t *testing.T, url string) {
 	require.NoError(t, err)
 }
 
-// requireNoSecrets looks for secrets in all that the engine tells about the stack's containers.
+// requireNoSecrets requires that no secret appears in the `docker inspect` output of the stack's
+// containers.
 func requireNoSecrets(t *testing.T, s *livestack.Stack, secrets ...string) {
 	t.Helper()
 	containers, _, _ := s.Leftovers(t.Context())
@@ -234,8 +238,8 @@ func requireNoSecrets(t *testing.T, s *livestack.Stack, secrets ...string) {
 	}
 }
 
-// taking counts the ports behind which a node takes clients.
-func taking(ports ...int) func(context.Context) (int, error) {
+// countAccepting returns a function that counts the ports on which a node accepts AMQP clients.
+func countAccepting(ports ...int) func(context.Context) (int, error) {
 	return func(context.Context) (int, error) {
 		n := 0
 		for _, port := range ports {
@@ -247,28 +251,32 @@ func taking(ports ...int) func(context.Context) (int, error) {
 	}
 }
 
-// failuresUntil tries again and again until the returned function is called, which returns when and why a try
-// failed.
-func failuresUntil(t *testing.T, every time.Duration, try func() error) (failures func() []string) {
+// collectFailures calls try repeatedly until the returned function is called. That function returns the
+// time and error of each failed attempt.
+func collectFailures(t *testing.T, interval time.Duration, try func() error) (failures func() []string) {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan []string, 1)
 	go func() {
-		var failed []string
-		for begun := time.Now(); wait.Sleep(ctx, every) == nil; begun = time.Now() {
+		var messages []string
+		for start := time.Now(); wait.Sleep(ctx, interval) == nil; start = time.Now() {
 			if err := try(); err != nil {
-				failed = append(failed, fmt.Sprintf("%s, after %v: %v",
-					begun.Format(time.TimeOnly), time.Since(begun).Round(time.Millisecond), err))
+				messages = append(messages, fmt.Sprintf("%s, after %v: %v",
+					start.Format(time.TimeOnly), time.Since(start).Round(time.Millisecond), err))
 			}
 		}
-		done <- failed
+		done <- messages
 	}()
-	return func() []string { stop(); return <-done }
+	return func() []string {
+		stop()
+		return <-done
+	}
 }
 
-// greet tells why no node answers the header by which an AMQP client begins.
+// greet sends the AMQP protocol header to a local port, and returns an error if no node responds.
 func greet(port int) error {
-	const timeout = 10 * time.Second // a node on a busy machine answers late; one that is away refuses at once
+	// A node on a busy machine may respond late. If the node is down, the connection is refused immediately.
+	const timeout = 10 * time.Second
 	c, err := net.DialTimeout("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)), timeout)
 	if err != nil {
 		return err
@@ -284,7 +292,8 @@ func greet(port int) error {
 	return err
 }
 
-// get asks a web server with a password and returns status and body; 0 if there is no answer.
+// get sends an HTTP GET request with basic authentication, and returns the status and the body. The status
+// is 0 if there is no response.
 func get(ctx context.Context, url, user, password string) (int, []byte) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

@@ -24,28 +24,32 @@ import (
 	"warren/topology"
 )
 
-// TestHostileCallersAndNames floods an agent's port, and replaces a volume under queues with odd names.
+// TestHostileCallersAndNames floods an agent's port with requests. It then replaces a node's volume while
+// the cluster has queues with unusual names.
 func TestHostileCallersAndNames(t *testing.T) {
 	s := livestack.New(t, nil)
 	out := s.MustUp()
 	requireServersUp(t, out)
 	docker := func(args ...string) string {
-		said, err := exec.CommandContext(t.Context(), "docker", args...).CombinedOutput()
-		require.NoErrorf(t, err, "%s", said)
-		return strings.TrimSpace(string(said))
+		output, err := exec.CommandContext(t.Context(), "docker", args...).CombinedOutput()
+		require.NoErrorf(t, err, "%s", output)
+		return strings.TrimSpace(string(output))
 	}
 	node := out.Nodes[1].Container
-	downs := func() int { return strings.Count(docker("logs", out.LoadBalancer.Container), " is DOWN") }
-	before := downs()
+	countDownEvents := func() int {
+		return strings.Count(docker("logs", out.LoadBalancer.Container),
+			" is DOWN")
+	}
+	before := countDownEvents()
 	ip := docker("inspect", "-f", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", node)
 	address := net.JoinHostPort(ip, strconv.Itoa(topology.AgentPort))
 	flood(t.Context(), address, false)
 	flood(t.Context(), address, true)
 	peak, err := strconv.Atoi(strings.Fields(docker("exec", node, "grep", "VmHWM", "/proc/1/status"))[1])
 	require.NoError(t, err)
-	t.Logf("the agent had at most %d KiB", peak)
+	t.Logf("the agent used at most %d KiB of memory", peak)
 	assert.Less(t, peak, 64<<10)
-	assert.Equal(t, before, downs(), "servers that HAProxy took for down")
+	assert.Equal(t, before, countDownEvents(), "HAProxy must not mark a server as down during the flood")
 
 	queues := 0
 	for vhost, names := range map[string][]string{
@@ -77,19 +81,22 @@ func TestHostileCallersAndNames(t *testing.T) {
 	eventually(t, "all queues to have their replicas", func(ctx context.Context) error {
 		_, body := get(ctx, out.ManagementURL+"/api/queues?disable_stats=true", out.Username, out.Password)
 		var listed []struct{ Members []string }
-		err := json.Unmarshal(body, &listed)
-		whole := 0
+		if err := json.Unmarshal(body, &listed); err != nil {
+			return err
+		}
+		replicated := 0
 		for _, q := range listed {
-			whole += len(q.Members) / 3
+			replicated += len(q.Members) / 3
 		}
-		if err == nil && whole != queues {
-			err = fmt.Errorf("%d of %d have them: %s", whole, queues, body)
+		if replicated != queues {
+			return fmt.Errorf("%d of %d queues have three replicas: %s", replicated, queues, body)
 		}
-		return err
+		return nil
 	})
 }
 
-// flood has 5,000 clients send requests that never end, for some seconds.
+// flood starts 5,000 clients that send incomplete HTTP requests for a few seconds. If reconnect is true,
+// each client reconnects whenever its connection is closed.
 func flood(ctx context.Context, address string, reconnect bool) {
 	ctx, cancel := context.WithTimeout(ctx, 6*time.Second)
 	defer cancel()
@@ -101,14 +108,14 @@ func flood(ctx context.Context, address string, reconnect bool) {
 	var clients sync.WaitGroup
 	for i := range 5000 {
 		clients.Go(func() {
-			for again := true; again && ctx.Err() == nil; again = reconnect {
+			for retry := true; retry && ctx.Err() == nil; retry = reconnect {
 				conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 				if err != nil {
 					_ = wait.Sleep(ctx, 10*time.Millisecond)
 					continue
 				}
-				end, _ := ctx.Deadline()
-				_ = conn.SetDeadline(end)
+				deadline, _ := ctx.Deadline()
+				_ = conn.SetDeadline(deadline)
 				_, _ = conn.Write(requests[i%len(requests)])
 				_, _ = io.Copy(io.Discard, conn)
 				conn.Close()

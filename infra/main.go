@@ -1,6 +1,6 @@
-// Command infra is the Pulumi program of a clone of Warren. It turns a stack's configuration into a RabbitMQ
-// cluster with its load balancer and its queues. Package topology says what the cluster is, package component
-// which resources make it.
+// Command infra is the Pulumi program in a clone of Warren. It turns a stack's configuration into a
+// RabbitMQ cluster with its load balancer and queues. Package topology describes the cluster, and package
+// component declares its resources.
 package main
 
 import (
@@ -16,10 +16,11 @@ import (
 
 func main() {
 	err := program.Run(program.Clone)
-	if err != nil && !errors.Is(err, component.ErrReported) {
+	if err == nil {
+		return
+	}
+	if !errors.Is(err, component.ErrReported) {
 		fmt.Fprintln(os.Stderr, err)
 	}
-	if err != nil {
-		os.Exit(constant.ExitStatusLoggedError)
-	}
+	os.Exit(constant.ExitStatusLoggedError)
 }

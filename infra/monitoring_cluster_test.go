@@ -27,44 +27,45 @@ import (
 	"warren/topology/monitoring"
 )
 
-// TestMonitoring takes a stack with a Prometheus through what happens to it.
+// TestMonitoring checks the metrics, dashboards, alerts and logs of a stack with monitoring, through node
+// failures and changes of settings.
 func TestMonitoring(t *testing.T) {
 	s := livestack.New(t, map[string]any{
-		"warren:logFormat": "json", "warren:monitoring": map[string]any{"queues": chosenQueues},
+		"warren:logFormat": "json", "warren:monitoring": map[string]any{"queues": monitoredQueues},
 	})
 	out := s.MustUp()
 	require.NotNil(t, out.Monitoring)
-	prometheus := watcher{t, out, out.Monitors()[0].PrometheusURL}
+	prometheus := prometheusClient{t, out, out.Monitors()[0].PrometheusURL}
 
-	t.Log("nobody sees the pages without the password")
+	t.Log("the monitoring pages require the password")
 	for _, page := range []string{out.Monitors()[0].PrometheusURL, out.Monitors()[0].AlertmanagerURL} {
 		status, _ := get(t.Context(), page+"/-/ready", "", "")
 		assert.Equal(t, 401, status, page)
 		status, _ = get(t.Context(), page+"/-/ready", out.Username, out.Password)
-		assert.Equal(t, 401, status, "the administrator's password is not that of the pages")
+		assert.Equal(t, 401, status, "the administrator's password must not open the pages")
 		status, _ = get(t.Context(), page+"/-/ready", out.Username, out.StatsPassword)
 		assert.Equal(t, 200, status, page)
 	}
 	requireNoSecrets(t, s, out.Password, out.StatsPassword)
 
-	t.Log("every target is read")
+	t.Log("every target is scraped")
 	prometheus.eventually("all targets are up", func() error {
 		if up := prometheus.query(`sum(up)`); up != "12" {
-			return fmt.Errorf("of nodes, their queues, HAProxy, Prometheus, Alertmanager and three agents, %s are up",
+			return fmt.Errorf("%s of 12 targets are up (nodes, queues, HAProxy, Prometheus, Alertmanager and agents)",
 				up)
 		}
 		return nil
 	})
-	t.Logf("samples of a node: %s, of HAProxy: %s; seconds for a node: %s",
+	t.Logf("samples per node: %s, samples of HAProxy: %s, seconds to scrape a node: %s",
 		prometheus.query(`max(scrape_samples_scraped{job="rabbitmq"})`),
 		prometheus.query(`max(scrape_samples_scraped{job="haproxy"})`),
 		prometheus.query(`max(scrape_duration_seconds{job="rabbitmq"})`))
 
-	t.Log("every expression of the dashboards has series")
-	said, err := s.Warren("declare").CombinedOutput()
-	require.NoErrorf(t, err, "%s", said)
-	watched := monitoring.Of(out)
-	prometheus.requireSeries(watched)
+	t.Log("every dashboard query returns data")
+	output, err := s.Warren("declare").CombinedOutput()
+	require.NoErrorf(t, err, "%s", output)
+	monitored := monitoring.Of(out)
+	prometheus.requireSeries(monitored)
 
 	t.Log("a second deployment changes nothing, and no alert fires")
 	result, err := s.Up(t.Context())
@@ -74,15 +75,15 @@ func TestMonitoring(t *testing.T) {
 	assert.Empty(t, prometheus.alerts("firing", "pending"))
 	assert.Equal(t, "0", prometheus.query(`sum(prometheus_rule_evaluation_failures_total)`))
 
-	t.Log("warren logs merges what all have logged")
+	t.Log("warren logs merges the logs of all containers")
 	requireLogs(t, s, out)
 
-	t.Log("one agent exports the metrics of the cluster, and the next one when its node is dead")
+	t.Log("one agent exports the cluster's metrics, and the next agent takes over when that node is killed")
 	exportedBy := func(agent string) {
-		prometheus.eventually(agent+" alone exports", func() error {
+		prometheus.eventually(agent+" to be the only exporter", func() error {
 			all := prometheus.query(`count(warren_queues_down)`)
 			if own := prometheus.query(`count(warren_queues_down{agent="` + agent + `"})`); all != "1" || own != "1" {
-				return fmt.Errorf("%q agents do, and %q is it", all, own)
+				return fmt.Errorf("%q agents export the metrics, of which %q is the expected agent", all, own)
 			}
 			return nil
 		})
@@ -91,7 +92,7 @@ func TestMonitoring(t *testing.T) {
 	require.NoError(t, s.Docker.Kill(t.Context(), out.Nodes[0].Container, "KILL"))
 	exportedBy("rabbit2")
 
-	t.Log("without a majority the alert fires, and Alertmanager has it")
+	t.Log("without a majority the alert fires, and reaches Alertmanager")
 	start := time.Now()
 	require.NoError(t, s.Docker.Kill(t.Context(), out.Nodes[1].Container, "KILL"))
 	prometheus.eventually("NoMajority fires", func() error {
@@ -101,7 +102,7 @@ func TestMonitoring(t *testing.T) {
 		return nil
 	})
 	t.Logf("NoMajority fires after %.0f s", time.Since(start).Seconds())
-	prometheus.eventually("Alertmanager has it", func() error {
+	prometheus.eventually("the alert to reach Alertmanager", func() error {
 		_, body := get(t.Context(), out.Monitors()[0].AlertmanagerURL+"/api/v2/alerts", out.Username,
 			out.StatsPassword)
 		var alerts []struct {
@@ -115,61 +116,62 @@ func TestMonitoring(t *testing.T) {
 				return nil
 			}
 		}
-		return fmt.Errorf("Alertmanager has %s", body)
+		return fmt.Errorf("the alert is missing from Alertmanager: %s", body)
 	})
 	for _, node := range out.Nodes[:2] {
 		require.NoError(t, s.Docker.Start(t.Context(), node.Container))
 	}
 	requireRunning(t, out)
 
-	t.Log("other settings replace Prometheus alone, which keeps its data")
-	address, stopPublishing := publishing(t, s)
-	watched.Applications = []string{address}
+	t.Log("new monitoring settings only replace Prometheus, which keeps its data")
+	address, stopPublishing := startProducer(t, s)
+	monitored.Applications = []string{address}
 	s.Configure(map[string]any{"warren:monitoring": map[string]any{
-		"retention": "1d", "queues": chosenQueues, "targets": watched.Applications,
+		"retention": "1d", "queues": monitoredQueues, "targets": monitored.Applications,
 	}})
 	result, err = s.Up(t.Context())
 	require.NoError(t, err)
 	assert.Equal(t, 1, (*result.Summary.ResourceChanges)["replace"])
-	prometheus.eventually("the alert of before is there", func() error {
+	prometheus.eventually("the earlier alert to be in the stored data", func() error {
 		fired := `count(max_over_time(ALERTS{alertname="NoMajority",alertstate="firing"}[1h]))`
 		if n := prometheus.query(fired); n != "1" {
-			return fmt.Errorf("%s are there", n)
+			return fmt.Errorf("the query returned %s", n)
 		}
 		return nil
 	})
 
-	t.Log("the dashboards know the application")
-	prometheus.requireSeries(watched)
+	t.Log("the dashboards show the application's metrics")
+	prometheus.requireSeries(monitored)
 
-	t.Log("a Prometheus elsewhere watches the stack, with the files that were exported for it")
-	address, stop := elsewhere(t, s, out)
+	t.Log("an external Prometheus monitors the stack, using the exported configuration")
+	address, stop := startExternalPrometheus(t, s, out)
 	s.Configure(map[string]any{"warren:monitoring": map[string]any{"remote": address}})
 	assert.Equal(t, address, s.MustUp().Monitoring.Remote)
-	other := watcher{t, out, address}
-	other.eventually("all that it reads is up", func() error {
-		if least := other.query(`min(up)`); least != "1" {
-			return fmt.Errorf("the lowest value of up is %s", least)
+	external := prometheusClient{t, out, address}
+	external.eventually("all targets to be up", func() error {
+		if lowest := external.query(`min(up)`); lowest != "1" {
+			return fmt.Errorf("the lowest value of up is %s", lowest)
 		}
 		return nil
 	})
 	stopPublishing()
-	said, _ = s.Warren("status").Output() // its exit status is about the cluster
-	assert.Contains(t, strings.ToLower(string(said)), "alert")
-	assert.NotContains(t, string(said), "Could not read the alerts")
+	// The exit status reflects the cluster's health, which is irrelevant here.
+	output, _ = s.Warren("status").Output()
+	assert.Contains(t, strings.ToLower(string(output)), "alert")
+	assert.NotContains(t, string(output), "Could not read the alerts")
 	stop()
 
-	t.Log("destroying leaves nothing")
+	t.Log("destroying the stack leaves nothing behind")
 	s.Destroy()
 	s.NothingLeft()
 }
 
-// chosenQueues are those of the application that comes with Warren.
-var chosenQueues = []string{"ha_.*"}
+// monitoredQueues matches the queues of Warren's example application.
+var monitoredQueues = []string{"ha_.*"}
 
-// publishing starts an application that publishes to the stack. It has metrics at an address, until it is
-// stopped.
-func publishing(t *testing.T, s *livestack.Stack) (address string, stop func()) {
+// startProducer starts an application that publishes to the stack. It serves metrics at the returned
+// address until stop is called.
+func startProducer(t *testing.T, s *livestack.Stack) (address string, stop func()) {
 	t.Helper()
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", s.Gateway()+":0")
 	require.NoError(t, err)
@@ -179,55 +181,58 @@ func publishing(t *testing.T, s *livestack.Stack) (address string, stop func()) 
 	require.NoError(t, producer.Start())
 	eventually(t, "the application's metrics", func(ctx context.Context) error {
 		if status, _ := get(ctx, "http://"+address+"/metrics", "", ""); status != 200 {
-			return fmt.Errorf("it answers %d", status)
+			return fmt.Errorf("the metrics endpoint returned status %d", status)
 		}
 		return nil
 	})
 	return address, func() {
 		require.NoError(t, producer.Process.Signal(os.Interrupt))
-		_ = producer.Wait() // its exit status is about messages
+		_ = producer.Wait() // The exit status reflects unconfirmed messages, which are irrelevant here.
 	}
 }
 
-// elsewhere starts a Prometheus that is not the stack's, with the files that `warren monitoring export`
-// writes. It runs at an address until it is stopped.
-func elsewhere(t *testing.T, s *livestack.Stack, out topology.Outputs) (address string, stop func()) {
+// startExternalPrometheus starts a Prometheus outside the stack, with the files that `warren monitoring
+// export` writes. It serves at the returned address until stop is called.
+func startExternalPrometheus(
+	t *testing.T, s *livestack.Stack, out topology.Outputs,
+) (address string, stop func()) {
 	t.Helper()
-	folder := t.TempDir()
-	require.NoError(t, os.Chmod(folder, 0o755)) // for the user in the image
-	said, err := s.Warren("monitoring", "export", "--dir", folder).CombinedOutput()
-	require.NoErrorf(t, err, "%s", said)
+	dir := t.TempDir()
+	require.NoError(t, os.Chmod(dir, 0o755)) // The image's user must be able to read the files.
+	output, err := s.Warren("monitoring", "export", "--dir", dir).CombinedOutput()
+	require.NoErrorf(t, err, "%s", output)
 	const file = "scrape_config_files: ['*.scrape.yml']\nrule_files: ['*.rules.yml']\n"
-	require.NoError(t, os.WriteFile(filepath.Join(folder, "prometheus.yml"), []byte(file), 0o644))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(file), 0o644))
 	name := out.Network + "-elsewhere"
 	docker := func(args ...string) string {
-		said, err := exec.Command("docker", args...).CombinedOutput()
-		require.NoErrorf(t, err, "%s", said)
-		return strings.TrimSpace(string(said))
+		output, err := exec.Command("docker", args...).CombinedOutput()
+		require.NoErrorf(t, err, "%s", output)
+		return strings.TrimSpace(string(output))
 	}
-	stop = func() { _ = exec.Command("docker", "rm", "--force", name).Run() } // an error says that it is gone
+	// This fails if the container is already gone.
+	stop = func() { _ = exec.Command("docker", "rm", "--force", name).Run() }
 	livestack.CleanUp(t, stop)
 	docker("run", "--detach", "--name", name, "--network", out.Network, "--publish", "127.0.0.1::9090",
-		"--volume", folder+":/config:ro", "--entrypoint", "prometheus", topology.DefaultPrometheusImage,
+		"--volume", dir+":/config:ro", "--entrypoint", "prometheus", topology.DefaultPrometheusImage,
 		"--config.file=/config/prometheus.yml", "--storage.tsdb.path=/tmp")
 	return "http://" + docker("port", name, "9090/tcp"), stop
 }
 
-// requireLogs requires that `warren logs` has the lines of all containers in the order of time, and that
-// nodes and agents log JSON, as the stack's settings ask for.
+// requireLogs requires that `warren logs` prints the lines of all containers in chronological order, and
+// that nodes and agents log JSON, as the stack's settings require.
 func requireLogs(t *testing.T, s *livestack.Stack, out topology.Outputs) {
 	t.Helper()
-	said, err := s.Warren("logs", "--json", "--since", "1h").Output()
+	output, err := s.Warren("logs", "--json", "--since", "1h").Output()
 	require.NoError(t, err)
 	isJSON := map[string]bool{}
 	var last time.Time
-	for decoder := json.NewDecoder(bytes.NewReader(said)); decoder.More(); {
+	for decoder := json.NewDecoder(bytes.NewReader(output)); decoder.More(); {
 		var line struct {
 			Time            time.Time
 			Container, Text string
 		}
 		require.NoError(t, decoder.Decode(&line))
-		require.Less(t, last.Sub(line.Time), time.Second, "%s is late: %s", line.Container, line.Text)
+		require.Less(t, last.Sub(line.Time), time.Second, "%s is out of order: %s", line.Container, line.Text)
 		last = line.Time
 		isJSON[line.Container] = isJSON[line.Container] || line.Text != "" && json.Valid([]byte(line.Text))
 	}
@@ -238,62 +243,65 @@ func requireLogs(t *testing.T, s *livestack.Stack, out topology.Outputs) {
 	assert.Contains(t, isJSON, out.Monitors()[0].Prometheus)
 }
 
-// withoutSeries are metrics of dashboards of which a quiet stack has none, with the reason.
-var withoutSeries = map[string]string{
+// metricsWithoutData lists the dashboard metrics for which this test's stack has no series, with the
+// reason.
+var metricsWithoutData = map[string]string{
 	"warren_consumer_reconnects_total": "the application only publishes",
 }
 
-// watcher asks a Prometheus.
-type watcher struct {
+// prometheusClient queries a Prometheus server.
+type prometheusClient struct {
 	t   *testing.T
 	out topology.Outputs
 	url string
 }
 
-// api is the data of an answer of the API.
-func (w watcher) api(path string, data any) {
-	w.t.Helper()
+// getData calls an endpoint of the Prometheus API, and decodes the data field of the response into data.
+func (client prometheusClient) getData(path string, data any) {
+	client.t.Helper()
 	var body []byte
-	require.NoError(w.t, wait.Within(w.t.Context(), time.Minute, time.Second, "an answer of Prometheus",
-		func(ctx context.Context) error {
-			var status int
-			status, body = get(ctx, w.url+"/api/v1/"+path, w.out.Username, w.out.StatsPassword)
-			if status == 0 { // a machine that is busy
-				return errors.New("it does not answer")
-			}
-			return nil
-		}))
-	answer := struct {
+	require.NoError(client.t,
+		wait.Within(client.t.Context(), time.Minute, time.Second, "a response from Prometheus",
+			func(ctx context.Context) error {
+				var status int
+				status, body = get(ctx, client.url+"/api/v1/"+path, client.out.Username, client.out.StatsPassword)
+				if status == 0 { // This can happen on a busy machine.
+					return errors.New("no response")
+				}
+				return nil
+			}))
+	response := struct {
 		Data any `json:"data"`
 	}{data}
-	require.NoErrorf(w.t, json.Unmarshal(body, &answer), "%s", body)
+	require.NoErrorf(client.t, json.Unmarshal(body, &response), "%s", body)
 }
 
-// query is the only value of an expression, or what there is instead.
-func (w watcher) query(expr string) string {
-	w.t.Helper()
+// query returns the value of an expression that has exactly one series. Otherwise it returns the number of
+// series, such as "0 series".
+func (client prometheusClient) query(expr string) string {
+	client.t.Helper()
 	var data struct {
 		Result []struct {
 			Value [2]any `json:"value"`
 		} `json:"result"`
 	}
-	w.api("query?query="+url.QueryEscape(expr), &data)
+	client.getData("query?query="+url.QueryEscape(expr), &data)
 	if len(data.Result) != 1 {
 		return fmt.Sprintf("%d series", len(data.Result))
 	}
 	return fmt.Sprint(data.Result[0].Value[1])
 }
 
-// alerts are the names of those in some states.
-func (w watcher) alerts(states ...string) []string {
-	w.t.Helper()
+// alerts returns the names of the alerts that are in one of the given states, except for the watchdog.
+func (client prometheusClient) alerts(states ...string) []string {
+	client.t.Helper()
 	var data struct {
 		Alerts []struct {
 			Labels map[string]string `json:"labels"`
 			State  string            `json:"state"`
 		} `json:"alerts"`
 	}
-	w.api("alerts", &data)
+	client.getData("alerts", &data)
 	var names []string
 	for _, alert := range data.Alerts {
 		if slices.Contains(states, alert.State) && alert.Labels["alertname"] != monitoring.Watchdog {
@@ -303,38 +311,39 @@ func (w watcher) alerts(states ...string) []string {
 	return names
 }
 
-// requireSeries requires that every expression of the dashboards has some.
-func (w watcher) requireSeries(s monitoring.Stack) {
-	w.t.Helper()
-	excused := func(expr string) bool {
-		for metric := range withoutSeries {
+// requireSeries requires that every dashboard query returns at least one series.
+func (client prometheusClient) requireSeries(s monitoring.Stack) {
+	client.t.Helper()
+	isExempt := func(expr string) bool {
+		for metric := range metricsWithoutData {
 			if strings.Contains(expr, metric) {
 				return true
 			}
 		}
 		return false
 	}
-	w.eventually("series", func() error {
+	client.eventually("series", func() error {
 		var missing []string
 		for _, d := range monitoring.Dashboards(s) {
 			for _, p := range d.Panels {
 				for _, q := range p.Queries {
-					if !excused(q.Expr) && w.query(q.Expr) == "0 series" {
+					if !isExempt(q.Expr) && client.query(q.Expr) == "0 series" {
 						missing = append(missing, q.Expr)
 					}
 				}
 			}
 		}
 		if len(missing) > 0 {
-			return fmt.Errorf("these have none:\n%s", strings.Join(missing, "\n"))
+			return fmt.Errorf("these queries return no series:\n%s", strings.Join(missing, "\n"))
 		}
 		return nil
 	})
 }
 
-func (w watcher) eventually(what string, is func() error) {
-	w.t.Helper()
-	limit := 2 * time.Minute // an alert waits for 15 s, and the machine may be busy
-	look := func(context.Context) error { return is() }
-	require.NoError(w.t, wait.Within(w.t.Context(), limit, time.Second, what, look))
+// eventually waits until check returns nil.
+func (client prometheusClient) eventually(description string, check func() error) {
+	client.t.Helper()
+	const timeout = 2 * time.Minute // An alert is pending for 15 seconds, and the machine may be busy.
+	poll := func(context.Context) error { return check() }
+	require.NoError(client.t, wait.Within(client.t.Context(), timeout, time.Second, description, poll))
 }

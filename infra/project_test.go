@@ -13,35 +13,36 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// TestPulumiYAMLDeclaresTheSettings with the defaults that they have without it.
+// The defaults that Pulumi.yaml declares must equal the defaults that Warren uses without that file.
 func TestPulumiYAMLDeclaresTheSettings(t *testing.T) {
 	project, err := workspace.LoadProject("../Pulumi.yaml")
 	require.NoError(t, err)
 	defaults := map[string]string{}
 	for name, declared := range project.Config {
 		assert.NotEmpty(t, declared.Description, name)
-		defaults[name] = asConfigured(t, declared.Default)
+		defaults[name] = encodeSetting(t, declared.Default)
 	}
 
-	stated, err := stackconfig.Parse("dev", defaults)
+	explicit, err := stackconfig.Parse("dev", defaults)
 	require.NoError(t, err)
-	unstated, err := stackconfig.Parse("dev", nil)
+	implicit, err := stackconfig.Parse("dev", nil)
 	require.NoError(t, err)
-	assert.Equal(t, printed(unstated), printed(stated))
-	assert.Equal(t, stackconfig.Warnings(unstated), stackconfig.Warnings(stated))
+	assert.Equal(t, formatCluster(implicit), formatCluster(explicit))
+	assert.Equal(t, stackconfig.Warnings(implicit), stackconfig.Warnings(explicit))
 }
 
-// printed is a cluster as text, in which an empty list is like none.
-func printed(c *topology.Cluster) string {
+// formatCluster formats a cluster for comparison. An empty list and a nil list have the same format.
+func formatCluster(c *topology.Cluster) string {
 	plain := *c
-	plain.Protect = nil // a pointer; Protected has its value
+	plain.Protect = nil // Pointers print as addresses. Protected contains the value.
 	return fmt.Sprintf("%+v", plain)
 }
 
-// asConfigured is a value as Pulumi hands it to a program: text, or JSON.
-func asConfigured(t *testing.T, value any) string {
+// encodeSetting encodes a value the way Pulumi passes it to a program. Strings are unchanged, and other
+// values are JSON.
+func encodeSetting(t *testing.T, value any) string {
 	t.Helper()
-	require.NotNil(t, value, "a setting without a default is demanded of every stack")
+	require.NotNil(t, value, "Pulumi would require every stack to set a setting that has no default")
 	if text, ok := value.(string); ok {
 		return text
 	}

@@ -17,7 +17,7 @@ import (
 	"warren/test/livestack"
 )
 
-// outputsOf are all outputs of a stack, as text.
+// outputsOf returns all outputs of a stack as JSON.
 func outputsOf(t *testing.T, s *livestack.Stack) string {
 	t.Helper()
 	outputs, err := s.Pulumi.Outputs(t.Context())
@@ -27,7 +27,7 @@ func outputsOf(t *testing.T, s *livestack.Stack) string {
 	return string(text)
 }
 
-// containersOf are the ids of a stack's containers with their states.
+// containersOf returns the IDs, names and states of a stack's containers.
 func containersOf(t *testing.T, s *livestack.Stack) string {
 	t.Helper()
 	format := "{{.ID}} {{.Names}} {{.State}}"
@@ -37,25 +37,26 @@ func containersOf(t *testing.T, s *livestack.Stack) string {
 	return string(text)
 }
 
-// TestRefusedDeploymentsChangeNothing: the outputs included, of which everything else learns where things are
-// (D4), and the cookie, which does not follow the passphrase (D7). A second clone takes nothing over and
-// deletes nothing (D16).
+// TestRefusedDeploymentsChangeNothing checks that a refused deployment changes neither the containers nor
+// the stack outputs, which all other commands use to find the cluster. It also checks that the Erlang
+// cookie does not depend on the passphrase, and that a second clone neither takes over nor deletes
+// anything.
 func TestRefusedDeploymentsChangeNothing(t *testing.T) {
 	s := livestack.New(t, nil)
 	out := s.MustUp()
 	require.NotEmpty(t, out.Owner)
 	outputs, containers := outputsOf(t, s), containersOf(t, s)
-	unchanged := func(what string) {
+	assertUnchanged := func(step string) {
 		t.Helper()
-		assert.Equal(t, outputs, outputsOf(t, s), what)
-		assert.Equal(t, containers, containersOf(t, s), what)
+		assert.Equal(t, outputs, outputsOf(t, s), step)
+		assert.Equal(t, containers, containersOf(t, s), step)
 	}
 
-	t.Log("an image that is not there, with another username")
+	t.Log("a missing image, together with a new username")
 	s.Configure(map[string]any{"warren:image": "warren/rabbitmq:4.9", "warren:username": "other"})
 	_, err := s.Up(t.Context())
-	require.ErrorContains(t, err, "the image warren/rabbitmq:4.9 is not there")
-	unchanged("a refused image")
+	require.ErrorContains(t, err, "the image warren/rabbitmq:4.9 is missing")
+	assertUnchanged("a refused image")
 	s.Configure(map[string]any{"warren:image": nil, "warren:username": nil})
 
 	t.Log("another Erlang cookie")
@@ -63,41 +64,41 @@ func TestRefusedDeploymentsChangeNothing(t *testing.T) {
 	require.NoError(t, s.Pulumi.SetConfig(t.Context(), "warren:erlangCookie", cookie))
 	_, err = s.Up(t.Context())
 	require.ErrorContains(t, err, "Erlang cookie")
-	unchanged("a refused cookie")
+	assertUnchanged("a refused cookie")
 	require.NoError(t, s.Pulumi.RemoveConfig(t.Context(), "warren:erlangCookie"))
 
 	t.Log("a replacement of everything, without a preview")
 	_, err = s.Pulumi.Up(t.Context(), optup.Replace([]string{"**"}))
-	require.ErrorContains(t, err, "identity is in use and can't be replaced")
-	s.MustUp() // Pulumi has replaced the stack's own resource, which has the outputs
-	unchanged("a refused replacement")
+	require.ErrorContains(t, err, "identity is in use and cannot be replaced")
+	s.MustUp() // Pulumi has replaced the root resource, so this restores its outputs.
+	assertUnchanged("a refused replacement")
 
 	t.Log("a second clone, with a state of its own")
 	clone := livestack.Clone(t, s)
 	_, err = clone.Up(t.Context())
 	require.ErrorContains(t, err, "another state of this stack")
-	unchanged("a second clone")
+	assertUnchanged("a second clone")
 	clone.Destroy()
-	unchanged("a second clone that is destroyed")
+	assertUnchanged("a second clone that is destroyed")
 
 	t.Log("another passphrase changes nothing")
 	s.ChangePassphrase("another passphrase")
 	result, err := s.Up(t.Context())
 	require.NoError(t, err)
 	assert.Equal(t, []string{"same"}, names(*result.Summary.ResourceChanges))
-	unchanged("another passphrase")
+	assertUnchanged("another passphrase")
 
 	t.Log("another name")
 	s.Rename(s.Name + "-renamed")
 	_, err = s.Up(t.Context())
 	require.ErrorContains(t, err, "was deployed under the name "+s.Cluster)
 	s.Rename(s.Cluster)
-	unchanged("another name")
+	assertUnchanged("another name")
 	s.Destroy()
 }
 
-// TestALookAtAStoppedNodeChangesNothing: preview says what up would do, and does nothing (D13).
-func TestALookAtAStoppedNodeChangesNothing(t *testing.T) {
+// A preview must show that a stopped node would be replaced, without changing anything.
+func TestAPreviewOfAStoppedNodeChangesNothing(t *testing.T) {
 	s := livestack.New(t, nil)
 	out := s.MustUp()
 	rabbit2 := out.Nodes[1].Container

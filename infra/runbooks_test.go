@@ -32,39 +32,43 @@ import (
 )
 
 const (
-	// orders is a quorum queue that wants a replica on every node. It has backlog messages between two steps.
-	orders, backlog = "orders", 100
-	up              = "warren up"
-	check           = "warren declare --check"
+	// ordersQueue is a quorum queue that should have a replica on every node.
+	ordersQueue = "orders"
+	// backlog is the number of messages in ordersQueue between two steps.
+	backlog = 100
+
+	upCommand    = "warren up"
+	checkCommand = "warren declare --check"
 )
 
 // TestRunbooks follows docs/day-two.md and docs/recovery.md on one stack. Each step begins and ends with a
-// healthy cluster of three, and must keep the messages that were confirmed before it. So -run can choose
-// steps, but all need the first one. Several hosts are in test/hosts, and traffic is in test/daytwo.
+// healthy three-node cluster, and must preserve the messages that were confirmed before it. You can
+// therefore select steps with -run, but all of them need the first step. Stacks with several hosts are
+// tested in test/hosts, and operations under traffic in test/daytwo.
 func TestRunbooks(t *testing.T) {
-	// Warren has no images of two series that follow each other. So the older one is the default image, which
-	// calls itself 4.2: that shows Warren's part of an upgrade, and not RabbitMQ's.
+	// Warren has no images for two consecutive release series. The older image is therefore the default image,
+	// patched to report version 4.2. That tests Warren's part of an upgrade, but not RabbitMQ's.
 	repository := "warren-test/" + strings.ToLower(rand.Text())
 	t.Cleanup(func() {
-		// The test's context has ended.
-		said, err := exec.Command("docker", "rmi", repository+":4.2", repository+":4.3").CombinedOutput()
-		assert.NoError(t, err, "%s", said)
+		// The test's context has already been canceled at this point.
+		output, err := exec.Command("docker", "rmi", repository+":4.2", repository+":4.3").CombinedOutput()
+		assert.NoError(t, err, "%s", output)
 	})
 	buildImage(t, repository+":4.3", "")
 	buildImage(t, repository+":4.2",
 		`RUN sed -i 's/{vsn, *"4.3/{vsn, "4.2/' $(find /usr/lib/rabbitmq /opt -name rabbit.app)`)
 	r := &operator{t: t, repository: repository, Stack: livestack.New(t, map[string]any{
 		"warren:image": repository + ":4.2", "warren:tls": "optional",
-		"warren:bindAddress": "0.0.0.0", // for the links of another stack
+		"warren:bindAddress": "0.0.0.0", // The shovels of another stack must be able to connect.
 	})}
 
 	t.Log("a first deployment that was interrupted is completed by the next")
 	r.InterruptedUp(1, os.Interrupt)
 	result, err := r.Up(t.Context())
 	require.NoError(t, err)
-	assert.NotContains(t, result.StdOut, "customTimeouts", "no wait is the provider's")
-	r.follow(check) // the deployment has declared the application
-	r.publish(r.healthy(3))
+	assert.NotContains(t, result.StdOut, "customTimeouts", "the Docker provider must not wait for anything")
+	r.runDocumented(checkCommand) // The deployment has applied the definitions.
+	r.publish(r.awaitHealthy(3))
 
 	for _, step := range []struct {
 		name string
@@ -75,52 +79,55 @@ func TestRunbooks(t *testing.T) {
 		{"new volume", replaceVolume},
 		{"maintenance", maintain},
 		{"stop the whole cluster", stopAndStart},
-		// From here until the cluster is lost, the stack's file has secrets, which Configure would forget.
+		// From here until the cluster is lost, the stack's configuration file contains secrets, which Configure
+		// would drop.
 		{"new passwords and certificates", rotateSecrets},
 		{"new cookie", rotateCookie},
 		{"a deleted queue", restoreQueue},
-		{"two of three lost", goOnAlone},
+		{"two of three lost", recoverSingleNode},
 		{"state lost and imported", importState},
 		{"move to a new stack, whole cluster lost", moveAndRebuild},
-		{"protection", protect},
+		{"protection", checkProtection},
 		{"upgrade of a moved tag", upgradeMovedTag},
-		{"a failed roll", correctFailedRoll},
+		{"a failed rolling restart", correctFailedRestart},
 		{"missing containers", replaceContainers},
 	} {
-		if !t.Run(step.name, func(t *testing.T) {
+		passed := t.Run(step.name, func(t *testing.T) {
 			r := &operator{t: t, repository: repository, Stack: r.In(t)}
 			step.do(r)
-			c := r.healthy(3)
+			c := r.awaitHealthy(3)
 			r.consume(c)
 			r.publish(c)
-		}) {
+		})
+		if !passed {
 			return
 		}
 	}
 
-	t.Log("it is destroyed although containers are gone")
+	t.Log("the stack can be destroyed even if containers are missing")
 	r.Remove("rabbit1", "rabbit2-join", "reconcile", "haproxy-config")
 	r.Destroy()
 	r.NothingLeft()
 }
 
 func upgradeSeries(r *operator) {
-	c := r.open()
-	var plain []int
+	c := r.connect()
+	var plainPorts []int
 	for _, node := range c.Outputs().Nodes {
-		plain = append(plain, node.AMQPPort-livestack.TLSOffset)
+		plainPorts = append(plainPorts, node.AMQPPort-livestack.TLSOffset)
 	}
-	const balancer = "docker inspect --format '{{.State.StartedAt}}' warren-prod-haproxy"
-	started := r.run(balancer)
-	fewest := livetest.Lowest(r.t, taking(plain...))
+	const balancerStartTime = "docker inspect --format '{{.State.StartedAt}}' warren-prod-haproxy"
+	started := r.run(balancerStartTime)
+	fewest := livetest.Lowest(r.t, countAccepting(plainPorts...))
 	r.Configure(map[string]any{"warren:image": r.repository + ":4.3"})
-	assert.Regexp(r.t, `upgrade: from version 4\.\d.* which is version 4\.3`, r.follow(up))
-	assert.GreaterOrEqual(r.t, fewest(), 2, "nodes that take clients at any time")
-	assert.Equal(r.t, started, r.run(balancer), "the load balancer keeps running")
-	assert.Equal(r.t, "4.3", r.Outputs().RabbitMQSeries) // that nodes run it is part of being healthy
+	assert.Regexp(r.t, `upgrade: from version 4\.\d.* which is version 4\.3`, r.runDocumented(upCommand))
+	assert.GreaterOrEqual(r.t, fewest(), 2, "at least two nodes must accept clients at all times")
+	assert.Equal(r.t, started, r.run(balancerStartTime), "the load balancer keeps running")
+	// The health check verifies that the nodes run this series.
+	assert.Equal(r.t, "4.3", r.Outputs().RabbitMQSeries)
 
 	r.Configure(map[string]any{"warren:image": r.repository + ":4.2"})
-	r.refused(up, "RabbitMQ can't be downgraded")
+	r.requireRefused(upCommand, "RabbitMQ can't be downgraded")
 	r.Configure(map[string]any{"warren:image": r.repository + ":4.3"})
 }
 
@@ -133,23 +140,27 @@ func upgradeMovedTag(r *operator) {
 	require.NoError(r.t, err)
 	assert.Regexp(r.t, `is now version 4\.3\.\d+ \(.*The stack stays at version 4\.3\.\d+ \(`, r.Unchanged())
 
-	assert.Regexp(r.t, `upgrade: from version 4\.3.* which is version 4\.3`, r.follow(up+" --upgrade"))
+	output := r.runDocumented(upCommand + " --upgrade")
+	assert.Regexp(r.t, `upgrade: from version 4\.3.* which is version 4\.3`, output)
 	for _, id := range r.NodeIDs() {
 		assert.NotContains(r.t, before, id)
 	}
 	assert.NotContains(r.t, r.run(image), old)
 }
 
-func correctFailedRoll(r *operator) {
-	t, before := r.t, r.NodeIDs()
-	t.Log("a setting with which no node starts is refused, with the node's words and the operator's line")
+func correctFailedRestart(r *operator) {
+	t := r.t
+	before := r.NodeIDs()
+	t.Log("a setting that prevents nodes from starting is refused, with RabbitMQ's message and the offending " +
+		"line")
 	r.Configure(map[string]any{"warren:rabbitmqConf": "channel_max = 100\nno_such_setting = 1"})
 	_, err := r.Up(t.Context())
 	require.ErrorContains(t, err, "You've tried to set no_such_setting")
 	assert.ErrorContains(t, err, "Line 2 of warren:rabbitmqConf is: no_such_setting = 1")
 	assert.Equal(t, before, r.NodeIDs())
 
-	t.Log("without the trial, the roll fails at its first node, and the corrected setting is deployed")
+	t.Log("without the trial node, the rolling restart fails at its first node, and the corrected setting is " +
+		"deployed")
 	r.Pulumi.Workspace().SetEnvVar(topology.SkipTrialVariable, "1")
 	defer r.Pulumi.Workspace().UnsetEnvVar(topology.SkipTrialVariable)
 	_, err = r.Up(t.Context())
@@ -165,25 +176,27 @@ func replaceContainers(r *operator) {
 	r.MustUp()
 }
 
-// protect shows that a stack is protected unless its file says otherwise.
-func protect(r *operator) {
-	t, before := r.t, r.NodeIDs()
+// checkProtection checks that a stack is protected unless its configuration turns the protection off.
+func checkProtection(r *operator) {
+	t := r.t
+	before := r.NodeIDs()
 	r.Configure(map[string]any{"warren:protect": nil})
 	r.MustUp()
 	_, err := r.Pulumi.Destroy(t.Context())
 	require.ErrorContains(t, err, "warren:protect")
 	for _, command := range []string{"verify", "soak"} {
-		said, err := r.Warren(command).CombinedOutput()
+		output, err := r.Warren(command).CombinedOutput()
 		require.Error(t, err)
-		assert.Regexp(t, fmt.Sprintf("its %d messages at stake.*warren:protect", backlog), string(said))
+		assert.Regexp(t, fmt.Sprintf("its %d messages at stake.*warren:protect", backlog), string(output))
 	}
 	_, err = r.Pulumi.Preview(t.Context(), optpreview.Replace([]string{"**"}))
-	require.ErrorContains(t, err, "identity is in use and can't be replaced")
+	require.ErrorContains(t, err, "identity is in use and cannot be replaced")
 	_, err = r.Pulumi.Up(t.Context(), optup.Replace([]string{"**::rabbit*-data"}))
-	require.ErrorContains(t, err, "-data is in use and can't be replaced")
+	require.ErrorContains(t, err, "-data is in use and cannot be replaced")
 	assert.Equal(t, before, r.NodeIDs())
 	r.Configure(map[string]any{"warren:protect": false})
-	// No refusal has deleted anything, but for the entry in the state that stands for the application.
+	// The refused commands have deleted nothing, except for the resource in the state that represents the
+	// application's definitions.
 	result, err := r.Up(t.Context())
 	require.NoError(t, err)
 	changes := *result.Summary.ResourceChanges
@@ -194,35 +207,37 @@ func protect(r *operator) {
 func scale(r *operator) {
 	before := r.NodeIDs()
 	r.Configure(map[string]any{"warren:nodes": 4})
-	r.follow(up)
-	r.healthy(4)
+	r.runDocumented(upCommand)
+	r.awaitHealthy(4)
 	r.Configure(map[string]any{"warren:nodes": 3})
-	r.follow(up)
-	assert.Equal(r.t, before, r.NodeIDs(), "the others keep running")
+	r.runDocumented(upCommand)
+	assert.Equal(r.t, before, r.NodeIDs(), "the other nodes must keep running")
 	_, volumes, _ := r.Leftovers(r.t.Context())
 	assert.NotContains(r.t, volumes, "warren-"+r.Name+"-rabbit4-data")
 }
 
 func replaceVolume(r *operator) {
-	r.follow("docker rm -f warren-prod-rabbit2 && docker volume rm warren-prod-rabbit2-data", up)
+	r.runDocumented("docker rm -f warren-prod-rabbit2 && docker volume rm warren-prod-rabbit2-data", upCommand)
 }
 
 func maintain(r *operator) {
-	r.follow("warren stop rabbit2")
-	c := r.open()
+	r.runDocumented("warren stop rabbit2")
+	c := r.connect()
 	r.consume(c)
 	r.publish(c)
-	r.follow("warren start rabbit2")
+	r.runDocumented("warren start rabbit2")
 }
 
 func stopAndStart(r *operator) {
-	r.follow("warren stop --all --yes")
+	r.runDocumented("warren stop --all --yes")
 	require.Empty(r.t, r.run("docker ps -q --filter label=warren.stack=prod --filter label=warren.role=node"))
-	r.follow("warren start --all")
+	r.runDocumented("warren start --all")
 }
 
 func rotateSecrets(r *operator) {
-	t, before, nodes := r.t, r.open(), r.NodeIDs()
+	t := r.t
+	before := r.connect()
+	nodes := r.NodeIDs()
 	serials := func() (all []string) {
 		for _, node := range before.Nodes() {
 			chain, err := before.CertificateOf(t.Context(), node)
@@ -233,23 +248,24 @@ func rotateSecrets(r *operator) {
 		require.NoError(t, err)
 		return append(all, chain[0].SerialNumber.String())
 	}
-	old, open := serials(), r.dial(before, before.Outputs().AMQPURL)
+	oldSerials := serials()
+	connection := r.dial(before, before.Outputs().AMQPURL)
 	r.SetSecret("warren:adminPassword", "second-of-admin")
 	r.SetSecret(`warren:userPasswords["app"]`, "second-of-app")
-	r.follow(`warren pulumi config set warren:tlsRenew "$(date)" --stack prod`, up)
+	r.runDocumented(`warren pulumi config set warren:tlsRenew "$(date)" --stack prod`, upCommand)
 
 	assert.Equal(t, nodes, r.NodeIDs())
-	_, err := open.Channel()
-	assert.NoError(t, err, "a connection from before")
+	_, err := connection.Channel()
+	assert.NoError(t, err, "an existing connection must stay open")
 	for _, serial := range serials() {
-		assert.NotContains(t, old, serial)
+		assert.NotContains(t, oldSerials, serial)
 	}
 	for password, endpoint := range map[string]string{
 		"second-of-admin": before.Outputs().AsAdministrator().AMQPURL,
 		"second-of-app":   before.Outputs().AsUser("app").AMQPURL,
 	} {
 		_, err := before.DialAMQP(t.Context(), endpoint, nil)
-		assert.ErrorIs(t, err, amqp.ErrCredentials, "the old password")
+		assert.ErrorIs(t, err, amqp.ErrCredentials, "the old password must be rejected")
 		u, err := url.Parse(endpoint)
 		require.NoError(t, err)
 		u.User = url.UserPassword(u.User.Username(), password)
@@ -260,48 +276,51 @@ func rotateSecrets(r *operator) {
 func rotateCookie(r *operator) {
 	const cookie = "THESECONDCOOKIEOFTHISCLUSTER0123456789"
 	r.SetSecret("warren:erlangCookie", cookie)
-	r.refused(up, "would get another Erlang cookie")
+	r.requireRefused(upCommand, "would get another Erlang cookie")
 	r.run("docker stop warren-prod-rabbit{1,2,3}", "docker rm warren-prod-rabbit{1,2,3}")
-	r.follow(up)
+	r.runDocumented(upCommand)
 	r.Run("rabbit3", "grep", "-q", cookie, topology.DataCookiePath)
 }
 
 func restoreQueue(r *operator) {
-	r.follow("warren backup prod.warren --key backup.key", "warren backup --check prod.warren --key backup.key")
+	r.runDocumented("warren backup prod.warren --key backup.key",
+		"warren backup --check prod.warren --key backup.key")
 	r.Run("rabbit1", "rabbitmqctl", "delete_queue", "ha_queue")
-	r.Run("rabbit1", "rabbitmqctl", "delete_queue", orders)
-	r.refused(check, "ha_queue")
-	r.refused("warren restore prod.warren --key backup.key", "has data")
-	r.follow("warren restore prod.warren --key backup.key --queue orders", up, check)
-	assert.Contains(r.t, r.follow("warren dead-letters list"), "no such messages")
+	r.Run("rabbit1", "rabbitmqctl", "delete_queue", ordersQueue)
+	r.requireRefused(checkCommand, "ha_queue")
+	r.requireRefused("warren restore prod.warren --key backup.key", "has data")
+	r.runDocumented("warren restore prod.warren --key backup.key --queue orders", upCommand, checkCommand)
+	assert.Contains(r.t, r.runDocumented("warren dead-letters list"), "no such messages")
 }
 
-func goOnAlone(r *operator) {
-	r.refused("warren recover --key backup.key --yes", "a majority of the nodes has its data")
+func recoverSingleNode(r *operator) {
+	r.requireRefused("warren recover --key backup.key --yes", "a majority of the nodes has its data")
 	r.run("docker rm -f warren-prod-rabbit{2,3}", "docker volume rm warren-prod-rabbit{2,3}-data")
 	r.run("warren recover --key backup.key --yes")
 }
 
 func importState(r *operator) {
 	before := r.NodeIDs()
-	r.follow("warren pulumi stack export --stack prod --file prod-state.json",
+	r.runDocumented("warren pulumi stack export --stack prod --file prod-state.json",
 		"warren output --json >prod-outputs.json")
 	r.run("rm -r state/.pulumi")
 
-	r.t.Log("without the state, the cluster can be looked at, and is neither changed nor deleted")
+	r.t.Log("without the state, the cluster can still be inspected, but not changed or deleted")
 	r.run("warren status --outputs prod-outputs.json")
-	r.refused(up, "another state")
+	r.requireRefused(upCommand, "another state")
 	r.run("warren down")
 	require.Equal(r.t, before, r.NodeIDs())
 
-	r.follow("warren init prod", "warren pulumi stack import --stack prod --file prod-state.json")
+	r.runDocumented("warren init prod", "warren pulumi stack import --stack prod --file prod-state.json")
 	r.Unchanged()
 }
 
-// moveAndRebuild moves the messages as if the state was lost. That ends with the removal of the old cluster,
-// which to its state is the loss of the whole cluster.
+// moveAndRebuild migrates the messages to a new stack, as an operator would after losing the state. That
+// ends with the removal of the old cluster. To the old stack's state, this looks like the loss of the whole
+// cluster, so the stack is then rebuilt.
 func moveAndRebuild(r *operator) {
-	t, old := r.t, r.Outputs()
+	t := r.t
+	old := r.Outputs()
 	next := &operator{t: t, Stack: livestack.New(t, map[string]any{
 		"warren:plugins":     []string{"rabbitmq_shovel_management"},
 		"warren:application": []string{},
@@ -317,57 +336,57 @@ func moveAndRebuild(r *operator) {
 					old.LoadBalancer.AMQPPort))
 			migrate.Args = append(migrate.Args, step...)
 			migrate.Env = append(migrate.Env, "WARREN_FROM_PASSWORD="+old.Password)
-			said, err := migrate.CombinedOutput()
+			output, err := migrate.CombinedOutput()
 			if err != nil {
-				err = fmt.Errorf("%w: %s", err, said)
+				return fmt.Errorf("%w: %s", err, output)
 			}
-			return err
+			return nil
 		}
 		require.NoError(t, wait.Within(t.Context(), livetest.Patience, time.Second, step[0], run))
 	}
-	next.consume(next.open())
+	next.consume(next.connect())
 
-	r.follow("warren export >backup.yaml",
+	r.runDocumented("warren export >backup.yaml",
 		"docker ps -aq --filter label=warren.stack=prod | xargs -r docker rm -f",
 		"docker volume ls -q --filter label=warren.stack=prod | xargs -r docker volume rm",
 		"docker network ls -q --filter label=warren.stack=prod | xargs -r docker network rm")
 	r.NothingLeft()
-	r.refused(up, "--lost")
+	r.requireRefused(upCommand, "--lost")
 	r.Configure(map[string]any{"warren:application": "backup.yaml"})
-	r.follow(up+" --lost", check)
+	r.runDocumented(upCommand+" --lost", checkCommand)
 	assert.Equal(t, old.CACertificate, r.Outputs().CACertificate)
-	r.publish(r.healthy(3)) // the queue is back, the messages are not
+	r.publish(r.awaitHealthy(3)) // The queue has been recreated, but it is empty.
 }
 
-// operator works on a stack as its runbooks say.
+// operator performs the steps of the runbooks on a stack.
 type operator struct {
 	*livestack.Stack
 
 	t *testing.T
-	// repository has the images of the stack's nodes.
+	// repository is the image repository of the stack's nodes.
 	repository string
 }
 
 // run runs commands that must succeed, and returns their output.
 func (r *operator) run(commands ...string) string {
 	r.t.Helper()
-	said, err := r.Shell(commands...)
+	output, err := r.Shell(commands...)
 	require.NoError(r.t, err)
-	return said
+	return output
 }
 
-// follow is run for commands that the docs must have word for word.
-func (r *operator) follow(commands ...string) string {
+// runDocumented is like run, but also requires that each command appears verbatim in the runbooks.
+func (r *operator) runDocumented(commands ...string) string {
 	r.t.Helper()
 	docs := r.run("cat docs/day-two.md docs/recovery.md")
 	for _, command := range commands {
-		require.True(r.t, strings.Contains(docs, command), "the docs do not have %s", command)
+		require.True(r.t, strings.Contains(docs, command), "the docs do not contain %s", command)
 	}
 	return r.run(commands...)
 }
 
-// refused runs a command that must fail for a reason, and leave the nodes alone.
-func (r *operator) refused(command, reason string) {
+// requireRefused runs a command that must fail with the given reason, and must not replace any node.
+func (r *operator) requireRefused(command, reason string) {
 	r.t.Helper()
 	before := r.NodeIDs()
 	_, err := r.Shell(command)
@@ -375,13 +394,13 @@ func (r *operator) refused(command, reason string) {
 	require.Equal(r.t, before, r.NodeIDs())
 }
 
-func (r *operator) open() *cluster.Cluster { return livetest.Connect(r.t, r.Outputs()) }
+func (r *operator) connect() *cluster.Cluster { return livetest.Connect(r.t, r.Outputs()) }
 
-// healthy waits until the cluster has so many nodes, orders has a replica on each, and `warren status` would
-// list no problem but that of leaders that are not spread.
-func (r *operator) healthy(nodes int) *cluster.Cluster {
+// awaitHealthy waits until the cluster has the given number of nodes, ordersQueue has a replica on each of
+// them, and `warren status` would report no problem other than unevenly spread leaders.
+func (r *operator) awaitHealthy(nodes int) *cluster.Cluster {
 	r.t.Helper()
-	c := r.open()
+	c := r.connect()
 	require.Len(r.t, c.Nodes(), nodes)
 	eventually(r.t, "a healthy cluster", func(ctx context.Context) error {
 		status, err := doctor.Observe(ctx, c)
@@ -395,8 +414,8 @@ func (r *operator) healthy(nodes int) *cluster.Cluster {
 			return fmt.Errorf("%v", problems)
 		}
 		for _, queue := range status.Queues {
-			if queue.Name == orders && len(queue.Online()) != nodes {
-				return fmt.Errorf("%s is online on %v", orders, queue.Online())
+			if queue.Name == ordersQueue && len(queue.Online()) != nodes {
+				return fmt.Errorf("%s is online on %v", ordersQueue, queue.Online())
 			}
 		}
 		return nil
@@ -410,12 +429,12 @@ func (r *operator) dial(c *cluster.Cluster, endpoint string) *amqp.Connection {
 	defer cancel()
 	connection, err := c.DialAMQP(ctx, endpoint, nil)
 	require.NoError(r.t, err)
-	r.t.Cleanup(func() { _ = connection.Close() }) // its node may be gone
+	r.t.Cleanup(func() { _ = connection.Close() }) // The node may already be gone.
 	return connection
 }
 
-// channel opens a channel of the administrator through the load balancer. Its connection lasts for settleTime
-// at most, since the library has no deadlines.
+// channel opens a channel as the administrator through the load balancer. The connection is closed after
+// settleTime, because the library does not support deadlines.
 func (r *operator) channel(c *cluster.Cluster) *amqp.Channel {
 	r.t.Helper()
 	connection := r.dial(c, c.Outputs().AsAdministrator().AMQPURL)
@@ -425,44 +444,46 @@ func (r *operator) channel(c *cluster.Cluster) *amqp.Channel {
 	return channel
 }
 
-// publish puts the backlog into orders.
+// publish publishes the backlog to ordersQueue.
 func (r *operator) publish(c *cluster.Cluster) {
 	r.t.Helper()
 	channel := r.channel(c)
 	defer channel.Close()
-	queue, err := channel.QueueDeclare(orders, true, false, false, false,
+	queue, err := channel.QueueDeclare(ordersQueue, true, false, false, false,
 		amqp.Table{topology.QueueTypeArgument: topology.QuorumQueue, "x-quorum-initial-group-size": 5})
 	require.NoError(r.t, err)
 	require.Zero(r.t, queue.Messages)
 	require.NoError(r.t, channel.Confirm(false))
 	for i := range backlog {
-		confirm, err := channel.PublishWithDeferredConfirm("", orders, false, false,
+		confirm, err := channel.PublishWithDeferredConfirm("", ordersQueue, false, false,
 			amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte(strconv.Itoa(i))})
 		require.NoError(r.t, err)
 		require.True(r.t, confirm.Wait(), "message %d is confirmed", i)
 	}
 }
 
-// consume takes the backlog out of orders, and requires all of it, in order.
+// consume consumes the backlog from ordersQueue, and requires that all messages arrive in order.
 func (r *operator) consume(c *cluster.Cluster) {
 	r.t.Helper()
 	channel := r.channel(c)
 	defer channel.Close()
-	deliveries, err := channel.Consume(orders, orders, false, false, false, false, nil)
+	deliveries, err := channel.Consume(ordersQueue, ordersQueue, false, false, false, false, nil)
 	require.NoError(r.t, err)
 	for i := range backlog {
 		require.Equal(r.t, strconv.Itoa(i), string((<-deliveries).Body))
 	}
-	// All at once: a channel that closes drops the acknowledgements which it has held back for a busy queue.
+	// Acknowledge all messages at once, because a closing channel drops the acknowledgements that it has held
+	// back for a busy queue.
 	require.NoError(r.t, channel.Ack(backlog, true))
-	require.NoError(r.t, channel.Cancel(orders, false)) // returns when the queue has applied both
+	// This returns once the queue has applied the ack and the cancel.
+	require.NoError(r.t, channel.Cancel(ordersQueue, false))
 }
 
-// buildImage builds an image from the default one and further lines of a Dockerfile.
+// buildImage builds an image from the default image and additional Dockerfile lines.
 func buildImage(t *testing.T, tag, lines string) {
 	t.Helper()
 	build := exec.CommandContext(t.Context(), "docker", "build", "--quiet", "--tag", tag, "-")
 	build.Stdin = strings.NewReader("FROM " + topology.DefaultImage + "\n" + lines + "\n")
-	said, err := build.CombinedOutput()
-	require.NoError(t, err, "%s", said)
+	output, err := build.CombinedOutput()
+	require.NoError(t, err, "%s", output)
 }

@@ -14,15 +14,16 @@ import (
 	"warren/topology/certificate"
 )
 
-// TestTrials: no node goes for a successor that does not work, and lines that do no harm are deployed.
+// TestTrials checks that no node is replaced if the new settings do not work, and that harmless settings
+// are deployed.
 func TestTrials(t *testing.T) {
 	s := livestack.New(t, nil)
 	s.MustUp()
 	before := s.NodeIDs()
 	conf := func(lines string) map[string]any { return map[string]any{"warren:rabbitmqConf": lines} }
 	for _, c := range []struct {
-		config map[string]any
-		says   string
+		config  map[string]any
+		wantErr string
 	}{
 		{conf("mqtt.subscription_ttl = 86400000"), "Line 1 of warren:rabbitmqConf is: mqtt.subscription_ttl"},
 		{conf("default_consumer_timeout = 1000"), "You've tried to set default_consumer_timeout"},
@@ -38,11 +39,11 @@ func TestTrials(t *testing.T) {
 			// The quote makes the plugin's description unreadable to Erlang.
 			"warren:pluginFiles": []string{pulumitest.PluginArchive(t, "ours-1.ez", "ours", `1"`)},
 			"warren:plugins":     []string{"ours"},
-		}, "erl_scan"}, // RabbitMQ does not name the plugin
+		}, "erl_scan"}, // RabbitMQ does not name the plugin.
 	} {
 		s.Configure(c.config)
 		_, err := s.Up(t.Context())
-		if assert.ErrorContains(t, err, c.says) {
+		if assert.ErrorContains(t, err, c.wantErr) {
 			assert.NotContains(t, err.Error(), "s3cret")
 		}
 		require.Equal(t, before, s.NodeIDs(), c.config)

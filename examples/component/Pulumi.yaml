@@ -1,5 +1,5 @@
 name: shop
-description: A shop with a RabbitMQ cluster of Warren's
+description: A shop with a RabbitMQ cluster deployed by Warren
 runtime: go
-# Warren's components explain a failure with error hooks, which older versions do not have.
+# This is the oldest version of Pulumi that Warren's component supports.
 requiredPulumiVersion: ">=3.250.0"

@@ -1,5 +1,5 @@
-// Command component is somebody else's Pulumi program: a shop that puts Warren's RabbitMQ cluster beside
-// resources of its own.
+// Command component is an example of a Pulumi program that uses Warren as a library. It deploys a RabbitMQ
+// cluster together with a shop's own resources.
 package main
 
 import (
@@ -14,12 +14,12 @@ import (
 	"warren/topology"
 )
 
-// orders is the program of the shop's service.
+// orders is the Erlang script that the shop's service runs.
 //
 //go:embed orders.escript
 var orders string
 
-// Files in the service's container.
+// These are the paths of files in the service's container.
 const (
 	ordersPath    = "/usr/local/bin/orders"
 	urlPath       = "/run/amqp-url"
@@ -28,20 +28,22 @@ const (
 
 func main() { pulumi.Run(shop) }
 
-// definitions are the shop's user and queue.
+// definitions declares the shop's RabbitMQ user and queue.
 const definitions = `
 users: [{name: shop}]
 permissions: [{user: shop, configure: ^orders$, write: .*, read: ^orders$}]
 queues: [{name: orders, type: quorum}]
 `
 
-// shop declares the shop: the cluster and a service that publishes orders to it.
+// shop declares a cluster and a service that publishes orders to it.
 func shop(ctx *pulumi.Context) error {
-	// An example is there to be destroyed. Leave Protect out of a cluster that has messages to lose.
+	// Protection is off so that the example is easy to destroy. Omit Protect for a cluster whose messages
+	// matter.
 	settings := topology.Config{MemoryLimit: "512MiB", Protect: new(false)}
-	own := config.New(ctx, "")
-	settings.Image, settings.HAProxyImage = own.Get("image"), own.Get("haproxyImage")
-	if err := own.GetObject("ports", &settings.Ports); err != nil {
+	stackConfig := config.New(ctx, "")
+	settings.Image = stackConfig.Get("image")
+	settings.HAProxyImage = stackConfig.Get("haproxyImage")
+	if err := stackConfig.GetObject("ports", &settings.Ports); err != nil {
 		return err
 	}
 	cluster, err := component.NewCluster(ctx, "messages", &component.ClusterArgs{
@@ -60,12 +62,12 @@ func shop(ctx *pulumi.Context) error {
 	return nil
 }
 
-// newOrders declares the service. Its container is on the cluster's network and starts once the cluster is
-// formed, because it uses the cluster's URL. `pulumi up` succeeds when the cluster has confirmed the first
-// order.
+// newOrders declares the service. Its container is attached to the cluster's network. Because it uses the
+// cluster's URL, it only starts once the cluster is ready. `pulumi up` succeeds when the cluster has
+// confirmed the first order.
 func newOrders(ctx *pulumi.Context, cluster *component.Cluster, reference string) (*docker.Container, error) {
-	// The RabbitMQ image has Erlang and RabbitMQ's client. Its plugins are here in the official image, and
-	// there in Debian's package.
+	// The RabbitMQ image includes Erlang and RabbitMQ's Erlang client. The first path is the location of the
+	// client in the official image, and the second is its location in Debian's package.
 	const libraries = "ERL_LIBS=/opt/rabbitmq/plugins:$(echo /usr/lib/rabbitmq/lib/rabbitmq_server-*/plugins)"
 	image, err := docker.NewRemoteImage(ctx, "orders-image", &docker.RemoteImageArgs{
 		Name:        pulumi.String(reference),
@@ -82,7 +84,7 @@ func newOrders(ctx *pulumi.Context, cluster *component.Cluster, reference string
 		}),
 		Uploads: docker.ContainerUploadArray{
 			docker.ContainerUploadArgs{File: pulumi.String(ordersPath), Content: pulumi.String(orders)},
-			// A secret goes into a file: the environment of a container is shown by `docker inspect`.
+			// Pass secrets in files, because `docker inspect` shows a container's environment.
 			docker.ContainerUploadArgs{
 				File:        pulumi.String(urlPath),
 				Content:     cluster.InternalAMQPURL.ToStringPtrOutput(),
@@ -99,9 +101,9 @@ func newOrders(ctx *pulumi.Context, cluster *component.Cluster, reference string
 		Wait:        pulumi.Bool(true),
 		WaitTimeout: pulumi.Int(120),
 		Restart:     pulumi.String("unless-stopped"),
-		// The provider kills at once what has no grace, whatever it is about to do.
+		// Without a grace period, the provider kills the container immediately.
 		DestroyGraceSeconds: pulumi.Int(10),
 	}, pulumi.DeleteBeforeReplace(true),
-		// The provider takes the defaults of the engine for changes.
+		// The provider mistakes the engine's default values for changes.
 		pulumi.IgnoreChanges([]string{"logOpts", "ulimits"}))
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env escript
-%% A service of the shop: it publishes an order each second and waits for the confirm. The first confirm creates
-%% a file, by which the container becomes healthy. If anything fails, the script ends, and Docker restarts it.
+%% The shop's service. It publishes an order every second and waits for the publisher confirm. The first confirm
+%% creates a file, which makes the container healthy. If anything fails, the script exits and Docker restarts it.
 -include_lib("amqp_client/include/amqp_client.hrl").
 
 main([UrlFile, ConfirmedFile]) ->

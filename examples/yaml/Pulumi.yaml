@@ -1,5 +1,5 @@
 name: mail
-description: A RabbitMQ cluster of Warren's, from Pulumi YAML
+description: A RabbitMQ cluster deployed by Warren from Pulumi YAML
 runtime: yaml
 
 config:
@@ -11,7 +11,7 @@ resources:
   messages:
     type: warren:Cluster
     properties:
-      protect: false # leave this out of a cluster that has messages to lose
+      protect: false # Omit this for a cluster whose messages matter.
       memoryLimit: 512MiB
       image: ${image}
       haproxyImage: ${haproxyImage}

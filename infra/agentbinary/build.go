@@ -1,6 +1,6 @@
-// Package agentbinary provides the agent that runs in the containers of a cluster, for the processor of
-// their engine, and the programs in the images of faults. A release has them inside. Any other build of
-// Warren builds them from its own sources.
+// Package agentbinary provides the agent that runs in a cluster's containers, built for the architecture of
+// their Docker engine. It also provides the programs in the fault injection images. A release of Warren
+// embeds these binaries. Any other build compiles them from its own sources.
 package agentbinary
 
 import (
@@ -9,7 +9,6 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"go/scanner"
 	"go/token"
@@ -29,62 +28,72 @@ import (
 // module is the path of Warren's module.
 var module = strings.TrimSuffix(reflect.TypeFor[Binary]().PkgPath(), "/infra/agentbinary")
 
-// embedded has the programs of a release as "<name>-<architecture>"; nil in any other build.
+// embedded contains the binaries of a release, named "<name>-<architecture>". It is nil in any other build.
 var embedded fs.FS
 
-// agent is the agent's package in the module, and hashSuffix ends the name of the file with its hash.
-const agent, hashSuffix = "agent", ".hash"
+const (
+	// agentPackage is the path of the agent's package within the module.
+	agentPackage = "agent"
+	// hashSuffix is appended to the name of a binary to get the name of the file that contains its hash.
+	hashSuffix = ".hash"
+)
 
-// FaultTools are the packages of the programs in the images of faults, by the folder of the image.
+// FaultTools maps the directory of each fault injection image to the package of the program in it.
 var FaultTools = map[string]string{
 	"nettools": "verify/fault/netfault", "disktools": "verify/fault/faultydisk",
 }
 
-// folder is where the agent is put, below the working directory of the Pulumi program. Pulumi gives the
-// Docker provider, which reads it, the same one: that of `main` in Pulumi.yaml, which need not be the
-// project's root. The path is in the state, and so must be the same in every clone.
-const folder = ".warren/agent"
+// agentDir is the directory for the agent binary, relative to the working directory of the Pulumi program.
+// The Docker provider reads the binary from there. Pulumi gives the provider the same working directory,
+// which is `main` in Pulumi.yaml and is not necessarily the project root. The path is recorded in the
+// state, so it must be the same in every clone.
+const agentDir = ".warren/agent"
 
-// Binary is an agent that was built.
+// Binary describes a compiled agent.
 type Binary struct {
-	// Source is the file, as the Docker provider takes it.
+	// Source is the path of the binary, as passed to the Docker provider.
 	Source string
-	// Hash identifies what it does: its code, the code that it uses, and Go. It does not change with a comment,
-	// nor with code that the agent does not reach. Another one replaces every container.
+	// Hash identifies the agent's behavior. It covers the agent's code, the code that it uses, and the Go
+	// version. Comments and code that the agent never reaches do not affect it. A new hash replaces every
+	// container that runs the agent.
 	Hash string
 }
 
-// architectures are Go's names for what engines call the processors of their machines.
+// architectures maps the architecture names that Docker engines report to GOARCH values.
 var architectures = map[string]string{
 	"x86_64": "amd64", "amd64": "amd64", "aarch64": "arm64", "arm64": "arm64", "armv7l": "arm",
 	"ppc64le": "ppc64le",
 	"s390x":   "s390x", "riscv64": "riscv64",
 }
 
-// Get puts the agent into a folder, unless it is there already. machine is what the engine calls the
-// processor of its machine.
+// Get writes the agent to a subdirectory of dir, unless it is already up to date. machine is the
+// architecture name that the engine reports.
 func Get(ctx context.Context, dir, machine string) (Binary, error) {
-	source := filepath.Join(folder, "linux-"+architectures[machine])
+	source := filepath.Join(agentDir, "linux-"+architectures[machine])
 	file := filepath.Join(dir, source)
-	if err := Write(ctx, agent, machine, file); err != nil {
+	if err := Write(ctx, agentPackage, machine, file); err != nil {
 		return Binary{}, err
 	}
 	if embedded != nil {
-		hash, err := fs.ReadFile(embedded, agent+"-"+architectures[machine]+hashSuffix)
+		hash, err := fs.ReadFile(embedded, agentPackage+"-"+architectures[machine]+hashSuffix)
 		return Binary{Source: source, Hash: strings.TrimSpace(string(hash))}, err
 	}
 	hash, err := builderFor(machine).hash(ctx, file)
 	return Binary{Source: source, Hash: hash}, err
 }
 
-// Write writes the program of a package in the module to a file, for an engine's processor.
+// Write writes the binary of one of the module's programs to a file. machine is the architecture name that
+// the engine reports.
 func Write(ctx context.Context, program, machine, file string) error {
 	architecture, known := architectures[machine]
 	if !known {
-		return fmt.Errorf("the engine's machine has the processor %q, which Warren does not support", machine)
+		return fmt.Errorf("the Docker engine has the architecture %q, which Warren does not support", machine)
 	}
 	file, err := filepath.Abs(file)
-	if err := errors.Join(err, os.MkdirAll(filepath.Dir(file), 0o755)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return err
 	}
 	if embedded == nil {
@@ -92,88 +101,102 @@ func Write(ctx context.Context, program, machine, file string) error {
 	}
 	content, err := fs.ReadFile(embedded, path.Base(program)+"-"+architecture)
 	if err != nil {
-		return fmt.Errorf("this release of Warren has nothing for the engine's processor, %s: use a clone", machine)
+		return fmt.Errorf("this release of Warren has no binaries for the engine's architecture, %s: run Warren "+
+			"from a clone of its repository", machine)
 	}
-	if there, _ := os.ReadFile(file); bytes.Equal(there, content) {
+	if existing, _ := os.ReadFile(file); bytes.Equal(existing, content) {
 		return nil
 	}
-	fresh := file + "." + rand.Text() // another deployment may be reading the file
-	return errors.Join(os.WriteFile(fresh, content, 0o755), os.Rename(fresh, file))
+	// Replace the file atomically, because another deployment may be reading it.
+	tempFile := file + "." + rand.Text()
+	if err := os.WriteFile(tempFile, content, 0o755); err != nil {
+		return err
+	}
+	return os.Rename(tempFile, file)
 }
 
-// Embed builds all programs for some processors into a folder, as a release has them inside.
-func Embed(ctx context.Context, into string, machines ...string) error {
-	if err := os.RemoveAll(into); err != nil {
+// Embed builds all the binaries that a release embeds, for the given architectures. It replaces the
+// contents of dir with them.
+func Embed(ctx context.Context, dir string, machines ...string) error {
+	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
 	for _, machine := range machines {
 		file := func(program string) string {
-			return filepath.Join(into, path.Base(program)+"-"+architectures[machine])
+			return filepath.Join(dir, path.Base(program)+"-"+architectures[machine])
 		}
-		for _, program := range []string{agent, FaultTools["nettools"], FaultTools["disktools"]} {
+		for _, program := range []string{agentPackage, FaultTools["nettools"], FaultTools["disktools"]} {
 			if err := Write(ctx, program, machine, file(program)); err != nil {
 				return err
 			}
 		}
-		hash, err := builderFor(machine).hash(ctx, file(agent))
-		if err := errors.Join(err, os.WriteFile(file(agent)+hashSuffix, []byte(hash), 0o644)); err != nil {
+		hash, err := builderFor(machine).hash(ctx, file(agentPackage))
+		if err != nil {
+			return err
+		}
+		if err := os.WriteFile(file(agentPackage)+hashSuffix, []byte(hash), 0o644); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// builder runs Go in a folder from which it finds the module, for one processor.
+// builder runs the go command for one architecture, in a directory from which Go can find Warren's module.
 type builder struct {
-	project string
-	env     []string
+	dir string
+	env []string
 }
 
-// builderFor returns a builder in the clone that this program was built from. For somebody else's program, it
-// is in the working directory, whose go.mod says where Warren is.
+// builderFor returns a builder that runs in the clone from which this program was built. If Warren is a
+// dependency of someone else's program, the builder runs in the working directory, whose go.mod locates
+// Warren.
 func builderFor(machine string) builder {
 	b := builder{env: []string{"CGO_ENABLED=0", "GOOS=linux", "GOARCH=" + architectures[machine]}}
 	_, file, _, _ := runtime.Caller(0)
 	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Path == module && filepath.IsAbs(file) {
-		b.project = filepath.Dir(file)
+		b.dir = filepath.Dir(file)
 	}
 	return b
 }
 
+// run runs the go command and returns its standard output.
 func (b builder) run(ctx context.Context, args ...string) ([]byte, error) {
 	command := exec.CommandContext(ctx, "go", args...)
-	command.Dir, command.Env = b.project, append(os.Environ(), b.env...)
-	var complaint strings.Builder
-	command.Stderr = &complaint
+	command.Dir = b.dir
+	command.Env = append(os.Environ(), b.env...)
+	var stderr strings.Builder
+	command.Stderr = &stderr
 	output, err := command.Output()
 	if err != nil {
-		return nil, fmt.Errorf("%w\n%s", err, complaint.String())
+		return nil, fmt.Errorf("%w\n%s", err, stderr.String())
 	}
 	return output, nil
 }
 
-// build builds the program of a package in the module. Go knows best when that is there already.
+// build builds one of the module's programs. The go command skips the work if the output is already up to
+// date.
 func (b builder) build(ctx context.Context, program string, flags ...string) error {
 	args := append(append([]string{"build", "-trimpath", "-buildvcs=false"}, flags...), module+"/"+program)
 	if _, err := b.run(ctx, args...); err != nil {
-		return fmt.Errorf("build %s: %w", path.Base(program), err)
+		return fmt.Errorf("building %s: %w", path.Base(program), err)
 	}
 	return nil
 }
 
-// hash returns the hash of the agent that was built into a file.
+// hash returns the [Binary.Hash] of the agent binary in file. The result is cached next to the binary.
 func (b builder) hash(ctx context.Context, file string) (string, error) {
-	built, err := hashOf(file)
+	checksum, err := fileChecksum(file)
 	if err != nil {
 		return "", err
 	}
-	stamp := file + hashSuffix
-	if text, err := os.ReadFile(stamp); err == nil {
-		if hash, current := strings.CutPrefix(string(text), built); current {
+	cacheFile := file + hashSuffix
+	if text, err := os.ReadFile(cacheFile); err == nil {
+		if hash, upToDate := strings.CutPrefix(string(text), checksum); upToDate {
 			return hash, nil
 		}
 	}
-	// A program has the numbers of its lines. So the hash is that of a second one, from sources without lines.
+	// A binary contains line numbers, which change whenever a comment does. The hash is therefore taken from a
+	// second build, whose sources have no comments and no line breaks.
 	temporary, err := os.MkdirTemp("", "warren-agent-")
 	if err != nil {
 		return "", err
@@ -183,33 +206,38 @@ func (b builder) hash(ctx context.Context, file string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	bare := filepath.Join(temporary, "agent")
-	if err := b.build(ctx, agent, "-ldflags=-s -w -buildid=", "-overlay", overlay, "-o", bare); err != nil {
+	stripped := filepath.Join(temporary, "agent")
+	err = b.build(ctx, agentPackage, "-ldflags=-s -w -buildid=", "-overlay", overlay, "-o", stripped)
+	if err != nil {
 		return "", err
 	}
-	hash, err := hashOf(bare)
-	return hash, errors.Join(err, os.WriteFile(stamp, []byte(built+hash), 0o644))
+	hash, err := fileChecksum(stripped)
+	if err != nil {
+		return "", err
+	}
+	return hash, os.WriteFile(cacheFile, []byte(checksum+hash), 0o644)
 }
 
-func hashOf(file string) (string, error) {
+func fileChecksum(file string) (string, error) {
 	content, err := os.ReadFile(file)
 	return fmt.Sprintf("%x", sha256.Sum256(content)), err
 }
 
-// overlay writes the agent's sources in this module to a folder, without comments and lines. It returns the
-// file that tells `go build` of them.
-func (b builder) overlay(ctx context.Context, into string) (string, error) {
+// overlay copies the agent's source files from this module to dir, without comments and line breaks. It
+// returns the path of a file for the -overlay flag of `go build`.
+func (b builder) overlay(ctx context.Context, dir string) (string, error) {
 	ownFiles := `{{if and .Module (eq .Module.Path "` + module + `")}}` +
 		`{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}` +
 		`{{range .EmbedFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}`
-	files, err := b.run(ctx, "list", "-deps", "-f", ownFiles, module+"/"+agent)
+	files, err := b.run(ctx, "list", "-deps", "-f", ownFiles, module+"/"+agentPackage)
 	if err != nil {
 		return "", err
 	}
 	replace := map[string]string{}
 	for file := range strings.FieldsFuncSeq(string(files), func(r rune) bool { return r == '\n' }) {
 		if strings.Contains(file, "@v") {
-			continue // Go overlays nothing in its cache of modules, where comments change with versions only
+			// Go does not allow overlays in the module cache. Comments there only change with a new version anyway.
+			continue
 		}
 		text, err := os.ReadFile(file)
 		if err != nil {
@@ -217,29 +245,34 @@ func (b builder) overlay(ctx context.Context, into string) (string, error) {
 		}
 		switch filepath.Ext(file) {
 		case ".go":
-			text = tokens(text)
+			text = minify(text)
 		case ".erl":
 			text = erlangComments.ReplaceAll(text, nil)
 		}
-		replace[file] = filepath.Join(into, strconv.Itoa(len(replace)))
+		replace[file] = filepath.Join(dir, strconv.Itoa(len(replace)))
 		if err := os.WriteFile(replace[file], text, 0o600); err != nil {
 			return "", err
 		}
 	}
 	text, err := json.Marshal(map[string]any{"Replace": replace})
-	overlay := filepath.Join(into, "overlay.json")
-	return overlay, errors.Join(err, os.WriteFile(overlay, text, 0o600))
+	if err != nil {
+		return "", err
+	}
+	overlay := filepath.Join(dir, "overlay.json")
+	return overlay, os.WriteFile(overlay, text, 0o600)
 }
 
 var erlangComments = regexp.MustCompile(`(?m)^[ \t]*(%.*)?\n`)
 
-// tokens returns Go source on one line. Only directives keep their own.
-func tokens(source []byte) []byte {
+// minify returns Go source code on a single line, without comments. Only compiler directives keep their own
+// lines.
+func minify(source []byte) []byte {
 	var s scanner.Scanner
 	s.Init(token.NewFileSet().AddFile("", -1, len(source)), source, nil, scanner.ScanComments)
 	var line []byte
 	for {
-		switch _, kind, text := s.Scan(); {
+		_, kind, text := s.Scan()
+		switch {
 		case kind == token.EOF:
 			return line
 		case kind == token.COMMENT && strings.HasPrefix(text, "//go:"):

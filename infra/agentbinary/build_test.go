@@ -16,18 +16,18 @@ func TestBuild(t *testing.T) {
 	dir := t.TempDir()
 	binary, err := Get(t.Context(), dir, "x86_64")
 	require.NoError(t, err)
-	assert.Equal(t, ".warren/agent/linux-amd64", binary.Source, "the same in every clone")
+	assert.Equal(t, ".warren/agent/linux-amd64", binary.Source, "the path must be the same in every clone")
 	file := filepath.Join(dir, binary.Source)
 	program, err := elf.Open(file)
 	require.NoError(t, err)
 	defer program.Close()
 	libraries, err := program.ImportedLibraries()
 	require.NoError(t, err)
-	assert.Empty(t, libraries, "it is static")
+	assert.Empty(t, libraries, "the agent must be statically linked")
 }
 
-// The hash decides whether all nodes are restarted.
-func TestTheHashChangesWithWhatTheAgentDoes(t *testing.T) {
+// A change of the hash restarts all nodes.
+func TestTheHashOnlyChangesWithTheAgentsBehavior(t *testing.T) {
 	hashWith := func(library string) string {
 		dir := t.TempDir()
 		require.NoError(t, os.CopyFS(dir, fstest.MapFS{
@@ -35,21 +35,24 @@ func TestTheHashChangesWithWhatTheAgentDoes(t *testing.T) {
 			"agent/main.go": {Data: []byte("package main\nimport `" + module + "/text`\nfunc main() { text.Say() }")},
 			"text/text.go":  {Data: []byte("package text\n" + library)},
 		}))
-		b, file := builderFor("x86_64"), filepath.Join(dir, "built")
-		b.project = dir
-		require.NoError(t, b.build(t.Context(), agent, "-o", file))
+		b := builderFor("x86_64")
+		file := filepath.Join(dir, "built")
+		b.dir = dir
+		require.NoError(t, b.build(t.Context(), agentPackage, "-o", file))
 		hash, err := b.hash(t.Context(), file)
 		require.NoError(t, err)
 		return hash
 	}
 	const library = "const Advice = `call\nsomebody`\n\nfunc Say() {\n\tprintln(`hello`)\n}\n"
 	hash := hashWith(library)
-	assert.Equal(t, hash, hashWith("// A comment.\n\n"+library), "a comment, in another clone")
-	assert.Equal(t, hash, hashWith(strings.Replace(library, "call", "do\nnot\ncall", 1)), "what it does not use")
+	assert.Equal(t, hash, hashWith("// A comment.\n\n"+library),
+		"a comment and another directory must not matter")
+	assert.Equal(t, hash, hashWith(strings.Replace(library, "call", "do\nnot\ncall", 1)),
+		"unused code must not matter")
 	assert.NotEqual(t, hash, hashWith(strings.Replace(library, "hello", "goodbye", 1)))
 }
 
-func TestAnUnknownProcessor(t *testing.T) {
+func TestAnUnknownArchitectureIsRejected(t *testing.T) {
 	_, err := Get(t.Context(), t.TempDir(), "m68k")
 	assert.ErrorContains(t, err, `"m68k"`)
 }
@@ -67,5 +70,5 @@ func TestAReleaseNeedsNoGo(t *testing.T) {
 	assert.Equal(t, "code", string(written))
 
 	_, err = Get(t.Context(), dir, "s390x")
-	assert.ErrorContains(t, err, "has nothing for the engine's processor, s390x")
+	assert.ErrorContains(t, err, "has no binaries for the engine's architecture, s390x")
 }

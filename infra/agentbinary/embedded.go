@@ -10,4 +10,6 @@ import (
 //go:embed programs
 var programs embed.FS
 
-func init() { embedded, _ = fs.Sub(programs, "programs") } // the name is valid
+func init() {
+	embedded, _ = fs.Sub(programs, "programs") // Sub only fails for an invalid name.
+}

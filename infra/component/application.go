@@ -28,14 +28,15 @@ import (
 	"warren/topology"
 )
 
-// The application's users, queues and policies are no resources of their own: Pulumi saves its whole state
-// with each one, and there may be thousands. A deployment compares them with what the cluster has, shows the
-// differences, and declares them as its last step.
+// The application's users, queues and policies are not Pulumi resources, because Pulumi saves its whole
+// state after each resource and there may be thousands of them. Instead, a deployment compares the
+// definitions with the cluster, shows the differences, and applies them as its last step.
 
-const userPasswords = "userPasswords"
+// userPasswordsKey is the setting that contains the passwords of the application's users.
+const userPasswordsKey = "userPasswords"
 
-// readApplication reads the application's files in the project's folder, and further definitions. The error
-// lists every mistake in them.
+// readApplication parses the inline definitions and the definitions files, whose paths are relative to the
+// project directory. The error lists every problem in them.
 func readApplication(
 	project string, cluster *topology.Cluster, inline string,
 ) (*definitions.Application, error) {
@@ -44,8 +45,8 @@ func readApplication(
 		text, err := os.ReadFile(filepath.Join(project, file))
 		if err != nil {
 			return nil, topology.Problems{{
-				Key: "application", Wrong: "names a file that can't be read (" + err.Error() + ")",
-				Remedy: "write the path of a file in the project's folder, or [] for none",
+				Key: "application", Wrong: "names a file that cannot be read (" + err.Error() + ")",
+				Remedy: "specify a path relative to the project directory, or [] for none",
 			}}
 		}
 		sources = append(sources, definitions.Source{Name: file, Text: text})
@@ -55,15 +56,17 @@ func readApplication(
 	}, sources...)
 }
 
-// checkPasswords returns an error if a password is not for a user of the application. It shows none.
+// checkPasswords returns an error if a password is empty, or belongs to a user whose password the stack
+// does not manage. The error never contains a password.
 func checkPasswords(passwords map[string]string, app *definitions.Application) error {
 	var problems topology.Problems
 	users := app.UsersWithoutHash()
 	for _, name := range slices.Sorted(maps.Keys(passwords)) {
-		switch key := userPasswords + "." + name; {
+		key := userPasswordsKey + "." + name
+		switch {
 		case !slices.Contains(users, name):
 			problems.Add(key, "is for a user whose password the stack does not generate",
-				"name it in the application's users, without a password_hash"+suggest.DidYouMean(name, users))
+				"add the user to the definitions, without a password_hash"+suggest.DidYouMean(name, users))
 		case passwords[name] == "":
 			problems.Add(key, "is empty", "set it, or remove it to have one generated")
 		}
@@ -71,20 +74,23 @@ func checkPasswords(passwords map[string]string, app *definitions.Application) e
 	return problems.Err()
 }
 
-// logins returns those of the application's users without a password hash, with the passwords that are given
-// or with derived ones.
-func logins(
-	cluster *topology.Cluster, secrets topology.Secrets, app *definitions.Application, given map[string]string,
+// userOutputs returns the stack outputs for the application's users that have no password hash. Each user
+// gets the configured password or, if there is none, a password derived from the stack's secrets.
+func userOutputs(
+	cluster *topology.Cluster, secrets topology.Secrets, app *definitions.Application,
+	passwords map[string]string,
 ) map[string]topology.UserOutput {
 	users := map[string]topology.UserOutput{}
 	for _, name := range app.UsersWithoutHash() {
-		users[name] = cluster.UserOutput(name, cmp.Or(given[name], secrets.UserPassword(name)), app.VHostOf(name))
+		users[name] = cluster.UserOutput(name, cmp.Or(passwords[name], secrets.UserPassword(name)),
+			app.VHostOf(name))
 	}
 	return users
 }
 
-// firstUser returns the user whose endpoints are the stack's: of those whose passwords the stack has, and who
-// have permissions, the one that the files name first. It is empty if there is none.
+// firstUser returns the user whose credentials appear in the stack's AMQP URLs. This is the first user in
+// the definitions files who has permissions and whose password the stack knows. It returns an empty string
+// if there is no such user.
 func firstUser(cluster *topology.Cluster, app *definitions.Application) string {
 	users := slices.DeleteFunc(app.Of(definitions.User), func(user definitions.Item) bool {
 		_, hashed := user.PasswordHash()
@@ -95,15 +101,15 @@ func firstUser(cluster *topology.Cluster, app *definitions.Application) string {
 	if len(users) == 0 {
 		return ""
 	}
-	file := func(user definitions.Item) int { return slices.Index(cluster.Application, user.At.File) }
+	fileIndex := func(user definitions.Item) int { return slices.Index(cluster.Application, user.At.File) }
 	return slices.MinFunc(users, func(a, b definitions.Item) int {
-		return cmp.Or(cmp.Compare(file(a), file(b)), cmp.Compare(a.At.Line, b.At.Line))
+		return cmp.Or(cmp.Compare(fileIndex(a), fileIndex(b)), cmp.Compare(a.At.Line, b.At.Line))
 	}).Name
 }
 
-// planApplication finds what is to change of the application's definitions, and refuses what can't be done. A
-// cluster that does not answer is no reason to refuse, nor is a missing variable: this deployment may be a
-// repair.
+// planApplication determines which of the application's definitions have to change, and returns an error
+// for changes that are impossible. If the cluster does not respond or an environment variable is missing,
+// it only logs a warning, because this deployment may be needed to repair the cluster.
 func (d *deployment) planApplication(ctx *pulumi.Context) error {
 	warn := func(lines ...string) error {
 		if len(lines) == 0 {
@@ -113,84 +119,95 @@ func (d *deployment) planApplication(ctx *pulumi.Context) error {
 	}
 	passwords := live.Passwords(d.outputs)
 	desired, err := d.app.ExpandSecrets(os.LookupEnv)
-	if !d.Found.Last.Deployed || ctx.RunningWithMocks() {
+	if !d.Live.Last.Deployed || ctx.RunningWithMocks() {
 		if err != nil {
 			return err
 		}
-		d.changes = describe(definitions.Diff(desired, &definitions.Application{}, nil, passwords).Changes)
+		d.changes = describeChanges(definitions.Diff(desired, &definitions.Application{}, nil, passwords).Changes)
 		return warn(desired.Warnings(d.Topology.Series, desired.Items)...)
 	}
-	for _, item := range d.app.Items { // until the cluster says more
+
+	// Until the cluster has been queried, any item may need a change.
+	for _, item := range d.app.Items {
 		d.changes = append(d.changes, "? "+item.String())
 	}
 	if err != nil {
 		return warn(err.Error() + ". Without them, the deployment fails at its last step")
 	}
-	// The administrator's password may be one that this deployment sets.
-	agent := d.login(topology.AgentUsername, d.Secrets.AgentPassword())
+	// Log in as the agent, because this deployment may be the one that sets the administrator's password.
+	agent := d.newNodeClient(topology.AgentUsername, d.Secrets.AgentPassword())
 	agent.nodes = slices.DeleteFunc(slices.Clone(agent.nodes), func(n topology.NodeOutput) bool {
-		seen, _ := d.Found.Observed.Node(plan.NodeName(n.NodeName))
-		return seen.State != plan.Serving // one that is frozen would take a minute to ask
+		observed, _ := d.Live.Observed.Node(plan.NodeName(n.NodeName))
+		return observed.State != plan.Serving // A query to a frozen node would take a minute to time out.
 	})
 	state, err := live.ReadDefinitions(ctx.Context(), agent)
 	if err != nil {
-		return warn("no node says which users and queues the cluster has. What is missing is declared at the " +
-			"end, and nothing is removed")
+		return warn("the cluster's users and queues could not be read from any node. Missing definitions will " +
+			"be created at the end of the deployment, and nothing will be removed")
 	}
+
 	diff := definitions.Diff(desired, state.Actual, state.Owned, passwords)
 	unchangeable := definitions.Plan{Changes: diff.Of(definitions.Refuse)}
 	if err := state.Check(ctx.Context(), unchangeable, live.Options{}); err != nil {
 		return fmt.Errorf("nothing was changed:\n%w", err)
 	}
-	d.untried, d.known = diff.Wanted(), []*definitions.Application{desired, state.Actual}
-	if err := cmp.Or(warn(desired.Warnings(d.Topology.Series, d.untried)...),
-		d.checkUpgrade(ctx.Context(), state)); err != nil {
+	d.trialItems = diff.Wanted()
+	d.trialContext = []*definitions.Application{desired, state.Actual}
+	if err := warn(desired.Warnings(d.Topology.Series, d.trialItems)...); err != nil {
 		return err
 	}
-	d.changes = describe(diff.Of(definitions.Create, definitions.Update, definitions.Restore))
-	removals := describe(diff.Of(definitions.Remove))
-	if d.prune = os.Getenv(topology.PruneVariable) == "1"; d.prune || len(removals) == 0 {
+	if err := d.checkUpgrade(ctx.Context(), state); err != nil {
+		return err
+	}
+
+	d.changes = describeChanges(diff.Of(definitions.Create, definitions.Update, definitions.Restore))
+	removals := describeChanges(diff.Of(definitions.Remove))
+	d.prune = os.Getenv(topology.PruneVariable) == "1"
+	if d.prune || len(removals) == 0 {
 		d.changes = append(d.changes, removals...)
 		return nil
 	}
-	return warn(fmt.Sprintf("the application no longer has what follows, and the cluster keeps it. "+
-		"`warren up --prune`, or Pulumi with %s=1, removes it unless it has messages or consumers:\n%s",
+	return warn(fmt.Sprintf("the following items are no longer in the definitions, but remain in the "+
+		"cluster. To remove those that have no messages or consumers, run `warren up --prune`, or run Pulumi "+
+		"with %s=1:\n%s",
 		topology.PruneVariable, strings.Join(removals, "\n")))
 }
 
-// checkUpgrade refuses another series that is known to deny what the cluster uses. The trial finds the rest,
-// before the first node is changed.
+// checkUpgrade refuses an upgrade to a release series that is known to reject a feature that the cluster
+// uses. It adds the cluster's existing definitions to d.trialItems, so that the trial node finds any other
+// incompatibility before the first node is changed.
 func (d *deployment) checkUpgrade(ctx context.Context, state *live.State) error {
 	series := d.Topology.Series
-	was, err := topology.ParseSeries(d.Found.Last.Series)
-	if err != nil || was.Compare(series) >= 0 || os.Getenv(topology.SkipTrialVariable) == "1" {
-		return nil //nolint:nilerr // no earlier series is known
+	previous, err := topology.ParseSeries(d.Live.Last.Series)
+	if err != nil || previous.Compare(series) >= 0 || os.Getenv(topology.SkipTrialVariable) == "1" {
+		return nil //nolint:nilerr // There is nothing to check if the previous series is unknown.
 	}
 	var reasons []string
 	for _, problem := range state.Actual.Denied(series) {
 		reasons = append(reasons, problem.String())
 	}
-	if series.DeniesDeprecatedFeatures() && !was.DeniesDeprecatedFeatures() {
-		prefetching, _ := state.GlobalPrefetch(ctx) // statistics may be off
+	if series.DeniesDeprecatedFeatures() && !previous.DeniesDeprecatedFeatures() {
+		prefetching, _ := state.GlobalPrefetch(ctx) // This fails if statistics are disabled.
 		for _, client := range prefetching {
 			reasons = append(reasons, client+" with a global prefetch, which would apply to each consumer instead")
 		}
 	}
 	if len(reasons) > 0 {
-		return fmt.Errorf("the cluster uses what RabbitMQ %s denies, and nothing was changed:\n  %s\nChange that "+
-			"first, or move to a new stack by `warren migrate`. To upgrade anyway, set %s=1", series,
+		return fmt.Errorf("the cluster uses features that RabbitMQ %s does not allow, so nothing was "+
+			"changed:\n  %s\nStop using them first, or move to a new stack with `warren migrate`. To upgrade "+
+			"anyway, set %s=1", series,
 			strings.Join(reasons, "\n  "), topology.SkipTrialVariable)
 	}
 	for _, item := range state.Actual.Portable(d.Topology.ManagedUsers(), topology.ManagedTag).Items {
-		if !slices.ContainsFunc(d.untried, func(other definitions.Item) bool { return other.ID == item.ID }) {
-			d.untried = append(d.untried, item)
+		if !slices.ContainsFunc(d.trialItems, func(other definitions.Item) bool { return other.ID == item.ID }) {
+			d.trialItems = append(d.trialItems, item)
 		}
 	}
 	return nil
 }
 
-// describe returns a line for each change: "+ queue orders in vhost /".
-func describe(changes []definitions.Change) (lines []string) {
+// describeChanges returns a description of each change, such as "+ queue orders in vhost /".
+func describeChanges(changes []definitions.Change) (lines []string) {
 	signs := map[definitions.Verb]string{
 		definitions.Create: "+", definitions.Update: "~", definitions.Remove: "-", definitions.Restore: "!",
 	}
@@ -200,20 +217,21 @@ func describe(changes []definitions.Change) (lines []string) {
 			line += fmt.Sprintf("\n    %s: %s => %s", d.Property, d.Found, d.Want)
 		}
 		if change.Verb == definitions.Restore {
-			line += "\n    somebody has changed that by hand: `warren declare --restore-users` undoes it"
+			line += "\n    this was changed manually: run `warren declare --restore-users` to undo the change"
 		}
 		lines = append(lines, line)
 	}
 	return lines
 }
 
-// declareApplication declares the resource that stands for the application. It changes whenever something of
-// the application does, and a hook declares that first. So a failure leaves it to the next deployment, and
-// --target leaves it out.
+// declareApplication declares a resource that represents the application's definitions. The resource
+// changes whenever the definitions change, and a hook applies them to the cluster before Pulumi records the
+// change. As a result, the next deployment retries after a failure, and --target skips the definitions.
 func (d *deployment) declareApplication(ctx *pulumi.Context, last pulumi.Resource) (*pulumi.Stash, error) {
-	name, count := d.name("application"), topology.Plural(len(d.changes), "change")
+	name := d.name("application")
+	count := topology.Plural(len(d.changes), "change")
 	apply, err := ctx.RegisterResourceHook("declare-"+name, func(*pulumi.ResourceHookArgs) error {
-		if err := d.applyApplication(d.waiting); err != nil {
+		if err := d.applyApplication(d.waitCtx); err != nil {
 			return d.fail(ctx, d.cluster, err)
 		}
 		return nil
@@ -229,35 +247,43 @@ func (d *deployment) declareApplication(ctx *pulumi.Context, last pulumi.Resourc
 	summary := pulumi.String(count + " at " + time.Now().Format(time.RFC3339))
 	stash, err := pulumi.NewStash(ctx, name, &pulumi.StashArgs{Input: summary}, option, pulumi.Parent(d.cluster),
 		after(created(last)))
-	if err == nil && len(d.changes) > 0 {
+	if err != nil {
+		return nil, err
+	}
+	if len(d.changes) > 0 {
 		stash.URN().ApplyT(func(pulumi.URN) (bool, error) {
 			return true, ctx.Log.Info(count+":\n"+strings.Join(d.changes, "\n"), &pulumi.LogArgs{Resource: stash})
 		})
 	}
-	return stash, err
+	return stash, nil
 }
 
-// applyApplication declares what the cluster lacks of the application.
+// applyApplication applies the application's definitions to the cluster.
 func (d *deployment) applyApplication(ctx context.Context) error {
 	desired, err := d.app.ExpandSecrets(os.LookupEnv)
 	if err != nil {
 		return err
 	}
-	state, err := live.ReadDefinitions(ctx, d.login(d.outputs.Username, d.outputs.Password))
+	state, err := live.ReadDefinitions(ctx, d.newNodeClient(d.outputs.Username, d.outputs.Password))
 	if err != nil {
 		return err
 	}
 	options := live.Options{Passwords: live.Passwords(d.outputs), Prune: d.prune}
-	if d.Found.Last.Deployed { // a new cluster is a throw-away one itself
-		options.Trial = live.Trial{Engines: d.Engine, Stack: d.Topology.Stack}
+	// A new cluster has nothing to lose, so it needs no trial node.
+	if d.Live.Last.Deployed {
+		options.Trial = live.Trial{Engines: d.Engines, Stack: d.Topology.Stack}
 	}
 	results, err := state.Apply(ctx, desired, options)
-	return cmp.Or(err, live.CheckPasswords(results, options.Passwords))
+	if err != nil {
+		return err
+	}
+	return live.CheckPasswords(results, options.Passwords)
 }
 
-// served returns a dependency that is fulfilled after some others, when AMQP clients get through the load
-// balancers. These notice a little late that a node serves.
-func (d *deployment) served(
+// awaitLoadBalancers returns a dependency that resolves once the ready dependencies have resolved and AMQP
+// clients can connect through every load balancer. A load balancer takes a moment to notice that a node is
+// serving.
+func (d *deployment) awaitLoadBalancers(
 	ctx *pulumi.Context, ready []pulumi.ResourceArrayOutput,
 ) pulumi.ResourceArrayOutput {
 	if ctx.DryRun() || ctx.RunningWithMocks() {
@@ -277,13 +303,16 @@ func (d *deployment) served(
 	}).(pulumi.ResourceArrayOutput)
 }
 
-// awaitLoadBalancer waits until a broker answers through the load balancer of a host. It tries from a node
-// there, if there is one.
+// awaitLoadBalancer waits until a broker responds through the load balancer of a host. It connects from a
+// node on the same host, and does nothing if the host has no node or is unreachable.
 func (d *deployment) awaitLoadBalancer(host string) error {
 	i := slices.IndexFunc(d.Topology.Nodes, func(n topology.Node) bool { return n.Host == host })
 	config, err := d.outputs.TLSConfig()
-	if err != nil || i < 0 || d.Found.IsUnreachable(host) {
+	if err != nil {
 		return err
+	}
+	if i < 0 || d.Live.IsUnreachable(host) {
+		return nil
 	}
 	dial := func(ctx context.Context, _, name string) (net.Conn, error) {
 		if d.Topology.HasPlainText() {
@@ -293,78 +322,83 @@ func (d *deployment) awaitLoadBalancer(host string) error {
 		config.ServerName = d.Topology.ServerNames()[0]
 		return tls.Client(conn, config), err
 	}
-	return wait.Within(d.waiting, serverTimeout, interval, "the load balancer"+preflight.OnHost(host),
+	return wait.Within(d.waitCtx, serverTimeout, pollInterval, "the load balancer"+preflight.OnHost(host),
 		func(ctx context.Context) error {
-			ctx, cancel := context.WithTimeout(ctx, reportEvery)
+			ctx, cancel := context.WithTimeout(ctx, reportInterval)
 			defer cancel()
 			return rabbitmq.Greet(ctx, dial, topology.LoadBalancerHost)
 		})
 }
 
-// dial connects to a port of a host name, from the container of a node.
+// dial connects to host:port from inside the container of a node.
 func (d *deployment) dial(ctx context.Context, from topology.Node, host string, port int) (net.Conn, error) {
 	address := net.JoinHostPort(host, strconv.Itoa(port))
-	return d.Engine.On(from.Host).Dial(ctx, d.Topology.ContainerName(from), address)
+	return d.Engines.On(from.Host).Dial(ctx, d.Topology.ContainerName(from), address)
 }
 
-// login is a user's way to the nodes, through their engines. It needs no published port: the deployment may
-// run on another machine, and may be changing the ports.
-type login struct {
+// nodeClient connects to the nodes as a RabbitMQ user, tunneling through their Docker engines. It does not
+// use published ports, because the deployment may run on another machine and may be changing those ports.
+type nodeClient struct {
 	*deployment
 	user, password string
-	// nodes are those to ask.
+	// nodes lists the nodes to query.
 	nodes  []topology.NodeOutput
 	client *rabbitmq.Client
 }
 
-func (d *deployment) login(user, password string) login {
-	l := login{deployment: d, user: user, password: password, nodes: d.outputs.Nodes}
-	l.client = rabbitmq.New(rabbitmq.Config{
-		Username: user, Password: password, Timeout: reportEvery, ListTimeout: time.Minute,
+func (d *deployment) newNodeClient(user, password string) nodeClient {
+	c := nodeClient{deployment: d, user: user, password: password, nodes: d.outputs.Nodes}
+	c.client = rabbitmq.New(rabbitmq.Config{
+		Username: user, Password: password, Timeout: reportInterval, ListTimeout: time.Minute,
 		Locate: func(host string, _ int) (string, bool, error) { return host, false, nil },
 		Transport: &http.Transport{
 			MaxIdleConnsPerHost: rabbitmq.Concurrency, IdleConnTimeout: time.Second,
 			DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-				host, _, _ := net.SplitHostPort(address) // the transport has added a port
-				return l.dialNode(ctx, host, topology.ManagementPort)
+				host, _, _ := net.SplitHostPort(address) // Remove the port that the transport added.
+				return c.dialNode(ctx, host, topology.ManagementPort)
 			},
 		},
 	})
-	return l
+	return c
 }
 
-func (l login) dialNode(ctx context.Context, name string, port int) (net.Conn, error) {
-	i := slices.IndexFunc(l.Topology.Nodes, func(n topology.Node) bool { return n.Name == name })
+func (c nodeClient) dialNode(ctx context.Context, name string, port int) (net.Conn, error) {
+	i := slices.IndexFunc(c.Topology.Nodes, func(n topology.Node) bool { return n.Name == name })
 	if i < 0 {
 		return nil, fmt.Errorf("the cluster has no node %s", name)
 	}
-	return l.dial(ctx, l.Topology.Nodes[i], name, port)
+	return c.dial(ctx, c.Topology.Nodes[i], name, port)
 }
 
-// Outputs are the cluster's, with the nodes' names as their addresses.
-func (l login) Outputs() topology.Outputs {
-	out := l.outputs
-	out.Username, out.Password, out.Nodes, out.AMQPURLs = l.user, l.password, l.nodes, nil
+// Outputs returns the cluster's outputs, with the client's credentials and with node names as addresses.
+func (c nodeClient) Outputs() topology.Outputs {
+	out := c.outputs
+	out.Username = c.user
+	out.Password = c.password
+	out.Nodes = c.nodes
+	out.AMQPURLs = nil
 	for _, n := range out.Nodes {
 		out.AMQPURLs = append(out.AMQPURLs, "amqp://"+n.Name)
 	}
 	return out
 }
 
-func (l login) RabbitMQ() *rabbitmq.Client { return l.client }
+// RabbitMQ returns the client for the management API.
+func (c nodeClient) RabbitMQ() *rabbitmq.Client { return c.client }
 
-func (l login) DialAMQP(
+// DialAMQP opens an AMQP connection to the node that endpoint names.
+func (c nodeClient) DialAMQP(
 	ctx context.Context, endpoint string, properties amqp.Table,
 ) (*amqp.Connection, error) {
 	return amqp.DialConfig(endpoint, amqp.Config{
 		Properties: properties,
 		Dial: func(_, address string) (net.Conn, error) {
-			host, _, _ := net.SplitHostPort(address) // the library has added a port
-			conn, err := l.dialNode(ctx, host, topology.AMQPPort)
+			host, _, _ := net.SplitHostPort(address) // Remove the port that the library added.
+			conn, err := c.dialNode(ctx, host, topology.AMQPPort)
 			if err != nil {
 				return nil, err
 			}
-			deadline, _ := ctx.Deadline() // the library lifts it from a connection that is open
+			deadline, _ := ctx.Deadline() // The library clears the deadline once the connection is open.
 			return conn, conn.SetDeadline(deadline)
 		},
 	})

@@ -12,57 +12,62 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// ClusterArgs are the arguments of NewCluster. The zero value describes a protected cluster of three nodes
-// from the official images, whose load balancer has RabbitMQ's conventional ports on 127.0.0.1. Whatever is
-// secret in them is stored encrypted.
+// ClusterArgs contains the arguments of [NewCluster]. The zero value describes a protected three-node
+// cluster that uses the official images, with a load balancer on RabbitMQ's conventional ports on
+// 127.0.0.1. All secrets in the arguments are stored encrypted.
 type ClusterArgs struct {
-	// Name is in the names and labels of everything on the Docker engine, so it must be unique there, and can't
-	// be changed later. The default is "<project>-<stack>-<component>".
+	// Name appears in the names and labels of all the cluster's Docker objects. It must be unique on the
+	// engine, and cannot be changed later. The default is "<project>-<stack>-<component>".
 	Name string
-	// Settings are those of docs/configuration.md. Paths in them begin at the project's folder. A second
-	// cluster on the same machine needs other Ports.
+	// Settings contains the settings described in docs/configuration.md. Paths are relative to the project
+	// directory. A second cluster on the same machine needs different Ports.
 	Settings topology.Config
-	// Definitions are the application's users, queues and policies in YAML or JSON, in addition to those in the
-	// files of Settings.Application.
+	// Definitions contains the application's users, queues and policies as YAML or JSON. They are added to the
+	// definitions in the files that Settings.Application lists.
 	Definitions string
 
-	// Secrets that are empty are generated, and kept in the stack's state.
+	// Secrets contains the cluster's secrets. Empty fields are generated and stored in the stack's state.
 	Secrets topology.Secrets
-	// UserPasswords are those of the application's users, by name. The others are generated.
+	// UserPasswords maps the names of the application's users to their passwords. Passwords that are not
+	// listed are generated.
 	UserPasswords map[string]string
-	// Certificate is one of your own, for Settings.TLS. The default is an authority in the stack's state.
+	// Certificate is your own server certificate for Settings.TLS. By default, certificates are issued by a CA
+	// that is stored in the stack's state.
 	Certificate certificate.Own
-	// AlertReceivers are who is told of alerts, for Settings.Monitoring: receivers and a route as Alertmanager
-	// takes them.
+	// AlertReceivers configures who is notified of alerts if Settings.Monitoring is enabled. It contains
+	// receivers and a route in Alertmanager's format.
 	AlertReceivers string
 
-	// Engine is the address of the Docker engine, if the component gets a Docker provider of another one than
-	// docker:host or DOCKER_HOST names. NewCluster asks it what is there, and fails if Pulumi works on another.
+	// Engine is the address of the Docker engine. Set it if you give the component a Docker provider for a
+	// different engine than docker:host or DOCKER_HOST selects. NewCluster inspects this engine, and fails if
+	// Pulumi turns out to use another.
 	Engine string
-	// PlainNames names the resources in the component "rabbit1" instead of "<component>-rabbit1". A program
-	// with one cluster can do that; with two, the names would clash.
+	// PlainNames names the component's child resources "rabbit1" instead of "<component>-rabbit1". Only use it
+	// in a program with a single cluster, because the names of two clusters would clash.
 	PlainNames bool
-	// Development takes the defaults of a clone of Warren: images that it makes, and the tutorial's ports.
+	// Development selects the defaults for a clone of Warren, which are locally built images and the ports
+	// used in the tutorial.
 	Development bool
 
-	// misread is what ParseArgs has found wrong.
-	misread topology.Problems
+	// parseProblems contains the problems that ParseArgs found.
+	parseProblems topology.Problems
 }
 
-// ParseArgs returns the arguments that settings stand for, as Pulumi stores them: keys without a namespace,
-// values as text, structured ones as JSON. encrypted reports whether a setting is stored as a secret.
-// NewCluster reports the mistakes in them, together with all others.
+// ParseArgs converts stack settings to arguments. The settings are in the form in which Pulumi stores them,
+// except that keys have no namespace. Values are strings, and structured values are JSON. The encrypted
+// function reports whether a setting is stored as a secret. Invalid settings are reported later by
+// [NewCluster], together with all other problems.
 func ParseArgs(settings map[string]string, encrypted func(key string) bool) *ClusterArgs {
 	a := &ClusterArgs{}
-	a.Settings, a.misread = stackconfig.Decode(settings)
+	a.Settings, a.parseProblems = stackconfig.Decode(settings)
 	secret := func(key, remedy string) string {
 		value, set := settings[key]
 		if set && !encrypted(key) {
-			a.misread.Add(key, "is stored in plain text",
+			a.parseProblems.Add(key, "is stored in plain text",
 				cmp.Or(remedy, "set it with `warren pulumi config set --secret "+stackconfig.Namespace+key+"`"))
 		}
 		if set && value == "" {
-			a.misread.Add(key, "is empty", "set it, or leave the key out")
+			a.parseProblems.Add(key, "is empty", "set a value, or remove the key")
 		}
 		return value
 	}
@@ -72,25 +77,28 @@ func ParseArgs(settings map[string]string, encrypted func(key string) bool) *Clu
 	}
 	a.Certificate = certificate.Own{
 		Certificate: settings[certificate.CertificateKey], Authority: settings[certificate.AuthorityKey],
-		Key: secret(certificate.KeyKey, "have another certificate issued, and set its key with `warren pulumi "+
+		Key: secret(certificate.KeyKey, "get a new certificate, and set its key with `warren pulumi "+
 			"config set --secret warren:tlsKey <key.pem`"),
 	}
 	a.AlertReceivers = secret(stackconfig.ReceiversKey,
 		"set it with `warren pulumi config set --secret warren:"+stackconfig.ReceiversKey+" <receivers.yaml`")
 	const remedy = "set each with `warren pulumi config set --secret --path 'warren:userPasswords[\"NAME\"]'`"
-	if json.Unmarshal([]byte(cmp.Or(secret(userPasswords, remedy), "{}")), &a.UserPasswords) != nil {
-		a.misread.Add(userPasswords, "is no map of users to passwords", remedy)
+	passwords := cmp.Or(secret(userPasswordsKey, remedy), "{}")
+	if err := json.Unmarshal([]byte(passwords), &a.UserPasswords); err != nil {
+		a.parseProblems.Add(userPasswordsKey, "is not a map of users to passwords", remedy)
 	}
 	return a
 }
 
-// resolve returns the cluster that the arguments describe at a time. The error lists every mistake at once.
+// resolve validates the arguments and returns the cluster that they describe. Certificates must be valid at
+// the time now. The error lists all problems at once.
 func (a *ClusterArgs) resolve(now time.Time) (*topology.Cluster, error) {
 	settings := a.Settings
 	if !a.Development {
 		settings = stackconfig.ForProduction(settings)
 	}
-	cluster, err := stackconfig.New(a.Name, settings, a.misread...) // nil if there are mistakes
+	// cluster is nil if the settings are invalid.
+	cluster, err := stackconfig.New(a.Name, settings, a.parseProblems...)
 	var problems topology.Problems
 	if cluster != nil {
 		problems = a.conflicts(cluster, now)
@@ -103,13 +111,16 @@ func (a *ClusterArgs) resolve(now time.Time) (*topology.Cluster, error) {
 		problems = append(problems, a.Certificate.Check(names, now)...)
 	}
 	if a.AlertReceivers != "" {
-		err = joinMistakes(err, stackconfig.ValidateReceivers(a.AlertReceivers))
+		err = joinProblems(err, stackconfig.ValidateReceivers(a.AlertReceivers))
 	}
-	generated := topology.Secrets{AdminPassword: "-", StatsPassword: "-", ErlangCookie: "-"}
-	return cluster, joinMistakes(err, problems.Err(), stackconfig.ValidateSecrets(or(a.Secrets, generated)))
+	// The placeholders stand for secrets that will be generated, and are always valid.
+	placeholders := topology.Secrets{AdminPassword: "-", StatsPassword: "-", ErlangCookie: "-"}
+	return cluster,
+		joinProblems(err, problems.Err(), stackconfig.ValidateSecrets(withDefaults(a.Secrets, placeholders)))
 }
 
-// conflicts returns what does not fit a cluster of the other arguments, or of the time.
+// conflicts returns the arguments that contradict the cluster's settings, and the client CA certificates
+// that have expired.
 func (a *ClusterArgs) conflicts(cluster *topology.Cluster, now time.Time) (problems topology.Problems) {
 	if a.AlertReceivers != "" && !cluster.HasPrometheus() {
 		problems.Add(stackconfig.ReceiversKey, "is set, but the stack has no Alertmanager",
@@ -121,39 +132,39 @@ func (a *ClusterArgs) conflicts(cluster *topology.Cluster, now time.Time) (probl
 	}
 	if size := len(a.Certificate.Authority); cluster.NeedsTLSBetweenHosts() && size > certificate.HAProxyLimit {
 		problems.Add(certificate.AuthorityKey,
-			fmt.Sprintf("has %d bytes, and HAProxy takes %d", size, certificate.HAProxyLimit),
-			"give the certificate of the authority that signed yours, and no others")
+			fmt.Sprintf("is %d bytes long, but HAProxy accepts at most %d", size, certificate.HAProxyLimit),
+			"include only the certificate of the CA that signed yours")
 	}
-	authorities, _ := certificate.Parse(cluster.TLSClientAuthority) // which was read before
+	authorities, _ := certificate.Parse(cluster.TLSClientAuthority) // This has already been validated.
 	for _, authority := range authorities {
 		if now.After(authority.NotAfter) {
-			problems.Add("tlsClientCaCertificate", fmt.Sprintf("has the certificate of %q, which expired on %s",
+			problems.Add("tlsClientCaCertificate", fmt.Sprintf("contains the certificate of %q, which expired on %s",
 				authority.Subject.CommonName, authority.NotAfter.UTC().Format(time.DateOnly)),
-				"remove that certificate, or replace it by one that is valid")
+				"remove that certificate, or replace it with a valid one")
 		}
 	}
 	return problems
 }
 
-// or returns the secrets, and of those that are empty the others.
-func or(s, others topology.Secrets) topology.Secrets {
+// withDefaults returns s with each empty secret replaced by its default.
+func withDefaults(s, defaults topology.Secrets) topology.Secrets {
 	return topology.Secrets{
-		AdminPassword: cmp.Or(s.AdminPassword, others.AdminPassword),
-		StatsPassword: cmp.Or(s.StatsPassword, others.StatsPassword),
-		ErlangCookie:  cmp.Or(s.ErlangCookie, others.ErlangCookie),
+		AdminPassword: cmp.Or(s.AdminPassword, defaults.AdminPassword),
+		StatsPassword: cmp.Or(s.StatsPassword, defaults.StatsPassword),
+		ErlangCookie:  cmp.Or(s.ErlangCookie, defaults.ErlangCookie),
 	}
 }
 
-// joinMistakes makes one list of the mistakes in several errors.
-func joinMistakes(errs ...error) error {
-	var mistakes topology.Problems
+// joinProblems joins errors, and merges all that are of type [topology.Problems] into a single list.
+func joinProblems(errs ...error) error {
+	var problems topology.Problems
 	var others []error
 	for _, err := range errs {
 		if invalid, ok := errors.AsType[topology.Problems](err); ok {
-			mistakes = append(mistakes, invalid...)
+			problems = append(problems, invalid...)
 		} else {
 			others = append(others, err)
 		}
 	}
-	return errors.Join(mistakes.Err(), errors.Join(others...))
+	return errors.Join(problems.Err(), errors.Join(others...))
 }

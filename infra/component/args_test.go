@@ -31,7 +31,7 @@ func TestTwoClustersInOneProgram(t *testing.T) {
 	assert.Equal(t, []string{"make-way-for-payments-rabbit1"}, containers["payments-rabbit1"].BeforeCreate)
 }
 
-// TestClustersKeepTheirNames: another name would make new volumes, and delete the old ones with all messages.
+// A different name would create new volumes, and delete the old volumes with all their messages.
 func TestClustersKeepTheirNames(t *testing.T) {
 	deploy := func(name string) error {
 		docker := &enginetest.Fake{Volumes: 3, VolumeLabels: map[string]string{topology.LabelOwner: "this state"}}
@@ -44,33 +44,34 @@ func TestClustersKeepTheirNames(t *testing.T) {
 	assert.ErrorContains(t, deploy("renamed"), "this cluster was deployed under the name test")
 }
 
-// Pulumi makes a container again only if it has another generation.
-func TestAMissingContainerIsMadeAgain(t *testing.T) {
-	docker := running()
+// Pulumi only recreates a container if its generation label changes.
+func TestAMissingContainerIsRecreated(t *testing.T) {
+	docker := deployedEngine()
 	docker.Containers = docker.Containers[:2]
-	r := &pulumitest.Recorder{Outputs: outputsBefore(), Kept: keeps()}
+	r := &pulumitest.Recorder{Outputs: previousOutputs(), Kept: previousStashes()}
 	require.NoError(t, deployWith(t, r, docker, nil))
 	containers := r.Of(pulumitest.Container)
 	assert.Equal(t, "1", containers["rabbit2"].Labels()[topology.LabelGeneration])
 	assert.NotEqual(t, "1", containers["rabbit3"].Labels()[topology.LabelGeneration])
 }
 
-func TestClusterArgsMayBeLeftOut(t *testing.T) {
+func TestClusterArgsAreOptional(t *testing.T) {
 	t.Setenv("DOCKER_HOST", "unix:///no/such/engine")
 	err := pulumi.RunErr(func(ctx *pulumi.Context) error {
 		_, err := NewCluster(ctx, "orders", nil)
 		return err
 	}, pulumitest.WithRecorder(&pulumitest.Recorder{}))
 	require.ErrorContains(t, err, "no Docker engine answers")
-	assert.ErrorContains(t, err, "unix:///no/such/engine", "the engine of the environment is asked")
+	assert.ErrorContains(t, err, "unix:///no/such/engine", "the engine must be taken from DOCKER_HOST")
 }
 
-// Pulumi's Docker provider may use another engine than the one that was looked at: one of the options or of
-// the parent, for example. All volumes would be replaced there. What another cluster has left on the engine
-// that was looked at changes nothing.
-func TestNothingIsDeclaredOnAnEngineThatWasNotLookedAt(t *testing.T) {
+// Pulumi's Docker provider may use a different engine from the one that Warren inspected, for example if
+// the provider comes from a resource option or from the parent. Pulumi would then replace all volumes on
+// that engine. The deployment must be refused even if another cluster has left resources on the inspected
+// engine.
+func TestNothingIsDeclaredOnAnEngineThatWasNotInspected(t *testing.T) {
 	deploy := func(docker *enginetest.Fake) error {
-		r := &pulumitest.Recorder{Outputs: outputsBefore(), Kept: keeps()}
+		r := &pulumitest.Recorder{Outputs: previousOutputs(), Kept: previousStashes()}
 		err := deployWith(t, r, docker, nil)
 		assert.Empty(t, r.Of(pulumitest.Volume))
 		assert.Empty(t, r.Of(pulumitest.Container))
@@ -80,14 +81,14 @@ func TestNothingIsDeclaredOnAnEngineThatWasNotLookedAt(t *testing.T) {
 		return err
 	}
 	err := deploy(&enginetest.Fake{Unused: true})
-	require.ErrorContains(t, err, "the component's argument engine")
+	require.ErrorContains(t, err, "the component's engine argument")
 	require.ErrorContains(t, err, "WARREN_LOST=1")
 	leftovers := map[string]string{topology.LabelOwner: "4567"}
 	assert.ErrorContains(t, deploy(&enginetest.Fake{Unused: true, Volumes: 3, VolumeLabels: leftovers}),
 		"another")
 }
 
-func TestAContextOfTheStackIsRefused(t *testing.T) {
+func TestTheDockerContextSettingIsRefused(t *testing.T) {
 	t.Setenv("DOCKER_HOST", "unix:///no/such/engine")
 	err := pulumi.RunErr(func(ctx *pulumi.Context) error {
 		_, err := NewCluster(ctx, "orders", nil)

@@ -15,9 +15,9 @@ import (
 	"warren/topology"
 )
 
-// TestWhatAChangeTouches tells which containers have other inputs after a change, and so what a deployment
-// does.
-func TestWhatAChangeTouches(t *testing.T) {
+// TestContainersReplacedByAChange checks which containers have different inputs after a change of settings.
+// These are the containers that a deployment replaces.
+func TestContainersReplacedByAChange(t *testing.T) {
 	const (
 		nodes = "rabbit1 rabbit2 rabbit3 trial"
 		joins = "rabbit1-join rabbit2-join rabbit3-join"
@@ -27,8 +27,8 @@ func TestWhatAChangeTouches(t *testing.T) {
 		before, after topology.Config
 		want          string
 	}{
-		{"a heartbeat", topology.Config{}, topology.Config{HeartbeatSeconds: 30}, nodes},
-		{"a memory limit, which RabbitMQ has to know", topology.Config{},
+		{"the heartbeat", topology.Config{}, topology.Config{HeartbeatSeconds: 30}, nodes},
+		{"the memory limit", topology.Config{},
 			topology.Config{MemoryLimit: "2GiB"}, nodes},
 		{"a line of rabbitmq.conf", topology.Config{},
 			topology.Config{RabbitMQConf: "channel_max = 100"}, nodes},
@@ -40,11 +40,11 @@ func TestWhatAChangeTouches(t *testing.T) {
 			topology.Config{LogOptions: map[string]string{"max-size": "1m"}},
 			"reconcile haproxy haproxy-config " + nodes + " " + joins},
 		{"the protection", topology.Config{}, topology.Config{Protect: new(false)}, ""},
-		{"nodes that are added", topology.Config{}, topology.Config{Nodes: topology.NodesConfig{Count: 5}},
+		{"more nodes", topology.Config{}, topology.Config{Nodes: topology.NodesConfig{Count: 5}},
 			"reconcile haproxy-config " + joins},
 		{"a port of the load balancer", topology.Config{},
 			topology.Config{Ports: topology.PortsConfig{Stats: 9999}}, "haproxy"},
-		{"how failures are detected", topology.Config{},
+		{"the failure detection", topology.Config{},
 			topology.Config{FailureDetection: topology.DetectRelaxed},
 			"haproxy-config " + nodes},
 		{"a node's type", topology.Config{Image: "rabbitmq:3.10"},
@@ -55,29 +55,29 @@ func TestWhatAChangeTouches(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			old := declare(t, &enginetest.Fake{}, tc.before).Of(pulumitest.Container)
 			changed := declare(t, &enginetest.Fake{}, tc.after).Of(pulumitest.Container)
-			var touched []string
+			var replaced []string
 			for _, name := range slices.Sorted(maps.Keys(old)) {
-				if !reflect.DeepEqual(inputsOf(old[name]), inputsOf(changed[name])) {
-					touched = append(touched, name)
+				if !reflect.DeepEqual(comparedInputs(old[name]), comparedInputs(changed[name])) {
+					replaced = append(replaced, name)
 				}
 			}
-			assert.ElementsMatch(t, strings.Fields(tc.want), touched)
+			assert.ElementsMatch(t, strings.Fields(tc.want), replaced)
 		})
 	}
 }
 
-// inputsOf are the inputs that Pulumi compares.
-func inputsOf(d pulumitest.Resource) any {
-	inputs := d.Inputs.Copy()
-	for _, ignored := range d.IgnoreChanges {
+// comparedInputs returns the inputs of a resource that Pulumi compares with the state.
+func comparedInputs(res pulumitest.Resource) any {
+	inputs := res.Inputs.Copy()
+	for _, ignored := range res.IgnoreChanges {
 		delete(inputs, resource.PropertyKey(ignored))
 	}
 	return pulumitest.Plain(resource.NewObjectProperty(inputs))
 }
 
-func TestFieldsThatANewerSDKAddsChangeNoDigest(t *testing.T) {
+func TestUnsetFieldsDoNotAffectTheDigest(t *testing.T) {
 	digest := func(value any) string {
-		text, err := digestsOf(map[string]any{"ports": value}, "key")
+		text, err := formatDigests(map[string]any{"ports": value}, "key")
 		assert.NoError(t, err)
 		return text
 	}

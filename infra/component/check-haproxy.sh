@@ -1,6 +1,8 @@
 #!/bin/bash
-# Succeeds if HAProxy at an address and a port answers ("answers"), or says that it has a node that serves clients
-# ("takes-clients").
+# Usage: check-haproxy ADDRESS PORT CHECK
+#
+# If CHECK is "answers", the script succeeds if HAProxy responds. If CHECK is "takes-clients", it only
+# succeeds if HAProxy also has a node that serves clients.
 set -euo pipefail
 
 exec 3<>"/dev/tcp/$1/$2"

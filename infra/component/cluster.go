@@ -3,7 +3,6 @@ package component
 import (
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -17,52 +16,54 @@ import (
 	"warren/topology"
 )
 
-// Cluster is a RabbitMQ cluster on a network of its own, with a load balancer in front of it.
+// Cluster is a RabbitMQ cluster on its own Docker network, with a load balancer in front of it.
 type Cluster struct {
 	pulumi.ResourceState
 
-	// Addresses are the outputs without their secrets, as they are once the deployment has succeeded.
+	// Addresses contains the outputs that the cluster will have after a successful deployment, without
+	// secrets.
 	Addresses topology.Outputs
-	// Network is the cluster's network. Containers that are attached to it can use InternalAMQPURL. Of a
-	// cluster on several hosts, it is that of the first load balancer's host.
+	// Network is the cluster's Docker network. Containers that are attached to it can use InternalAMQPURL. If
+	// the cluster spans several hosts, this is the network on the host of the first load balancer.
 	Network *docker.Network
-	// Nodes are the cluster's nodes, in the order in which they are changed.
+	// Nodes lists the cluster's nodes in the order in which they are updated.
 	Nodes []*Node
-	// LoadBalancer is the HAProxy in front of the nodes, the first if there are several.
+	// LoadBalancer is the HAProxy in front of the nodes. If there are several, it is the first.
 	LoadBalancer *LoadBalancer
-	// LoadBalancers are all load balancers.
+	// LoadBalancers lists all load balancers.
 	LoadBalancers []*LoadBalancer
-	// ReconcileJob has made the cluster consist of these nodes and no others.
+	// ReconcileJob is the job that makes the cluster's membership match Nodes.
 	ReconcileJob *docker.Container
-	// Monitoring watches the cluster. It has an element for each host with a Prometheus.
+	// Monitoring has an element for each host that runs Prometheus.
 	Monitoring []*Monitoring
 
-	// Formed has a value once the cluster is complete. It is the ID of the reconcile job's container.
+	// Formed resolves once the cluster is ready. Its value is the ID of the reconcile job's container.
 	Formed pulumi.StringOutput
 
-	// AMQPURL is the load-balanced endpoint for clients outside the network. It logs in as the first user of the
-	// application who has permissions, or as the administrator if there is none. It is secret. Like the other
-	// URLs, it has a value once the cluster is complete, so that what uses it waits for that.
+	// AMQPURL is the load-balanced endpoint for clients outside the network. It contains the credentials of
+	// the application's first user with permissions, or of the administrator if there is no such user, and is
+	// therefore a secret. Like the other URLs, it only resolves once the cluster is ready, so resources that
+	// use it wait for the cluster.
 	AMQPURL pulumi.StringOutput
-	// AMQPURLs are the nodes' own endpoints, in the order of the topology. They are secret.
+	// AMQPURLs lists the endpoints of the individual nodes, in the order of the topology. It is a secret.
 	AMQPURLs pulumi.StringArrayOutput
-	// InternalAMQPURL is the load-balanced endpoint for containers on the cluster's network. It is secret.
+	// InternalAMQPURL is the load-balanced endpoint for containers on the cluster's network. It is a secret.
 	InternalAMQPURL pulumi.StringOutput
-	// ManagementURL is the load-balanced management interface, without credentials.
+	// ManagementURL is the load-balanced address of the management UI, without credentials.
 	ManagementURL pulumi.StringOutput
-	// CACertificate is the certificate of the authority, in PEM, by which clients recognise the cluster; empty
-	// without TLS.
+	// CACertificate is the PEM-encoded CA certificate that clients use to verify the cluster. It is empty if
+	// TLS is off.
 	CACertificate pulumi.StringOutput
 
-	// Outputs are the fields of [topology.Outputs] by their names in JSON, such as "password" and "users". They
-	// do not wait until the cluster is complete: see [Cluster.Output].
+	// Outputs contains the fields of [topology.Outputs] under their JSON names, such as "password" and
+	// "users". These outputs do not wait until the cluster is ready. Use [Cluster.Output] for that.
 	Outputs pulumi.Map
 }
 
-// NewCluster declares a cluster with its application. args may be nil.
+// NewCluster declares a cluster and the application's definitions. args may be nil.
 //
-// It looks at what is there first. What would make the deployment fail halfway or lose data is an error, and
-// nothing is changed then.
+// NewCluster first inspects the existing resources. If the deployment would fail halfway or lose data, it
+// returns an error and changes nothing.
 func NewCluster(
 	ctx *pulumi.Context, name string, args *ClusterArgs, opts ...pulumi.ResourceOption,
 ) (*Cluster, error) {
@@ -76,32 +77,36 @@ func NewCluster(
 	return d.run(ctx)
 }
 
-// Output returns one of Outputs, with a value once the cluster is complete.
-func (c *Cluster) Output(name string) pulumi.AnyOutput { return once(c.Formed, c.Outputs[name]) }
-
-// once returns a value when another one is known.
-func once(known, value pulumi.Input) pulumi.AnyOutput {
-	return pulumi.All(value, known).ApplyT(func(both []any) any { return both[0] }).(pulumi.AnyOutput)
+// Output returns the named element of Outputs. The result resolves once the cluster is ready.
+func (c *Cluster) Output(name string) pulumi.AnyOutput {
+	return resolveAfter(c.Formed, c.Outputs[name])
 }
 
-// declare declares what is in the component.
+// resolveAfter returns an output that resolves to value once dependency has resolved.
+func resolveAfter(dependency, value pulumi.Input) pulumi.AnyOutput {
+	return pulumi.All(value, dependency).ApplyT(func(both []any) any { return both[0] }).(pulumi.AnyOutput)
+}
+
+// declare declares all child resources of the component.
 func (d *deployment) declare(ctx *pulumi.Context) error {
 	c := d.cluster
-	order, err := d.Found.Order(d.Topology)
+	order, err := d.Live.Order(d.Topology)
 	if err != nil {
 		return err
 	}
-	places, err := d.declareHosts(ctx)
+	hosts, err := d.declareHosts(ctx)
 	if err != nil {
 		return err
 	}
-	c.Network = places[d.Topology.LoadBalancerHosts[0]].network
-	ready, err := d.declareNodes(ctx, order, places)
+	c.Network = hosts[d.Topology.LoadBalancerHosts[0]].network
+	ready, err := d.declareNodes(ctx, order, hosts)
 	if err != nil {
 		return err
 	}
 	joined := after(ready...)
-	// Nodes that start together do so beside the load balancer, which waits for them by itself.
+
+	// If all nodes start together, the load balancers start at the same time, because HAProxy waits for the
+	// nodes by itself. In a rolling restart, the load balancers are updated after the nodes.
 	var before []pulumi.ResourceArrayOutput
 	for _, n := range c.Nodes {
 		before = append(before, created(n.Container))
@@ -110,44 +115,51 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 		before = append(before, ready...)
 	}
 	for _, balancer := range d.Topology.Balancers() {
-		at := places[balancer.Host]
+		host := hosts[balancer.Host]
 		lb, err := newLoadBalancer(ctx, d.name(balancer.Name()),
-			loadBalancerArgs{dockerHost: at, balancer: balancer, dependsOn: before}, at.component...)
+			loadBalancerArgs{dockerHost: host, balancer: balancer, dependsOn: before}, host.componentOpts...)
 		if err != nil {
 			return err
 		}
 		c.LoadBalancers = append(c.LoadBalancers, lb)
-		before = slices.Concat(before, lb.ready) // one after the other, so that clients always have one
+		// Load balancers are replaced one at a time, so that clients can always reach one.
+		before = slices.Concat(before, lb.ready)
 		ready = append(ready, lb.ready...)
 	}
 	c.LoadBalancer = c.LoadBalancers[0]
-	at, partial := places[d.Topology.ReconcileJobHostName()], len(d.Found.Unreachable) > 0
-	// Another reconcile job would wait for nodes that are unreachable.
-	c.ReconcileJob, err = at.newReconcileJob(ctx, d.name(topology.ReconcileJobHost),
-		append(ignoreChangesIf(partial, slices.Clip(at.resource)), joined)...)
+
+	reconcileHost := hosts[d.Topology.ReconcileJobHostName()]
+	// While a host is unreachable, the existing reconcile job is kept. A new job would wait for the nodes on
+	// that host.
+	hasUnreachableHost := len(d.Live.Unreachable) > 0
+	c.ReconcileJob, err = reconcileHost.newReconcileJob(ctx, d.name(topology.ReconcileJobHost),
+		append(ignoreChangesIf(hasUnreachableHost, slices.Clip(reconcileHost.resourceOpts)), joined)...)
 	if err != nil {
 		return err
 	}
 	formed := created(c.ReconcileJob)
-	if !partial {
-		formed = at.await(ctx, c.ReconcileJob, goal{
+	if !hasUnreachableHost {
+		formed = reconcileHost.await(ctx, c.ReconcileJob, goal{
 			container: d.Topology.ReconcileJobName(), job: true,
 			failure: "The cluster's members do not match the stack's nodes.",
 		})
 	}
-	ready = append(ready, formed, d.served(ctx, ready))
-	turn := []pulumi.ResourceArrayOutput{formed}
+	ready = append(ready, formed, d.awaitLoadBalancers(ctx, ready))
+
+	previous := []pulumi.ResourceArrayOutput{formed}
 	for _, monitor := range d.Topology.Monitors() {
-		m, err := newMonitoring(ctx, places[monitor.Host], monitor, after(turn...))
+		m, err := newMonitoring(ctx, hosts[monitor.Host], monitor, after(previous...))
 		if err != nil {
 			return err
 		}
-		c.Monitoring, ready = append(c.Monitoring, m), append(ready, m.ready...)
-		turn = slices.Concat(turn, m.ready) // They are replaced one after the other, so that one always alerts.
+		c.Monitoring = append(c.Monitoring, m)
+		ready = append(ready, m.ready...)
+		// Monitors are replaced one at a time, so that one of them can always send alerts.
+		previous = slices.Concat(previous, m.ready)
 	}
 
-	// This depends on all the rest. So Pulumi deletes nothing as long as it is protected, and whatever depends
-	// on the component waits until the cluster is complete.
+	// This resource depends on all the others. As long as it is protected, Pulumi therefore deletes nothing,
+	// and any resource that depends on the component waits until the cluster is ready.
 	protect, err := pulumi.NewStash(ctx, d.name(topology.ProtectResource),
 		&pulumi.StashArgs{Input: pulumi.Bool(true)},
 		pulumi.Parent(c), pulumi.Protect(d.Topology.Protected), after(ready...))
@@ -155,7 +167,7 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 		return err
 	}
 	d.reconciled = protect.ID()
-	// A cluster is protected also if its application can't be declared.
+	// The definitions come after the protection, so that the cluster is protected even if applying them fails.
 	application, err := d.declareApplication(ctx, protect)
 	if err != nil {
 		return err
@@ -166,61 +178,74 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 	return nil
 }
 
-// declareNodes declares the nodes in the planner's order, and returns what is fulfilled when all are members.
+// declareNodes declares the nodes in the order that the planner has chosen. It returns dependencies that
+// resolve when all nodes are members of the cluster.
 //
 //	together:  node 1 ─ join 1      node 2 ─ join 2      node 3 ─ join 3  ─▶ reconcile
 //
 //	rolling:   node 1 ─ join 1 ─▶ node 2 ─ join 2 ─▶ node 3 ─ join 3 ─▶ reconcile
 //
-// Whatever happens to a group waits until all nodes of the one before are members again, and does not happen
-// if that fails. A cluster that serves is changed node by node. Nodes that are not there, or are down, may
-// need each other to start, so they are a group.
+// A group is only changed after all nodes of the previous group have rejoined the cluster. If they fail to
+// rejoin, the group is left alone. A cluster that is serving clients is changed one node at a time. Nodes
+// that are missing or down may need each other in order to start, so they form a single group.
 func (d *deployment) declareNodes(
-	ctx *pulumi.Context, order []preflight.Group, places map[string]*dockerHost,
+	ctx *pulumi.Context, order []preflight.Group, hosts map[string]*dockerHost,
 ) (all []pulumi.ResourceArrayOutput, err error) {
-	var turn []pulumi.ResourceArrayOutput
+	var previousGroup []pulumi.ResourceArrayOutput
 	for _, group := range order {
 		var ready []pulumi.ResourceArrayOutput
 		for _, n := range group.Nodes {
 			node, err := newNode(ctx, d.name(n.Name), nodeArgs{
-				dockerHost: places[n.Host], node: n, group: group, turn: turn,
-				hadData: d.Found.HadData(d.Topology, n, group),
-			}, places[n.Host].component...)
+				dockerHost: hosts[n.Host], node: n, group: group, dependsOn: previousGroup,
+				hadData: d.Live.HadData(d.Topology, n, group),
+			}, hosts[n.Host].componentOpts...)
 			if err != nil {
 				return nil, err
 			}
-			d.cluster.Nodes, ready = append(d.cluster.Nodes, node), append(ready, node.ready)
+			d.cluster.Nodes = append(d.cluster.Nodes, node)
+			ready = append(ready, node.ready)
 		}
-		turn, all = ready, append(all, ready...)
+		previousGroup = ready
+		all = append(all, ready...)
 	}
 	return all, nil
 }
 
-// SecretOutputs are the outputs that hold a secret.
+// SecretOutputs lists the names of the outputs that contain a secret.
 var SecretOutputs = []string{
 	"amqpUrl", "balancedAmqpUrls", "amqpUrls", "internalAmqpUrl", "password", "statsPassword", "users",
 }
 
-// export sets the outputs, and records them in the state, where the command line and the next deployment read
-// them. They follow from the arguments alone, so that they say where things are also when the deployment
-// fails halfway. If nodes or hosts leave, or nodes move, they wait for the reconcile job. It may still refuse
-// that, and then the old outputs are right.
+// export sets the cluster's outputs and records them in the state, where the warren command and the next
+// deployment read them. The outputs depend only on the arguments, so they describe the stack even if the
+// deployment fails halfway.
+//
+// If nodes or hosts are being removed, or nodes are moving, the outputs wait for the reconcile job. The job
+// may still refuse the change, and in that case the old outputs remain correct.
 func (d *deployment) export(ctx *pulumi.Context) error {
-	c, out := d.cluster, d.outputs
+	c := d.cluster
+	out := d.outputs
 	user := firstUser(d.Topology, d.app)
 	if user != "" {
 		out = out.AsUser(user)
 	}
-	if was, is := d.Found.Last.AMQPUser, cmp.Or(user, out.Username); was != "" && was != is {
-		if err := ctx.Log.Warn(fmt.Sprintf("the output amqpUrl changes from user %s to user %s. It is that of the "+
-			"first user in the application's files", was, is), &pulumi.LogArgs{Resource: c}); err != nil {
+	previousUser := d.Live.Last.AMQPUser
+	currentUser := cmp.Or(user, out.Username)
+	if previousUser != "" && previousUser != currentUser {
+		warning := fmt.Sprintf("the output amqpUrl changes from user %s to user %s, because it always uses the "+
+			"first user in the definitions files", previousUser, currentUser)
+		if err := ctx.Log.Warn(warning, &pulumi.LogArgs{Resource: c}); err != nil {
 			return err
 		}
 	}
 	c.Addresses = out.Redacted()
-	values := map[string]any{"caCertificate": ""}
+
 	text, err := json.Marshal(out)
-	if err := errors.Join(err, json.Unmarshal(text, &values)); err != nil {
+	if err != nil {
+		return err
+	}
+	values := map[string]any{"caCertificate": ""}
+	if err := json.Unmarshal(text, &values); err != nil {
 		return err
 	}
 	c.Outputs = pulumi.Map{}
@@ -229,11 +254,12 @@ func (d *deployment) export(ctx *pulumi.Context) error {
 		if slices.Contains(SecretOutputs, name) {
 			c.Outputs[name] = pulumi.ToSecret(value)
 		}
-		if d.Found.Last.RemovesOrMoves(d.Topology) {
-			c.Outputs[name] = once(d.reconciled, c.Outputs[name])
+		if d.Live.Last.RemovesOrMoves(d.Topology) {
+			c.Outputs[name] = resolveAfter(d.reconciled, c.Outputs[name])
 		}
 	}
-	c.AMQPURL, c.AMQPURLs = c.Output("amqpUrl").AsStringOutput(), c.Output("amqpUrls").AsStringArrayOutput()
+	c.AMQPURL = c.Output("amqpUrl").AsStringOutput()
+	c.AMQPURLs = c.Output("amqpUrls").AsStringArrayOutput()
 	c.InternalAMQPURL = c.Output("internalAmqpUrl").AsStringOutput()
 	c.ManagementURL = c.Output("managementUrl").AsStringOutput()
 	c.CACertificate = pulumi.String(out.CACertificate).ToStringOutput()

@@ -2,7 +2,6 @@ package component
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -44,9 +43,9 @@ func TestComponents(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{})
 
 	parents := map[string]string{}
-	for _, d := range r.Resources {
-		if d.Type != "pulumi:pulumi:Stack" {
-			parents[d.Type+" "+d.Name] = d.Parent
+	for _, res := range r.Resources {
+		if res.Type != "pulumi:pulumi:Stack" {
+			parents[res.Type+" "+res.Name] = res.Parent
 		}
 	}
 	assert.Equal(t, "warren-test", parents["warren:index:Cluster test"])
@@ -60,33 +59,33 @@ func TestComponents(t *testing.T) {
 	assert.Equal(t, "test", parents[pulumitest.Container+" reconcile"])
 }
 
-func TestPhysicalNamesCarryTheStack(t *testing.T) {
+func TestPhysicalNamesContainTheStackName(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{})
 
 	for _, typ := range []string{pulumitest.Network, pulumitest.Volume, pulumitest.Container} {
-		for _, d := range r.Of(typ) {
-			physical := d.Inputs["name"].StringValue()
-			carries := physical == "warren-test" || strings.HasPrefix(physical, "warren-test-")
-			assert.Truef(t, carries, "%s is named %s", d.Name, physical)
+		for _, res := range r.Of(typ) {
+			physical := res.Inputs["name"].StringValue()
+			hasPrefix := physical == "warren-test" || strings.HasPrefix(physical, "warren-test-")
+			assert.Truef(t, hasPrefix, "%s is named %s", res.Name, physical)
 		}
 	}
 	assert.Equal(t, "warren-test-rabbit2", r.Of(pulumitest.Container)["rabbit2"].Inputs["name"].StringValue())
 	assert.Equal(t, "rabbit2", r.Of(pulumitest.Container)["rabbit2"].Inputs["hostname"].StringValue())
 }
 
-func TestNodesStartTogetherWhereNothingServes(t *testing.T) {
+func TestNodesStartTogetherInANewCluster(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{})
 
-	for _, d := range r.Of(pulumitest.Container) {
-		for _, other := range d.DependsOn {
-			assert.Falsef(t, strings.HasSuffix(other, "-join") && d.Name != "reconcile",
-				"%s waits for %s", d.Name, other)
+	for _, res := range r.Of(pulumitest.Container) {
+		for _, other := range res.DependsOn {
+			assert.Falsef(t, strings.HasSuffix(other, "-join") && res.Name != "reconcile",
+				"%s waits for %s", res.Name, other)
 		}
 	}
 }
 
 func TestNodesOfAServingClusterAreChangedOneByOne(t *testing.T) {
-	r := declare(t, serving(), topology.Config{})
+	r := declare(t, servingEngine(), topology.Config{})
 
 	nodes := r.Of(pulumitest.Container)
 	assert.NotContains(t, nodes["rabbit1"].DependsOn, "rabbit3-join")
@@ -95,13 +94,14 @@ func TestNodesOfAServingClusterAreChangedOneByOne(t *testing.T) {
 	for i := 1; i <= 3; i++ {
 		assert.Contains(t, nodes[fmt.Sprintf("rabbit%d-join", i)].DependsOn, fmt.Sprintf("rabbit%d", i))
 	}
-	assert.Contains(t, nodes["reconcile"].DependsOn, "rabbit3-join", "which comes after all others")
+	assert.Contains(t, nodes["reconcile"].DependsOn, "rabbit3-join",
+		"the reconcile job must wait for the last node")
 	assert.NotContains(t, strings.Join(nodes["haproxy"].Uses, " "), "rabbit",
 		"the load balancer must not be replaced because of a node")
 }
 
 func TestTheReconcileJobAndTheLoadBalancerComeAfterTheNodes(t *testing.T) {
-	for _, docker := range []*enginetest.Fake{{}, serving()} {
+	for _, docker := range []*enginetest.Fake{{}, servingEngine()} {
 		containers := declare(t, docker, topology.Config{}).Of(pulumitest.Container)
 		assert.Subset(t, containers["haproxy"].DependsOn, []string{"rabbit1", "rabbit2", "rabbit3"})
 		assert.Subset(t, containers["reconcile"].DependsOn,
@@ -109,28 +109,30 @@ func TestTheReconcileJobAndTheLoadBalancerComeAfterTheNodes(t *testing.T) {
 	}
 }
 
-// A volume that is replaced takes the container along, and a new one makes its node count as a member.
-func TestVolumesWaitForTheirTurn(t *testing.T) {
-	volumes := declare(t, serving(),
+// Replacing a volume also replaces its container, and a new volume makes its node count as a member.
+// Volumes must therefore follow the same order as nodes.
+func TestVolumesWaitForThePreviousNode(t *testing.T) {
+	volumes := declare(t, servingEngine(),
 		topology.Config{Nodes: topology.NodesConfig{Count: 5}}).Of(pulumitest.Volume)
 	assert.Contains(t, volumes["rabbit3-data"].DependsOn, "rabbit2-join")
 	assert.Contains(t, volumes["rabbit4-data"].DependsOn, "rabbit3-join")
 	assert.Contains(t, volumes["rabbit5-data"].DependsOn, "rabbit4-join")
 }
 
-func TestEverythingSaysWhoMadeIt(t *testing.T) {
+func TestAllResourcesHaveOwnerAndStackLabels(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{})
 	for _, typ := range []string{pulumitest.Network, pulumitest.Volume, pulumitest.Container} {
-		for name, d := range r.Of(typ) {
-			assert.Equalf(t, "0123", d.Labels()[topology.LabelOwner], "%s %s", typ, name)
-			assert.Equalf(t, enginetest.Stack, d.Labels()[topology.LabelStack], "%s %s", typ, name)
+		for name, res := range r.Of(typ) {
+			assert.Equalf(t, "0123", res.Labels()[topology.LabelOwner], "%s %s", typ, name)
+			assert.Equalf(t, enginetest.Stack, res.Labels()[topology.LabelStack], "%s %s", typ, name)
 		}
 	}
 }
 
-// A provider of the 3.x line removes a stopped container that must run, in a preview as well.
+// Version 3.x of the Docker provider removes a stopped container that has mustRun set, even during a
+// preview.
 func TestStoppedContainersAreReplacedByTheProgramNotByTheProvider(t *testing.T) {
-	docker := serving()
+	docker := servingEngine()
 	docker.Containers[1].State, docker.Containers[1].Status = "exited", "Exited (0) 1 minute ago"
 	for i := range docker.Containers {
 		docker.Containers[i].Labels[topology.LabelGeneration] = "1"
@@ -143,9 +145,9 @@ func TestStoppedContainersAreReplacedByTheProgramNotByTheProvider(t *testing.T) 
 	assert.Equal(t, "2", containers["rabbit2"].Labels()[topology.LabelGeneration])
 }
 
-// D8: a node whose container is made while there are data never founds a cluster.
-func TestNodesThatAreMadeBesideDataFoundNoCluster(t *testing.T) {
-	foundsNone := func(docker *enginetest.Fake, count int) (founders []string) {
+// A node whose container is created while the stack already has data must never form a new cluster.
+func TestNodesAddedToAStackWithDataCannotFormANewCluster(t *testing.T) {
+	possibleFounders := func(docker *enginetest.Fake, count int) (founders []string) {
 		config := topology.Config{Nodes: topology.NodesConfig{Count: count}}
 		for name, c := range declare(t, docker, config).Of(pulumitest.Container) {
 			if c.Labels()[topology.LabelRole] == topology.RoleNode && c.Labels()[topology.LabelHadData] == "false" {
@@ -154,38 +156,39 @@ func TestNodesThatAreMadeBesideDataFoundNoCluster(t *testing.T) {
 		}
 		return founders
 	}
-	assert.ElementsMatch(t, []string{"rabbit1", "rabbit2", "rabbit3"}, foundsNone(&enginetest.Fake{}, 3))
-	assert.ElementsMatch(t, []string{"rabbit1", "rabbit2", "rabbit3"}, foundsNone(serving(), 5),
-		"they keep what they had")
-	docker := serving()
+	assert.ElementsMatch(t, []string{"rabbit1", "rabbit2", "rabbit3"}, possibleFounders(&enginetest.Fake{}, 3))
+	assert.ElementsMatch(t, []string{"rabbit1", "rabbit2", "rabbit3"}, possibleFounders(servingEngine(), 5),
+		"existing containers keep their label")
+	docker := servingEngine()
 	docker.Containers = docker.Containers[:2]
-	assert.ElementsMatch(t, []string{"rabbit1", "rabbit2"}, foundsNone(docker, 3), "rabbit3 is made again")
+	assert.ElementsMatch(t, []string{"rabbit1", "rabbit2"}, possibleFounders(docker, 3), "rabbit3 is recreated")
 }
 
-func TestNothingShowsASecret(t *testing.T) {
+func TestNoInputRevealsASecret(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{
 		RabbitMQConf:   "auth_ldap.dn_lookup_bind.password = s3cret-line",
 		AdvancedConfig: map[string]string{"rabbitmq_auth_backend_ldap": `{other_bind, {"cn", "s3cret-term"}}`},
 	})
 
 	uploaded := 0
-	for _, d := range r.Resources {
-		for key, value := range d.Inputs {
-			if key == "uploads" { // which docker inspect does not show; what holds a secret is encrypted in the state
+	for _, res := range r.Resources {
+		for key, value := range res.Inputs {
+			// Uploads are not shown by `docker inspect`, but those with secrets must be encrypted in the state.
+			if key == "uploads" {
 				for _, upload := range value.ArrayValue() {
 					content := upload.ObjectValue()["content"]
 					if strings.Contains(fmt.Sprint(pulumitest.Plain(content)), "s3cret") {
 						uploaded++
-						assert.Truef(t, content.IsSecret(), "%s of %s", upload.ObjectValue()["file"].StringValue(), d.Name)
+						assert.Truef(t, content.IsSecret(), "%s of %s", upload.ObjectValue()["file"].StringValue(), res.Name)
 					}
 				}
 				continue
 			}
-			assert.NotContainsf(t, fmt.Sprint(pulumitest.Plain(value)), "s3cret", "%s of %s", key, d.Name)
+			assert.NotContainsf(t, fmt.Sprint(pulumitest.Plain(value)), "s3cret", "%s of %s", key, res.Name)
 		}
 	}
 	assert.Equal(t, 4+3+1+1+2*4, uploaded,
-		"cookies of nodes and trial, of jobs, haproxy.cfg, and nodes' settings")
+		"expected the cookies of nodes, trial node and jobs, haproxy.cfg, and the nodes' configuration files")
 }
 
 func TestUploads(t *testing.T) {
@@ -230,10 +233,10 @@ func TestPortsAreBound(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{BindAddress: "192.0.2.7"})
 
 	published := map[string][]float64{}
-	for _, d := range r.Of(pulumitest.Container) {
-		for _, port := range pulumitest.Array(d.Inputs["ports"]) {
-			assert.Equalf(t, "192.0.2.7", port.ObjectValue()["ip"].StringValue(), d.Name)
-			published[d.Name] = append(published[d.Name], port.ObjectValue()["external"].NumberValue())
+	for _, res := range r.Of(pulumitest.Container) {
+		for _, port := range pulumitest.Array(res.Inputs["ports"]) {
+			assert.Equalf(t, "192.0.2.7", port.ObjectValue()["ip"].StringValue(), res.Name)
+			published[res.Name] = append(published[res.Name], port.ObjectValue()["external"].NumberValue())
 		}
 	}
 	assert.Equal(t, map[string][]float64{
@@ -242,17 +245,17 @@ func TestPortsAreBound(t *testing.T) {
 	}, published)
 }
 
-// A job that ran again with its engine would undo what an operator has done by hand.
+// If a job ran again when its engine restarts, it would undo an operator's manual changes.
 func TestOnlyADeploymentRunsJobs(t *testing.T) {
 	containers := declare(t, &enginetest.Fake{}, topology.Config{}).Of(pulumitest.Container)
 	for _, job := range []string{"rabbit2-join", "reconcile", "haproxy-config"} {
 		assert.False(t, containers[job].Inputs.HasValue("restart"), job)
 	}
 	assert.Equal(t, "rabbit2-id", containers["rabbit2-join"].Labels()[topology.LabelNodeContainer],
-		"it runs again for a new container of its node")
+		"the join job must run again when its node gets a new container")
 }
 
-// Pulumi deletes the nodes that leave only if the program succeeds, also with --continue-on-error.
+// Pulumi only deletes removed nodes if the program succeeds, even with --continue-on-error.
 func TestAJobThatFailsFailsTheProgram(t *testing.T) {
 	docker := &enginetest.Fake{States: []enginetest.State{{Exited: true, ExitCode: 1}}}
 	r := &pulumitest.Recorder{}
@@ -264,7 +267,7 @@ func TestAJobThatFailsFailsTheProgram(t *testing.T) {
 	assert.NotContains(t, r.Of(pulumitest.Stash), "c-"+topology.ProtectResource)
 }
 
-func TestTheTrialIsTheNodeWithoutNetworkOrData(t *testing.T) {
+func TestTheTrialNodeMatchesARealNodeButHasNoNetworkOrData(t *testing.T) {
 	containers := declare(t, &enginetest.Fake{}, topology.Config{}).Of(pulumitest.Container)
 	trial, node := containers["trial"], containers["rabbit1"]
 	assert.Contains(t, node.DependsOn, "trial")
@@ -295,7 +298,7 @@ func TestNodesRestartWithTheEngine(t *testing.T) {
 	}
 }
 
-// desiredOf is what the agent in a container of a stack is told.
+// desiredOf returns the desired state that is passed to the agent in a container.
 func desiredOf(t *testing.T, container string, config topology.Config) (desired plan.Desired) {
 	t.Helper()
 	r := declare(t, &enginetest.Fake{}, config)
@@ -305,12 +308,13 @@ func desiredOf(t *testing.T, container string, config topology.Config) (desired 
 			return desired
 		}
 	}
-	t.Fatal("nothing tells the agent what is desired")
+	t.Fatal("the container has no environment variable with the desired state")
 	return desired
 }
 
-// TestARAMNodeKnowsItsType and so founds no cluster, in which it would be a disc node.
-func TestARAMNodeKnowsItsType(t *testing.T) {
+// A RAM node must be given its type so that it does not form a new cluster, in which it would become a disc
+// node.
+func TestARAMNodeIsGivenItsType(t *testing.T) {
 	desired := desiredOf(t, "rabbit2", topology.Config{
 		Image: "rabbitmq:3.10", NodeTypes: map[string]topology.NodeType{"rabbit2": topology.RAM},
 	})
@@ -318,25 +322,27 @@ func TestARAMNodeKnowsItsType(t *testing.T) {
 	assert.Equal(t, topology.RAM, desired.Nodes[1].Type)
 }
 
-// TestAgentsKnowWhoHasCertificates and tell Prometheus when they end.
-func TestAgentsKnowWhoHasCertificates(t *testing.T) {
+// Agents need the addresses of the load balancers in order to export the expiry times of their certificates
+// to Prometheus.
+func TestAgentsAreGivenTheLoadBalancersWithCertificates(t *testing.T) {
 	assert.Equal(t, map[string]string{"haproxy-h1": "haproxy", "haproxy-h2": "192.0.2.2"},
 		desiredOf(t, "rabbit1", topology.Config{Hosts: threeHosts(), TLS: topology.TLSOptional}).Balancers)
-	assert.Empty(t, desiredOf(t, "rabbit1", topology.Config{}).Balancers, "nobody has any")
+	assert.Empty(t, desiredOf(t, "rabbit1", topology.Config{}).Balancers,
+		"there are no certificates without TLS")
 }
 
-func TestNodesSayWhichSeriesTheyRun(t *testing.T) {
+func TestNodesAreLabeledWithTheirSeries(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{})
 	assert.Equal(t, "4.3", r.Of(pulumitest.Container)["rabbit1"].Labels()[topology.LabelSeries])
 }
 
-// serving is an engine with a cluster of three nodes that serves.
-func serving() *enginetest.Fake {
+// servingEngine returns a fake engine that runs a healthy three-node cluster.
+func servingEngine() *enginetest.Fake {
 	return &enginetest.Fake{Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
 }
 
-// onHosts is an engine, or one like it on each host of a cluster.
-func onHosts(cluster *topology.Cluster, docker *enginetest.Fake) engine.Group {
+// enginesFor returns a client of the fake engine for each host of a cluster.
+func enginesFor(cluster *topology.Cluster, docker *enginetest.Fake) engine.Group {
 	var hosts engine.Group
 	for _, name := range cluster.HostNames() {
 		hosts = append(hosts, docker.On(name))
@@ -344,37 +350,40 @@ func onHosts(cluster *topology.Cluster, docker *enginetest.Fake) engine.Group {
 	return hosts
 }
 
-// declare declares the cluster of Warren's own program on an engine, with a configuration.
+// declare declares a cluster on a fake engine, with the resource names that Warren's own program uses.
 func declare(t *testing.T, docker *enginetest.Fake, config topology.Config) *pulumitest.Recorder {
 	t.Helper()
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
-	engines := onHosts(cluster, docker)
-	found, err := preflight.Observe(t.Context(), engines, cluster, preflight.LastDeployment{})
+	engines := enginesFor(cluster, docker)
+	live, err := preflight.Observe(t.Context(), engines, cluster, preflight.LastDeployment{})
 	require.NoError(t, err)
-	return declareFound(t, cluster, engines, found)
+	return declareWithState(t, cluster, engines, live)
 }
 
-// declareFound declares a cluster of which something was found, without the checks.
-func declareFound(
-	t *testing.T, cluster *topology.Cluster, engines engine.Group, found *preflight.LiveState,
+// declareWithState declares a cluster for a given live state, skipping the preflight checks.
+func declareWithState(
+	t *testing.T, cluster *topology.Cluster, engines engine.Group, live *preflight.LiveState,
 ) *pulumitest.Recorder {
 	t.Helper()
-	d := &deployment{
+	res := &deployment{
 		component: cluster.Stack, args: ClusterArgs{PlainNames: true}, agent: getTestAgent,
-		Topology: cluster, Engine: engines, Found: found, Owner: "0123",
+		Topology: cluster, Engines: engines, Live: live, Owner: "0123",
 		Secrets: topology.Secrets{AdminPassword: "s3cret-a", StatsPassword: "s3cret-s", ErlangCookie: "s3cretc"},
 	}
 	return run(t, func(ctx *pulumi.Context) error {
-		return errors.Join(d.register(ctx), d.certify(ctx, time.Now()), d.prepare(ctx), d.declare(ctx))
+		require.NoError(t, res.register(ctx))
+		require.NoError(t, res.prepareCertificates(ctx, time.Now()))
+		require.NoError(t, res.prepare(ctx))
+		return res.declare(ctx)
 	})
 }
 
-// run runs a program and tells what it declared.
-func run(t *testing.T, program pulumi.RunFunc) *pulumitest.Recorder {
+// run runs a Pulumi program and returns a recorder with the resources that it declared.
+func run(t *testing.T, pulumiCtx pulumi.RunFunc) *pulumitest.Recorder {
 	t.Helper()
 	r := &pulumitest.Recorder{}
-	require.NoError(t, pulumi.RunErr(program, pulumitest.WithRecorder(r)))
+	require.NoError(t, pulumi.RunErr(pulumiCtx, pulumitest.WithRecorder(r)))
 	return r
 }
 

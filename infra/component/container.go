@@ -16,29 +16,30 @@ import (
 	"warren/topology"
 )
 
-// What all containers have in common.
+// This file contains the building blocks that all containers share.
 
 var (
-	// lowShares is the CPU weight of jobs and of the monitoring; a node's is Docker's default, 1024. The
-	// command-line tools of a job, each an Erlang VM, run when a node comes back and all nodes are busy. The low
-	// weight slows them down rather than the other nodes' confirms.
-	lowShares = pulumi.Int(256)
-	// stopGrace is how long a container may take to stop if its program ends at once when it is told to. Most
-	// of it is for a busy machine.
+	// lowCPUShares is the CPU weight of jobs and monitoring containers. Nodes have Docker's default of 1024. A
+	// job runs RabbitMQ's CLI tools, each of which is an Erlang VM, just when a node is rejoining and all
+	// nodes are busy. The low weight slows down those tools instead of the publisher confirms of the other
+	// nodes.
+	lowCPUShares = pulumi.Int(256)
+	// stopGrace is the stop timeout for containers whose process exits immediately on SIGTERM. Most of it is a
+	// margin for busy machines.
 	stopGrace = seconds(20 * time.Second)
 )
 
-// labels are the labels of a container, a volume or a network.
+// labels contains the labels of a container, a volume or a network.
 type labels map[string]pulumi.StringInput
 
-// labelled returns the labels that say which stack something belongs to and who made it, with its role, its
-// generation and others, sorted by key. An empty role or generation is left out. Whatever is lost, and each
-// job that has work to do, gets another generation, for which Pulumi creates it again.
-func (at *dockerHost) labelled(
-	role, generation string, others labels,
+// resourceLabels returns the labels of a Docker object, sorted by key. They identify its stack, owner, role
+// and generation, followed by any extra labels. An empty role or generation is omitted. A lost object, or a
+// job that has work to do, is given a new generation, which makes Pulumi recreate it.
+func (h *dockerHost) resourceLabels(
+	role, generation string, extra labels,
 ) iter.Seq2[pulumi.String, pulumi.StringInput] {
 	all := labels{
-		topology.LabelStack: pulumi.String(at.Topology.Stack), topology.LabelOwner: pulumi.String(at.Owner),
+		topology.LabelStack: pulumi.String(h.Topology.Stack), topology.LabelOwner: pulumi.String(h.Owner),
 	}
 	if role != "" {
 		all[topology.LabelRole] = pulumi.String(role)
@@ -46,7 +47,7 @@ func (at *dockerHost) labelled(
 	if generation != "" {
 		all[topology.LabelGeneration] = pulumi.String(generation)
 	}
-	maps.Copy(all, others)
+	maps.Copy(all, extra)
 	return func(yield func(pulumi.String, pulumi.StringInput) bool) {
 		for _, key := range slices.Sorted(maps.Keys(all)) {
 			if !yield(pulumi.String(key), all[key]) {
@@ -56,33 +57,33 @@ func (at *dockerHost) labelled(
 	}
 }
 
-// containerLabels is labelled for a container.
-func (at *dockerHost) containerLabels(role, generation string, others labels) docker.ContainerLabelArray {
+// containerLabels returns resourceLabels in the form that a container resource accepts.
+func (h *dockerHost) containerLabels(role, generation string, extra labels) docker.ContainerLabelArray {
 	var array docker.ContainerLabelArray
-	for key, value := range at.labelled(role, generation, others) {
+	for key, value := range h.resourceLabels(role, generation, extra) {
 		array = append(array, docker.ContainerLabelArgs{Label: key, Value: value})
 	}
 	return array
 }
 
-// attach attaches a container to the stack's network under a host name.
-func attach(network pulumi.StringInput, host string) docker.ContainerNetworksAdvancedArray {
+// attachToNetwork attaches a container to the stack's network under the given host name.
+func attachToNetwork(network pulumi.StringInput, host string) docker.ContainerNetworksAdvancedArray {
 	return docker.ContainerNetworksAdvancedArray{docker.ContainerNetworksAdvancedArgs{
 		Name:    network,
 		Aliases: pulumi.ToStringArray([]string{host}),
 	}}
 }
 
-// publish makes a container's port reachable at its host's address, or the stack's bind address.
-func publish(cluster *topology.Cluster, host string, inside, outside int) docker.ContainerPortArgs {
+// publish publishes a container port on the host's address, or on the stack's bind address.
+func publish(cluster *topology.Cluster, host string, containerPort, hostPort int) docker.ContainerPortArgs {
 	return docker.ContainerPortArgs{
-		Internal: pulumi.Int(inside),
-		External: pulumi.Int(outside),
+		Internal: pulumi.Int(containerPort),
+		External: pulumi.Int(hostPort),
 		Ip:       pulumi.String(cluster.PublishAddress(host)),
 	}
 }
 
-// publishAll makes ports of a container reachable.
+// publishAll publishes several ports of a container.
 func publishAll(
 	cluster *topology.Cluster, host string, ports []topology.PublishedPort,
 ) docker.ContainerPortArray {
@@ -93,8 +94,8 @@ func publishAll(
 	return array
 }
 
-// file is a file that everybody can read.
-func file(path, content string) docker.ContainerUploadArgs {
+// publicFile returns the upload of a world-readable file.
+func publicFile(path, content string) docker.ContainerUploadArgs {
 	return docker.ContainerUploadArgs{
 		File:        pulumi.String(path),
 		Permissions: pulumi.String("0444"),
@@ -102,20 +103,21 @@ func file(path, content string) docker.ContainerUploadArgs {
 	}
 }
 
-// script is a file that everybody can execute.
-func script(path, content string) docker.ContainerUploadArgs {
-	f := file(path, content)
+// scriptFile returns the upload of a world-executable file.
+func scriptFile(path, content string) docker.ContainerUploadArgs {
+	f := publicFile(path, content)
 	f.Permissions = pulumi.String("0555")
 	return f
 }
 
-// agentFile is the agent.
-func (at *dockerHost) agentFile() docker.ContainerUploadArgs {
-	agent := at.Agents[at.host]
+// agentFile returns the upload of the agent binary for this host.
+func (h *dockerHost) agentFile() docker.ContainerUploadArgs {
+	agent := h.Agents[h.host]
 	return sourceFile(topology.AgentPath, "0555", agent.Source, agent.Hash)
 }
 
-// sourceFile is a file that the provider reads from its source, which keeps it out of Pulumi's state.
+// sourceFile returns an upload that the provider reads from a local file, which keeps the contents out of
+// Pulumi's state.
 func sourceFile(path, permissions, source, hash string) docker.ContainerUploadArgs {
 	return docker.ContainerUploadArgs{
 		File:        pulumi.String(path),
@@ -125,42 +127,44 @@ func sourceFile(path, permissions, source, hash string) docker.ContainerUploadAr
 	}
 }
 
-// pluginFiles are the plugins that do not come with RabbitMQ, wherever it may look for them.
+// pluginFiles returns the uploads of the plugins that are not bundled with RabbitMQ. Each plugin is copied
+// to every directory in which RabbitMQ may look for it.
 func pluginFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
 	var files docker.ContainerUploadArray
 	for _, f := range cluster.PluginFiles {
-		for _, folder := range topology.PluginFolders {
-			files = append(files, sourceFile(folder+"/"+filepath.Base(f.Path), "0444", f.Path, f.Hash))
+		for _, dir := range topology.PluginFolders {
+			files = append(files, sourceFile(dir+"/"+filepath.Base(f.Path), "0444", f.Path, f.Hash))
 		}
 	}
 	return files
 }
 
-// ownFiles are the operator's own files.
-func ownFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
+// customFiles returns the uploads of the files in the warren:files setting.
+func customFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
 	var files docker.ContainerUploadArray
 	for _, path := range slices.Sorted(maps.Keys(cluster.Files)) {
-		files = append(files, serverFile(path, cluster.Files[path]))
+		files = append(files, readableSecretFile(path, cluster.Files[path]))
 	}
 	return files
 }
 
-// desiredEnvironment tells an agent what is desired, and how to log.
-func desiredEnvironment(cluster *topology.Cluster, desired plan.Desired, more ...string) pulumi.StringArray {
+// agentEnvironment returns the environment that passes the desired state and the log format to an agent.
+// The extra arguments are pairs of variable name and value.
+func agentEnvironment(cluster *topology.Cluster, desired plan.Desired, extra ...string) pulumi.StringArray {
 	desired.Stack = cluster.Stack
 	text, err := json.Marshal(desired)
 	if err != nil {
-		panic("component: " + err.Error()) // a Desired has nothing that JSON has not
+		panic("component: " + err.Error()) // A Desired can always be marshaled.
 	}
 	if format := cluster.LogFormat; format != topology.LogText {
-		// Images set RABBITMQ_LOGS=-, with which RabbitMQ logs text, whatever its configuration says.
-		more = append(more, topology.LogFormatVariable, string(format), "RABBITMQ_LOGS", "")
+		// The images set RABBITMQ_LOGS=-, which makes RabbitMQ log plain text regardless of its configuration.
+		extra = append(extra, topology.LogFormatVariable, string(format), "RABBITMQ_LOGS", "")
 	}
-	return environment(append([]string{topology.DesiredVariable, string(text)}, more...)...)
+	return environment(append([]string{topology.DesiredVariable, string(text)}, extra...)...)
 }
 
-// secretFile is a file that only root can read. `docker inspect` does not show it, and Pulumi's state has
-// it encrypted.
+// secretFile returns the upload of a file that only root can read. The contents are not shown by `docker
+// inspect`, and are encrypted in Pulumi's state.
 func secretFile(path, content string) docker.ContainerUploadArgs {
 	return docker.ContainerUploadArgs{
 		File:        pulumi.String(path),
@@ -169,21 +173,22 @@ func secretFile(path, content string) docker.ContainerUploadArgs {
 	}
 }
 
-// serverFile is a secret file that everybody in the container can read, because its server does not run as
-// root. Settings are such files, because an operator's own may have passwords.
-func serverFile(path, content string) docker.ContainerUploadArgs {
+// readableSecretFile is like secretFile, but every user in the container can read the file, because the
+// server does not run as root. Configuration files are uploaded this way, because an operator's custom
+// settings may contain passwords.
+func readableSecretFile(path, content string) docker.ContainerUploadArgs {
 	f := secretFile(path, content)
 	f.Permissions = pulumi.String("0444")
 	return f
 }
 
-// duration writes d as the Docker provider reads it back, so that a refresh finds no difference.
+// duration formats d the way the Docker provider reads it back, so that a refresh shows no difference.
 func duration(d time.Duration) pulumi.String { return pulumi.String(d.String()) }
 
 func seconds(d time.Duration) pulumi.Int { return pulumi.Int(int(d.Seconds())) }
 
-// mebibytes writes a size in bytes as the provider takes sizes. 0 is no limit, which the provider takes as
-// nil.
+// mebibytes converts a memory limit in bytes to the provider's unit. Zero means no limit, which the
+// provider expects as nil.
 func mebibytes(bytes int64) pulumi.IntPtrInput {
 	if bytes == 0 {
 		return nil
@@ -191,7 +196,7 @@ func mebibytes(bytes int64) pulumi.IntPtrInput {
 	return pulumi.Int(int(bytes >> 20))
 }
 
-// environment returns variables, given as pairs of name and value, as Docker takes them.
+// environment converts pairs of name and value to Docker's NAME=value format.
 func environment(pairs ...string) pulumi.StringArray {
 	var env pulumi.StringArray
 	for i := 0; i < len(pairs); i += 2 {
@@ -200,40 +205,44 @@ func environment(pairs ...string) pulumi.StringArray {
 	return env
 }
 
-// serverCapabilities are the Linux capabilities of a container whose first process begins as root: it gives
-// files to the user that the server runs as and becomes that user, as rabbitmqctl does when root runs it.
-// CAP_KILL lets HAProxy's master, and an operator who enters the container as root, end a process.
+// serverCapabilities returns the Linux capabilities for a container whose main process starts as root,
+// changes the owner of some files to the server's user, and then switches to that user. rabbitmqctl does
+// the same when root runs it. CAP_KILL allows HAProxy's master process, and an operator with a root shell
+// in the container, to signal other processes.
 func serverCapabilities() docker.ContainerCapabilitiesArgs {
-	return only("CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_KILL", "CAP_SETGID", "CAP_SETUID")
+	return onlyCapabilities("CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_KILL", "CAP_SETGID",
+		"CAP_SETUID")
 }
 
-// keepalivedCapabilities are those of keepalived, which runs as root. It changes addresses of interfaces, and
-// sends packets of a protocol of its own. It sets the groups of each check that it starts, and ends one that
-// hangs.
+// keepalivedCapabilities returns the Linux capabilities for keepalived, which runs as root. It changes the
+// addresses of network interfaces, sends VRRP packets, sets the groups of each check that it starts, and
+// kills checks that hang.
 func keepalivedCapabilities() docker.ContainerCapabilitiesArgs {
-	return only("CAP_KILL", "CAP_NET_ADMIN", "CAP_NET_BROADCAST", "CAP_NET_RAW", "CAP_SETGID", "CAP_SETUID")
+	return onlyCapabilities("CAP_KILL", "CAP_NET_ADMIN", "CAP_NET_BROADCAST", "CAP_NET_RAW", "CAP_SETGID",
+		"CAP_SETUID")
 }
 
-// noCapabilities are those of what runs as nobody.
+// noCapabilities drops all Linux capabilities. It is for containers that run as an unprivileged user.
 func noCapabilities() docker.ContainerCapabilitiesArgs {
 	return docker.ContainerCapabilitiesArgs{Drops: pulumi.ToStringArray([]string{"ALL"})}
 }
 
-// only are some capabilities, and none of those that Docker gives every container.
-func only(names ...string) docker.ContainerCapabilitiesArgs {
+// onlyCapabilities drops Docker's default capabilities and adds the named ones.
+func onlyCapabilities(names ...string) docker.ContainerCapabilitiesArgs {
 	capabilities := noCapabilities()
 	capabilities.Adds = pulumi.ToStringArray(names)
 	return capabilities
 }
 
-// listening is a health check: some process in the container listens on a port. It works in images that have
-// neither bash nor curl, opens no connection that would be logged, and starts nothing but grep.
-func listening(port int) *docker.ContainerHealthcheckArgs {
-	socket := fmt.Sprintf(":%04X [0-9A-F]*:0000 0A", port) // 0A is the state LISTEN
+// listeningHealthcheck returns a health check that passes if any process in the container listens on a
+// port. It only runs grep, so it works in images that have neither bash nor curl, and it opens no
+// connection that would be logged.
+func listeningHealthcheck(port int) *docker.ContainerHealthcheckArgs {
+	socket := fmt.Sprintf(":%04X [0-9A-F]*:0000 0A", port) // 0A is the LISTEN state.
 	return healthcheck(5*time.Second, 5*time.Second, 3, "grep", "-qs", socket, "/proc/net/tcp", "/proc/net/tcp6")
 }
 
-// healthcheck is a health check that runs a command without a shell.
+// healthcheck returns a health check that runs a command without a shell.
 func healthcheck(
 	interval, timeout time.Duration, retries int, command ...string,
 ) *docker.ContainerHealthcheckArgs {

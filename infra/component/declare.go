@@ -18,39 +18,40 @@ import (
 	"warren/topology"
 )
 
-// How a container is declared, replaced and waited for.
+// This file contains the code that declares containers, replaces them and waits for them.
 
-// ErrReported is the error of a deployment whose cause is in Pulumi's log already.
-var ErrReported = errors.New("the deployment failed: another of its errors says why")
+// ErrReported means that the deployment failed, and that the cause has already been written to Pulumi's
+// log.
+var ErrReported = errors.New("the deployment failed: see the other errors for the cause")
 
-// newContainer declares a container on a host, and starts it.
+// newContainer declares a container on the host, and starts it once it has been created.
 //
-// Pulumi creates the successor of a container first, whatever the reason for the replacement is. A hook then
-// calls before, which may refuse, and removes the old container. A hook on the deletion would do the same,
-// but with one in the state, `pulumi destroy` refuses to run. before may be nil, and is also called in a
-// preview.
-func (at *dockerHost) newContainer(
+// Whatever the reason for a replacement, Pulumi creates the new container before it deletes the old one. A
+// hook that runs before the creation calls the before function, which can refuse the replacement, and then
+// removes the old container. A deletion hook would achieve the same, but `pulumi destroy` refuses to run if
+// the state contains one. The before function may be nil, and is also called during a preview.
+func (h *dockerHost) newContainer(
 	ctx *pulumi.Context, name string, args *docker.ContainerArgs, before func() error,
 	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
 	start, err := ctx.RegisterResourceHook("start-"+name, func(hook *pulumi.ResourceHookArgs) error {
-		return at.engine.Start(ctx.Context(), string(hook.ID))
+		return h.engine.Start(ctx.Context(), string(hook.ID))
 	}, nil)
 	if err != nil {
 		return nil, err
 	}
-	return at.newStoppedContainer(ctx, name, args, before,
+	return h.newStoppedContainer(ctx, name, args, before,
 		append(slices.Clip(opts), pulumi.ResourceHooks(&pulumi.ResourceHookBinding{
 			AfterCreate: []*pulumi.ResourceHook{start},
 		}))...)
 }
 
-// newStoppedContainer is newContainer without the start.
-func (at *dockerHost) newStoppedContainer(
+// newStoppedContainer is like newContainer, but does not start the container.
+func (h *dockerHost) newStoppedContainer(
 	ctx *pulumi.Context, name string, args *docker.ContainerArgs, before func() error,
 	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
-	makeWay, err := beforeCreate(ctx, "make-way-for-"+name, func(pulumi.URN) error {
+	removeOldContainer, err := beforeCreate(ctx, "make-way-for-"+name, func(pulumi.URN) error {
 		if before != nil {
 			if err := before(); err != nil {
 				return err
@@ -59,91 +60,107 @@ func (at *dockerHost) newStoppedContainer(
 		if ctx.DryRun() {
 			return nil
 		}
-		old := string(args.Name.(pulumi.String))
-		return removeContainer(ctx.Context(), at.engine, old, at.Topology.Stack, at.Owner)
+		oldName := string(args.Name.(pulumi.String))
+		return removeContainer(ctx.Context(), h.engine, oldName, h.Topology.Stack, h.Owner)
 	})
 	if err != nil {
 		return nil, err
 	}
-	// With these, the provider only creates the container, and later removes it if it is still there. It does
-	// not try to stop one that it has attached to, and attaching to one that was not started ends at once.
-	args.Start, args.Attach, args.MustRun = pulumi.Bool(false), pulumi.Bool(true), pulumi.Bool(false)
-	args.LogDriver = pulumi.String(at.Topology.LogDriver)
-	// Some drivers take a token among their options.
-	options := pulumi.ToStringMap(at.Topology.LogOptions).ToStringMapOutput()
+
+	// With these options, the provider only creates the container, and later removes it if it still exists. The
+	// provider does not try to stop a container that it has attached to, and attaching to a container that has
+	// not been started returns immediately.
+	args.Start = pulumi.Bool(false)
+	args.Attach = pulumi.Bool(true)
+	args.MustRun = pulumi.Bool(false)
+	args.LogDriver = pulumi.String(h.Topology.LogDriver)
+	// The options are secret, because some log drivers accept a token as an option.
+	options := pulumi.ToStringMap(h.Topology.LogOptions).ToStringMapOutput()
 	args.LogOpts = pulumi.ToSecret(options).(pulumi.StringMapOutput)
-	// A process that has dropped root's rights must not get them back.
+	// A process that has dropped its root privileges must not be able to regain them.
 	args.SecurityOpts = pulumi.ToStringArray([]string{"no-new-privileges:true"})
-	ignored, digests := at.digests(args)
+	ignored, digests := h.digests(args)
 	args.Labels = append(args.Labels.(docker.ContainerLabelArray),
 		docker.ContainerLabelArgs{Label: pulumi.String(topology.LabelInputs), Value: digests})
 	return docker.NewContainer(ctx, name, args, slices.Concat([]pulumi.ResourceOption{
-		pulumi.DeleteBeforeReplace(false), pulumi.IgnoreChanges(ignored), makeWay,
+		pulumi.DeleteBeforeReplace(false), pulumi.IgnoreChanges(ignored), removeOldContainer,
 	}, opts)...)
 }
 
-// beforeCreate is the option by which Pulumi calls a function before it creates or replaces a resource, also
-// in a preview. An error ends the deployment.
+// beforeCreate returns a resource option that makes Pulumi call a function before it creates or replaces
+// the resource, even during a preview. If the function returns an error, the deployment fails.
 func beforeCreate(
 	ctx *pulumi.Context, name string, call func(pulumi.URN) error,
 ) (pulumi.ResourceOption, error) {
-	hook, err := ctx.RegisterResourceHook(name, func(of *pulumi.ResourceHookArgs) error { return call(of.URN) },
-		&pulumi.ResourceHookOptions{OnDryRun: true})
-	return pulumi.ResourceHooks(&pulumi.ResourceHookBinding{BeforeCreate: []*pulumi.ResourceHook{hook}}), err
+	callback := func(args *pulumi.ResourceHookArgs) error { return call(args.URN) }
+	hook, err := ctx.RegisterResourceHook(name, callback, &pulumi.ResourceHookOptions{OnDryRun: true})
+	if err != nil {
+		return nil, err
+	}
+	return pulumi.ResourceHooks(&pulumi.ResourceHookBinding{BeforeCreate: []*pulumi.ResourceHook{hook}}), nil
 }
 
-// irreplaceable is the option by which Pulumi refuses to create something that exists and is in use, as
-// `pulumi up --replace` would. what says what that is, such as "the volume x".
-func irreplaceable(ctx *pulumi.Context, name, what string, inUse bool) (pulumi.ResourceOption, error) {
+// preventReplacement returns a resource option that stops Pulumi from recreating a resource that is in use,
+// as `pulumi up --replace` would do. The description names the resource in the error, for example "the
+// volume x".
+func preventReplacement(
+	ctx *pulumi.Context, name, description string, inUse bool,
+) (pulumi.ResourceOption, error) {
 	return beforeCreate(ctx, "keep-"+name, func(pulumi.URN) error {
 		if !inUse {
 			return nil
 		}
-		return errIrreplaceable(what)
+		return errIrreplaceable(description)
 	})
 }
 
-func errIrreplaceable(what string) error {
-	return fmt.Errorf("%s is in use and can't be replaced: give --replace the URNs of containers only", what)
+func errIrreplaceable(description string) error {
+	return fmt.Errorf("%s is in use and cannot be replaced: only pass the URNs of containers to --replace",
+		description)
 }
 
-// compared are the properties of a container that the provider compares with the state. It reads none of them
-// back with defaults of the engine, and changes the last four without a replacement.
-var compared = []string{
+// comparedProperties lists the container properties that the provider compares with the state. The provider
+// never fills them in with the engine's defaults when it reads them back, and it updates the last four
+// without replacing the container.
+var comparedProperties = []string{
 	"name", "image", "envs", "labels", "volumes", "networksAdvanced",
 	"memory", "memorySwap", "cpuShares", "restart",
 }
 
-// digests returns all other properties, whose changes the provider is to ignore, and a label with a digest of
-// each and of each file: "ports=1a2b3c4d ...". So a container is replaced if what Warren asks for changes,
-// and never because the engine adds to it. The label shows nothing of the secrets.
-func (at *dockerHost) digests(args *docker.ContainerArgs) (ignored []string, label pulumi.StringOutput) {
-	inputs := pulumi.Map{"network": at.network.ID()}
+// digests returns the properties that the provider must ignore, which are all except comparedProperties. It
+// also returns a label value with a digest of each ignored property and each uploaded file, such as
+// "ports=1a2b3c4d ...". As a result, a container is replaced when Warren's inputs change, but never because
+// the engine has added defaults. The label does not reveal any secrets.
+func (h *dockerHost) digests(args *docker.ContainerArgs) (ignored []string, label pulumi.StringOutput) {
+	inputs := pulumi.Map{"network": h.network.ID()}
 	for field := range args.ElementType().Fields() {
 		key := field.Tag.Get("pulumi")
-		if slices.Contains(compared, key) {
+		if slices.Contains(comparedProperties, key) {
 			continue
 		}
 		ignored = append(ignored, key)
-		if input, set := reflect.ValueOf(*args).FieldByName(field.Name).Interface().(pulumi.Input); set {
+		value := reflect.ValueOf(*args).FieldByName(field.Name).Interface()
+		if input, isSet := value.(pulumi.Input); isSet {
 			inputs[key] = input
 		}
 	}
 	return ignored, pulumi.Unsecret(inputs.ToMapOutput().ApplyT(func(values map[string]any) (string, error) {
-		return digestsOf(values, at.Secrets.ErlangCookie)
+		return formatDigests(values, h.Secrets.ErlangCookie)
 	})).(pulumi.StringOutput)
 }
 
-// comments are the lines of rabbitmq.conf and advanced.config that are not worth a restart.
-var comments = regexp.MustCompile(`(?m)^[ \t]*([#%].*)?\n`)
+// commentLines matches comments and blank lines in rabbitmq.conf and advanced.config. Changing them must
+// not restart a node.
+var commentLines = regexp.MustCompile(`(?m)^[ \t]*([#%].*)?\n`)
 
-// digestsOf lists the digests of the values of properties, with a key that keeps anybody from guessing them.
-func digestsOf(values map[string]any, key string) (string, error) {
+// formatDigests returns a digest of each value. The digests are HMACs, so the values cannot be guessed
+// without the key.
+func formatDigests(values map[string]any, key string) (string, error) {
 	uploads, _ := values["uploads"].([]docker.ContainerUpload)
 	delete(values, "uploads")
 	for _, upload := range uploads {
 		if upload.File == topology.RabbitMQConfPath || upload.File == topology.AdvancedConfigPath {
-			upload.Content = new(comments.ReplaceAllString(*upload.Content, ""))
+			upload.Content = new(commentLines.ReplaceAllString(*upload.Content, ""))
 		}
 		values[upload.File] = upload
 	}
@@ -151,7 +168,7 @@ func digestsOf(values map[string]any, key string) (string, error) {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		text, err := json.Marshal(values[name])
 		if err != nil {
-			return "", fmt.Errorf("the digest of %s: %w", name, err)
+			return "", fmt.Errorf("computing the digest of %s: %w", name, err)
 		}
 		mac := hmac.New(sha256.New, []byte(key))
 		mac.Write(unsetField.ReplaceAll(text, []byte("$2")))
@@ -160,39 +177,41 @@ func digestsOf(values map[string]any, key string) (string, error) {
 	return strings.Join(digests, " "), nil
 }
 
-// unsetField matches, in JSON, a field without a value or a comma before a field, and keeps what follows. A
-// newer SDK has more such fields.
+// unsetField matches a null field in JSON, or the comma before a field, in which case group 2 captures the
+// field name. Removing these keeps the digests stable when a newer SDK adds optional fields.
 var unsetField = regexp.MustCompile(`(,?"\w+":null)|,("\w+":)`)
 
-// await returns the container as a dependency that is fulfilled when it has reached a goal. If it does not,
-// the deployment fails, and all other waits end. A preview waits for nothing.
-func (at *dockerHost) await(ctx *pulumi.Context, c *docker.Container, g goal) pulumi.ResourceArrayOutput {
-	if ctx.DryRun() || at.unreachable {
+// await returns a dependency on a container that resolves when the container has reached its goal. If it
+// does not reach the goal, the deployment fails and all other waits are canceled. A preview does not wait.
+func (h *dockerHost) await(ctx *pulumi.Context, c *docker.Container, g goal) pulumi.ResourceArrayOutput {
+	if ctx.DryRun() || h.unreachable {
 		return created(c)
 	}
 	return c.ID().ApplyT(func(pulumi.ID) ([]pulumi.Resource, error) {
 		show := func(text string) { _ = ctx.Log.Info(text, &pulumi.LogArgs{Resource: c, Ephemeral: true}) }
 		if g.rerun != nil && g.rerun() {
-			_ = at.engine.Start(at.waiting, g.container) // if it does not start, awaitGoal says so
+			_ = h.engine.Start(h.waitCtx, g.container) // awaitGoal reports it if the job does not start.
 		}
-		err := awaitGoal(at.waiting, at.engine, g, func(waits string) { show("waiting: " + waits) })
-		if err == nil {
-			return []pulumi.Resource{c}, nil
+		err := awaitGoal(h.waitCtx, h.engine, g, func(condition string) { show("waiting: " + condition) })
+		if err != nil {
+			return nil, h.fail(ctx, c, err)
 		}
-		return nil, at.fail(ctx, c, err)
+		return []pulumi.Resource{c}, nil
 	}).(pulumi.ResourceArrayOutput)
 }
 
-// fail reports the first failure of a deployment, and ends its waits.
-func (d *deployment) fail(ctx *pulumi.Context, of pulumi.Resource, err error) error {
-	if d.waiting.Err() != nil {
+// fail logs err for a resource and cancels all waits of the deployment. Only the first failure is logged.
+// The result always matches ErrReported.
+func (d *deployment) fail(ctx *pulumi.Context, resource pulumi.Resource, err error) error {
+	if d.waitCtx.Err() != nil {
 		return ErrReported
 	}
-	defer d.stopWaiting()
-	return errors.Join(ErrReported, ctx.Log.Error(err.Error(), &pulumi.LogArgs{Resource: of}))
+	defer d.cancelWaits()
+	return errors.Join(ErrReported, ctx.Log.Error(err.Error(), &pulumi.LogArgs{Resource: resource}))
 }
 
-// after is the option by which a resource waits for some dependencies, and is deleted before them.
+// after returns a resource option that makes a resource wait for the given dependencies. The resource is
+// also deleted before them.
 func after(dependencies ...pulumi.ResourceArrayOutput) pulumi.ResourceOption {
 	opts := make([]pulumi.ResourceOption, len(dependencies))
 	for i, d := range dependencies {
@@ -201,7 +220,7 @@ func after(dependencies ...pulumi.ResourceArrayOutput) pulumi.ResourceOption {
 	return pulumi.Composite(opts...)
 }
 
-// created is a dependency that is fulfilled when resources are there.
+// created returns a dependency that resolves as soon as the resources have been created.
 func created(resources ...pulumi.Resource) pulumi.ResourceArrayOutput {
 	return pulumi.NewResourceArray(resources...).ToResourceArrayOutput()
 }

@@ -15,6 +15,7 @@ import (
 	"warren/infra/agentbinary"
 	"warren/infra/preflight"
 	"warren/internal/engine"
+	"warren/internal/progress"
 	"warren/internal/project"
 	"warren/internal/release"
 	"warren/topology"
@@ -23,9 +24,9 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// deployment is one run of NewCluster. Each step adds what it finds out.
+// deployment holds the state of one call of NewCluster. Each step of run fills in more fields.
 type deployment struct {
-	// component is the name of the component, and cluster what it is.
+	// component is the name of the Pulumi component, and cluster is the component itself.
 	component string
 	cluster   *Cluster
 	args      ClusterArgs
@@ -36,86 +37,113 @@ type deployment struct {
 	agent     func(ctx context.Context, dir, machine string) (agentbinary.Binary, error)
 	testImage preflight.ImageTester
 
-	// What the arguments say.
+	// Topology and app are parsed from the arguments.
 	Topology *topology.Cluster
 	app      *definitions.Application
-	// ruleFiles are the contents of the operator's Prometheus rule files.
+	// ruleFiles contains the contents of the operator's Prometheus rule files.
 	ruleFiles []string
 
-	// What is there. Engine has the engines that answer, and engineAddress is that of the only one, if it is
-	// not left to the environment.
-	Engine        engine.Group
+	// Engines contains the Docker engines that are reachable.
+	Engines engine.Group
+	// engineAddress is the configured engine address of a stack without hosts. It is empty if the environment
+	// selects the engine.
 	engineAddress string
-	Found         *preflight.LiveState
+	// Live describes the stack as it was before this deployment.
+	Live *preflight.LiveState
 
-	// What the checks have found out.
+	// report and selfTest contain the results of the preflight checks.
 	report   preflight.Report
 	selfTest topology.SelfTest
 
-	// What the state keeps, in the resources kept, and what follows from it. Owner identifies the state, in the
-	// labels of everything that the cluster consists of.
+	// Owner identifies the Pulumi state. It is a label on all the cluster's Docker objects.
 	Owner   string
 	Secrets topology.Secrets
 	TLS     certificates
-	kept    []pulumi.Resource
+	// stashes lists the resources that store the owner, the secrets and the CA in the state.
+	stashes []pulumi.Resource
 	outputs topology.Outputs
-	// irreplaceable is the option that refuses to replace these resources, and the component with its outputs.
-	irreplaceable pulumi.ResourceOption
+	// protectIdentity is a resource option that refuses to replace the owner, the secrets, or the component
+	// with its outputs.
+	protectIdentity pulumi.ResourceOption
 
-	// What the containers get. Agents are by the name of the host.
-	Agents                                           map[string]agentbinary.Binary
+	// Agents maps the name of each host to the agent binary for its architecture.
+	Agents map[string]agentbinary.Binary
+	// These are the contents of files that are uploaded to containers.
 	bootDefinitions, administrator, alertmanagerConf string
 
-	// changes are those of the application's definitions, for people.
+	// changes describes the changes to the application's definitions, in human-readable form.
 	changes []string
-	// untried are the definitions that the trial judges before a node is changed. They refer to known ones.
-	untried []definitions.Item
-	known   []*definitions.Application
-	// prune reports that removals are among them.
+	// trialItems lists the definitions that the trial node validates before any node is changed. They may refer
+	// to the definitions in trialContext.
+	trialItems   []definitions.Item
+	trialContext []*definitions.Application
+	// prune is true if the deployment removes definitions that are no longer in the files.
 	prune bool
-	// reconciled has a value when the cluster consists of its nodes, and serves.
+	// reconciled resolves when the cluster has exactly the desired nodes and is serving clients.
 	reconciled pulumi.IDOutput
 
-	// waiting ends when the deployment has failed.
-	waiting     context.Context
-	stopWaiting context.CancelFunc
-	// tried runs the only trial, which ends with trialErr.
-	tried    sync.Once
-	trialErr error
+	// waitCtx is canceled when the deployment fails.
+	waitCtx     context.Context
+	cancelWaits context.CancelFunc
+	// trialOnce runs the trial node at most once per deployment, and trialErr is the result.
+	trialOnce sync.Once
+	trialErr  error
 }
 
-// run declares the cluster. All that can be known to be wrong is reported before anything is changed.
+// run declares the cluster. Every problem that can be detected in advance is reported before anything is
+// changed.
 func (d *deployment) run(ctx *pulumi.Context) (*Cluster, error) {
-	for _, step := range []func(*pulumi.Context) error{
-		d.read, d.observe, d.register, d.identify, d.check, d.prepare, d.declare, d.export,
-	} {
-		if err := step(ctx); err != nil {
-			return nil, err
-		}
+	if err := d.readArgs(ctx); err != nil {
+		return nil, err
+	}
+	if err := d.observe(ctx); err != nil {
+		return nil, err
+	}
+	if err := d.register(ctx); err != nil {
+		return nil, err
+	}
+	if err := d.loadIdentity(ctx); err != nil {
+		return nil, err
+	}
+	if err := d.check(ctx); err != nil {
+		return nil, err
+	}
+	if err := d.prepare(ctx); err != nil {
+		return nil, err
+	}
+	if err := d.declare(ctx); err != nil {
+		return nil, err
+	}
+	if err := d.export(ctx); err != nil {
+		return nil, err
 	}
 	return d.cluster, nil
 }
 
 // register declares the component itself.
 func (d *deployment) register(ctx *pulumi.Context) (err error) {
-	// The outputs can't tell whether there was a deployment: a first one that was killed has left none.
-	d.irreplaceable, err = beforeCreate(ctx, "keep-"+d.name("secrets"), func(urn pulumi.URN) error {
-		kept, err := preflight.InState(ctx, urn)
-		if kept {
+	// The hook checks the state instead of the outputs, because a first deployment that was killed leaves no
+	// outputs.
+	d.protectIdentity, err = beforeCreate(ctx, "keep-"+d.name("secrets"), func(urn pulumi.URN) error {
+		exists, err := preflight.InState(ctx, urn)
+		if err != nil {
+			return err
+		}
+		if exists {
 			return errIrreplaceable("the stack's identity")
 		}
-		return err
+		return nil
 	})
 	if err != nil {
 		return err
 	}
 	d.cluster = &Cluster{}
-	d.waiting, d.stopWaiting = context.WithCancel(ctx.Context())
+	d.waitCtx, d.cancelWaits = context.WithCancel(ctx.Context())
 	return ctx.RegisterComponentResource(topology.ClusterType, d.component, d.cluster,
-		append(slices.Clip(d.opts), d.irreplaceable)...)
+		append(slices.Clip(d.opts), d.protectIdentity)...)
 }
 
-// name returns that of the resource which is a part of the cluster.
+// name returns the Pulumi resource name for a part of the cluster.
 func (d *deployment) name(part string) string {
 	if d.args.PlainNames {
 		return part
@@ -123,76 +151,91 @@ func (d *deployment) name(part string) string {
 	return d.component + "-" + part
 }
 
-// read reads the arguments and the files that they name.
-func (d *deployment) read(ctx *pulumi.Context) (err error) {
+// readArgs validates the arguments and reads the files that they refer to.
+func (d *deployment) readArgs(ctx *pulumi.Context) (err error) {
 	d.args.Name = cmp.Or(d.args.Name, fmt.Sprintf("%s-%s-%s", ctx.Project(), ctx.Stack(), d.component))
-	if d.Topology, err = d.args.resolve(time.Now()); err != nil {
+	d.Topology, err = d.args.resolve(time.Now())
+	if err != nil {
 		return err
 	}
+
 	root := ctx.RootDirectory()
-	if root == "" { // which plugins and older language hosts are not told
-		root, _ = project.Find(".") // without one, paths begin at the working directory
+	if root == "" {
+		// Pulumi does not pass the root directory to plugins and older language hosts. If no project is found,
+		// paths are relative to the working directory.
+		root, _ = project.Find(".")
 	}
-	d.app, err = readApplication(root, d.Topology, d.args.Definitions)
-	var rulesErr error
+	var appErr, rulesErr error
+	d.app, appErr = readApplication(root, d.Topology, d.args.Definitions)
 	d.ruleFiles, rulesErr = readRuleFiles(root, d.Topology)
-	if err := joinMistakes(err, readPlugins(root, d.Topology), rulesErr); err != nil {
+	pluginsErr := readPlugins(root, d.Topology)
+	if err := joinProblems(appErr, pluginsErr, rulesErr); err != nil {
 		return err
 	}
 	if err := checkPasswords(d.args.UserPasswords, d.app); err != nil {
 		return err
 	}
 	for _, warning := range stackconfig.Warnings(d.Topology) {
-		err = errors.Join(err, ctx.Log.Warn(warning, nil))
+		if err := ctx.Log.Warn(warning, nil); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
-// observe asks the state and the engines what is there of the cluster.
+// observe reads the cluster's current condition from the Pulumi state and the Docker engines, and pulls
+// missing images.
 func (d *deployment) observe(ctx *pulumi.Context) error {
 	cluster := d.Topology
 	last, err := preflight.ReadLastDeployment(ctx, cluster.Stack)
-	if err := cmp.Or(err, release.Check(cluster.Stack, last.Version)); err != nil {
+	if err != nil {
 		return err
 	}
-	provider := func(setting string) string {
+	if err := release.Check(cluster.Stack, last.Version); err != nil {
+		return err
+	}
+
+	providerSetting := func(setting string) string {
 		value, _ := ctx.GetConfig("docker:" + setting)
 		if setting == "host" {
 			return cmp.Or(d.args.Engine, value)
 		}
 		return value
 	}
-	all, err := d.connect(cluster, provider)
+	all, err := d.connect(cluster, providerSetting)
 	if err != nil {
 		return err
 	}
 	if !cluster.HasHosts() {
-		d.engineAddress = provider("host")
+		d.engineAddress = providerSetting("host")
 	}
+
 	var unreachable []string
-	if d.Engine, unreachable, err = preflight.Reachable(ctx.Context(), all, cluster, last); err != nil {
+	d.Engines, unreachable, err = preflight.Reachable(ctx.Context(), all, cluster, last)
+	if err != nil {
 		return err
 	}
 	if err := preflight.CheckHostChanges(ctx.Context(), cluster, last, preflight.EngineID); err != nil {
 		return err
 	}
 	for _, host := range unreachable {
-		if err := ctx.Log.Warn(fmt.Sprintf("host %s does not answer: nothing on it is changed, and no node is "+
-			"added or removed. Deploy again when it is back", host), nil); err != nil {
+		warning := fmt.Sprintf("host %s does not answer, so nothing on it will be changed, and no node will be "+
+			"added or removed. Deploy again when the host is back", host)
+		if err := ctx.Log.Warn(warning, nil); err != nil {
 			return err
 		}
 	}
-	if err := preflight.PullImages(ctx.Context(), d.Engine, cluster, showProgress(ctx)); err != nil {
+	if err := preflight.PullImages(ctx.Context(), d.Engines, cluster, showProgress(ctx)); err != nil {
 		return err
 	}
-	d.Found, err = preflight.Observe(ctx.Context(), d.Engine, cluster, last, unreachable...)
+	d.Live, err = preflight.Observe(ctx.Context(), d.Engines, cluster, last, unreachable...)
 	return err
 }
 
-// showProgress returns a function that shows a sentence in Pulumi's display until the next one replaces it.
-func showProgress(ctx *pulumi.Context) func(text string) {
+// showProgress returns a function that shows a line in Pulumi's display until the next line replaces it.
+func showProgress(ctx *pulumi.Context) progress.Func {
 	return func(text string) {
-		_ = ctx.Log.Info(text, &pulumi.LogArgs{Ephemeral: true}) // The deployment does not depend on it.
+		_ = ctx.Log.Info(text, &pulumi.LogArgs{Ephemeral: true}) // A logging error must not fail the deployment.
 	}
 }
 
@@ -204,18 +247,18 @@ func (d *deployment) runChecks(ctx *pulumi.Context) error {
 		return err
 	}
 	var selfTestErr error
-	var testing sync.WaitGroup
-	testing.Go(func() {
-		d.selfTest, selfTestErr = d.Found.TestImage(ctx.Context(), preflight.ImageTest{
-			Engines: d.Engine, Cluster: d.Topology, Pinned: pinned, Test: d.testImage, Progress: showProgress(ctx),
+	var selfTest sync.WaitGroup
+	selfTest.Go(func() {
+		d.selfTest, selfTestErr = d.Live.TestImage(ctx.Context(), preflight.ImageTest{
+			Engines: d.Engines, Cluster: d.Topology, Pinned: pinned, Test: d.testImage, Progress: showProgress(ctx),
 		})
 	})
 	desired := preflight.Desired(d.Topology, d.Secrets.ErlangCookie, d.Owner)
-	report, checkErr := preflight.Check(ctx.Context(), d.Engine, d.Topology, d.Found, desired)
-	receiversErr := report.CheckReceivers(ctx.Context(), d.Engine, d.Topology, d.args.AlertReceivers)
-	rulesErr := report.CheckRuleFiles(ctx.Context(), d.Engine, d.Topology, d.ruleFiles)
+	report, checkErr := preflight.Check(ctx.Context(), d.Engines, d.Topology, d.Live, desired)
+	receiversErr := report.CheckReceivers(ctx.Context(), d.Engines, d.Topology, d.args.AlertReceivers)
+	rulesErr := report.CheckRuleFiles(ctx.Context(), d.Engines, d.Topology, d.ruleFiles)
 	d.report = report
-	testing.Wait()
+	selfTest.Wait()
 
 	warnings := slices.Concat(report.NotRun, report.Warnings)
 	if selfTestErr == nil {
@@ -232,68 +275,91 @@ func (d *deployment) runChecks(ctx *pulumi.Context) error {
 			return err
 		}
 	}
-	return errors.Join(checkErr, joinMistakes(receiversErr, rulesErr), selfTestErr)
+	return errors.Join(checkErr, joinProblems(receiversErr, rulesErr), selfTestErr)
 }
 
-// check finds what would make the deployment fail halfway.
+// check runs the preflight checks, issues the certificates, computes the outputs, and plans the changes to
+// the definitions. It returns an error for anything that would make the deployment fail halfway.
 func (d *deployment) check(ctx *pulumi.Context) error {
-	if err := preflight.CheckName(ctx.Context(), d.Engine, d.Topology, d.Owner); err != nil {
+	if err := preflight.CheckName(ctx.Context(), d.Engines, d.Topology, d.Owner); err != nil {
 		return err
 	}
 	if err := d.runChecks(ctx); err != nil {
 		return err
 	}
-	if err := d.certify(ctx, time.Now()); err != nil {
+	if err := d.prepareCertificates(ctx, time.Now()); err != nil {
 		return err
 	}
+
 	d.outputs = d.Topology.Outputs(d.Secrets)
-	d.outputs.Version, d.outputs.Owner, d.outputs.Engine = release.Version, d.Owner, d.engineAddress
+	d.outputs.Version = release.Version
+	d.outputs.Owner = d.Owner
+	d.outputs.Engine = d.engineAddress
 	d.outputs.SelfTest = d.selfTest
 	for i, node := range d.outputs.Nodes {
-		data := d.Found.DataDirectoryOf(node)
-		d.outputs.Nodes[i].DataToken, d.outputs.Nodes[i].DataOnOwnDisk = data.Token, data.OwnDisk
+		data := d.Live.DataDirectoryOf(node)
+		d.outputs.Nodes[i].DataToken = data.Token
+		d.outputs.Nodes[i].DataOnOwnDisk = data.OwnDisk
 	}
-	d.outputs.Users = logins(d.Topology, d.Secrets, d.app, d.args.UserPasswords)
-	d.outputs.CACertificate, d.outputs.InlineDefinitions = d.TLS.Authority, d.args.Definitions != ""
+	d.outputs.Users = userOutputs(d.Topology, d.Secrets, d.app, d.args.UserPasswords)
+	d.outputs.CACertificate = d.TLS.Authority
+	d.outputs.InlineDefinitions = d.args.Definitions != ""
 	return d.planApplication(ctx)
 }
 
-// prepare makes the containers' files, and ends the reconcile job of an interrupted deployment.
+// prepare generates the files for the containers, and kills the reconcile job of an interrupted deployment.
 func (d *deployment) prepare(ctx *pulumi.Context) error {
-	var errs [4]error
-	d.bootDefinitions, errs[0] = render.Definitions(d.Secrets)
-	d.administrator, errs[1] = render.Administrator(d.Topology, d.Secrets)
-	if d.args.AlertReceivers != "" {
-		d.alertmanagerConf, errs[2] = monitoring.AlertmanagerConf(d.args.AlertReceivers)
-	}
-	d.Agents, errs[3] = d.agents(ctx.Context())
-	if err := errors.Join(errs[:]...); err != nil || ctx.DryRun() || len(d.Found.Unreachable) > 0 {
+	var err error
+	d.bootDefinitions, err = render.Definitions(d.Secrets)
+	if err != nil {
 		return err
 	}
-	return d.Found.CancelReconcile(ctx.Context(), d.Engine)
+	d.administrator, err = render.Administrator(d.Topology, d.Secrets)
+	if err != nil {
+		return err
+	}
+	if d.args.AlertReceivers != "" {
+		d.alertmanagerConf, err = monitoring.AlertmanagerConf(d.args.AlertReceivers)
+		if err != nil {
+			return err
+		}
+	}
+	d.Agents, err = d.agentBinaries(ctx.Context())
+	if err != nil {
+		return err
+	}
+
+	if ctx.DryRun() || len(d.Live.Unreachable) > 0 {
+		return nil
+	}
+	return d.Live.CancelReconcile(ctx.Context(), d.Engines)
 }
 
-// agents returns the agent for each host. Nothing changes on hosts that are unreachable, so any does for
-// them.
-func (d *deployment) agents(ctx context.Context) (map[string]agentbinary.Binary, error) {
-	byHost, byMachine := map[string]agentbinary.Binary{}, map[string]agentbinary.Binary{}
+// agentBinaries returns the agent binary for each host. An unreachable host gets the binary of another host,
+// which is harmless because nothing on it is changed.
+func (d *deployment) agentBinaries(ctx context.Context) (map[string]agentbinary.Binary, error) {
+	byHost := map[string]agentbinary.Binary{}
+	byArchitecture := map[string]agentbinary.Binary{}
 	for _, host := range d.Topology.HostNames() {
-		info, err := d.Engine.On(host).Info(ctx)
+		info, err := d.Engines.On(host).Info(ctx)
 		if err != nil {
-			return nil, fmt.Errorf("ask the engine for its architecture: %w", err)
+			return nil, fmt.Errorf("querying the engine's architecture: %w", err)
 		}
-		if _, known := byMachine[info.Architecture]; !known {
-			if byMachine[info.Architecture], err = d.agent(ctx, ".", info.Architecture); err != nil {
+		binary, cached := byArchitecture[info.Architecture]
+		if !cached {
+			binary, err = d.agent(ctx, ".", info.Architecture)
+			if err != nil {
 				return nil, err
 			}
+			byArchitecture[info.Architecture] = binary
 		}
-		byHost[host] = byMachine[info.Architecture]
+		byHost[host] = binary
 	}
 	return byHost, nil
 }
 
-// openFiles returns the limit on open files of a node. If the engine's limit could not be measured, it is the
-// lowest one with which the node works, because a container with too high a limit does not start.
+// openFiles returns the open file limit for a node. If the engine's limit could not be measured, it returns
+// the lowest limit with which the node works, because a container with too high a limit does not start.
 func (d *deployment) openFiles(n topology.Node) int {
 	return cmp.Or(d.report.OpenFiles[n.Host], d.Topology.OpenFiles())
 }

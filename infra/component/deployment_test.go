@@ -18,7 +18,7 @@ import (
 	"warren/topology"
 )
 
-func TestSettingsDeclareTheirCluster(t *testing.T) {
+func TestTheNodesSettingDeterminesTheNodes(t *testing.T) {
 	r, err := deploy(t, &enginetest.Fake{}, map[string]string{"nodes": "5"})
 	require.NoError(t, err)
 	assert.Equal(t, []string{enginetest.Stack}, names(r.Of(topology.ClusterType)))
@@ -26,7 +26,7 @@ func TestSettingsDeclareTheirCluster(t *testing.T) {
 		names(r.Of(NodeType)))
 }
 
-func TestTheChecksAreInside(t *testing.T) {
+func TestTheComponentRunsThePreflightChecks(t *testing.T) {
 	r := &pulumitest.Recorder{}
 	err := pulumi.RunErr(func(ctx *pulumi.Context) error {
 		_, err := newCluster(ctx, "orders", ClusterArgs{}, &enginetest.Fake{Memory: 1})
@@ -36,28 +36,28 @@ func TestTheChecksAreInside(t *testing.T) {
 	assert.Empty(t, r.Of(pulumitest.Network))
 }
 
-func TestMistakesAreReportedAtOnce(t *testing.T) {
+func TestAllInvalidSettingsAreReportedAtOnce(t *testing.T) {
 	r, err := deploy(t, &enginetest.Fake{},
 		map[string]string{"nodes": "zero", "imgae": "rabbitmq:4.3", "adminPassword": "plain"})
-	for _, mistake := range []string{"3 mistakes", "warren:nodes", "warren:imgae", "warren:adminPassword"} {
-		assert.ErrorContains(t, err, mistake)
+	for _, want := range []string{"3 mistakes", "warren:nodes", "warren:imgae", "warren:adminPassword"} {
+		assert.ErrorContains(t, err, want)
 	}
-	assert.Empty(t, r.Resources, "nothing is made of a configuration with mistakes")
+	assert.Empty(t, r.Resources, "an invalid configuration must not declare any resources")
 }
 
-func TestMistakesInSecrets(t *testing.T) {
-	for value, says := range map[string]string{"": "is empty", "a b": "contains a character"} {
+func TestInvalidSecrets(t *testing.T) {
+	for value, want := range map[string]string{"": "is empty", "a b": "contains a character"} {
 		_, err := deploy(t, &enginetest.Fake{}, map[string]string{"erlangCookie": value}, "erlangCookie")
-		assert.ErrorContains(t, err, "warren:erlangCookie "+says)
+		assert.ErrorContains(t, err, "warren:erlangCookie "+want)
 	}
 	_, err := deploy(t, &enginetest.Fake{}, map[string]string{"statsPassword": "s3cret"})
 	assert.ErrorContains(t, err, "pulumi config set --secret warren:statsPassword")
 }
 
 func TestANewerStackIsRefused(t *testing.T) {
-	r := &pulumitest.Recorder{Outputs: outputsBefore(), Kept: keeps()}
+	r := &pulumitest.Recorder{Outputs: previousOutputs(), Kept: previousStashes()}
 	r.Outputs["warrenVersion"] = "99.0.0"
-	require.ErrorContains(t, deployWith(t, r, running(), nil), "install 99.0.0 or later")
+	require.ErrorContains(t, deployWith(t, r, deployedEngine(), nil), "install 99.0.0 or later")
 	assert.Empty(t, r.Resources)
 }
 
@@ -69,9 +69,9 @@ func TestAStackFromADevelopmentBuildIsRefused(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := &pulumitest.Recorder{Outputs: outputsBefore(), Kept: keeps()}
+			r := &pulumitest.Recorder{Outputs: previousOutputs(), Kept: previousStashes()}
 			change(r.Outputs)
-			require.ErrorContains(t, deployWith(t, r, running(), nil), "was deployed by a development build")
+			require.ErrorContains(t, deployWith(t, r, deployedEngine(), nil), "was deployed by a development build")
 			assert.Empty(t, r.Resources)
 		})
 	}
@@ -80,7 +80,7 @@ func TestAStackFromADevelopmentBuildIsRefused(t *testing.T) {
 func TestOutputs(t *testing.T) {
 	args := ClusterArgs{
 		Secrets:       topology.Secrets{AdminPassword: "s3cret", StatsPassword: "s3cret"},
-		Definitions:   "users: [{name: orders}]" + may("orders"),
+		Definitions:   "users: [{name: orders}]" + permissionsFor("orders"),
 		UserPasswords: map[string]string{"orders": "s3cret"},
 	}
 	run(t, func(ctx *pulumi.Context) error {
@@ -98,10 +98,11 @@ func TestOutputs(t *testing.T) {
 			"caCertificate", "warrenVersion",
 		})
 		pulumi.All(c.AMQPURL, c.AMQPURLs, c.InternalAMQPURL, c.ManagementURL).ApplyT(func(values []any) error {
-			at := func(address string) string { return "amqp://orders:s3cret@" + address + "/%2F" }
+			urlFor := func(address string) string { return "amqp://orders:s3cret@" + address + "/%2F" }
 			assert.Equal(t, []any{
-				at("127.0.0.1:5672"), []string{at("127.0.0.1:5673"), at("127.0.0.1:5674"), at("127.0.0.1:5675")},
-				at("haproxy:5672"), "http://127.0.0.1:15672",
+				urlFor("127.0.0.1:5672"),
+				[]string{urlFor("127.0.0.1:5673"), urlFor("127.0.0.1:5674"), urlFor("127.0.0.1:5675")},
+				urlFor("haproxy:5672"), "http://127.0.0.1:15672",
 			}, values)
 			return nil
 		})
@@ -109,12 +110,12 @@ func TestOutputs(t *testing.T) {
 	})
 }
 
-// newCluster is NewCluster on an engine, or on one like it on each host.
+// newCluster is like NewCluster, but uses the fake engine for every host.
 func newCluster(
 	ctx *pulumi.Context, name string, args ClusterArgs, docker *enginetest.Fake,
 ) (*Cluster, error) {
 	connect := func(cluster *topology.Cluster, _ func(string) string) (engine.Group, error) {
-		return onHosts(cluster, docker), nil
+		return enginesFor(cluster, docker), nil
 	}
 	d := &deployment{component: name, args: args, connect: connect, agent: getTestAgent, testImage: passSelfTest}
 	return d.run(ctx)
@@ -126,19 +127,22 @@ func passSelfTest(
 	return topology.SelfTest{Version: "test", RabbitMQ: "4.3.6", OTP: 27}, nil
 }
 
-// testAgent spares the tests the time to build one.
+// testAgent is a placeholder that saves the tests from building the agent.
 var testAgent = agentbinary.Binary{Source: "agent", Hash: "hash"}
 
 func getTestAgent(context.Context, string, string) (agentbinary.Binary, error) { return testAgent, nil }
 
-// parse returns the arguments of a clone's stack with settings, of which some are encrypted.
+// parse returns the arguments for a development stack with the given settings. The keys in encrypted count
+// as stored encrypted.
 func parse(settings map[string]string, encrypted ...string) *ClusterArgs {
 	args := ParseArgs(settings, func(key string) bool { return slices.Contains(encrypted, key) })
-	args.Name, args.PlainNames, args.Development = enginetest.Stack, true, true
+	args.Name = enginetest.Stack
+	args.PlainNames = true
+	args.Development = true
 	return args
 }
 
-// deploy deploys a clone's stack on an engine.
+// deploy deploys a new development stack on a fake engine.
 func deploy(
 	t *testing.T, docker *enginetest.Fake, settings map[string]string, encrypted ...string,
 ) (*pulumitest.Recorder, error) {
@@ -147,7 +151,7 @@ func deploy(
 	return r, deployWith(t, r, docker, settings, encrypted...)
 }
 
-// deployWith is deploy with a recorder that knows what was deployed before.
+// deployWith is like deploy, but uses a recorder that can contain the state of a previous deployment.
 func deployWith(
 	t *testing.T, r *pulumitest.Recorder, docker *enginetest.Fake, settings map[string]string,
 	encrypted ...string,

@@ -1,5 +1,5 @@
-// Package component is Warren's Pulumi component: a RabbitMQ cluster with its load balancer, its users and
-// its queues, on one Docker engine or on several.
+// Package component is Warren's Pulumi component. It deploys a RabbitMQ cluster with its load balancer, users
+// and queues, on one or more Docker engines.
 //
 //	cluster, err := component.NewCluster(ctx, "messages", &component.ClusterArgs{
 //		Settings: topology.Config{Application: []string{"app.yaml"}},
@@ -9,14 +9,16 @@
 //	}
 //	ctx.Export("amqpUrl", cluster.AMQPURL)
 //
-// Package topology says what a cluster is, this package which resources make it. The resources are those of
-// Pulumi's Docker provider. The component is complete when the cluster works: each node is a running member
-// with all its replicas online, HAProxy serves, and the application's definitions exist.
+// Package topology describes a cluster, and this package turns that description into resources of Pulumi's
+// Docker provider. The component is only ready when the cluster works. At that point every node is a running
+// member with all its replicas online, HAProxy is serving clients, and the application's definitions exist.
 //
-// On the first deployment all nodes start at once. Later changes roll: see docs/architecture.md.
+// In the first deployment, all nodes start at once. Later changes are applied with a rolling restart, as
+// described in docs/architecture.md.
 package component
 
-// The type tokens of the components in a cluster, whose own is [topology.ClusterType].
+// These are the Pulumi type tokens of a cluster's child components. The token of the cluster itself is
+// [topology.ClusterType].
 const (
 	NodeType         = "warren:index:Node"
 	LoadBalancerType = "warren:index:LoadBalancer"

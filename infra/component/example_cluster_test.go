@@ -14,21 +14,22 @@ import (
 	"warren/test/livestack"
 )
 
-// TestClusterInSomebodyElsesStack deploys the example, whose service has published an order when it is up.
-func TestClusterInSomebodyElsesStack(t *testing.T) {
+// TestClusterInAUsersOwnStack deploys examples/component. The example's service has published an order by
+// the time the deployment succeeds.
+func TestClusterInAUsersOwnStack(t *testing.T) {
 	s := livestack.NewExample(t, "component", "shop")
 	service := s.Cluster + "-orders"
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		_ = s.Docker.Remove(ctx, service) // if the test failed
+		_ = s.Docker.Remove(ctx, service) // The container only remains if the test failed.
 	})
 	ports := livestack.FreePorts(t)
 	s.Configure(map[string]any{"shop:ports": ports})
 	up, err := s.Up(t.Context())
 	require.NoError(t, err)
 
-	t.Log("the outputs lead to the cluster, and the service publishes")
+	t.Log("the outputs point to the cluster, and the service has published an order")
 	url := up.Outputs["amqpUrl"]
 	assert.True(t, url.Secret)
 	connection, err := amqp.DialConfig(url.Value.(string), amqp.Config{Dial: amqp.DefaultDial(10 * time.Second)})
@@ -38,7 +39,7 @@ func TestClusterInSomebodyElsesStack(t *testing.T) {
 	require.NoError(t, err)
 	delivery, found, err := channel.Get("orders", true)
 	require.NoError(t, err)
-	require.True(t, found, "an order")
+	require.True(t, found, "the queue must contain an order")
 	assert.Equal(t, "one book", string(delivery.Body))
 
 	t.Log("a second deployment changes nothing")
@@ -46,7 +47,7 @@ func TestClusterInSomebodyElsesStack(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, []string{"same"}, names(*up.Summary.ResourceChanges))
 
-	t.Log("another name would delete the messages")
+	t.Log("renaming the stack is refused, because it would delete the messages")
 	name := s.Name
 	s.Rename(name + "-renamed")
 	s.Configure(map[string]any{"shop:ports": livestack.FreePorts(t)})
@@ -58,7 +59,7 @@ func TestClusterInSomebodyElsesStack(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, []string{"same"}, names(*up.Summary.ResourceChanges))
 
-	t.Log("destroying leaves nothing")
+	t.Log("destroying the stack leaves nothing behind")
 	s.Destroy()
 	s.NothingLeft()
 	_, err = s.Docker.Inspect(t.Context(), service)

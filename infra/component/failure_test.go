@@ -21,13 +21,13 @@ func TestFailureNamesTheNodeAndShowsItsLog(t *testing.T) {
 		"warren-test-rabbit2": "bad_key is not a setting\nstopped\n",
 	}}
 
-	message := failure(t.Context(), docker.Client(), "rabbit2 did not become a running member",
+	message := formatFailure(t.Context(), docker.Client(), "rabbit2 did not become a running member",
 		cluster.ContainerName(cluster.Nodes[1]), cluster.JoinJobName(cluster.Nodes[1]))
 	assert.Contains(t, message, "rabbit2 did not become a running member")
 	assert.Contains(t, message, "    bad_key is not a setting\n    stopped\n")
 	assert.Contains(t, message, "run `pulumi up` again")
-	assert.Contains(t, message, "The container warren-test-rabbit2-join is gone",
-		"a job that was pruned is removed with its log")
+	assert.Contains(t, message, "The container warren-test-rabbit2-join no longer exists",
+		"the log of a pruned job is no longer available")
 }
 
 func TestRelevantLinesOfALog(t *testing.T) {
@@ -46,23 +46,23 @@ func TestRelevantLinesOfALog(t *testing.T) {
 	assert.Equal(t, "stopped", lines[len(lines)-1])
 	assert.Len(t, lines, errorLines+1+endLines)
 	for _, line := range lines {
-		assert.LessOrEqual(t, len([]rune(line)), lineLength+1)
+		assert.LessOrEqual(t, len([]rune(line)), maxLineLength+1)
 	}
 	assert.Equal(t, []string{"only this"}, relevantLines("only this\n"))
 }
 
 func TestFailureWithoutALog(t *testing.T) {
-	message := failure(t.Context(), (&enginetest.Fake{
+	message := formatFailure(t.Context(), (&enginetest.Fake{
 		Logs: map[string]string{"warren-test-rabbit1": ""},
 		Answers: map[string]http.HandlerFunc{
 			"GET /containers/warren-test-rabbit1-join/logs": enginetest.Fails(http.StatusBadGateway, "broken"),
 		},
 	}).Client(), "", "warren-test-rabbit1", "warren-test-rabbit1-join")
 	assert.Contains(t, message, "The log of warren-test-rabbit1 is empty")
-	assert.Contains(t, message, "The log of warren-test-rabbit1-join can't be read")
+	assert.Contains(t, message, "The log of warren-test-rabbit1-join cannot be read")
 }
 
-func TestATermThatSpansLinesKeepsItsReason(t *testing.T) {
+func TestAMultilineErlangTermIsJoined(t *testing.T) {
 	log := "[error] Failed to load: {badfile,\n[error]        {1,erl_parse,\n" +
 		"[error]        \"syntax error\"}}\n[error]      a detail\n"
 	assert.Equal(t, []string{`[error] Failed to load: {badfile, {1,erl_parse, "syntax error"}}`},

@@ -14,64 +14,70 @@ import (
 	"warren/topology"
 )
 
-// dockerHost is where containers of a cluster run: one of its hosts, or the only engine. Each has a network
-// of its own, by which those on the same host find each other.
+// dockerHost is a place where the cluster's containers run. It is either one of the cluster's hosts, or the
+// only engine of a cluster without hosts. Each dockerHost has its own Docker network, on which its
+// containers find each other.
 type dockerHost struct {
 	*deployment
-	// resource and component are the options for existing resources and components. While the host is
-	// unreachable, they leave them as they are.
-	resource, component []pulumi.ResourceOption
-	network             *docker.Network
-	// host is the host's name, and engine its engine. unreachable reports that this does not answer.
+	// resourceOpts and componentOpts are the options for the host's resources and components. While the host
+	// is unreachable, they make Pulumi leave the resources unchanged.
+	resourceOpts, componentOpts []pulumi.ResourceOption
+	network                     *docker.Network
+	// host is the name of the host, and engine is its client. unreachable is true if the engine does not
+	// respond.
 	host        string
 	engine      *engine.Client
 	unreachable bool
-	// trial is nil if the host has no node.
+	// trial is the container of the trial node. It is nil if the host has no node.
 	trial *docker.Container
 	// image is the ID of the RabbitMQ image.
 	image pulumi.StringInput
 }
 
-// declareHosts declares what the hosts of a cluster have each, by the name of the host.
-func (d *deployment) declareHosts(ctx *pulumi.Context) (all map[string]*dockerHost, err error) {
-	all = map[string]*dockerHost{}
+// declareHosts declares the provider, network, RabbitMQ image and trial node of each host. The result is
+// keyed by host name.
+func (d *deployment) declareHosts(ctx *pulumi.Context) (hosts map[string]*dockerHost, err error) {
+	hosts = map[string]*dockerHost{}
 	for _, host := range d.Topology.HostNames() {
-		opts := ignoreChangesIf(d.Found.IsUnreachable(host), []pulumi.ResourceOption{pulumi.Parent(d.cluster)})
-		p := &dockerHost{
-			deployment: d, resource: slices.Clone(opts), component: slices.Clone(opts),
-			host: host, engine: d.Engine.On(host), unreachable: d.Found.IsUnreachable(host),
+		opts := ignoreChangesIf(d.Live.IsUnreachable(host), []pulumi.ResourceOption{pulumi.Parent(d.cluster)})
+		h := &dockerHost{
+			deployment: d, resourceOpts: slices.Clone(opts), componentOpts: slices.Clone(opts),
+			host: host, engine: d.Engines.On(host), unreachable: d.Live.IsUnreachable(host),
 		}
-		all[host] = p
+		hosts[host] = h
 		if host != "" {
 			provider, err := newProvider(ctx, d.name(topology.EngineResource(host)), d.Topology.Host(host),
-				p.unreachable, pulumi.Parent(d.cluster))
+				h.unreachable, pulumi.Parent(d.cluster))
 			if err != nil {
 				return nil, err
 			}
-			p.resource = append(p.resource, pulumi.Provider(provider))
-			p.component = append(p.component, pulumi.Providers(provider))
+			h.resourceOpts = append(h.resourceOpts, pulumi.Provider(provider))
+			h.componentOpts = append(h.componentOpts, pulumi.Providers(provider))
 		}
-		if p.network, err = p.newNetwork(ctx, d.name(onHost("network", host))); err != nil {
-			return nil, err
-		}
-		if host == "" {
-			if err := d.checkEngine(ctx, p.network); err != nil {
-				return nil, err
-			}
-		}
-		p.image, err = p.newImage(ctx, d.nodeImageName(host), d.Topology.Image, topology.RoleNode, p.resource...)
+		h.network, err = h.newNetwork(ctx, d.name(withHostSuffix("network", host)))
 		if err != nil {
 			return nil, err
 		}
-		if p.trial, err = p.newTrial(ctx, d.name(onHost(topology.TrialHost, host))); err != nil {
+		if host == "" {
+			if err := d.checkEngine(ctx, h.network); err != nil {
+				return nil, err
+			}
+		}
+		imageName := d.nodeImageName(host)
+		h.image, err = h.newImage(ctx, imageName, d.Topology.Image, topology.RoleNode, h.resourceOpts...)
+		if err != nil {
+			return nil, err
+		}
+		h.trial, err = h.newTrial(ctx, d.name(withHostSuffix(topology.TrialHost, host)))
+		if err != nil {
 			return nil, err
 		}
 	}
-	return all, nil
+	return hosts, nil
 }
 
-// onHost is the name of a part of the cluster that every host has.
-func onHost(part, host string) string {
+// withHostSuffix returns the name for a part of the cluster that exists once on every host.
+func withHostSuffix(part, host string) string {
 	if host == "" {
 		return part
 	}
@@ -85,7 +91,7 @@ func newProvider(
 	if unreachable && !strings.HasPrefix(host.Engine, "ssh://") {
 		host = topology.Host{Engine: topology.UnreachableEngine}
 	}
-	// The provider is started for an unreachable host, too, and would fail if it looked for the engine then.
+	// The provider is also started for an unreachable host, where its daemon check would fail.
 	provider := &docker.ProviderArgs{
 		Host: pulumi.String(host.Engine), DisableDockerDaemonCheck: pulumi.Bool(true),
 	}
@@ -98,8 +104,9 @@ func newProvider(
 	return docker.NewProvider(ctx, name, provider, opts...)
 }
 
-// foreignNames are the names that a container on a host must be told, because they are on other hosts.
-func foreignNames(cluster *topology.Cluster, host string) docker.ContainerHostArrayInput {
+// extraHosts returns the /etc/hosts entries with which a container resolves the names of containers on
+// other hosts.
+func extraHosts(cluster *topology.Cluster, host string) docker.ContainerHostArrayInput {
 	names := cluster.ForeignNames(host)
 	if len(names) == 0 {
 		return nil
@@ -111,8 +118,8 @@ func foreignNames(cluster *topology.Cluster, host string) docker.ContainerHostAr
 	return array
 }
 
-// publishToHosts makes the ports of a node's container that its peers use reachable for the other hosts, at
-// the address of its own.
+// publishToHosts publishes a node's inter-node ports on the address of its host, so that the other hosts
+// can reach them.
 func publishToHosts(cluster *topology.Cluster, host string) docker.ContainerPortArray {
 	if !cluster.HasHosts() {
 		return nil
@@ -124,8 +131,9 @@ func publishToHosts(cluster *topology.Cluster, host string) docker.ContainerPort
 	return ports
 }
 
-// ignoreChanges leaves a resource, and everything in a component, as it is in the state. Pulumi does not ask
-// a provider about a resource that does not change, so that its engine need not answer.
+// ignoreChanges is a resource option that leaves a resource, or all resources in a component, as they are
+// in the state. Pulumi does not call the provider for an unchanged resource, so the engine does not have to
+// be reachable.
 var ignoreChanges = pulumi.Transformations([]pulumi.ResourceTransformation{
 	func(args *pulumi.ResourceTransformationArgs) *pulumi.ResourceTransformationResult {
 		return &pulumi.ResourceTransformationResult{
@@ -134,32 +142,34 @@ var ignoreChanges = pulumi.Transformations([]pulumi.ResourceTransformation{
 	},
 })
 
-// ignoreChangesIf adds to the options of a resource that it stays as it is in the state, if its engine is
-// unreachable.
-func ignoreChangesIf(away bool, opts []pulumi.ResourceOption) []pulumi.ResourceOption {
-	if !away {
+// ignoreChangesIf returns opts with ignoreChanges added if unreachable is true.
+func ignoreChangesIf(unreachable bool, opts []pulumi.ResourceOption) []pulumi.ResourceOption {
+	if !unreachable {
 		return opts
 	}
-	return append(append([]pulumi.ResourceOption{}, opts...), ignoreChanges)
+	return append(slices.Clone(opts), ignoreChanges)
 }
 
-// newNetwork declares the bridge network of a stack on a host. Its members find each other by host name
-// through the engine's DNS, which only user-defined networks have.
-func (at *dockerHost) newNetwork(ctx *pulumi.Context, name string) (*docker.Network, error) {
-	cluster := at.Topology
-	renewal := at.Found.NetworkRenewal(at.host, cluster.NetworkName(), at.Owner)
-	keep, err := irreplaceable(ctx, name, "the network "+cluster.NetworkName(),
-		at.Found.InUse(at.host, cluster.NetworkName()))
+// newNetwork declares the stack's bridge network on the host. Containers find each other by host name
+// through the engine's DNS server, which is only available on user-defined networks.
+func (h *dockerHost) newNetwork(ctx *pulumi.Context, name string) (*docker.Network, error) {
+	cluster := h.Topology
+	renewal := h.Live.NetworkRenewal(h.host, cluster.NetworkName(), h.Owner)
+	noReplace, err := preventReplacement(ctx, name, "the network "+cluster.NetworkName(),
+		h.Live.InUse(h.host, cluster.NetworkName()))
 	if err != nil {
 		return nil, err
 	}
-	// What the state keeps is deleted last, so that an interrupted destroy can be resumed.
-	opts := append(slices.Clip(at.resource), keep, pulumi.DependsOn(at.kept), ignoreNetworkDefaults)
-	if renewal == "" { // one that is lost has another ID than its successor, and is deleted later
+	// The dependency on the stashes makes Pulumi delete them last, so that an interrupted destroy can be
+	// resumed.
+	opts := append(slices.Clip(h.resourceOpts), noReplace, pulumi.DependsOn(h.stashes), ignoreNetworkDefaults)
+	// A lost network is replaced by changing its labels. The new network has a different ID, so Pulumi can
+	// delete the old one afterwards.
+	if renewal == "" {
 		opts = append(opts, ignoreLabels)
 	}
 	var array docker.NetworkLabelArray
-	for key, value := range at.labelled("", renewal, nil) {
+	for key, value := range h.resourceLabels("", renewal, nil) {
 		array = append(array, docker.NetworkLabelArgs{Label: key, Value: value})
 	}
 	return docker.NewNetwork(ctx, name, &docker.NetworkArgs{
@@ -169,45 +179,47 @@ func (at *dockerHost) newNetwork(ctx *pulumi.Context, name string) (*docker.Netw
 	}, opts...)
 }
 
-// checkEngine waits until Pulumi has the network of a cluster on one engine, and makes sure that this is the
-// engine that was looked at. Nothing else is declared before.
+// checkEngine waits until Pulumi has created the network of a cluster without hosts, and verifies that the
+// network is on the engine that Warren inspected. No other Docker object is declared before this check.
 func (d *deployment) checkEngine(ctx *pulumi.Context, network *docker.Network) error {
 	id, err := internals.UnsafeAwaitOutput(ctx.Context(), network.ID())
 	if err != nil {
-		return fmt.Errorf("the network of cluster %s: %w", d.Topology.Stack, err)
+		return fmt.Errorf("waiting for the network of cluster %s: %w", d.Topology.Stack, err)
 	}
-	if !id.Known { // in a preview that would make it
+	// The ID is unknown in a preview that would create the network.
+	if !id.Known {
 		return nil
 	}
-	return d.Found.CheckEngine(ctx.Context(), d.Engine[0], d.Topology, string(id.Value.(pulumi.ID)))
+	return d.Live.CheckEngine(ctx.Context(), d.Engines[0], d.Topology, string(id.Value.(pulumi.ID)))
 }
 
 // newVolume declares a volume of the stack.
-func (at *dockerHost) newVolume(
-	ctx *pulumi.Context, resourceName, name, role string, others labels, opts ...pulumi.ResourceOption,
+func (h *dockerHost) newVolume(
+	ctx *pulumi.Context, resourceName, name, role string, extra labels, opts ...pulumi.ResourceOption,
 ) (*docker.Volume, error) {
-	renewal := at.Found.VolumeRenewal(at.host, name)
-	keep, err := irreplaceable(ctx, resourceName, "the volume "+name, at.Found.InUse(at.host, name))
+	renewal := h.Live.VolumeRenewal(h.host, name)
+	noReplace, err := preventReplacement(ctx, resourceName, "the volume "+name, h.Live.InUse(h.host, name))
 	if err != nil {
 		return nil, err
 	}
-	// A volume that is lost has the same ID as its successor, its name. So it is deleted first, and with it what
-	// the state knows of the containers that had it.
+	// The ID of a volume is its name, so a lost volume has the same ID as its replacement. It must therefore
+	// be deleted first. This also removes the containers that used it from the state.
 	renew := pulumi.DeleteBeforeReplace(true)
 	if renewal == "" {
 		renew = ignoreLabels
 	}
 	var array docker.VolumeLabelArray
-	for key, value := range at.labelled(role, renewal, others) {
+	for key, value := range h.resourceLabels(role, renewal, extra) {
 		array = append(array, docker.VolumeLabelArgs{Label: key, Value: value})
 	}
 	return docker.NewVolume(ctx, resourceName, &docker.VolumeArgs{Name: pulumi.String(name), Labels: array},
-		append(slices.Clip(opts), renew, keep, pulumi.DependsOn(at.kept))...)
+		append(slices.Clip(opts), renew, noReplace, pulumi.DependsOn(h.stashes))...)
 }
 
-// ignoreNetworkDefaults keeps what an engine adds to new networks, such as IPv6, from replacing the network.
+// ignoreNetworkDefaults prevents Pulumi from replacing a network because of the defaults that an engine
+// adds to it, such as IPv6.
 var ignoreNetworkDefaults = pulumi.IgnoreChanges([]string{"ipv6", "ipamConfigs", "ipamOptions", "options"})
 
-// ignoreLabels is the option of a network or a volume that exists. Docker can't change labels, so a
-// difference would replace the network with everything in it, or the volume with its data.
+// ignoreLabels is the option for a network or volume that already exists. Docker cannot change labels, so
+// any difference would replace the network with all its containers, or the volume with its data.
 var ignoreLabels = pulumi.IgnoreChanges([]string{"labels"})

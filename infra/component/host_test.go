@@ -14,7 +14,7 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// threeHosts are hosts h1, h2 and h3.
+// threeHosts returns the hosts h1, h2 and h3.
 func threeHosts() []topology.Host {
 	return []topology.Host{
 		{Name: "h1", Engine: "unix:///run/h1.sock", Address: "192.0.2.1", Zone: "a"},
@@ -44,8 +44,8 @@ func TestEveryHostHasAProvider(t *testing.T) {
 	for name, host := range want {
 		assert.Equal(t, "engine-"+host, containers[name].Provider, name)
 	}
-	for name, d := range r.Of(pulumitest.Volume) {
-		assert.NotEmpty(t, d.Provider, name)
+	for name, res := range r.Of(pulumitest.Volume) {
+		assert.NotEmpty(t, res.Provider, name)
 	}
 	assert.ElementsMatch(t, []string{"network-h1", "network-h2", "network-h3"}, names(r.Of(pulumitest.Network)))
 	assert.Equal(t, "engine-h2", r.Of(pulumitest.Network)["network-h2"].Provider)
@@ -57,13 +57,13 @@ func TestContainersAreReachedFromOtherHosts(t *testing.T) {
 	config := topology.Config{Hosts: threeHosts()}
 	containers := declare(t, &enginetest.Fake{}, config).Of(pulumitest.Container)
 	ports := func(name string) map[float64]string {
-		found := map[float64]string{}
+		addresses := map[float64]string{}
 		for _, p := range pulumitest.Array(containers[name].Inputs["ports"]) {
 			port := p.ObjectValue()
 			assert.Equal(t, port["internal"], port["external"], name)
-			found[port["internal"].NumberValue()] = port["ip"].StringValue()
+			addresses[port["internal"].NumberValue()] = port["ip"].StringValue()
 		}
-		return found
+		return addresses
 	}
 	published := map[float64]string{5672: "192.0.2.2", 15672: "192.0.2.2"}
 	cluster, err := stackconfig.New(enginetest.Stack, config)
@@ -73,24 +73,24 @@ func TestContainersAreReachedFromOtherHosts(t *testing.T) {
 	}
 	assert.Equal(t, published, ports("rabbit2"))
 	assert.Empty(t, ports("reconcile"))
-	assert.Empty(t, ports("rabbit2-join"), "nobody asks it")
+	assert.Empty(t, ports("rabbit2-join"), "a join job accepts no connections")
 
 	hosts := func(name string) map[string]string {
-		found := map[string]string{}
+		addresses := map[string]string{}
 		for _, h := range pulumitest.Array(containers[name].Inputs["hosts"]) {
-			found[h.ObjectValue()["host"].StringValue()] = h.ObjectValue()["ip"].StringValue()
+			addresses[h.ObjectValue()["host"].StringValue()] = h.ObjectValue()["ip"].StringValue()
 		}
-		return found
+		return addresses
 	}
-	elsewhere := map[string]string{"rabbit1": "192.0.2.1", "rabbit3": "192.0.2.3"}
-	assert.Equal(t, elsewhere, hosts("rabbit2"))
-	assert.Equal(t, elsewhere, hosts("rabbit2-join"))
+	otherNodes := map[string]string{"rabbit1": "192.0.2.1", "rabbit3": "192.0.2.3"}
+	assert.Equal(t, otherNodes, hosts("rabbit2"))
+	assert.Equal(t, otherNodes, hosts("rabbit2-join"))
 	assert.Equal(t, map[string]string{"rabbit2": "192.0.2.2", "rabbit3": "192.0.2.3"}, hosts("reconcile"))
 }
 
-// Those who ask nodes on other hosts know how. The nodes' own containers don't, so that another authority
-// restarts no node.
-func TestNodesOnOtherHostsAreAskedOverTLS(t *testing.T) {
+// The jobs and the load balancers get the files that they need to reach nodes on other hosts over TLS. The
+// nodes' own containers do not, so that changing the CA does not restart any node.
+func TestNodesOnOtherHostsAreReachedOverTLS(t *testing.T) {
 	containers := declare(t, &enginetest.Fake{},
 		topology.Config{Hosts: threeHosts(), TLS: topology.TLSRequired}).Of(pulumitest.Container)
 	for _, name := range []string{"rabbit2-join", "reconcile"} {
@@ -104,7 +104,7 @@ func TestNodesOnOtherHostsAreAskedOverTLS(t *testing.T) {
 		for _, p := range pulumitest.Array(containers[name].Inputs["ports"]) {
 			assert.NotContains(t, []float64{topology.AMQPPort, topology.ManagementPort, topology.PrometheusPort,
 				topology.StatsPort, topology.BalancerMetricsPort},
-				p.ObjectValue()["internal"].NumberValue(), "nobody outside gets at plain text")
+				p.ObjectValue()["internal"].NumberValue(), "plain-text ports must not be published")
 		}
 	}
 	for _, upload := range pulumitest.Array(containers["rabbit2-join"].Inputs["uploads"]) {
@@ -117,69 +117,71 @@ func TestNodesOnOtherHostsAreAskedOverTLS(t *testing.T) {
 func TestOneEngineHasNoHosts(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{})
 	assert.Empty(t, r.Of(provider))
-	for name, d := range r.Of(pulumitest.Container) {
-		assert.NotContains(t, d.Inputs, "hosts", name)
-		assert.Empty(t, d.Provider, name)
+	for name, res := range r.Of(pulumitest.Container) {
+		assert.NotContains(t, res.Inputs, "hosts", name)
+		assert.Empty(t, res.Provider, name)
 	}
 }
 
-// seen is a node of a cluster whose host answers.
-func seen(name plan.NodeName, state plan.NodeState) plan.Node {
+// reachableNode returns an observed node whose host is reachable.
+func reachableNode(name plan.NodeName, state plan.NodeState) plan.Node {
 	return plan.Node{Name: name, State: state, Member: plan.Known(true), Deployed: plan.Known(true),
 		Data: plan.Known(true)}
 }
 
-// unseen is a node whose host is away.
-func unseen(name plan.NodeName) plan.Node {
+// unreachableNode returns an observed node whose host is unreachable.
+func unreachableNode(name plan.NodeName) plan.Node {
 	return plan.Node{Name: name, State: plan.Down, Member: plan.Known(true), Deployed: plan.Known(true)}
 }
 
-// keepsWhileAway checks which resources of a monitored cluster stay as they are while a host is away.
-func keepsWhileAway(t *testing.T, host string, want map[string]bool, nodes ...plan.Node) {
+// assertUnchanged checks which resources of a monitored cluster are left unchanged while a host is
+// unreachable. want maps resource names to whether they must be left unchanged.
+func assertUnchanged(t *testing.T, host string, want map[string]bool, nodes ...plan.Node) {
 	t.Helper()
 	config := monitored
 	config.Hosts = threeHosts()
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
-	found := &preflight.LiveState{
+	live := &preflight.LiveState{
 		Observed:    plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true, Nodes: nodes},
 		Unreachable: []string{host},
 	}
-	r := declareFound(t, cluster, onHosts(cluster, &enginetest.Fake{}), found)
-	kept := map[string]bool{}
-	for _, d := range r.Resources {
-		kept[d.Name] = len(d.IgnoreChanges) > 0 && d.IgnoreChanges[len(d.IgnoreChanges)-1] == "*"
+	r := declareWithState(t, cluster, enginesFor(cluster, &enginetest.Fake{}), live)
+	unchanged := map[string]bool{}
+	for _, res := range r.Resources {
+		unchanged[res.Name] = len(res.IgnoreChanges) > 0 && res.IgnoreChanges[len(res.IgnoreChanges)-1] == "*"
 	}
-	for name, keeps := range want {
-		assert.Contains(t, kept, name)
-		assert.Equal(t, keeps, kept[name], name)
+	for name, wantUnchanged := range want {
+		assert.Contains(t, unchanged, name)
+		assert.Equal(t, wantUnchanged, unchanged[name], name)
 	}
-	found.Unreachable = nil
 }
 
-// What is on a host that is away stays as it is. A node that is down on another host is brought back. Whether
-// one that serves may be replaced is decided when Pulumi is about to.
-func TestWhatIsKeptWhileAHostIsAway(t *testing.T) {
-	keepsWhileAway(t, "h3", map[string]bool{
-		"rabbit1": false, "rabbit1-data": false, "rabbit1-join": false, // serves
-		"rabbit2": false, "rabbit2-data": false, "rabbit2-join": false, // is down, and its host answers
+// Resources on an unreachable host are left unchanged. A node that is down on another host is brought back.
+// Whether a serving node may be replaced is only decided when Pulumi is about to replace it.
+func TestResourcesOnAnUnreachableHostAreLeftUnchanged(t *testing.T) {
+	assertUnchanged(t, "h3", map[string]bool{
+		"rabbit1": false, "rabbit1-data": false, "rabbit1-join": false, // This node is serving.
+		"rabbit2": false, "rabbit2-data": false, "rabbit2-join": false, // This node is down on a reachable host.
 		"rabbit3": true, "rabbit3-data": true, "rabbit3-join": true,
 		"network-h3": true, "rabbitmq-image-h3": true,
 		"network-h1": false, "haproxy-h1": false, "haproxy-h1-config": false, "haproxy-h2": false,
 		"reconcile": true, "prometheus-h1": false, "alertmanager-h1": false,
-	}, seen("rabbit@rabbit1", plan.Serving), seen("rabbit@rabbit2", plan.Down), unseen("rabbit@rabbit3"))
-	keepsWhileAway(t, "h1", map[string]bool{
+	}, reachableNode("rabbit@rabbit1", plan.Serving), reachableNode("rabbit@rabbit2", plan.Down),
+		unreachableNode("rabbit@rabbit3"))
+	assertUnchanged(t, "h1", map[string]bool{
 		"prometheus-h1": true, "prometheus-h1-data": true, "prometheus-h1-image": true, "alertmanager-h1": true,
 		"prometheus-h2": false, "alertmanager-h2": false,
 		"haproxy-h1": true, "haproxy-h2": false,
-	}, unseen("rabbit@rabbit1"), seen("rabbit@rabbit2", plan.Serving), seen("rabbit@rabbit3", plan.Serving))
+	}, unreachableNode("rabbit@rabbit1"), reachableNode("rabbit@rabbit2", plan.Serving),
+		reachableNode("rabbit@rabbit3", plan.Serving))
 }
 
 func TestHostsOfLoadBalancersShareTheVirtualAddress(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{Hosts: threeHosts(), VirtualAddress: "192.0.2.99"})
 	containers := r.Of(pulumitest.Container)
 	require.Contains(t, containers, "haproxy-h1-keepalived")
-	assert.NotContains(t, containers, "haproxy-h3-keepalived", "it has no load balancer")
+	assert.NotContains(t, containers, "haproxy-h3-keepalived", "h3 has no load balancer")
 	keepalived := containers["haproxy-h2-keepalived"]
 	assert.Equal(t, "engine-h2", keepalived.Provider)
 	assert.Equal(t, "host", keepalived.Inputs["networkMode"].StringValue())
@@ -188,20 +190,20 @@ func TestHostsOfLoadBalancersShareTheVirtualAddress(t *testing.T) {
 		"CAP_NET_BROADCAST", "CAP_NET_RAW", "CAP_SETGID", "CAP_SETUID"}},
 		pulumitest.Plain(keepalived.Inputs["capabilities"]))
 	assert.Contains(t, keepalived.DependsOn, "haproxy-h2-config",
-		"the address goes to a load balancer that works")
+		"only a working load balancer may get the address")
 	assert.Equal(t, map[string]string{
 		"/etc/warren/serve-keepalived": "0555", "/etc/warren/check-haproxy": "0555",
 		"/etc/warren/keepalived.conf": "0444",
 	}, keepalived.Permissions())
 	for _, p := range pulumitest.Array(containers["haproxy-h1"].Inputs["ports"]) {
-		want := "0.0.0.0" // the host may not have the virtual address yet
+		want := "0.0.0.0" // The host may not have the virtual address yet.
 		if p.ObjectValue()["external"].NumberValue() == topology.BalancerMetricsPort {
 			want = "192.0.2.1"
 		}
 		assert.Equal(t, want, p.ObjectValue()["ip"].StringValue())
 	}
 	assert.Equal(t, "192.0.2.1", pulumitest.Array(containers["rabbit1"].Inputs["ports"])[0].
-		ObjectValue()["ip"].StringValue(), "nodes are where they were")
+		ObjectValue()["ip"].StringValue(), "nodes still publish on their host's address")
 
 	without := declare(t, &enginetest.Fake{}, topology.Config{Hosts: threeHosts()})
 	for name := range without.Of(pulumitest.Container) {

@@ -10,60 +10,66 @@ import (
 	"warren/topology"
 )
 
-// identify learns the cluster's owner and secrets. They are drawn at random for the first deployment, and the
-// stack's state keeps them from then on: another passphrase, folder or configuration does not change them.
-// Secrets among the arguments take the place of those in the state.
-func (d *deployment) identify(ctx *pulumi.Context) error {
-	// rand.Text has 128 bits, in letters and digits, which need no quoting in any file or address.
-	owner, err := d.keep(ctx, topology.OwnerResource, pulumi.String(rand.Text()), d.irreplaceable)
+// loadIdentity sets the cluster's owner and secrets. They are generated randomly in the first deployment
+// and then stored in the stack's state, so they do not change with the passphrase, the directory or the
+// configuration. Secrets in the arguments override those in the state.
+func (d *deployment) loadIdentity(ctx *pulumi.Context) error {
+	// rand.Text returns 128 random bits as letters and digits, which need no quoting in any file or URL.
+	owner, err := d.stash(ctx, topology.OwnerResource, pulumi.String(rand.Text()), d.protectIdentity)
 	if err != nil {
 		return err
 	}
-	secrets, err := d.keepSecrets(ctx, "secrets", map[string]string{
+	secrets, err := d.stashSecrets(ctx, "secrets", map[string]string{
 		"adminPassword": rand.Text(), "statsPassword": rand.Text(), "erlangCookie": rand.Text(),
-	}, d.irreplaceable)
+	}, d.protectIdentity)
+	if err != nil {
+		return err
+	}
 	d.Owner, _ = owner.(string)
-	d.Secrets = or(d.args.Secrets, topology.Secrets{
+	d.Secrets = withDefaults(d.args.Secrets, topology.Secrets{
 		AdminPassword: secrets["adminPassword"], StatsPassword: secrets["statsPassword"],
 		ErlangCookie: secrets["erlangCookie"],
 	})
-	return err
+	return nil
 }
 
-// keep declares that the state keeps the value of the first deployment, and returns that.
-func (d *deployment) keep(
-	ctx *pulumi.Context, part string, first pulumi.Input, opts ...pulumi.ResourceOption,
+// stash declares a resource that stores a value in the state permanently. In the first deployment it stores
+// and returns initial. Later deployments return the stored value.
+func (d *deployment) stash(
+	ctx *pulumi.Context, part string, initial pulumi.Input, opts ...pulumi.ResourceOption,
 ) (any, error) {
 	opts = append(opts, pulumi.Parent(d.cluster), pulumi.IgnoreChanges([]string{"input"}))
-	stash, err := pulumi.NewStash(ctx, d.name(part), &pulumi.StashArgs{Input: first}, opts...)
+	stash, err := pulumi.NewStash(ctx, d.name(part), &pulumi.StashArgs{Input: initial}, opts...)
 	if err != nil {
 		return nil, err
 	}
-	d.kept = append(d.kept, stash)
+	d.stashes = append(d.stashes, stash)
 	result, err := internals.UnsafeAwaitOutput(ctx.Context(), stash.Output)
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("read what the stack's state keeps as %s: %w", d.name(part), err)
-	case !result.Known:
-		return nil, fmt.Errorf("the stack's state does not have %s: deploy without --target", d.name(part))
+	if err != nil {
+		return nil, fmt.Errorf("reading %s from the stack's state: %w", d.name(part), err)
+	}
+	if !result.Known {
+		return nil, fmt.Errorf("the stack's state does not contain %s: deploy without --target", d.name(part))
 	}
 	return result.Value, nil
 }
 
-// keepSecrets is keep for secrets by their names.
-func (d *deployment) keepSecrets(
-	ctx *pulumi.Context, part string, first map[string]string, opts ...pulumi.ResourceOption,
+// stashSecrets is like stash, but stores a map of named secrets.
+func (d *deployment) stashSecrets(
+	ctx *pulumi.Context, part string, initial map[string]string, opts ...pulumi.ResourceOption,
 ) (map[string]string, error) {
-	value, err := d.keep(ctx, part, pulumi.ToSecret(pulumi.ToStringMap(first)), opts...)
+	value, err := d.stash(ctx, part, pulumi.ToSecret(pulumi.ToStringMap(initial)), opts...)
 	if err != nil {
 		return nil, err
 	}
 	values, _ := value.(map[string]any)
-	kept := map[string]string{}
-	for key := range first {
-		if kept[key], _ = values[key].(string); kept[key] == "" {
-			return nil, fmt.Errorf("the stack's state has no %s in %s", key, d.name(part))
+	secrets := map[string]string{}
+	for key := range initial {
+		secret, _ := values[key].(string)
+		if secret == "" {
+			return nil, fmt.Errorf("%s is missing from %s in the stack's state", key, d.name(part))
 		}
+		secrets[key] = secret
 	}
-	return kept, nil
+	return secrets, nil
 }

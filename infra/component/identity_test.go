@@ -11,8 +11,9 @@ import (
 	"warren/topology"
 )
 
-// running is an engine with a cluster that was made with the cookie COOKIE, by the owner 0123.
-func running() *enginetest.Fake {
+// deployedEngine returns a fake engine that runs a cluster with the Erlang cookie COOKIE and the owner
+// 0123.
+func deployedEngine() *enginetest.Fake {
 	const cookie, owner = "COOKIE", "0123"
 	docker := &enginetest.Fake{
 		Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy"),
@@ -27,8 +28,8 @@ func running() *enginetest.Fake {
 	return docker
 }
 
-// outputsBefore returns those of a deployment.
-func outputsBefore() map[string]any {
+// previousOutputs returns the outputs of the deployment that created the cluster on deployedEngine.
+func previousOutputs() map[string]any {
 	return map[string]any{
 		"stack": enginetest.Stack, "owner": "0123", "rabbitmqSeries": "4.3", "selfTest": map[string]any{},
 		"nodes": []any{
@@ -39,85 +40,86 @@ func outputsBefore() map[string]any {
 	}
 }
 
-// keeps is what a state keeps.
-func keeps() map[string]any {
+// previousStashes returns the owner and secrets that the same deployment stored in the state.
+func previousStashes() map[string]any {
 	return map[string]any{"owner": "0123", "secrets": map[string]any{
 		"adminPassword": "admin's", "statsPassword": "stats'", "erlangCookie": "COOKIE",
 	}}
 }
 
-// cookies are the Erlang cookies of the nodes that were declared.
+// cookies returns the Erlang cookies of the declared nodes.
 func cookies(r *pulumitest.Recorder) []any {
-	var found []any
+	var values []any
 	for _, name := range []string{"rabbit1", "rabbit2", "rabbit3"} {
 		for _, upload := range pulumitest.Array(r.Of(pulumitest.Container)[name].Inputs["uploads"]) {
 			if upload.ObjectValue()["file"].StringValue() == topology.CookiePath {
-				found = append(found, pulumitest.Plain(upload.ObjectValue()["content"]))
+				values = append(values, pulumitest.Plain(upload.ObjectValue()["content"]))
 			}
 		}
 	}
-	return found
+	return values
 }
 
-func TestSecretsAndOwnerAreThoseOfTheState(t *testing.T) {
-	r := &pulumitest.Recorder{Outputs: outputsBefore(), Kept: keeps()}
-	require.NoError(t, deployWith(t, r, running(), nil))
+func TestSecretsAndOwnerComeFromTheState(t *testing.T) {
+	r := &pulumitest.Recorder{Outputs: previousOutputs(), Kept: previousStashes()}
+	require.NoError(t, deployWith(t, r, deployedEngine(), nil))
 	assert.Equal(t, []any{"COOKIE", "COOKIE", "COOKIE"}, cookies(r))
 	assert.Equal(t, "0123", r.Of(pulumitest.Container)["rabbit1"].Labels()[topology.LabelOwner])
 	assert.True(t, r.Of(pulumitest.Stash)["secrets"].Inputs["input"].IsSecret())
-	for _, first := range []pulumitest.Resource{
+	for _, dependent := range []pulumitest.Resource{
 		r.Of(pulumitest.Network)["network"], r.Of(pulumitest.Volume)["haproxy-config"],
 	} {
-		assert.Subset(t, first.DependsOn, []string{"owner", "secrets"}, "they are deleted last")
+		assert.Subset(t, dependent.DependsOn, []string{"owner", "secrets"}, "the stashes must be deleted last")
 	}
 }
 
-// Whoever guesses a passphrase must not get the cookie without the state.
+// An attacker who guesses the passphrase must not be able to derive the cookie without the state.
 func TestTheSecretsOfANewStackAreRandom(t *testing.T) {
-	one, err := deploy(t, &enginetest.Fake{}, nil)
+	first, err := deploy(t, &enginetest.Fake{}, nil)
 	require.NoError(t, err)
-	other, err := deploy(t, &enginetest.Fake{}, nil)
+	second, err := deploy(t, &enginetest.Fake{}, nil)
 	require.NoError(t, err)
-	assert.NotEqual(t, cookies(one), cookies(other))
+	assert.NotEqual(t, cookies(first), cookies(second))
 }
 
-func TestAConfiguredCookieThatIsAnotherIsRefused(t *testing.T) {
-	r := &pulumitest.Recorder{Outputs: outputsBefore(), Kept: keeps()}
-	err := deployWith(t, r, running(), map[string]string{"erlangCookie": "NEW"},
+func TestChangingTheCookieIsRefused(t *testing.T) {
+	r := &pulumitest.Recorder{Outputs: previousOutputs(), Kept: previousStashes()}
+	err := deployWith(t, r, deployedEngine(), map[string]string{"erlangCookie": "NEW"},
 		"erlangCookie")
 	require.ErrorContains(t, err, "cookie")
 	assert.Empty(t, r.Of(pulumitest.Container))
 }
 
-// D16: another clone has a state of its own, and perhaps the same passphrase.
+// Another clone has its own state, even if it uses the same passphrase.
 func TestAnotherCloneIsRefused(t *testing.T) {
 	r := &pulumitest.Recorder{}
-	require.ErrorContains(t, deployWith(t, r, running(), nil), "another")
+	require.ErrorContains(t, deployWith(t, r, deployedEngine(), nil), "another")
 	assert.Empty(t, r.Of(pulumitest.Container))
 	assert.Empty(t, r.Of(pulumitest.Volume))
 }
 
-// A state without outputs has made nothing. What has no owner on record is an older clone's.
-func TestAnOlderCloneIsRefused(t *testing.T) {
+// A state without outputs has not deployed anything, so resources without an owner label cannot belong to
+// it.
+func TestANewStateDoesNotAdoptResourcesWithoutAnOwner(t *testing.T) {
 	docker := &enginetest.Fake{Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
 	r := &pulumitest.Recorder{}
 	require.ErrorContains(t, deployWith(t, r, docker, nil), "another")
 	assert.Empty(t, r.Of(pulumitest.Container))
 }
 
-// The machine is another one, or everything was deleted.
-func TestAStackOfWhichNothingIsFoundIsRefused(t *testing.T) {
-	r := &pulumitest.Recorder{Outputs: outputsBefore(), Kept: keeps()}
+// Either the deployment runs on the wrong machine, or the whole stack was deleted.
+func TestADeployedStackThatIsMissingFromTheEngineIsRefused(t *testing.T) {
+	r := &pulumitest.Recorder{Outputs: previousOutputs(), Kept: previousStashes()}
 	require.ErrorContains(t, deployWith(t, r, &enginetest.Fake{Unused: true}, nil), "nothing of stack test")
 	assert.Empty(t, r.Of(pulumitest.Volume))
 	assert.Empty(t, r.Of(pulumitest.Container))
 }
 
-// A deployment that was killed has kept an identity, and no outputs.
+// A first deployment that was killed has stored its owner and secrets, but no outputs.
 func TestAKilledFirstDeploymentIsResumed(t *testing.T) {
-	docker := running()
+	docker := deployedEngine()
 	docker.Containers = docker.Containers[:1]
-	r := &pulumitest.Recorder{Kept: keeps()}
+	r := &pulumitest.Recorder{Kept: previousStashes()}
 	require.NoError(t, deployWith(t, r, docker, nil))
 	assert.Equal(t, []any{"COOKIE", "COOKIE", "COOKIE"}, cookies(r))
 }

@@ -13,60 +13,64 @@ import (
 	"warren/topology"
 )
 
-// newImage declares the image of the containers with a role, and returns its ID. The image is pulled if the
-// engine does not have it, and kept when the stack is destroyed.
+// newImage declares the image for the containers with a given role, and returns its ID. The image is pulled
+// if the engine does not have it, and is kept when the stack is destroyed.
 //
-// The state keeps the ID that the reference had when it was first deployed. A tag that has moved since then,
-// perhaps for another stack, is reported, and is followed only if topology.UpgradeVariable says so.
-func (at *dockerHost) newImage(
+// The state pins the ID that the reference had when it was first deployed. If the tag has moved since then,
+// perhaps because another stack pulled it, the deployment logs a warning. It only switches to the new image
+// if [topology.UpgradeVariable] is set.
+func (h *dockerHost) newImage(
 	ctx *pulumi.Context, name, reference, role string, opts ...pulumi.ResourceOption,
 ) (pulumi.StringInput, error) {
 	opts = slices.Clip(opts)
 	remote := &docker.RemoteImageArgs{Name: pulumi.String(reference), KeepLocally: pulumi.Bool(true)}
 	renew := pulumi.IgnoreChanges([]string{"triggers"})
-	if renewal := at.Found.ImageRenewal(at.host, reference); renewal != "" {
-		remote.Triggers, renew = pulumi.StringMap{"renewed": pulumi.String(renewal)}, pulumi.Composite()
+	if renewal := h.Live.ImageRenewal(h.host, reference); renewal != "" {
+		remote.Triggers = pulumi.StringMap{"renewed": pulumi.String(renewal)}
+		renew = pulumi.Composite()
 	}
 	image, err := docker.NewRemoteImage(ctx, name, remote, append(opts, renew)...)
 	if err != nil {
 		return nil, err
 	}
 	var tagged pulumi.StringInput = image.ImageId
-	if id := at.Found.Image(at.host, reference); id != "" {
+	if id := h.Live.Image(h.host, reference); id != "" {
 		tagged = pulumi.String(id)
 	}
-	follow := pulumi.IgnoreChanges([]string{"input"})
+	followTag := pulumi.IgnoreChanges([]string{"input"})
 	if os.Getenv(topology.UpgradeVariable) == "1" {
-		follow = pulumi.ReplaceOnChanges([]string{"input"})
+		followTag = pulumi.ReplaceOnChanges([]string{"input"})
 	}
 	pin, err := pulumi.NewStash(ctx, pinName(name, reference), &pulumi.StashArgs{Input: tagged},
-		append(opts, follow, pulumi.DependsOn([]pulumi.Resource{image}))...)
+		append(opts, followTag, pulumi.DependsOn([]pulumi.Resource{image}))...)
 	if err != nil {
 		return nil, err
 	}
 	return pulumi.All(pin.Output, tagged).ApplyT(func(ids []any) (string, error) {
 		pinned, _ := ids[0].(string)
-		if at.unreachable {
+		if h.unreachable {
 			return pinned, nil
 		}
-		news, err := at.compareImages(ctx.Context(), reference, role, pinned, ids[1].(string))
+		warning, err := h.compareImages(ctx.Context(), reference, role, pinned, ids[1].(string))
 		if err != nil {
-			return "", at.fail(ctx, image, err)
+			return "", h.fail(ctx, image, err)
 		}
-		if news != "" {
-			err = ctx.Log.Warn(news, &pulumi.LogArgs{Resource: image})
+		if warning != "" {
+			err = ctx.Log.Warn(warning, &pulumi.LogArgs{Resource: image})
 		}
 		return pinned, err
 	}).(pulumi.StringOutput), nil
 }
 
-// pinName returns the name of the stash that keeps the ID of an image.
+// pinName returns the name of the stash that pins the ID of an image.
 func pinName(image, reference string) string { return image + "@" + reference }
 
-// nodeImageName returns the name of the resource that is the RabbitMQ image of a host.
-func (d *deployment) nodeImageName(host string) string { return d.name(onHost("rabbitmq-image", host)) }
+// nodeImageName returns the resource name of the RabbitMQ image on a host.
+func (d *deployment) nodeImageName(host string) string {
+	return d.name(withHostSuffix("rabbitmq-image", host))
+}
 
-// pinnedImages returns the IDs that the state keeps for the nodes' image reference, by host.
+// pinnedImages returns the image ID that the state has pinned for the nodes on each host.
 func (d *deployment) pinnedImages(ctx *pulumi.Context) (map[string]string, error) {
 	hosts := map[string]string{}
 	for _, host := range d.Topology.HostNames() {
@@ -86,33 +90,35 @@ func (d *deployment) pinnedImages(ctx *pulumi.Context) (map[string]string, error
 	return pinned, nil
 }
 
-// compareImages says how the image that is deployed, pinned, differs from the one that has its tag, or from
-// the one that containers of its role have. It fails if the image is gone.
-func (at *dockerHost) compareImages(
+// compareImages returns a warning if the pinned image differs from the image that currently has the tag, or
+// from the image that the containers with this role are running. It returns an error if the pinned image no
+// longer exists.
+func (h *dockerHost) compareImages(
 	ctx context.Context, reference, role, pinned, tagged string,
 ) (string, error) {
-	upgrade := fmt.Sprintf("`warren up --stack %s --upgrade`, or `%s=1 pulumi up`", at.Topology.Stack,
+	upgrade := fmt.Sprintf("`warren up --stack %s --upgrade`, or `%s=1 pulumi up`", h.Topology.Stack,
 		topology.UpgradeVariable)
 	if pinned != tagged {
-		now := at.engine.DescribeImage(ctx, tagged)
-		if _, err := at.engine.ImageInspect(ctx, pinned); err != nil {
-			return "", fmt.Errorf("the engine%s does not have the image that the stack was deployed with (%w). %s is "+
-				"now %s. Load the old one again, or take that one by %s", preflight.OnHost(at.host), err, reference, now,
-				upgrade)
+		description := h.engine.DescribeImage(ctx, tagged)
+		if _, err := h.engine.ImageInspect(ctx, pinned); err != nil {
+			return "", fmt.Errorf("the engine%s does not have the image that the stack was deployed with (%w). %s "+
+				"is now %s. Load the old image again, or switch to the new image with %s", preflight.OnHost(h.host), err,
+				reference, description, upgrade)
 		}
 		return fmt.Sprintf("%s%s is now %s. The stack stays at %s. To upgrade, run %s", reference,
-			preflight.OnHost(at.host), now, at.engine.DescribeImage(ctx, pinned), upgrade), nil
+			preflight.OnHost(h.host), description, h.engine.DescribeImage(ctx, pinned), upgrade), nil
 	}
-	host, running := at.Found.ImageOf(role, at.host)
+	host, running := h.Live.ImageOf(role, h.host)
 	if running == "" || running == pinned {
 		return "", nil
 	}
-	text := fmt.Sprintf("upgrade%s: from %s to %s, which is %s", preflight.OnHost(at.host),
-		at.Engine.On(host).DescribeImage(ctx, running), reference, at.engine.DescribeImage(ctx, pinned))
-	series, _ := topology.ParseSeries(at.Found.Last.Series)
+	text := fmt.Sprintf("upgrade%s: from %s to %s, which is %s", preflight.OnHost(h.host),
+		h.Engines.On(host).DescribeImage(ctx, running), reference, h.engine.DescribeImage(ctx, pinned))
+	series, _ := topology.ParseSeries(h.Live.Last.Series)
 	if role == topology.RoleNode && series.HasBackups() {
-		text += fmt.Sprintf(". The only way back is a backup from before. To take one, answer no, and run "+
-			"`warren backup before-upgrade.warren --stack %s`", at.Topology.Stack)
+		text += fmt.Sprintf(". An upgrade can only be undone by restoring a backup. To take one first, answer "+
+			"no and run "+
+			"`warren backup before-upgrade.warren --stack %s`", h.Topology.Stack)
 	}
 	return text, nil
 }

@@ -10,14 +10,15 @@ import (
 	"warren/topology/render"
 )
 
-// A job is a container that does its work and exits, and the exited container is the resource. It has no
-// restart policy, so only a deployment runs it, and what an operator does by hand stays until then. It runs
-// again when Pulumi replaces it: because its inputs have changed, or because preflight has given it another
-// generation.
+// A job is a container that does its work and exits. The exited container is the Pulumi resource. A job has
+// no restart policy, so it only runs during a deployment, and an operator's manual changes remain until
+// then. It runs again when Pulumi replaces it, either because its inputs have changed or because package
+// preflight has given it a new generation.
 
-// newJoinJob declares the job that makes a node a member of its cluster, with its replicas online. It also
-// hands over the node's certificates and the administrator, which so change without a restart of the node.
-// Its label runs it again for each new container of the node.
+// newJoinJob declares the job that makes a node a member of the cluster, with its replicas online. The job
+// also installs the node's certificates and the administrator user, so these can change without a restart
+// of the node. A label contains the ID of the node's container, which makes the job run again whenever that
+// container is replaced.
 func newJoinJob(
 	ctx *pulumi.Context, name string, args nodeArgs, n *Node, opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
@@ -36,53 +37,57 @@ func newJoinJob(
 	job := args.agentJob(container, topology.JoinJobHost(args.node), desired, files)
 	job.Volumes = tlsMount(n.TLSVolume)
 	job.Labels = args.containerLabels(topology.RoleJoinJob,
-		args.Found.AgentJobGeneration(args.node.Host, container, desired),
+		args.Live.AgentJobGeneration(args.node.Host, container, desired),
 		labels{topology.LabelNode: pulumi.String(args.node.Name), topology.LabelNodeContainer: n.Container.ID()})
 	return args.newContainer(ctx, name, job, nil, opts...)
 }
 
-// newReconcileJob declares the job that makes the cluster consist of the stack's nodes, once these have
-// joined. It gives queues and streams their replicas, removes other nodes from the cluster, and enables the
-// feature flags that an upgrade brought. If a node can't leave without a loss, it says why and changes
-// nothing.
+// newReconcileJob declares the job that runs after all nodes have joined, and makes the cluster's
+// membership match the stack. It adds missing replicas to queues and streams, removes other nodes from the
+// cluster, and enables the feature flags that came with an upgrade. If a node cannot be removed without
+// losing data, the job reports why and changes nothing.
 //
-// Pulumi deletes the containers of nodes that are no longer in the stack after everything else, so after this
+// Pulumi deletes the containers of removed nodes at the very end of a deployment, and therefore after this
 // job.
-func (at *dockerHost) newReconcileJob(
+func (h *dockerHost) newReconcileJob(
 	ctx *pulumi.Context, name string, opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
-	cluster := at.Topology
+	cluster := h.Topology
 	desired := plan.Desired{
 		Scope: plan.ScopeReconcile, Nodes: preflight.Nodes(cluster.Nodes), Users: cluster.ManagedUsers(),
 	}
-	job := at.agentJob(cluster.ReconcileJobName(), topology.ReconcileJobHost, desired,
-		at.TLS.reconcileFiles(cluster))
-	job.Labels = at.containerLabels(topology.RoleReconcileJob,
-		at.Found.AgentJobGeneration(cluster.ReconcileJobHostName(), cluster.ReconcileJobName(), desired), nil)
-	// One that may be on another host must not work beside its successor, and has nothing to hand over.
-	return at.newContainer(ctx, name, job, nil, append(opts, pulumi.DeleteBeforeReplace(true))...)
+	job := h.agentJob(cluster.ReconcileJobName(), topology.ReconcileJobHost, desired,
+		h.TLS.reconcileFiles(cluster))
+	job.Labels = h.containerLabels(topology.RoleReconcileJob,
+		h.Live.AgentJobGeneration(cluster.ReconcileJobHostName(), cluster.ReconcileJobName(), desired), nil)
+	// The previous job may be on another host, and must not run at the same time as the new job. It needs no
+	// graceful shutdown, so Pulumi can delete it first.
+	return h.newContainer(ctx, name, job, nil, append(opts, pulumi.DeleteBeforeReplace(true))...)
 }
 
-// agentJob returns the container of a job that the agent does, with further files.
-func (at *dockerHost) agentJob(
+// agentJob returns the container arguments for a job that the agent runs. The given files are uploaded in
+// addition to the agent and the Erlang cookie.
+func (h *dockerHost) agentJob(
 	name, hostname string, desired plan.Desired, files docker.ContainerUploadArray,
 ) *docker.ContainerArgs {
-	cluster := at.Topology
+	cluster := h.Topology
 	return &docker.ContainerArgs{
-		Name:        pulumi.String(name),
-		Image:       at.image,
-		Hostname:    pulumi.String(hostname),
-		User:        pulumi.String("root"), // the agent drops to user rabbitmq once that user can read the files
+		Name:     pulumi.String(name),
+		Image:    h.image,
+		Hostname: pulumi.String(hostname),
+		// The agent switches to the rabbitmq user after it has made the files readable for that user.
+		User:        pulumi.String("root"),
 		Entrypoints: pulumi.ToStringArray([]string{topology.AgentPath, "run"}),
-		Envs:        desiredEnvironment(cluster, desired, render.ToolEnvironment(cluster)...),
+		Envs:        agentEnvironment(cluster, desired, render.ToolEnvironment(cluster)...),
 		Uploads: append(append(interNodeOptions(cluster), files...),
-			secretFile(topology.CookiePath, at.Secrets.ErlangCookie), at.agentFile()),
-		NetworksAdvanced: attach(at.network.Name, hostname),
-		Hosts:            foreignNames(cluster, at.host),
+			secretFile(topology.CookiePath, h.Secrets.ErlangCookie), h.agentFile()),
+		NetworksAdvanced: attachToNetwork(h.network.Name, hostname),
+		Hosts:            extraHosts(cluster, h.host),
 		StopTimeout:      stopGrace,
-		// The official images declare a volume there, so each job would get an anonymous one.
+		// The official images declare a volume at this path. Without the tmpfs, every job would get an anonymous
+		// volume.
 		Tmpfs:        pulumi.StringMap{topology.DataPath: pulumi.String("rw")},
-		CpuShares:    lowShares,
+		CpuShares:    lowCPUShares,
 		Capabilities: serverCapabilities(),
 	}
 }

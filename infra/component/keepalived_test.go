@@ -15,9 +15,9 @@ import (
 	"warren/topology"
 )
 
-// TestWhatKeepalivedAsksHAProxy: a host may have the address if HAProxy answers, and gives it away if HAProxy
-// has no node.
-func TestWhatKeepalivedAsksHAProxy(t *testing.T) {
+// A host may hold the virtual address if its HAProxy responds, and gives it up if HAProxy has no available
+// node.
+func TestKeepalivedCheckScript(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	require.NoError(t, err)
 	script := filepath.Join(t.TempDir(), "check")
@@ -27,17 +27,18 @@ func TestWhatKeepalivedAsksHAProxy(t *testing.T) {
 		assert.Equal(t, topology.TakesClientsPath, r.URL.Path)
 		w.WriteHeader(status)
 	}))
-	at, err := url.Parse(server.URL)
+	serverURL, err := url.Parse(server.URL)
 	require.NoError(t, err)
-	ask := func(question string) bool {
-		return exec.CommandContext(t.Context(), bash, script, at.Hostname(), at.Port(), question).Run() == nil
+	passes := func(check string) bool {
+		return exec.CommandContext(t.Context(), bash, script, serverURL.Hostname(), serverURL.Port(),
+			check).Run() == nil
 	}
-	assert.True(t, ask("answers"))
-	assert.True(t, ask("takes-clients"))
+	assert.True(t, passes("answers"))
+	assert.True(t, passes("takes-clients"))
 	status = http.StatusNotFound
-	assert.True(t, ask("answers"))
-	assert.False(t, ask("takes-clients"), "it has no node")
+	assert.True(t, passes("answers"))
+	assert.False(t, passes("takes-clients"), "HAProxy has no available node")
 	server.Close()
-	assert.False(t, ask("answers"))
-	assert.False(t, ask("takes-clients"))
+	assert.False(t, passes("answers"))
+	assert.False(t, passes("takes-clients"))
 }

@@ -18,21 +18,25 @@ import (
 	"warren/topology"
 )
 
-// Warren stops the containers that are replaced, and waits for those that were made. Pulumi's Docker
-// provider creates and removes them, and is given nothing else to do. In the version that Pulumi downloads,
-// it can't stop a container that is gone, waits for 20 minutes at most, and can't tell why it waited in vain.
+// Warren itself stops the containers that are being replaced, and waits for new containers to become ready.
+// Pulumi's Docker provider only creates and removes them. The provider version that Pulumi downloads fails
+// when it stops a container that no longer exists, waits for at most 20 minutes, and cannot explain why a
+// wait failed.
 
 const (
-	// interval is the time between two looks at a container, reportEvery that between two reports of a wait.
-	interval, reportEvery = 250 * time.Millisecond, 15 * time.Second
-	// crashLimit is how often a container may crash while it is waited for.
+	// pollInterval is the time between two checks of a container's health.
+	pollInterval = 250 * time.Millisecond
+	// reportInterval is the time between two progress reports while a job runs.
+	reportInterval = 15 * time.Second
+	// crashLimit is the number of crashes after which Warren stops waiting for a container.
 	crashLimit = 3
-	// serverTimeout is how long a server may take to become healthy. It takes seconds.
+	// serverTimeout is how long a server may take to become healthy. It normally takes a few seconds.
 	serverTimeout = 3 * time.Minute
 )
 
-// stopContainer stops the container of a name, if there is one, within the time that it was made with. It
-// returns the container, or nil. One that another stack or state has made is an error.
+// stopContainer stops the named container, using the grace period that it was created with. It returns the
+// container, or nil if it does not exist. It returns an error if the container belongs to another stack or
+// another Pulumi state.
 func stopContainer(
 	ctx context.Context, docker *engine.Client, name, stack, owner string,
 ) (*container.InspectResponse, error) {
@@ -43,35 +47,39 @@ func stopContainer(
 	case err != nil:
 		return nil, err
 	case old.Config.Labels[topology.LabelStack] != stack || old.Config.Labels[topology.LabelOwner] != owner:
-		return nil, fmt.Errorf("the container %s was not made from this stack's state, and is left alone: "+
-			"remove it, or choose another name for the stack", name)
+		return nil, fmt.Errorf("the container %s was not created from this stack's state, so it was left "+
+			"unchanged: remove it, or choose another name for the stack", name)
 	}
 	err = docker.Stop(ctx, old.ID)
 	if err != nil && !cerrdefs.IsNotFound(err) {
-		return nil, fmt.Errorf("stop %s: %w", name, err)
+		return nil, fmt.Errorf("stopping %s: %w", name, err)
 	}
 	return &old, nil
 }
 
-// removeContainer frees a name for a new container: it stops the one that has it, as stopContainer does, and
-// removes it.
+// removeContainer stops and removes the named container, so that a new container can use the name.
 func removeContainer(ctx context.Context, docker *engine.Client, name, stack, owner string) error {
 	old, err := stopContainer(ctx, docker, name, stack, owner)
-	if old == nil {
+	if err != nil {
 		return err
+	}
+	if old == nil {
+		return nil
 	}
 	return docker.Remove(ctx, old.ID)
 }
 
-// goal is what a container is waited for: a job is to exit with status 0, and a server to become healthy.
+// goal describes when a container counts as ready. A job must exit with status 0, and a server must become
+// healthy.
 type goal struct {
-	// container is its name, and failure the sentence that says that the goal was not reached.
+	// container is the name of the container. failure is the sentence to report if it does not reach the goal.
 	container, failure string
-	// job reports that it is a job, which ends by itself when it makes no progress.
+	// job is true for a job. A job needs no timeout, because it exits by itself if it makes no progress.
 	job bool
-	// subject is the container that a job works on, if there is one. The wait ends if that keeps crashing.
+	// subject is the name of the container that a job works on, if any. The wait fails if the subject keeps
+	// crashing.
 	subject string
-	// rerun reports that a job has to run although Pulumi may not have replaced it. It may be nil.
+	// rerun reports whether a job has to run even though Pulumi may not have replaced it. It may be nil.
 	rerun func() bool
 }
 
@@ -96,7 +104,7 @@ func awaitJob(ctx context.Context, docker *engine.Client, g goal, report func(co
 			}
 		}
 
-		exited, err := exitsWithin(ctx, docker, g.container, reportEvery)
+		exited, err := exitsWithin(ctx, docker, g.container, reportInterval)
 		if cerrdefs.IsNotFound(err) {
 			return g.explain(ctx, docker)
 		}
@@ -154,7 +162,7 @@ func awaitHealthy(ctx context.Context, docker *engine.Client, g goal) error {
 		if server.State.Health != nil && server.State.Health.Status == container.Healthy {
 			return nil
 		}
-		if err := wait.Sleep(ctx, interval); err != nil {
+		if err := wait.Sleep(ctx, pollInterval); err != nil {
 			return err
 		}
 	}
@@ -172,9 +180,10 @@ func (r restartCounts) keepsCrashing(c container.InspectResponse) bool {
 	return c.RestartCount-r[c.ID] >= crashLimit
 }
 
-// explain says why the goal was not reached.
+// explain returns an error that explains why the goal was not reached.
 func (g goal) explain(ctx context.Context, docker *engine.Client) error {
-	status, text := jobStatus(ctx, docker, g.container), g.failure
+	status := jobStatus(ctx, docker, g.container)
+	text := g.failure
 	for _, refusal := range status.Refusals {
 		text += "\n" + refusal.Text()
 	}
@@ -182,27 +191,35 @@ func (g goal) explain(ctx context.Context, docker *engine.Client) error {
 		return errors.New(text + "\nThen run `pulumi up` again; it resumes from here.")
 	}
 	if status.Waiting != "" {
-		text += "\nIt waits until " + status.Waiting + "."
+		text += "\nThe job was waiting until " + status.Waiting + "."
 	}
-	return errors.New(failure(ctx, docker, text, strings.Fields(g.container+" "+g.subject)...))
+	containers := []string{g.container}
+	if g.subject != "" {
+		containers = append(containers, g.subject)
+	}
+	return errors.New(formatFailure(ctx, docker, text, containers...))
 }
 
-// jobStatus reads how far the job in a container is. The status is empty if it has not said.
+// jobStatus reads the status file of a job. The result is empty if the job has not written a status or the
+// file cannot be read.
 func jobStatus(ctx context.Context, docker *engine.Client, name string) (status reconcile.JobStatus) {
-	ctx, cancel := context.WithTimeout(ctx, reportEvery)
+	ctx, cancel := context.WithTimeout(ctx, reportInterval)
 	defer cancel()
 	text, err := docker.ReadFile(ctx, name, topology.JobStatusPath)
-	if err != nil || json.Unmarshal(text, &status) != nil {
+	if err != nil {
+		return reconcile.JobStatus{}
+	}
+	if err := json.Unmarshal(text, &status); err != nil {
 		return reconcile.JobStatus{}
 	}
 	return status
 }
 
-// runToEnd starts a container that ends by itself, and waits for that. If it fails, the error is the end of
-// its log.
-func runToEnd(ctx context.Context, docker *engine.Client, name string) error {
+// runToCompletion starts a container and waits for it to exit. If the exit status is not 0, the error
+// contains the end of the container's log.
+func runToCompletion(ctx context.Context, docker *engine.Client, name string) error {
 	if err := docker.Start(ctx, name); err != nil {
-		return fmt.Errorf("the engine does not start the container: %w", err)
+		return fmt.Errorf("starting the container: %w", err)
 	}
 	exitCode, err := docker.WaitForExit(ctx, name)
 	if err != nil {
@@ -216,37 +233,41 @@ func runToEnd(ctx context.Context, docker *engine.Client, name string) error {
 		return errors.New("the container was killed because it reached its memory limit")
 	}
 	if exitCode != 0 {
-		return errors.New(strings.TrimSpace(logEnds(ctx, docker, name)))
+		return errors.New(strings.TrimSpace(logExcerpts(ctx, docker, name)))
 	}
 	return nil
 }
 
 const (
-	// logTailLines is how much of a log is read. It is more than a node writes between two crashes.
+	// logTailLines is the number of log lines to read. It is more than a node writes between two crashes.
 	logTailLines = 200
-	// A message has the first errorLines errors of that. What led to the failure may not be called an
-	// error, so the message also has the last endLines lines.
-	errorLines, endLines = 8, 8
-	// lineLength is how many characters of a line are shown. Erlang can write a whole state into one line.
-	lineLength = 240
+	// errorLines is the number of error lines that a failure message shows, counted from the first error.
+	errorLines = 8
+	// endLines is the number of final lines that a failure message also shows, because the cause may not have
+	// been logged as an error.
+	endLines = 8
+	// maxLineLength is the number of characters shown per line. Erlang can log an entire process state on one
+	// line.
+	maxLineLength = 240
 )
 
-// failure formats a failure with the ends of the logs of the containers involved.
-func failure(ctx context.Context, docker *engine.Client, what string, containers ...string) string {
-	return what + "\n" + logEnds(ctx, docker, containers...) +
+// formatFailure returns a failure message that consists of a summary, excerpts from the logs of the
+// containers involved, and advice.
+func formatFailure(ctx context.Context, docker *engine.Client, summary string, containers ...string) string {
+	return summary + "\n" + logExcerpts(ctx, docker, containers...) +
 		"Fix the cause and run `pulumi up` again; it resumes from here."
 }
 
-// logEnds are the ends of containers' logs.
-func logEnds(ctx context.Context, docker *engine.Client, containers ...string) string {
+// logExcerpts returns the relevant lines from the end of each container's log.
+func logExcerpts(ctx context.Context, docker *engine.Client, containers ...string) string {
 	var b strings.Builder
 	for _, name := range containers {
 		log, err := docker.Logs(ctx, name, logTailLines)
 		switch {
 		case cerrdefs.IsNotFound(err):
-			fmt.Fprintf(&b, "The container %s is gone, and its log with it.\n", name)
+			fmt.Fprintf(&b, "The container %s no longer exists, so its log is not available.\n", name)
 		case err != nil:
-			fmt.Fprintf(&b, "The log of %s can't be read: %v\n", name, err)
+			fmt.Fprintf(&b, "The log of %s cannot be read: %v\n", name, err)
 		case log == "":
 			fmt.Fprintf(&b, "The log of %s is empty.\n", name)
 		default:
@@ -258,28 +279,31 @@ func logEnds(ctx context.Context, docker *engine.Client, containers ...string) s
 }
 
 var (
-	// logPrefix is the time and the process around the level of a line in RabbitMQ's log.
+	// logPrefix matches the timestamp, level and process ID that start a line in RabbitMQ's log. It captures
+	// the level.
 	logPrefix = regexp.MustCompile(`^\S+ \S+ (\[\w+\]) <[\d.]+>`)
-	// noise are lines without words, and the details of Erlang's reports of a crash.
+	// noise matches lines without any text, and the indented details of Erlang crash reports.
 	noise = regexp.MustCompile(`^(\[\w+\])?([ =]*$| {5})`)
 )
 
-// relevantLines picks the lines of a log that say what went wrong: the first errors, because later ones are
-// often only their consequences, and the end.
+// relevantLines selects the log lines that are most likely to explain a failure. These are the first
+// errors, because later errors are often only consequences, and the last lines.
 func relevantLines(log string) []string {
 	var lines, picked []string
 	for line := range strings.Lines(log) {
 		line = logPrefix.ReplaceAllString(strings.TrimRight(line, " \r\n"), "$1")
 		if noise.MatchString(line) {
-			// Erlang breaks a long term after a comma, and the reason is often at its end.
+			// Erlang wraps a long term after a comma, and the reason is often at the end of the term. Such lines are
+			// joined.
 			last := len(lines) - 1
 			if last < 0 || !strings.HasSuffix(lines[last], ",") {
 				continue
 			}
-			line, lines = lines[last]+" "+strings.TrimSpace(strings.TrimPrefix(line, "[error]")), lines[:last]
+			line = lines[last] + " " + strings.TrimSpace(strings.TrimPrefix(line, "[error]"))
+			lines = lines[:last]
 		}
-		if runes := []rune(line); len(runes) > lineLength {
-			line = string(runes[:lineLength]) + "…"
+		if runes := []rune(line); len(runes) > maxLineLength {
+			line = string(runes[:maxLineLength]) + "…"
 		}
 		lines = append(lines, line)
 	}

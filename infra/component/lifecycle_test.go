@@ -18,7 +18,7 @@ import (
 	"warren/topology"
 )
 
-func TestRemove(t *testing.T) {
+func TestRemoveContainer(t *testing.T) {
 	remove := func(owner string) (*enginetest.Fake, error) {
 		docker := &enginetest.Fake{States: []enginetest.State{{Labels: map[string]string{
 			topology.LabelStack: "dev", topology.LabelOwner: owner,
@@ -31,23 +31,26 @@ func TestRemove(t *testing.T) {
 	assert.Equal(t, []string{"old"}, docker.Removed)
 
 	docker, err = remove("them")
-	require.ErrorContains(t, err, "was not made from this stack's state")
+	require.ErrorContains(t, err, "was not created from this stack's state")
 	assert.Empty(t, docker.Stopped)
 
 	assert.NoError(t, removeContainer(t.Context(), (&enginetest.Fake{}).Client(), "gone", "dev", "us"))
 }
 
-func TestAwait(t *testing.T) {
+func TestAwaitGoal(t *testing.T) {
 	refused, err := json.Marshal(reconcile.JobStatus{Refusals: []plan.Refusal{{
 		Kind: plan.DurableQueues, Rule: plan.RuleDurable, Nodes: []plan.NodeName{"rabbit@rabbit5"},
 		Queues: []plan.QueueID{{VHost: "/", Name: "orders"}},
 	}}})
 	require.NoError(t, err)
 	type states = []enginetest.State
-	running, healthy := enginetest.State{}, enginetest.State{Health: container.Healthy}
+	running := enginetest.State{}
+	healthy := enginetest.State{Health: container.Healthy}
 	unhealthy := enginetest.State{Health: container.Unhealthy}
-	done, failed := enginetest.State{Exited: true}, enginetest.State{Exited: true, ExitCode: 1}
-	job, server := goal{container: "c", failure: "Failed.", job: true}, goal{container: "c", failure: "Failed."}
+	done := enginetest.State{Exited: true}
+	failed := enginetest.State{Exited: true, ExitCode: 1}
+	job := goal{container: "c", failure: "Failed.", job: true}
+	server := goal{container: "c", failure: "Failed."}
 	join := goal{container: "c", failure: "Failed.", job: true, subject: "node"}
 	for name, test := range map[string]struct {
 		goal goal
@@ -56,10 +59,12 @@ func TestAwait(t *testing.T) {
 		states          states
 		status, wantErr string
 	}{
-		"a job succeeds":                   {job, time.Minute, states{done}, "", ""},
-		"a job reports a refusal":          {job, time.Minute, states{failed}, string(refused), "orders"},
-		"a job makes no progress":          {job, 0, states{failed}, `{"waiting": "x serves"}`, "It waits until x serves."},
-		"a job was removed":                {job, 0, nil, "", "The container c is gone"},
+		"a job succeeds":          {job, time.Minute, states{done}, "", ""},
+		"a job reports a refusal": {job, time.Minute, states{failed}, string(refused), "orders"},
+		"a job makes no progress": {
+			job, 0, states{failed}, `{"waiting": "x serves"}`, "The job was waiting until x serves.",
+		},
+		"a job was removed":                {job, 0, nil, "", "The container c no longer exists"},
 		"a job was killed":                 {job, 0, states{{Exited: true, ExitCode: 137}}, "", "Failed."},
 		"the node of a job keeps crashing": {join, time.Hour, states{running, running, {Restarts: 3}}, "", "node"},
 		"a server keeps crashing": {server, 0, states{{Restarts: 7}, {Restarts: 10}, healthy}, "",
@@ -125,7 +130,7 @@ func TestAJobMayTakeLong(t *testing.T) {
 func TestRunToCompletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		docker := &enginetest.Fake{States: []enginetest.State{{Exited: true}}, Answers: exitAfter(time.Minute, 0)}
-		require.NoError(t, runToEnd(t.Context(), docker.Client(), "trial"))
+		require.NoError(t, runToCompletion(t.Context(), docker.Client(), "trial"))
 		assert.Equal(t, []string{"trial"}, docker.Started)
 
 		docker = &enginetest.Fake{
@@ -133,6 +138,6 @@ func TestRunToCompletion(t *testing.T) {
 			Logs:    map[string]string{"trial": "no such setting"},
 			Answers: exitAfter(time.Minute, 1),
 		}
-		assert.ErrorContains(t, runToEnd(t.Context(), docker.Client(), "trial"), "no such setting")
+		assert.ErrorContains(t, runToCompletion(t.Context(), docker.Client(), "trial"), "no such setting")
 	})
 }

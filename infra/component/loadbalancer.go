@@ -12,35 +12,37 @@ import (
 	"warren/topology/render"
 )
 
-// LoadBalancer is the HAProxy in front of a cluster. No change of a node replaces it, because it uses no
-// property of the nodes. A change of its configuration does not replace its container either, which would
-// close every connection. HAProxy gets the configuration over a volume and reloads it.
+// LoadBalancer is an HAProxy in front of a cluster. Changing a node never replaces the load balancer,
+// because it does not use any property of the node resources. Changing its configuration does not replace
+// the container either, because that would close every connection. Instead, HAProxy receives the
+// configuration through a volume and reloads it.
 type LoadBalancer struct {
 	pulumi.ResourceState
 
-	// Volume is how HAProxy gets its configuration.
+	// Volume passes the configuration from the config job to HAProxy.
 	Volume *docker.Volume
 	// Container runs HAProxy.
 	Container *docker.Container
-	// ConfigJob has given HAProxy the cluster's configuration.
+	// ConfigJob is the job that delivers the cluster's configuration to HAProxy.
 	ConfigJob *docker.Container
-	// Keepalived gives its host the virtual address; nil if the topology has none.
+	// Keepalived manages the virtual address on the load balancer's host. It is nil if the cluster has no
+	// virtual address.
 	Keepalived *docker.Container
 
-	// ready is fulfilled when all of them work.
+	// ready resolves when all of the load balancer's containers are working.
 	ready []pulumi.ResourceArrayOutput
 }
 
-// loadBalancerArgs say what is special about a load balancer. The rest is the same for the whole cluster.
+// loadBalancerArgs contains the arguments that are specific to one load balancer.
 type loadBalancerArgs struct {
 	*dockerHost
 	balancer topology.Balancer
-	// dependsOn is what has to be there before the load balancer, and is deleted after it. Unlike the resource
-	// option, it applies to what is in the component.
+	// dependsOn lists the resources that must be ready before the load balancer is created, and that are
+	// deleted after it. Unlike the DependsOn resource option, it applies to the component's children.
 	dependsOn []pulumi.ResourceArrayOutput
 }
 
-// newLoadBalancer declares a load balancer. It is complete when HAProxy accepts connections by its
+// newLoadBalancer declares a load balancer. It is ready when HAProxy accepts connections with the new
 // configuration.
 func newLoadBalancer(
 	ctx *pulumi.Context, name string, args loadBalancerArgs, opts ...pulumi.ResourceOption,
@@ -49,23 +51,25 @@ func newLoadBalancer(
 	if err := ctx.RegisterComponentResource(LoadBalancerType, name, lb, opts...); err != nil {
 		return nil, err
 	}
-	inside := pulumi.Parent(lb)
+	parent := pulumi.Parent(lb)
 	dependsOn := after(args.dependsOn...)
 	cluster := args.Topology
-	image, err := args.newImage(ctx, name+"-image", cluster.HAProxyImage, topology.RoleLoadBalancer, inside)
+	image, err := args.newImage(ctx, name+"-image", cluster.HAProxyImage, topology.RoleLoadBalancer, parent)
 	if err != nil {
 		return nil, err
 	}
 	config := name + "-config"
 	lb.Volume, err = args.newVolume(ctx, config, args.balancer.VolumeName(), topology.RoleLoadBalancer,
-		nil, inside)
+		nil, parent)
 	if err != nil {
 		return nil, err
 	}
-	if lb.Container, err = lb.newContainer(ctx, name, args, image, inside, dependsOn); err != nil {
+	lb.Container, err = lb.newContainer(ctx, name, args, image, parent, dependsOn)
+	if err != nil {
 		return nil, err
 	}
-	if lb.ConfigJob, err = lb.newConfigJob(ctx, config, args, image, inside, dependsOn); err != nil {
+	lb.ConfigJob, err = lb.newConfigJob(ctx, config, args, image, parent, dependsOn)
+	if err != nil {
 		return nil, err
 	}
 	haproxy := args.balancer.ContainerName()
@@ -73,10 +77,10 @@ func newLoadBalancer(
 		args.await(ctx, lb.Container, goal{container: haproxy, failure: "HAProxy did not start."}),
 		args.await(ctx, lb.ConfigJob, goal{
 			container: args.balancer.ConfigJobName(), job: true, subject: haproxy,
-			failure: "The load balancer did not take its configuration.",
+			failure: "The load balancer did not accept its configuration.",
 		}),
 	}
-	lb.Keepalived, err = lb.newKeepalived(ctx, name+"-"+topology.KeepalivedHost, args, inside)
+	lb.Keepalived, err = lb.newKeepalived(ctx, name+"-"+topology.KeepalivedHost, args, parent)
 	if err != nil {
 		return nil, err
 	}
@@ -94,22 +98,22 @@ func (lb *LoadBalancer) newContainer(
 	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
 	cluster := args.Topology
-	container := lb.container(args, image, topology.RoleLoadBalancer, args.balancer.ContainerName(),
-		args.Found.Generation(args.balancer.Host, args.balancer.ContainerName()))
+	container := lb.baseContainerArgs(args, image, topology.RoleLoadBalancer, args.balancer.ContainerName(),
+		args.Live.Generation(args.balancer.Host, args.balancer.ContainerName()))
 	container.Restart = pulumi.String("unless-stopped")
 	container.Hostname = pulumi.String(topology.LoadBalancerHost)
 	container.Entrypoints = pulumi.ToStringArray([]string{"sh", ServerScriptPath})
-	container.Uploads = docker.ContainerUploadArray{script(ServerScriptPath, ServerScript)}
+	container.Uploads = docker.ContainerUploadArray{scriptFile(ServerScriptPath, ServerScript)}
 	container.Ports = balancerPorts(args.balancer)
-	container.NetworksAdvanced = attach(args.network.Name, topology.LoadBalancerHost)
-	container.Healthcheck = listening(statsPort(cluster))
+	container.NetworksAdvanced = attachToNetwork(args.network.Name, topology.LoadBalancerHost)
+	container.Healthcheck = listeningHealthcheck(statsPort(cluster))
 	container.Memory = mebibytes(cluster.LoadBalancerMemory())
 	container.MemorySwap = mebibytes(cluster.LoadBalancerMemory())
 	return args.newContainer(ctx, name, container, nil, opts...)
 }
 
-// newConfigJob declares the job that puts the cluster's configuration into the volume, and succeeds once
-// HAProxy runs with it. HAProxy finds it there again whenever it starts.
+// newConfigJob declares the job that writes the cluster's configuration to the volume, and succeeds once
+// HAProxy is running with it. HAProxy also reads the configuration from the volume whenever it restarts.
 func (lb *LoadBalancer) newConfigJob(
 	ctx *pulumi.Context, name string, args loadBalancerArgs, image pulumi.StringInput,
 	opts ...pulumi.ResourceOption,
@@ -117,36 +121,37 @@ func (lb *LoadBalancer) newConfigJob(
 	cluster := args.Topology
 	uploads := docker.ContainerUploadArray{
 		secretFile(HAProxyConfPath, render.HAProxyConf(args.balancer, args.Secrets)),
-		script(ConfigScriptPath, ConfigScript),
+		scriptFile(ConfigScriptPath, ConfigScript),
 	}
 	if cluster.HasTLS() {
 		uploads = append(uploads, args.agentFile(),
 			secretFile(CertificatePath, args.TLS.Servers[topology.LoadBalancerHost]))
 	}
 	if cluster.NeedsTLSBetweenHosts() {
-		uploads = append(uploads, file(AuthorityPath, args.TLS.Authority))
+		uploads = append(uploads, publicFile(AuthorityPath, args.TLS.Authority))
 	}
-	container := lb.container(args, image, topology.RoleLoadBalancerConfig, args.balancer.ConfigJobName(),
-		args.Found.ConfigJobGeneration(args.balancer))
+	container := lb.baseContainerArgs(args, image, topology.RoleLoadBalancerConfig,
+		args.balancer.ConfigJobName(),
+		args.Live.ConfigJobGeneration(args.balancer))
 	container.Entrypoints = pulumi.ToStringArray([]string{"sh", ConfigScriptPath})
 	container.Uploads = uploads
 	container.NetworkMode = pulumi.String("none")
 	return args.newContainer(ctx, name, container, nil, opts...)
 }
 
-// container has what the load balancer's containers have in common.
-func (lb *LoadBalancer) container(
+// baseContainerArgs returns the arguments that the HAProxy container and the config job share.
+func (lb *LoadBalancer) baseContainerArgs(
 	args loadBalancerArgs, image pulumi.StringInput, role, name, generation string,
 ) *docker.ContainerArgs {
 	return &docker.ContainerArgs{
 		Name:  pulumi.String(name),
 		Image: image,
-		// HAProxy's master reads the configuration and opens the log as root. The configuration makes the workers
-		// drop to user haproxy.
+		// HAProxy's master process reads the configuration and opens the log as root. The configuration makes the
+		// workers switch to the haproxy user.
 		User:    pulumi.String("root"),
 		Volumes: lb.volumes(),
-		// The official image sends SIGUSR1 to stop. HAProxy then waits for clients to leave, and AMQP clients
-		// don't.
+		// The official image uses SIGUSR1 as its stop signal. That makes HAProxy wait for clients to disconnect,
+		// which AMQP clients never do.
 		StopSignal:   pulumi.String("SIGTERM"),
 		StopTimeout:  stopGrace,
 		Capabilities: serverCapabilities(),
@@ -154,7 +159,7 @@ func (lb *LoadBalancer) container(
 	}
 }
 
-// balancerPorts makes the ports of a load balancer reachable.
+// balancerPorts returns the published ports of a load balancer.
 func balancerPorts(b topology.Balancer) docker.ContainerPortArray {
 	var ports docker.ContainerPortArray
 	for _, p := range b.Ports() {
@@ -165,7 +170,7 @@ func balancerPorts(b topology.Balancer) docker.ContainerPortArray {
 	return ports
 }
 
-// statsPort is where HAProxy shows its statistics inside its container.
+// statsPort returns the port of HAProxy's statistics page inside its container.
 func statsPort(cluster *topology.Cluster) int {
 	if cluster.HasPlainText() {
 		return topology.StatsPort
@@ -173,7 +178,7 @@ func statsPort(cluster *topology.Cluster) int {
 	return topology.StatsTLSPort
 }
 
-// volumes connects the two containers.
+// volumes returns the mount of the volume that the HAProxy container and the config job share.
 func (lb *LoadBalancer) volumes() docker.ContainerVolumeArray {
 	return docker.ContainerVolumeArray{docker.ContainerVolumeArgs{
 		VolumeName:    lb.Volume.Name,
@@ -181,12 +186,14 @@ func (lb *LoadBalancer) volumes() docker.ContainerVolumeArray {
 	}}
 }
 
-// newKeepalived declares that the host of a load balancer takes part in the virtual address: nil without one.
-// The container is on the host's own network, whose addresses it changes.
+// newKeepalived declares the container that lets the load balancer's host hold the virtual address. It
+// returns nil if the cluster has no virtual address. The container uses the host's network, because it
+// changes the host's addresses.
 func (lb *LoadBalancer) newKeepalived(
 	ctx *pulumi.Context, name string, args loadBalancerArgs, opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
-	cluster, at := args.Topology, args.balancer
+	cluster := args.Topology
+	balancer := args.balancer
 	if cluster.VirtualAddress == "" {
 		return nil, nil
 	}
@@ -196,75 +203,71 @@ func (lb *LoadBalancer) newKeepalived(
 		return nil, err
 	}
 	return args.newContainer(ctx, name, &docker.ContainerArgs{
-		Name:  pulumi.String(at.KeepalivedContainerName()),
+		Name:  pulumi.String(balancer.KeepalivedContainerName()),
 		Image: image,
 		Entrypoints: pulumi.ToStringArray([]string{
-			"bash", KeepalivedScriptPath, cluster.Host(at.Host).Address, cluster.VirtualAddress,
+			"bash", KeepalivedScriptPath, cluster.Host(balancer.Host).Address, cluster.VirtualAddress,
 		}),
 		User: pulumi.String("root"),
 		Uploads: docker.ContainerUploadArray{
-			script(KeepalivedScriptPath, KeepalivedScript),
-			script(render.KeepalivedCheckPath, CheckScript),
-			file(KeepalivedConfPath, render.KeepalivedConf(at)),
+			scriptFile(KeepalivedScriptPath, KeepalivedScript),
+			scriptFile(render.KeepalivedCheckPath, CheckScript),
+			publicFile(KeepalivedConfPath, render.KeepalivedConf(balancer)),
 		},
 		NetworkMode:  pulumi.String("host"),
 		Capabilities: keepalivedCapabilities(),
 		Healthcheck:  healthcheck(5*time.Second, 5*time.Second, 3, "test", "-s", KeepalivedPIDPath),
 		Restart:      pulumi.String("unless-stopped"),
-		StopSignal:   pulumi.String("SIGTERM"), // on which it releases the address
+		StopSignal:   pulumi.String("SIGTERM"), // On this signal, keepalived releases the address.
 		StopTimeout:  stopGrace,
 		Labels: args.containerLabels(topology.RoleVirtualAddress,
-			args.Found.Generation(at.Host, at.KeepalivedContainerName()), nil),
+			args.Live.Generation(balancer.Host, balancer.KeepalivedContainerName()), nil),
 	}, nil, append(slices.Clip(opts), after(lb.ready...))...)
 }
 
-// Scripts in the containers.
+// These are the paths of the scripts inside the containers.
 const (
-	// ServerScriptPath is where the container of HAProxy has ServerScript.
+	// ServerScriptPath is the path of ServerScript in the HAProxy container.
 	ServerScriptPath = topology.UploadPath + "/serve-haproxy"
-	// ConfigScriptPath is where the container with the configuration has ConfigScript.
+	// ConfigScriptPath is the path of ConfigScript in the config job's container.
 	ConfigScriptPath = topology.UploadPath + "/offer-haproxy"
-	// KeepalivedScriptPath is where the container of keepalived has KeepalivedScript.
+	// KeepalivedScriptPath is the path of KeepalivedScript in the keepalived container.
 	KeepalivedScriptPath = topology.UploadPath + "/serve-keepalived"
 )
 
-// What the scripts read.
+// These are the paths of the files that the scripts read.
 const (
-	// VolumePath is where the container of HAProxy and that with the configuration mount the volume that
-	// connects them.
+	// VolumePath is where the HAProxy container and the config job mount their shared volume.
 	VolumePath = topology.LoadBalancerPath
 	// HAProxyConfPath is where ConfigScript expects haproxy.cfg.
 	HAProxyConfPath = topology.UploadPath + "/haproxy.cfg"
-	// CertificatePath is where ConfigScript expects HAProxy's certificate, if the stack has TLS. Then it has the
-	// agent as well.
+	// CertificatePath is where ConfigScript expects HAProxy's certificate if the stack uses TLS. In that case,
+	// the agent is uploaded as well.
 	CertificatePath = topology.UploadPath + "/certificate.pem"
-	// AuthorityPath is where ConfigScript expects the certificate of the authority of nodes on other hosts, if
-	// HAProxy reaches these over TLS.
+	// AuthorityPath is where ConfigScript expects the CA certificate for nodes on other hosts, if HAProxy
+	// connects to them over TLS.
 	AuthorityPath = topology.UploadPath + "/ca.pem"
 	// KeepalivedConfPath is where KeepalivedScript expects keepalived.conf.
 	KeepalivedConfPath = topology.UploadPath + "/keepalived.conf"
 )
 
-// What health checks look for.
-const (
-	// KeepalivedPIDPath exists in the container of keepalived while that runs.
-	KeepalivedPIDPath = "/run/warren-vrrp.pid"
-)
+// KeepalivedPIDPath is the PID file that exists while keepalived is running. The health check looks for it.
+const KeepalivedPIDPath = "/run/warren-vrrp.pid"
 
 var (
 	// ServerScript runs HAProxy, and reloads it when there is a new configuration in the volume.
 	//
 	//go:embed serve-haproxy.sh
 	ServerScript string
-	// ConfigScript puts a configuration into the volume and tells whether HAProxy accepts it.
+	// ConfigScript writes a configuration to the volume, and fails if HAProxy rejects it.
 	//
 	//go:embed offer-haproxy.sh
 	ConfigScript string
-	// KeepalivedScript runs keepalived on the interface with an address.
+	// KeepalivedScript runs keepalived on the network interface that has the host's address.
 	//
 	//go:embed serve-keepalived.sh
 	KeepalivedScript string
-	// CheckScript asks HAProxy whether its host may have the virtual address.
+	// CheckScript queries HAProxy to decide whether its host may hold the virtual address.
 	//
 	//go:embed check-haproxy.sh
 	CheckScript string

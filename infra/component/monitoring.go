@@ -15,92 +15,98 @@ import (
 	"warren/topology/monitoring"
 )
 
-// Monitoring is the Prometheus and the Alertmanager on one host. A change of what they read, of alerts or
-// of the password replaces their containers and nothing else; their data are in volumes.
+// Monitoring contains the Prometheus, Alertmanager and optional Grafana on one host. A change to the scrape
+// targets, the alerts or the password only replaces these containers. Their data is stored in volumes, and
+// is kept.
 type Monitoring struct {
 	pulumi.ResourceState
 
-	// Prometheus, Alertmanager and Grafana are the containers. Grafana is nil unless the topology has an image.
+	// Prometheus, Alertmanager and Grafana are the containers. Grafana is nil unless a Grafana image is
+	// configured.
 	Prometheus   *docker.Container
 	Alertmanager *docker.Container
 	Grafana      *docker.Container
 
 	monitor topology.Monitor
-	// ready is fulfilled when all of them listen.
+	// ready resolves when all the containers accept connections.
 	ready []pulumi.ResourceArrayOutput
 }
 
-// Folders in which Prometheus and Alertmanager keep their data. They belong to nobody in the images.
+// These are the data directories of Prometheus and Alertmanager. In the images, they are owned by the user
+// "nobody".
 const (
 	prometheusData   = "/prometheus"
 	alertmanagerData = "/alertmanager"
 )
 
-// Users that they run as in their official images: user and group.
+// These are the user and group IDs that the official images run as.
 const (
-	nobody      = "65534:65534"
+	nobodyUser  = "65534:65534"
 	grafanaUser = "472:0"
 )
 
-// grafanaData is where Grafana keeps what people have made of its dashboards.
+// grafanaData is the directory in which Grafana stores the changes that users make to dashboards.
 const grafanaData = "/var/lib/grafana"
 
-// newMonitoring declares a monitor. It comes after the reconcile job, so that no alert fires while the stack
-// is being created or destroyed.
+// newMonitoring declares the monitoring containers of a host. They depend on the reconcile job, so that no
+// alert fires while the stack is being created or destroyed.
 func newMonitoring(
-	ctx *pulumi.Context, at *dockerHost, monitor topology.Monitor, turn pulumi.ResourceOption,
+	ctx *pulumi.Context, h *dockerHost, monitor topology.Monitor, dependsOn pulumi.ResourceOption,
 ) (*Monitoring, error) {
-	settings := at.Topology.Monitoring
+	settings := h.Topology.Monitoring
 	m := &Monitoring{monitor: monitor}
-	err := ctx.RegisterComponentResource(MonitoringType, at.name(monitor.Name("monitoring")), m, at.component...)
+	err := ctx.RegisterComponentResource(MonitoringType, h.name(monitor.Name("monitoring")), m,
+		h.componentOpts...)
 	if err != nil {
 		return nil, err
 	}
-	stack := monitoring.From(at.Topology.Outputs(topology.Secrets{}), monitor.Host)
-	// web are the files that both have for their pages.
-	web := func(host string) docker.ContainerUploadArray {
-		files := docker.ContainerUploadArray{serverFile(monitoring.WebPath, monitoring.WebConf(stack, at.Secrets))}
+	stack := monitoring.From(h.Topology.Outputs(topology.Secrets{}), monitor.Host)
+	// webFiles returns the files that configure the web server of Prometheus or Alertmanager.
+	webFiles := func(host string) docker.ContainerUploadArray {
+		files := docker.ContainerUploadArray{readableSecretFile(monitoring.WebPath,
+			monitoring.WebConf(stack, h.Secrets))}
 		if stack.TLS {
-			files = append(files, serverFile(monitoring.CertificatePath, at.TLS.Servers[host]))
+			files = append(files, readableSecretFile(monitoring.CertificatePath, h.TLS.Servers[host]))
 		}
 		return files
 	}
-	clusterFiles, clusterPorts := alertmanagerCluster(at, monitor)
-	m.Alertmanager, err = watcher{
-		part: topology.AlertmanagerHost, role: topology.RoleAlertmanager,
-		image: settings.AlertmanagerImage, memory: topology.AlertmanagerMemory, data: alertmanagerData,
-		inside: topology.AlertmanagerWebPort, outside: at.Topology.Ports.Alertmanager, morePorts: clusterPorts,
-		command: monitoring.AlertmanagerCommand(monitor, alertmanagerData),
-		uploads: append(slices.Concat(web(topology.AlertmanagerHost), clusterFiles),
-			alertmanagerFile(at.alertmanagerConf)),
-	}.declare(ctx, at, m, turn)
+	clusterFiles, clusterPorts := alertmanagerCluster(h, monitor)
+	m.Alertmanager, err = monitoringService{
+		name: topology.AlertmanagerHost, role: topology.RoleAlertmanager,
+		image: settings.AlertmanagerImage, memory: topology.AlertmanagerMemory, dataDir: alertmanagerData,
+		containerPort: topology.AlertmanagerWebPort, hostPort: h.Topology.Ports.Alertmanager,
+		extraPorts: clusterPorts,
+		command:    monitoring.AlertmanagerCommand(monitor, alertmanagerData),
+		uploads: append(slices.Concat(webFiles(topology.AlertmanagerHost), clusterFiles),
+			alertmanagerFile(h.alertmanagerConf)),
+	}.declare(ctx, h, m, dependsOn)
 	if err != nil {
 		return nil, err
 	}
-	prometheusFiles := append(slices.Concat(web(topology.PrometheusHost), authorityFile(at)),
-		file(monitoring.PrometheusPath, monitoring.PrometheusConf(stack)),
-		file(monitoring.RulesPath, monitoring.OwnRuleFile(stack)),
-		passwordFile(at))
-	for i, rules := range at.ruleFiles {
-		prometheusFiles = append(prometheusFiles, file(monitoring.OwnRulesPath(i), rules))
+	prometheusFiles := append(slices.Concat(webFiles(topology.PrometheusHost), authorityFile(h)),
+		publicFile(monitoring.PrometheusPath, monitoring.PrometheusConf(stack)),
+		publicFile(monitoring.RulesPath, monitoring.OwnRuleFile(stack)),
+		passwordFile(h))
+	for i, rules := range h.ruleFiles {
+		prometheusFiles = append(prometheusFiles, publicFile(monitoring.OwnRulesPath(i), rules))
 	}
-	m.Prometheus, err = watcher{
-		part: topology.PrometheusHost, role: topology.RolePrometheus,
-		image: settings.PrometheusImage, memory: settings.MemoryLimit.Bytes(), data: prometheusData,
-		inside: topology.PrometheusWebPort, outside: at.Topology.Ports.Prometheus,
+	m.Prometheus, err = monitoringService{
+		name: topology.PrometheusHost, role: topology.RolePrometheus,
+		image: settings.PrometheusImage, memory: settings.MemoryLimit.Bytes(), dataDir: prometheusData,
+		containerPort: topology.PrometheusWebPort, hostPort: h.Topology.Ports.Prometheus,
 		command: monitoring.PrometheusCommand(monitor, prometheusData), uploads: prometheusFiles,
-	}.declare(ctx, at, m, turn)
+	}.declare(ctx, h, m, dependsOn)
 	if err != nil {
 		return nil, err
 	}
 	if monitor.HasGrafana() {
-		m.Grafana, err = watcher{
-			part: topology.GrafanaHost, role: topology.RoleGrafana, user: grafanaUser,
-			image: settings.GrafanaImage, memory: topology.GrafanaMemory, data: grafanaData,
-			inside: topology.GrafanaWebPort, outside: at.Topology.Ports.Grafana,
-			environment: monitoring.GrafanaEnvironment(at.Topology, stack),
-			uploads:     grafanaUploads(at, stack),
-		}.declare(ctx, at, m, turn)
+		m.Grafana, err = monitoringService{
+			name: topology.GrafanaHost, role: topology.RoleGrafana, user: grafanaUser,
+			image: settings.GrafanaImage, memory: topology.GrafanaMemory, dataDir: grafanaData,
+			containerPort: topology.GrafanaWebPort, hostPort: h.Topology.Ports.Grafana,
+			environment: monitoring.GrafanaEnvironment(h.Topology, stack),
+			uploads:     grafanaUploads(h, stack),
+		}.declare(ctx, h, m, dependsOn)
 		if err != nil {
 			return nil, err
 		}
@@ -110,24 +116,24 @@ func newMonitoring(
 	})
 }
 
-// alertmanagerCluster returns the files and the ports with which an Alertmanager reaches its peers, if it has
-// any. With TLS they only use TCP, and without it they use UDP as well.
+// alertmanagerCluster returns the files and ports that an Alertmanager needs to reach its peers, if it has
+// any. With TLS the peers only use TCP. Without TLS they also use UDP.
 func alertmanagerCluster(
-	at *dockerHost, monitor topology.Monitor,
+	h *dockerHost, monitor topology.Monitor,
 ) (docker.ContainerUploadArray, docker.ContainerPortArray) {
 	if len(monitor.Peers()) == 0 {
 		return nil, nil
 	}
-	tcp := publish(at.Topology, at.host, topology.AlertmanagerClusterPort, topology.AlertmanagerClusterPort)
-	if !at.Topology.HasTLS() {
+	tcp := publish(h.Topology, h.host, topology.AlertmanagerClusterPort, topology.AlertmanagerClusterPort)
+	if !h.Topology.HasTLS() {
 		udp := tcp
 		udp.Protocol = pulumi.String("udp")
 		return nil, docker.ContainerPortArray{tcp, udp}
 	}
 	return docker.ContainerUploadArray{
-		file(monitoring.ClusterTLSPath, monitoring.ClusterTLSConf()),
-		file(monitoring.PeerAuthorityPath, at.TLS.InterNodeAuthority),
-		serverFile(monitoring.PeerCertificatePath, at.TLS.InterNode[topology.AlertmanagerHost]),
+		publicFile(monitoring.ClusterTLSPath, monitoring.ClusterTLSConf()),
+		publicFile(monitoring.PeerAuthorityPath, h.TLS.InterNodeAuthority),
+		readableSecretFile(monitoring.PeerCertificatePath, h.TLS.InterNode[topology.AlertmanagerHost]),
 	}, docker.ContainerPortArray{tcp}
 }
 
@@ -143,107 +149,111 @@ func readRuleFiles(project string, cluster *topology.Cluster) ([]string, error) 
 		content, err := os.ReadFile(name)
 		if err != nil {
 			problems.Add(fmt.Sprintf("monitoring.ruleFiles[%d]", i), fmt.Sprintf("cannot be read (%v)", err),
-				"write its path relative to the project's directory")
+				"specify its path relative to the project's directory")
 		}
 		contents = append(contents, string(content))
 	}
 	return contents, problems.Err()
 }
 
-// alertmanagerFile is the configuration of Alertmanager. It is secret if it says who is told of alerts.
+// alertmanagerFile returns the upload of Alertmanager's configuration. The file is secret if it contains
+// the operator's receivers.
 func alertmanagerFile(conf string) docker.ContainerUploadArgs {
 	if conf == "" {
-		return file(monitoring.AlertmanagerPath, monitoring.DefaultAlertmanagerConf())
+		return publicFile(monitoring.AlertmanagerPath, monitoring.DefaultAlertmanagerConf())
 	}
-	return serverFile(monitoring.AlertmanagerPath, conf)
+	return readableSecretFile(monitoring.AlertmanagerPath, conf)
 }
 
-// grafanaUploads are the files of Grafana.
-func grafanaUploads(at *dockerHost, stack monitoring.Stack) docker.ContainerUploadArray {
-	uploads := append(docker.ContainerUploadArray{passwordFile(at)}, authorityFile(at)...)
+// grafanaUploads returns the files that Grafana needs.
+func grafanaUploads(h *dockerHost, stack monitoring.Stack) docker.ContainerUploadArray {
+	uploads := append(docker.ContainerUploadArray{passwordFile(h)}, authorityFile(h)...)
 	if stack.TLS {
 		uploads = append(uploads,
-			serverFile(monitoring.CertificatePath, at.TLS.Servers[topology.GrafanaHost]))
+			readableSecretFile(monitoring.CertificatePath, h.TLS.Servers[topology.GrafanaHost]))
 	}
 	files := monitoring.GrafanaFiles(stack)
 	for _, path := range slices.Sorted(maps.Keys(files)) {
-		uploads = append(uploads, file(path, files[path]))
+		uploads = append(uploads, publicFile(path, files[path]))
 	}
 	return uploads
 }
 
-// passwordFile is the password of all pages.
-func passwordFile(at *dockerHost) docker.ContainerUploadArgs {
-	return serverFile(monitoring.PasswordPath, at.Secrets.StatsPassword)
+// passwordFile returns the upload of the password that protects all monitoring pages.
+func passwordFile(h *dockerHost) docker.ContainerUploadArgs {
+	return readableSecretFile(monitoring.PasswordPath, h.Secrets.StatsPassword)
 }
 
-// authorityFile is the certificate by which Prometheus recognises what it reads, if the stack has TLS.
-func authorityFile(at *dockerHost) docker.ContainerUploadArray {
-	if !at.Topology.HasTLS() {
+// authorityFile returns the upload of the CA certificate with which Prometheus verifies its targets. It
+// returns nil if the stack does not use TLS.
+func authorityFile(h *dockerHost) docker.ContainerUploadArray {
+	if !h.Topology.HasTLS() {
 		return nil
 	}
-	return docker.ContainerUploadArray{file(monitoring.AuthorityPath, at.TLS.Authority)}
+	return docker.ContainerUploadArray{publicFile(monitoring.AuthorityPath, h.TLS.Authority)}
 }
 
-// watcher is what Prometheus, Alertmanager and Grafana differ in.
-type watcher struct {
-	part, role, image string
-	// user is who it runs as. Default nobody.
+// monitoringService contains the properties in which Prometheus, Alertmanager and Grafana differ.
+type monitoringService struct {
+	name, role, image string
+	// user is the user that the container runs as. The default is nobodyUser.
 	user   string
 	memory int64
-	// data is the folder in which it keeps its data.
-	data string
-	// inside and outside are its port in the container and on the host.
-	inside, outside int
-	morePorts       docker.ContainerPortArray
-	// command and environment may be empty, for those of the image.
+	// dataDir is the directory in which the service stores its data.
+	dataDir string
+	// containerPort and hostPort are the service's port inside the container and on the host.
+	containerPort, hostPort int
+	extraPorts              docker.ContainerPortArray
+	// command and environment may be empty, in which case the image's defaults apply.
 	command, environment []string
 	uploads              docker.ContainerUploadArray
 }
 
-// declare declares its image, its volume and its container.
-func (w watcher) declare(
-	ctx *pulumi.Context, at *dockerHost, m *Monitoring, turn pulumi.ResourceOption,
+// declare declares the service's image, volume and container.
+func (s monitoringService) declare(
+	ctx *pulumi.Context, h *dockerHost, m *Monitoring, dependsOn pulumi.ResourceOption,
 ) (*docker.Container, error) {
-	cluster, inside := at.Topology, pulumi.Parent(m)
-	name, containerName := at.name(m.monitor.Name(w.part)), m.monitor.ContainerName(w.part)
-	image, err := at.newImage(ctx, name+"-image", w.image, w.role, inside)
+	cluster := h.Topology
+	parent := pulumi.Parent(m)
+	name := h.name(m.monitor.Name(s.name))
+	containerName := m.monitor.ContainerName(s.name)
+	image, err := h.newImage(ctx, name+"-image", s.image, s.role, parent)
 	if err != nil {
 		return nil, err
 	}
-	volume, err := at.newVolume(ctx, name+topology.VolumeSuffix,
-		topology.MonitoringVolumeName(containerName), w.role, nil, inside)
+	volume, err := h.newVolume(ctx, name+topology.VolumeSuffix,
+		topology.MonitoringVolumeName(containerName), s.role, nil, parent)
 	if err != nil {
 		return nil, err
 	}
-	container, err := at.newContainer(ctx, name, &docker.ContainerArgs{
+	container, err := h.newContainer(ctx, name, &docker.ContainerArgs{
 		Name:        pulumi.String(containerName),
 		Image:       image,
-		Hostname:    pulumi.String(w.part),
-		User:        pulumi.String(cmp.Or(w.user, nobody)),
-		Entrypoints: pulumi.ToStringArray(w.command[:min(1, len(w.command))]),
-		Command:     pulumi.ToStringArray(w.command[min(1, len(w.command)):]),
-		Envs:        environment(w.environment...),
-		Uploads:     w.uploads,
+		Hostname:    pulumi.String(s.name),
+		User:        pulumi.String(cmp.Or(s.user, nobodyUser)),
+		Entrypoints: pulumi.ToStringArray(s.command[:min(1, len(s.command))]),
+		Command:     pulumi.ToStringArray(s.command[min(1, len(s.command)):]),
+		Envs:        environment(s.environment...),
+		Uploads:     s.uploads,
 		Volumes: docker.ContainerVolumeArray{docker.ContainerVolumeArgs{
-			VolumeName: volume.Name, ContainerPath: pulumi.String(w.data),
+			VolumeName: volume.Name, ContainerPath: pulumi.String(s.dataDir),
 		}},
-		Ports:            append(w.morePorts, publish(cluster, at.host, w.inside, w.outside)),
-		NetworksAdvanced: attach(at.network.Name, w.part),
-		Healthcheck:      listening(w.inside),
-		Memory:           mebibytes(w.memory),
-		MemorySwap:       mebibytes(w.memory),
-		CpuShares:        lowShares,
+		Ports:            append(s.extraPorts, publish(cluster, h.host, s.containerPort, s.hostPort)),
+		NetworksAdvanced: attachToNetwork(h.network.Name, s.name),
+		Healthcheck:      listeningHealthcheck(s.containerPort),
+		Memory:           mebibytes(s.memory),
+		MemorySwap:       mebibytes(s.memory),
+		CpuShares:        lowCPUShares,
 		Restart:          pulumi.String("unless-stopped"),
 		StopSignal:       pulumi.String("SIGTERM"),
 		StopTimeout:      stopGrace,
 		Capabilities:     noCapabilities(),
-		Labels:           at.containerLabels(w.role, at.Found.Generation(at.host, containerName), nil),
-	}, nil, inside, turn)
+		Labels:           h.containerLabels(s.role, h.Live.Generation(h.host, containerName), nil),
+	}, nil, parent, dependsOn)
 	if err != nil {
 		return nil, err
 	}
 	m.ready = append(m.ready,
-		at.await(ctx, container, goal{container: containerName, failure: w.part + " did not start."}))
+		h.await(ctx, container, goal{container: containerName, failure: s.name + " did not start."}))
 	return container, nil
 }

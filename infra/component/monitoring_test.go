@@ -15,7 +15,7 @@ import (
 
 var monitored = topology.Config{Monitoring: topology.MonitoringConfig{Enabled: true}}
 
-func TestMonitoringIsOffUnlessAskedFor(t *testing.T) {
+func TestMonitoringIsOffByDefault(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{})
 	for _, typ := range []string{pulumitest.Container, pulumitest.Volume, pulumitest.Image} {
 		for name := range r.Of(typ) {
@@ -25,30 +25,30 @@ func TestMonitoringIsOffUnlessAskedFor(t *testing.T) {
 	}
 }
 
-func TestMonitoringWatchesACompleteCluster(t *testing.T) {
+func TestMonitoringStartsAfterTheCluster(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, monitored)
 	for _, name := range []string{"prometheus", "alertmanager"} {
 		c := r.Of(pulumitest.Container)[name]
-		assert.Contains(t, c.DependsOn, "reconcile", "%s comes last and goes first", name)
+		assert.Contains(t, c.DependsOn, "reconcile", "%s must be created last and deleted first", name)
 		assert.Equal(t, "monitoring", c.Parent)
 		assert.Equal(t, "warren-test-"+name, c.Inputs["name"].StringValue())
-		assert.Equal(t, "65534:65534", c.Inputs["user"].StringValue(), "not root")
+		assert.Equal(t, "65534:65534", c.Inputs["user"].StringValue(), "the container must not run as root")
 		assert.Equal(t, name, c.Labels()[topology.LabelRole])
-		assert.Positive(t, c.Inputs["memory"].NumberValue(), "bounded")
-		assert.Contains(t, r.Of(pulumitest.Volume), name+"-data", "its data outlive the container")
+		assert.Positive(t, c.Inputs["memory"].NumberValue(), "the container must have a memory limit")
+		assert.Contains(t, r.Of(pulumitest.Volume), name+"-data", "the data must outlive the container")
 		for _, port := range pulumitest.Array(c.Inputs["ports"]) {
 			assert.Equal(t, "127.0.0.1", port.ObjectValue()["ip"].StringValue())
 		}
 	}
 }
 
-func TestGrafanaIsThereIfItHasAnImage(t *testing.T) {
+func TestGrafanaIsDeployedIfItsImageIsConfigured(t *testing.T) {
 	assert.NotContains(t, declare(t, &enginetest.Fake{}, monitored).Of(pulumitest.Container), "grafana")
 	config := monitored
 	config.Monitoring.GrafanaImage = "grafana/grafana:12.2.0"
 	c := declare(t, &enginetest.Fake{}, config).Of(pulumitest.Container)["grafana"]
 	assert.Equal(t, "warren-test-grafana", c.Inputs["name"].StringValue())
-	assert.Empty(t, pulumitest.Array(c.Inputs["entrypoints"]), "that of the image")
+	assert.Empty(t, pulumitest.Array(c.Inputs["entrypoints"]), "the image's entry point must be used")
 	assert.Contains(t, c.DependsOn, "reconcile")
 	assert.NotContains(t, fmt.Sprint(pulumitest.Plain(c.Inputs["envs"])), "s3cret-s")
 	for _, upload := range pulumitest.Array(c.Inputs["uploads"]) {
@@ -58,9 +58,10 @@ func TestGrafanaIsThereIfItHasAnImage(t *testing.T) {
 	}
 }
 
-// TestNodesDoNotDependOnMonitoring so that a change of an alert replaces no node.
+// Changing an alert must not replace any node.
 func TestNodesDoNotDependOnMonitoring(t *testing.T) {
-	without, with := declare(t, serving(), topology.Config{}), declare(t, serving(), monitored)
+	without := declare(t, servingEngine(), topology.Config{})
+	with := declare(t, servingEngine(), monitored)
 	for name, before := range without.Of(pulumitest.Container) {
 		after := with.Of(pulumitest.Container)[name]
 		assert.Equal(t, pulumitest.Plain(before.Inputs["uploads"]), pulumitest.Plain(after.Inputs["uploads"]), name)
@@ -68,7 +69,7 @@ func TestNodesDoNotDependOnMonitoring(t *testing.T) {
 	}
 }
 
-func TestMonitoringShowsNoSecret(t *testing.T) {
+func TestMonitoringRevealsNoSecret(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, monitored)
 	for _, name := range []string{"prometheus", "alertmanager"} {
 		for key, value := range r.Of(pulumitest.Container)[name].Inputs {
@@ -99,7 +100,7 @@ func TestMonitoringOfAStackWithTLSHasCertificates(t *testing.T) {
 			file := upload.ObjectValue()["file"].StringValue()
 			files[file] = true
 			if file == monitoring.CertificatePath {
-				assert.True(t, upload.ObjectValue()["content"].IsSecret(), "it comes with its key")
+				assert.True(t, upload.ObjectValue()["content"].IsSecret(), "the file also contains the private key")
 			}
 		}
 		for _, file := range want {
@@ -121,5 +122,5 @@ func TestMonitoringRunsOnTwoHosts(t *testing.T) {
 	for _, p := range pulumitest.Array(r.Of(pulumitest.Container)["haproxy-h2"].Inputs["ports"]) {
 		ports = append(ports, p.ObjectValue()["external"].NumberValue())
 	}
-	assert.Contains(t, ports, 8405.0, "which the Prometheus on another host reads")
+	assert.Contains(t, ports, 8405.0, "the Prometheus on the other host scrapes this port")
 }

@@ -1,54 +1,56 @@
 #!/bin/sh
-# offer-haproxy gives the running HAProxy a configuration, over a volume. It succeeds once HAProxy runs with it. It is
-# written for sh, because official images may have no other shell.
+# offer-haproxy passes a configuration to the running HAProxy through a shared volume. It succeeds once
+# HAProxy is running with that configuration. It is written for sh, because official images may have no
+# other shell.
 set -eu
 umask 077
 
-readonly mine=/etc/warren/haproxy.cfg
+readonly uploaded=/etc/warren/haproxy.cfg
 readonly offered=/var/lib/warren/haproxy.cfg
 readonly taken=/var/lib/warren/taken.cfg
 readonly refused=/var/lib/warren/refused
-readonly certificate=/etc/warren/certificate.pem # there only if the stack has TLS, as is the agent
-readonly given=/var/lib/warren/certificate.pem
-readonly authority=/etc/warren/ca.pem # of nodes on other hosts; there only if HAProxy reaches these over TLS
+readonly certificate=/etc/warren/certificate.pem # This file and the agent only exist with TLS.
+readonly installed=/var/lib/warren/certificate.pem
+readonly authority=/etc/warren/ca.pem # This only exists if HAProxy uses TLS to reach nodes on other hosts.
 readonly trusted=/var/lib/warren/ca.pem
 readonly agent=/etc/warren/agent
-deadline=$(($(date +%s) + 300)) # HAProxy takes seconds
+deadline=$(($(date +%s) + 300)) # HAProxy normally needs a few seconds.
 readonly deadline
 
 log() { echo "warren: $*"; }
 fail() { log "$*" >&2; exit 1; }
 
-# pause sleeps such that a signal ends it, and gives up at the deadline.
+# pause sleeps in a way that a signal can interrupt. It exits the script once the deadline has passed.
 pause() {
-  [ "$(date +%s)" -lt "$deadline" ] || fail "HAProxy does not answer"
+  [ "$(date +%s)" -lt "$deadline" ] || fail "HAProxy did not load the configuration in time"
   sleep "$1" &
   wait $!
 }
 
-trap 'fail "stopped before HAProxy had the configuration"' TERM INT
-rm -f "$refused" # an earlier configuration
-if [ -e "$certificate" ]; then # first, because the configuration names it
-  cp "$certificate" "$given.new"
-  mv "$given.new" "$given"
+trap 'fail "stopped before HAProxy loaded the configuration"' TERM INT
+rm -f "$refused" # Any existing rejection refers to an earlier configuration.
+if [ -e "$certificate" ]; then # The certificate comes first, because the configuration refers to it.
+  cp "$certificate" "$installed.new"
+  mv "$installed.new" "$installed"
 fi
 if [ -e "$authority" ]; then
   cp "$authority" "$trusted.new"
   mv "$trusted.new" "$trusted"
 fi
-cp "$mine" "$offered.new"
+cp "$uploaded" "$offered.new"
 mv "$offered.new" "$offered"
-until cmp -s "$mine" "$taken"; do
+until cmp -s "$uploaded" "$taken"; do
   if [ -e "$refused" ]; then
     cat "$refused"
-    fail "HAProxy refuses this configuration, and goes on as before"
+    fail "HAProxy rejected this configuration, and keeps the previous one"
   fi
   pause 0.2
 done
-[ -e "$authority" ] || rm -f "$trusted" # which only an earlier configuration has named
-# HAProxy may still have another certificate in memory: replace it. That fails until HAProxy listens.
+[ -e "$authority" ] || rm -f "$trusted" # Only an earlier configuration can have referred to it.
+# HAProxy may still have the previous certificate in memory. Replacing it fails until HAProxy is listening,
+# so it is retried.
 if [ -e "$certificate" ]; then
   until "$agent" certificate; do pause 1; done
-  log "HAProxy has this certificate"
+  log "HAProxy has loaded the certificate"
 fi
-log "HAProxy runs with this configuration"
+log "HAProxy is running with this configuration"

@@ -10,8 +10,8 @@ import (
 	"warren/topology"
 )
 
-// readPlugins reads the files with plugins, whose paths begin at the project's folder, and notes their
-// hashes. The error lists every mistake in them.
+// readPlugins validates the plugin files, whose paths are relative to the project directory, and stores
+// their hashes in cluster. The error lists every invalid file.
 func readPlugins(project string, cluster *topology.Cluster) error {
 	var problems topology.Problems
 	for i, file := range cluster.PluginFiles {
@@ -21,13 +21,13 @@ func readPlugins(project string, cluster *topology.Cluster) error {
 		}
 		content, err := os.ReadFile(path)
 		if err != nil {
-			err = fmt.Errorf("can't be read (%w)", err)
+			err = fmt.Errorf("cannot be read (%w)", err)
 		} else {
 			err = topology.CheckPlugin(file.Path, content)
 		}
 		if err != nil {
 			problems.Add("pluginFiles", fmt.Sprintf("names %q, which %v", file.Path, err),
-				"give the .ez file of the plugin's release, under the name that it has there")
+				"use the .ez file from the plugin's release, with its original file name")
 		}
 		sum := sha256.Sum256(content)
 		cluster.PluginFiles[i].Hash = hex.EncodeToString(sum[:])

@@ -14,8 +14,8 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// A plugin gets to all nodes, and is not in Pulumi's state.
-func TestPluginsOfFilesGetToTheNodes(t *testing.T) {
+// A plugin file is uploaded to every node, but its contents are not stored in Pulumi's state.
+func TestPluginFilesAreUploadedToEveryNode(t *testing.T) {
 	hashes := map[string]bool{}
 	for _, version := range []string{"1.0", "1.1", "1.1"} {
 		file := pulumitest.PluginArchive(t, "our_plugin-1.ez", "our_plugin", version)
@@ -24,25 +24,25 @@ func TestPluginsOfFilesGetToTheNodes(t *testing.T) {
 		})
 		require.NoError(t, err)
 		for _, node := range []string{"rabbit1", "rabbit2", "rabbit3"} {
-			found := map[string]bool{}
+			paths := map[string]bool{}
 			for _, upload := range pulumitest.Array(r.Of(pulumitest.Container)[node].Inputs["uploads"]) {
 				fields := upload.ObjectValue()
 				if !fields["source"].HasValue() || fields["source"].StringValue() != file {
 					continue
 				}
 				assert.False(t, fields["content"].HasValue())
-				found[fields["file"].StringValue()] = true
+				paths[fields["file"].StringValue()] = true
 				hashes[fields["sourceHash"].StringValue()] = true
 			}
 			assert.Equal(t, map[string]bool{
 				"/usr/lib/rabbitmq/plugins/our_plugin-1.ez": true, "/opt/rabbitmq/plugins/our_plugin-1.ez": true,
-			}, found, node)
+			}, paths, node)
 		}
 	}
-	assert.Len(t, hashes, 2, "another hash for another content")
+	assert.Len(t, hashes, 2, "the hash must change with the contents")
 }
 
-func TestFilesThatBringNoPlugin(t *testing.T) {
+func TestInvalidPluginFiles(t *testing.T) {
 	text := filepath.Join(t.TempDir(), "text-1.ez")
 	require.NoError(t, os.WriteFile(text, []byte("text"), 0o600))
 	cluster, err := stackconfig.New("dev", topology.Config{
@@ -50,10 +50,10 @@ func TestFilesThatBringNoPlugin(t *testing.T) {
 	})
 	require.NoError(t, err)
 	err = readPlugins("..", cluster)
-	for _, says := range []string{
-		"3 mistakes", `names "missing-1.ez", which can't be read`, "is no archive", "brings the plugin our_plugin",
+	for _, want := range []string{
+		"3 mistakes", `names "missing-1.ez", which cannot be read`, "is no archive", "brings the plugin our_plugin",
 	} {
-		assert.ErrorContains(t, err, says)
+		assert.ErrorContains(t, err, want)
 	}
 	_, err = deploy(t, &enginetest.Fake{}, map[string]string{"pluginFiles": `["missing-1.ez"]`})
 	assert.ErrorContains(t, err, "missing-1.ez")

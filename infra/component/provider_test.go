@@ -10,8 +10,8 @@ import (
 	"warren/topology"
 )
 
-// everything has a container of every kind.
-func everything() topology.Config {
+// fullConfig returns settings that produce a container of every role.
+func fullConfig() topology.Config {
 	config := topology.Config{
 		Hosts: threeHosts(), VirtualAddress: "192.0.2.99", TLS: topology.TLSOptional,
 		Monitoring: monitored.Monitoring,
@@ -20,11 +20,11 @@ func everything() topology.Config {
 	return config
 }
 
-// The provider that Pulumi downloads can't stop a container that is gone, waits for 20 minutes at most, and
-// takes the engine's defaults for changes.
+// The provider version that Pulumi downloads fails when it stops a container that no longer exists, waits
+// for at most 20 minutes, and mistakes the engine's defaults for changes.
 func TestTheProviderOnlyCreatesAndRemoves(t *testing.T) {
 	roles := map[string]bool{}
-	for name, c := range declare(t, &enginetest.Fake{}, everything()).Of(pulumitest.Container) {
+	for name, c := range declare(t, &enginetest.Fake{}, fullConfig()).Of(pulumitest.Container) {
 		roles[c.Labels()[topology.LabelRole]] = true
 		assert.True(t, c.Inputs["attach"].BoolValue(), name)
 		assert.False(t, c.Inputs["start"].BoolValue() || c.Inputs.HasValue("wait"), name)
@@ -35,9 +35,9 @@ func TestTheProviderOnlyCreatesAndRemoves(t *testing.T) {
 	assert.Len(t, roles, 10)
 }
 
-// Some log drivers take a token among their options, such as splunk-token.
+// Some log drivers accept a token as an option, such as splunk-token.
 func TestLogOptionsAreSecret(t *testing.T) {
-	config := everything()
+	config := fullConfig()
 	config.LogDriver, config.LogOptions = "splunk", map[string]string{"splunk-token": "s3cret"}
 	for name, c := range declare(t, &enginetest.Fake{}, config).Of(pulumitest.Container) {
 		options := c.Inputs["logOpts"]

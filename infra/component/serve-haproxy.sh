@@ -1,24 +1,25 @@
 #!/bin/sh
-# serve-haproxy runs HAProxy with the configuration in a volume. When a new one is put there, it reloads HAProxy: new
-# connections use the new configuration, and old ones go on. A configuration that HAProxy does not accept changes
-# nothing. It is written for sh, because official images may have no other shell.
+# serve-haproxy runs HAProxy with the configuration in a shared volume, and reloads HAProxy when that
+# configuration changes. New connections use the new configuration, and existing connections stay open. If
+# HAProxy rejects a configuration, nothing changes. The script is written for sh, because official images
+# may have no other shell.
 set -eu
 umask 077
 
-readonly offered=/var/lib/warren/haproxy.cfg # what HAProxy should run with,
-readonly taken=/var/lib/warren/taken.cfg     # what it runs with,
-readonly refused=/var/lib/warren/refused     # and why it does not run with what is offered
+readonly offered=/var/lib/warren/haproxy.cfg # The configuration that HAProxy should run with.
+readonly taken=/var/lib/warren/taken.cfg     # The configuration that HAProxy is running with.
+readonly refused=/var/lib/warren/refused     # The reason why HAProxy rejected the offered configuration.
 readonly conf=/usr/local/etc/haproxy/haproxy.cfg
-readonly seen=/run/warren-seen.cfg # the last offer that was looked at
+readonly seen=/run/warren-seen.cfg # The last offered configuration that was examined.
 
 log() { echo "warren: $*"; }
 
-# pause sleeps such that a signal ends it.
+# pause sleeps in a way that a signal can interrupt.
 pause() { sleep "$1" & wait $!; }
 
-# look takes over a configuration that is new. After a restart, the container still knows what it has seen. It fails if
-# a file can't be written.
-look() {
+# sync_config applies the offered configuration if it is new. Its state is kept in files, which survive a
+# restart of the container. It fails if a file cannot be written.
+sync_config() {
   [ -s "$offered" ] || return 0
   if cmp -s "$offered" "$seen" && { cmp -s "$offered" "$taken" || [ -e "$refused" ]; }; then
     return 0
@@ -26,11 +27,11 @@ look() {
   cp "$offered" "$seen" || return 1
   # A configuration that was accepted before is not checked again, which would delay the start after a crash.
   if ! cmp -s "$seen" "$taken" && ! reasons=$(haproxy -c -f "$seen" 2>&1); then
-    log "HAProxy refuses the configuration on offer, and goes on as before: $reasons"
+    log "HAProxy rejected the new configuration, and keeps the previous one: $reasons"
     echo "$reasons" >"$refused"
     return
   fi
-  if ! cmp -s "$seen" "$conf"; then # connections outlive only so many reloads
+  if ! cmp -s "$seen" "$conf"; then # Connections only survive a limited number of reloads.
     cp "$seen" "$conf" || return 1
     if [ "${haproxy:-}" ]; then
       log "reloading"
@@ -40,32 +41,32 @@ look() {
   cp "$seen" "$taken.new" && mv "$taken.new" "$taken"
 }
 
-# follow looks once a second. It says once that it fails.
-follow() {
+# watch_config calls sync_config once per second. It only logs the first of several consecutive failures.
+watch_config() {
   failed=
   while pause 1; do
-    if look; then
+    if sync_config; then
       failed=
     elif [ -z "$failed" ]; then
       failed=1
-      log "can't take the configuration on offer, and tries again"
+      log "cannot apply the new configuration, retrying"
     fi
   done
 }
 
 trap 'exit 0' TERM INT
 rm -f "$seen"
-look || :
+sync_config || :
 until [ -s "$conf" ]; do
   pause 0.2
-  look || :
+  sync_config || :
 done
 haproxy -W -db -f "$conf" &
 haproxy=$!
-follow &
+watch_config &
 trap 'kill -TERM "$haproxy"' TERM INT
 status=0
-while kill -0 "$haproxy" 2>/dev/null; do # a signal ends a wait before what it waits for
+while kill -0 "$haproxy" 2>/dev/null; do # A signal interrupts wait before HAProxy has exited.
   status=0
   wait "$haproxy" || status=$?
 done

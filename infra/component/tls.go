@@ -13,29 +13,31 @@ import (
 	"warren/topology/render"
 )
 
-// certificates are those of a cluster, in PEM. They are empty without TLS.
+// certificates contains a cluster's PEM-encoded certificates. All fields are empty if TLS is off.
 type certificates struct {
-	// Authority is the certificate of the authority by which clients recognise the cluster.
+	// Authority is the CA certificate that clients use to verify the cluster.
 	Authority string
-	// Servers are those of nodes, load balancer and monitoring by host name: the key, the certificate, and those
-	// between it and the authority's.
+	// Servers maps the host names of the nodes, the load balancer and the monitoring services to their private
+	// key, certificate and intermediate certificates.
 	Servers map[string]string
-	// InterNode are those by which nodes and command-line tools recognise each other, by host name, and
-	// InterNodeAuthority that of their authority. They are empty if nodes talk to each other in plain text.
+	// InterNode maps host names to the keys and certificates with which nodes and CLI tools authenticate each
+	// other. InterNodeAuthority is the certificate of the CA that issued them. They are unused if inter-node
+	// traffic is not encrypted.
 	InterNode          map[string]string
 	InterNodeAuthority string
 }
 
-// certify makes the cluster's certificates at a time. Clients see the operator's own, if there is one. All
-// others are issued by an authority that the state keeps.
-func (d *deployment) certify(ctx *pulumi.Context, now time.Time) error {
-	cluster, own := d.Topology, d.args.Certificate
+// prepareCertificates sets the cluster's certificates. Clients are shown the operator's own certificate if
+// one is configured. All other certificates are issued by a CA that is stored in the state.
+func (d *deployment) prepareCertificates(ctx *pulumi.Context, now time.Time) error {
+	cluster := d.Topology
+	own := d.args.Certificate
 	if !cluster.HasTLS() {
 		return nil
 	}
 	d.TLS = certificates{Servers: map[string]string{}, InterNode: map[string]string{}}
 	if !own.Given() || cluster.TLSInterNode {
-		if err := d.issue(ctx, now); err != nil {
+		if err := d.issueCertificates(ctx, now); err != nil {
 			return err
 		}
 	}
@@ -43,7 +45,7 @@ func (d *deployment) certify(ctx *pulumi.Context, now time.Time) error {
 		return nil
 	}
 	d.TLS.Authority = own.Authority
-	for _, host := range certifiedHosts(cluster) {
+	for _, host := range serverHostNames(cluster) {
 		d.TLS.Servers[host] = own.Pair().PEM()
 	}
 	chain, err := certificate.Parse(own.Certificate)
@@ -51,35 +53,39 @@ func (d *deployment) certify(ctx *pulumi.Context, now time.Time) error {
 		return err
 	}
 	if now.After(certificate.WarningTime(chain)) {
-		return ctx.Log.Warn(fmt.Sprintf("warren:%s expires on %s: have it renewed", certificate.CertificateKey,
+		return ctx.Log.Warn(fmt.Sprintf("warren:%s expires on %s: renew it before then", certificate.CertificateKey,
 			rabbitmq.Expiry(chain).Format(time.DateOnly)), nil)
 	}
 	return nil
 }
 
-// issue has the authority of the state issue all certificates.
-func (d *deployment) issue(ctx *pulumi.Context, now time.Time) error {
+// issueCertificates issues all certificates from the CA that is stored in the state. The first deployment
+// creates that CA.
+func (d *deployment) issueCertificates(ctx *pulumi.Context, now time.Time) error {
 	cluster := d.Topology
-	first, err := certificate.NewAuthority(cluster.Stack, now)
+	initial, err := certificate.NewAuthority(cluster.Stack, now)
 	if err != nil {
 		return err
 	}
-	kept, err := d.keepSecrets(ctx, topology.AuthorityResource,
-		map[string]string{"key": first.Key, "certificate": first.Chain})
+	stored, err := d.stashSecrets(ctx, topology.AuthorityResource,
+		map[string]string{"key": initial.Key, "certificate": initial.Chain})
 	if err != nil {
 		return err
 	}
-	authority, err := certificate.ReadAuthority(certificate.Pair{Chain: kept["certificate"], Key: kept["key"]})
+	storedPair := certificate.Pair{Chain: stored["certificate"], Key: stored["key"]}
+	authority, err := certificate.ReadAuthority(storedPair)
 	if err != nil {
 		return err
 	}
 	authority.Lifetime = cluster.TLSLifetime.Value()
-	d.TLS.Authority, d.TLS.InterNodeAuthority = kept["certificate"], kept["certificate"]
+	d.TLS.Authority = stored["certificate"]
+	d.TLS.InterNodeAuthority = stored["certificate"]
+
 	var subjects []certificate.Subject
-	for _, host := range certifiedHosts(cluster) {
+	for _, host := range serverHostNames(cluster) {
 		subjects = append(subjects, certificate.Subject{Name: host, Names: cluster.CertificateNames(host)})
 	}
-	for _, host := range certifiedPeers(cluster) {
+	for _, host := range peerHostNames(cluster) {
 		subjects = append(subjects, certificate.Subject{Name: host, Names: []string{host}, Peer: true})
 	}
 	for _, subject := range subjects {
@@ -96,9 +102,9 @@ func (d *deployment) issue(ctx *pulumi.Context, now time.Time) error {
 	return nil
 }
 
-// newTLSVolume declares the volume over which a node gets its certificate from its join job, which
-// can be replaced while the node runs. It is labelled as the job's, since only a
-// volume of data makes a node.
+// newTLSVolume declares the volume through which the join job passes certificates to its node. The job can
+// be replaced while the node keeps running. The volume has the join job's role label, because a volume with
+// the node role would be taken for a data volume. The result is nil if TLS is off.
 func newTLSVolume(
 	ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.ResourceOption,
 ) (*docker.Volume, error) {
@@ -108,7 +114,7 @@ func newTLSVolume(
 	return args.newVolume(ctx, name, args.Topology.TLSVolumeName(args.node), topology.RoleJoinJob, nil, opts...)
 }
 
-// tlsMount mounts that volume.
+// tlsMount returns the mount for a node's TLS volume, or nil if volume is nil.
 func tlsMount(volume *docker.Volume) docker.ContainerVolumeArray {
 	if volume == nil {
 		return nil
@@ -119,58 +125,59 @@ func tlsMount(volume *docker.Volume) docker.ContainerVolumeArray {
 	}}
 }
 
-// tlsFiles are the files that a join job hands over to its node.
-func (a certificates) tlsFiles(cluster *topology.Cluster, node topology.Node) docker.ContainerUploadArray {
+// tlsFiles returns the files that a join job passes to its node.
+func (c certificates) tlsFiles(cluster *topology.Cluster, node topology.Node) docker.ContainerUploadArray {
 	files := append(docker.ContainerUploadArray{
-		file(topology.UploadedAuthorityPath, a.Authority),
-		secretFile(topology.UploadedCertificatePath, a.Servers[node.Name]),
-	}, a.interNodeFiles(node.Name)...)
+		publicFile(topology.UploadedAuthorityPath, c.Authority),
+		secretFile(topology.UploadedCertificatePath, c.Servers[node.Name]),
+	}, c.interNodeFiles(node.Name)...)
 	if cluster.HasHosts() {
-		files = append(files, file(topology.UploadedReachPath, render.Reach(cluster, node.Host)))
+		files = append(files, publicFile(topology.UploadedReachPath, render.Reach(cluster, node.Host)))
 	}
 	if cluster.TLSClientAuthority != "" {
-		files = append(files, file(topology.UploadedClientAuthorityPath, cluster.TLSClientAuthority))
+		files = append(files, publicFile(topology.UploadedClientAuthorityPath, cluster.TLSClientAuthority))
 	}
 	return files
 }
 
-// reconcileFiles are the files by which the reconcile job recognises nodes, and reaches those on other hosts.
-func (a certificates) reconcileFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
-	files := a.interNodeFiles(topology.ReconcileJobHost)
+// reconcileFiles returns the files that the reconcile job needs to authenticate nodes, and to reach the
+// nodes on other hosts.
+func (c certificates) reconcileFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
+	files := c.interNodeFiles(topology.ReconcileJobHost)
 	if !cluster.HasTLS() || !cluster.HasHosts() {
 		return files
 	}
-	return append(files, file(topology.UploadedAuthorityPath, a.Authority),
-		file(topology.UploadedReachPath, render.Reach(cluster, cluster.ReconcileJobHostName())))
+	return append(files, publicFile(topology.UploadedAuthorityPath, c.Authority),
+		publicFile(topology.UploadedReachPath, render.Reach(cluster, cluster.ReconcileJobHostName())))
 }
 
-// interNodeFiles are the files with which those at a host name talk to nodes as nodes do; none if nodes do so
-// in plain text.
-func (a certificates) interNodeFiles(host string) docker.ContainerUploadArray {
-	if a.InterNode[host] == "" {
+// interNodeFiles returns the certificate files that the container with a given host name needs for Erlang
+// distribution over TLS. It returns nil if inter-node traffic is not encrypted.
+func (c certificates) interNodeFiles(host string) docker.ContainerUploadArray {
+	if c.InterNode[host] == "" {
 		return nil
 	}
 	return docker.ContainerUploadArray{
-		file(topology.UploadedInterNodeAuthorityPath, a.InterNodeAuthority),
-		secretFile(topology.UploadedInterNodePath, a.InterNode[host]),
+		publicFile(topology.UploadedInterNodeAuthorityPath, c.InterNodeAuthority),
+		secretFile(topology.UploadedInterNodePath, c.InterNode[host]),
 	}
 }
 
-// interNodeOptions is the file that tells nodes and command-line tools how to talk to each other; none if
-// they do so in plain text.
+// interNodeOptions returns the file with the TLS options for Erlang distribution, which nodes and CLI tools
+// read. It returns nil if inter-node traffic is not encrypted.
 func interNodeOptions(cluster *topology.Cluster) docker.ContainerUploadArray {
 	if !cluster.TLSInterNode {
 		return nil
 	}
-	return docker.ContainerUploadArray{file(topology.InterNodeOptionsPath, render.InterNodeOptions())}
+	return docker.ContainerUploadArray{publicFile(topology.InterNodeOptionsPath, render.InterNodeOptions())}
 }
 
-// certifiedHosts are the host names of those that clients recognise by a certificate.
-func certifiedHosts(cluster *topology.Cluster) []string {
+// serverHostNames returns the host names that need a server certificate.
+func serverHostNames(cluster *topology.Cluster) []string {
 	hosts := []string{topology.LoadBalancerHost}
-	if m := cluster.Monitoring; cluster.HasPrometheus() {
+	if cluster.HasPrometheus() {
 		hosts = append(hosts, topology.PrometheusHost, topology.AlertmanagerHost)
-		if m.GrafanaImage != "" {
+		if cluster.Monitoring.GrafanaImage != "" {
 			hosts = append(hosts, topology.GrafanaHost)
 		}
 	}
@@ -180,9 +187,9 @@ func certifiedHosts(cluster *topology.Cluster) []string {
 	return hosts
 }
 
-// certifiedPeers are the host names of those that nodes recognise by a certificate; none if nodes talk to
-// each other in plain text.
-func certifiedPeers(cluster *topology.Cluster) []string {
+// peerHostNames returns the host names that need a certificate for inter-node TLS. It returns nil if
+// inter-node traffic is not encrypted.
+func peerHostNames(cluster *topology.Cluster) []string {
 	if !cluster.TLSInterNode {
 		return nil
 	}

@@ -18,14 +18,15 @@ import (
 	"warren/topology/certificate"
 )
 
-// ownCertificate is an operator's own certificate for the local address, as the configuration has it.
-func ownCertificate(t *testing.T, at time.Time) map[string]string {
+// ownCertificate returns the settings for an operator-supplied certificate for 127.0.0.1, issued at the
+// given time.
+func ownCertificate(t *testing.T, issuedAt time.Time) map[string]string {
 	t.Helper()
-	pair, err := certificate.NewAuthority("own", at)
+	pair, err := certificate.NewAuthority("own", issuedAt)
 	require.NoError(t, err)
 	authority, err := certificate.ReadAuthority(pair)
 	require.NoError(t, err)
-	own, err := authority.Issue(certificate.Subject{Name: "mq", Names: []string{"127.0.0.1"}}, "", at)
+	own, err := authority.Issue(certificate.Subject{Name: "mq", Names: []string{"127.0.0.1"}}, "", issuedAt)
 	require.NoError(t, err)
 	return map[string]string{
 		"tls": "required", certificate.CertificateKey: own.Chain, certificate.KeyKey: own.Key,
@@ -35,14 +36,15 @@ func ownCertificate(t *testing.T, at time.Time) map[string]string {
 
 func TestAStackWithTLS(t *testing.T) {
 	for name, config := range map[string]map[string]string{
-		"authority of its own":       {"tls": "required"},
+		"generated CA":               {"tls": "required"},
 		"the operator's certificate": ownCertificate(t, time.Now()),
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, err := deploy(t, &enginetest.Fake{}, config, certificate.KeyKey)
 			require.NoError(t, err)
 			containers := r.Of(pulumitest.Container)
-			assert.Len(t, r.Of(pulumitest.Volume), 7, "data and certificate of each node, and the load balancer's")
+			assert.Len(t, r.Of(pulumitest.Volume), 7,
+				"expected two volumes for each node and one for the load balancer")
 			for _, container := range []string{"rabbit1-join", "haproxy-config"} {
 				assert.Contains(t, containers, container)
 			}
@@ -50,12 +52,12 @@ func TestAStackWithTLS(t *testing.T) {
 	}
 }
 
-func TestMistakesInTheOperatorsCertificate(t *testing.T) {
+func TestInvalidCertificateSettings(t *testing.T) {
 	config := ownCertificate(t, time.Now())
 	for name, test := range map[string]struct {
 		changes   map[string]string
 		encrypted []string
-		says      []string
+		want      []string
 	}{
 		"plain text": {nil, nil, []string{"warren:tlsKey is stored in plain text"}},
 		"TLS is off": {map[string]string{"tls": "off"}, []string{certificate.KeyKey},
@@ -65,21 +67,21 @@ func TestMistakesInTheOperatorsCertificate(t *testing.T) {
 				"nodes": "none"}, nil,
 			[]string{"tlsKey is stored in plain text", "tlsCaCertificate is missing", "warren:nodes"},
 		},
-		"a key that everybody could read": {
+		"private key in the CA setting": {
 			map[string]string{certificate.AuthorityKey: config[certificate.AuthorityKey] +
 				config[certificate.KeyKey]}, []string{certificate.KeyKey},
 			[]string{"tlsCaCertificate has a private key, which everybody could read there"},
 		},
-		"more than HAProxy takes": {
+		"too long for HAProxy": {
 			map[string]string{certificate.CertificateKey: strings.Repeat(
 				config[certificate.CertificateKey], 40)}, []string{certificate.KeyKey},
 			[]string{"tlsCertificate is too long"},
 		},
-		"names": {
+		"missing name": {
 			map[string]string{"tlsNames": `["mq.example.com"]`}, []string{certificate.KeyKey},
 			[]string{"tlsCertificate is not for mq.example.com"},
 		},
-		"names between hosts": {
+		"missing node names with several hosts": {
 			map[string]string{"tlsNames": `["127.0.0.1"]`, "hosts": `[
 				{"name": "h1", "address": "192.0.2.1", "engine": "ssh://root@192.0.2.1"},
 				{"name": "h2", "address": "192.0.2.2", "engine": "ssh://root@192.0.2.2"},
@@ -92,7 +94,7 @@ func TestMistakesInTheOperatorsCertificate(t *testing.T) {
 			values := maps.Clone(config)
 			maps.Copy(values, test.changes)
 			_, err := parse(values, test.encrypted...).resolve(time.Now())
-			for _, text := range test.says {
+			for _, text := range test.want {
 				assert.ErrorContains(t, err, text)
 			}
 			assert.NotContains(t, err.Error(), "BEGIN")
@@ -100,11 +102,11 @@ func TestMistakesInTheOperatorsCertificate(t *testing.T) {
 	}
 }
 
-func TestAnAuthorityOfClientsThatHasEndedIsRefused(t *testing.T) {
-	for name, at := range map[string]time.Time{
-		"valid": time.Now(), "ended": time.Now().Add(-2 * certificate.AuthorityLifetime),
+func TestAnExpiredClientCAIsRefused(t *testing.T) {
+	for name, issuedAt := range map[string]time.Time{
+		"valid": time.Now(), "expired": time.Now().Add(-2 * certificate.AuthorityLifetime),
 	} {
-		pair, err := certificate.NewAuthority("clients", at)
+		pair, err := certificate.NewAuthority("clients", issuedAt)
 		require.NoError(t, err)
 		_, err = parse(map[string]string{
 			"tls": "required", "tlsClientCaCertificate": pair.Chain,
@@ -113,16 +115,17 @@ func TestAnAuthorityOfClientsThatHasEndedIsRefused(t *testing.T) {
 			assert.NoError(t, err)
 		} else {
 			assert.ErrorContains(t, err,
-				`tlsClientCaCertificate has the certificate of "Warren CA of stack clients", which expired on`)
+				`tlsClientCaCertificate contains the certificate of "Warren CA of stack clients", which expired on`)
 		}
 	}
 }
 
-// Whatever clients see, nodes recognise each other by the stack's own authority.
-func TestNodesThatTalkOverTLS(t *testing.T) {
+// Nodes always authenticate each other with the stack's own CA, regardless of the certificate that clients
+// see.
+func TestInterNodeTLS(t *testing.T) {
 	own := ownCertificate(t, time.Now())
 	for name, config := range map[string]map[string]string{
-		"authority of its own": {"tls": "required"}, "the operator's certificate": own,
+		"generated CA": {"tls": "required"}, "the operator's certificate": own,
 	} {
 		t.Run(name, func(t *testing.T) {
 			values := maps.Clone(config)
@@ -144,7 +147,7 @@ func TestNodesThatTalkOverTLS(t *testing.T) {
 					"RABBITMQ_CTL_ERL_ARGS=-proto_dist inet_tls", container)
 			}
 			assert.Equal(t, topology.DistributionTLS, containers["rabbit1"].Labels()[topology.LabelDistribution])
-			certificate, authority := uploadedTo(t, containers["rabbit2-join"])
+			certificate, authority := uploadedInterNodeFiles(t, containers["rabbit2-join"])
 			assert.NotEqual(t, own["tlsCaCertificate"], authority)
 			pair, err := tls.X509KeyPair([]byte(certificate), []byte(certificate))
 			require.NoError(t, err)
@@ -162,8 +165,9 @@ func TestNodesThatTalkOverTLS(t *testing.T) {
 	}
 }
 
-// uploadedTo are the certificate with its key that a node shows to others, and that of the authority.
-func uploadedTo(t *testing.T, job pulumitest.Resource) (certificate, authority string) {
+// uploadedInterNodeFiles returns the inter-node certificate with its key, and the CA certificate, that are
+// uploaded to a join job.
+func uploadedInterNodeFiles(t *testing.T, job pulumitest.Resource) (certificate, authority string) {
 	t.Helper()
 	for _, upload := range pulumitest.Array(job.Inputs["uploads"]) {
 		fields := upload.ObjectValue()

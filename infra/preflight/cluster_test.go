@@ -19,8 +19,8 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// TestPortsBetweenHosts tries the ports of a new stack on three hosts that see each other, and then with a
-// packet filter before one of them.
+// TestPortsBetweenHosts checks the ports of a new stack on three hosts. At first the hosts can reach each
+// other, and then a firewall rule blocks a port on one of them.
 func TestPortsBetweenHosts(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("a lab of hosts needs root")
@@ -37,22 +37,22 @@ func TestPortsBetweenHosts(t *testing.T) {
 	require.NoError(t, err)
 	docker, err := engine.ConnectAll(cluster, func(string) string { return "" })
 	require.NoError(t, err)
-	answers, _, unanswered := inspectHosts(t.Context(), docker)
-	require.Empty(t, unanswered)
-	problems, err := firewallProblems(t.Context(), answers, cluster)
+	machines, _, unreachableProblems := inspectHosts(t.Context(), docker)
+	require.Empty(t, unreachableProblems)
+	problems, err := firewallProblems(t.Context(), machines, cluster)
 	require.NoError(t, err)
 	assert.Empty(t, problems)
 
 	filter := exec.CommandContext(t.Context(), "nsenter", "--net=/run/netns/wh-ports-h2", "iptables", "-w",
 		"-t", "raw", "-I", "PREROUTING", "-s", l.Hosts[0].Address.String(), "-p", "tcp", "--dport", "25672",
 		"-j", "DROP")
-	said, err := filter.CombinedOutput()
-	require.NoErrorf(t, err, "%s", said)
-	problems, err = firewallProblems(t.Context(), answers, cluster)
+	output, err := filter.CombinedOutput()
+	require.NoErrorf(t, err, "%s", output)
+	problems, err = firewallProblems(t.Context(), machines, cluster)
 	require.NoError(t, err)
-	assert.Equal(t, []string{"host h2 can't be reached at " + hosts[1].Address +
+	assert.Equal(t, []string{"host h2 cannot be reached at " + hosts[1].Address +
 		" from host h1, port 25672: open these ports between the hosts"}, problems)
-	left, err := docker[0].Containers(t.Context(), nil)
+	leftovers, err := docker[0].Containers(t.Context(), nil)
 	require.NoError(t, err)
-	assert.Empty(t, left, "nothing of the trial")
+	assert.Empty(t, leftovers, "the probe containers must be removed")
 }

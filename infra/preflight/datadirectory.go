@@ -18,40 +18,42 @@ import (
 type DataDirectory struct {
 	// Path is the directory on the node's host, and Token identifies the data in it.
 	Path, Token string
-	// OwnDisk reports that it is on another file system than Docker's volumes.
+	// OwnDisk is true if the directory is on a different file system than Docker's volumes.
 	OwnDisk bool
 }
 
-// DataRequest returns where the data of a node are to be. It returns false if they are certainly in the
-// node's volume and stay there, so that nothing has to be looked at.
+// DataRequest describes where a node's data should be stored. It returns false if the data is certain to be
+// in the node's volume and to stay there, so that nothing has to be examined.
 func (s *LiveState) DataRequest(cluster *topology.Cluster, n topology.Node) (datadir.Request, bool) {
 	last := s.Last.Data[n.Name]
 	r := datadir.Request{
 		Volume: cluster.VolumeName(n), Directory: cluster.DataDirectoryOf(n),
-		NewToken: s.data[n.Name].Token, LastToken: last.Token,
+		NewToken: s.dataDirectories[n.Name].Token, LastToken: last.Token,
 	}
 	r.HadOwnDisk = last.OwnDisk && last.Path == r.Directory && s.Last.NodeHosts[n.Name] == n.Host
 	if r.Directory != "" {
 		return r, true
 	}
-	// A move removes the node's container first, so a container always has the data.
+	// Moving the data starts by removing the node's container, so an existing container always has the current
+	// data.
 	if c, exists := s.Containers[Place{n.Host, cluster.ContainerName(n)}]; exists {
 		return r, c.DataDirectory != ""
 	}
 	return r, s.volumes[Place{n.Host, r.Volume}]
 }
 
-// DataDirectoryOf describes the data directory that a node has after this deployment. The result is empty if
-// the node has none. It must be called after [Check].
+// DataDirectoryOf describes the data directory that a node will have after this deployment. The result is
+// empty if the node has none. It must be called after [Check].
 func (s *LiveState) DataDirectoryOf(node topology.NodeOutput) DataDirectory {
 	if s.IsUnreachable(node.Host) {
 		return s.Last.Data[node.Name]
 	}
-	return s.data[node.Name]
+	return s.dataDirectories[node.Name]
 }
 
-// adoptableVolumes returns a stand-in for each volume that is lost although the node's data directory is
-// intact, as after the loss of Docker's own disk. The planner must not take these nodes for empty.
+// adoptableVolumes returns a placeholder for each volume that is missing although the node's data directory
+// is intact, for example after the loss of Docker's own disk. The planner must not treat these nodes as
+// empty.
 func (s *LiveState) adoptableVolumes(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster,
 ) ([]volume.Volume, error) {
@@ -75,8 +77,8 @@ func (s *LiveState) adoptableVolumes(
 	return volumes, nil
 }
 
-// directoryProblems finds the nodes whose data cannot be placed where the settings say. It adds to the report
-// what is allowed but suspicious.
+// directoryProblems returns a problem for each node whose data cannot be placed where the settings require.
+// It adds warnings to the report for placements that are allowed but suspicious.
 func (s *LiveState) directoryProblems(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, owner string, report *Report,
 ) []string {
@@ -88,25 +90,25 @@ func (s *LiveState) directoryProblems(
 			placements = append(placements, &placement{node: n, request: r})
 		}
 	}
-	_ = parallel.Each(placements, func(p *placement) error { // Each keeps its own error.
+	_ = parallel.Each(placements, func(p *placement) error { // Each placement records its own error.
 		host := datadir.Host{Docker: docker.On(p.node.Host), Image: cluster.Image, Owner: owner}
 		p.plan, p.err = host.Plan(ctx, p.request)
 		return nil
 	})
-	s.data = map[string]DataDirectory{}
+	s.dataDirectories = map[string]DataDirectory{}
 	for _, p := range placements {
 		if p.request.Directory != "" {
-			s.data[p.node.Name] = DataDirectory{
+			s.dataDirectories[p.node.Name] = DataDirectory{
 				Path: p.request.Directory, Token: p.plan.Token, OwnDisk: !p.plan.SharesDockerDisk,
 			}
 		}
 	}
-	problems, warnings := judgePlacements(cluster, placements)
+	problems, warnings := validatePlacements(cluster, placements)
 	report.Warnings = slices.Concat(report.Warnings, warnings, s.abandonedDirectories(cluster))
 	return problems
 }
 
-// placement is what would happen to the data of a node, or why that is refused.
+// placement describes what would happen to a node's data, or why that is not possible.
 type placement struct {
 	node    topology.Node
 	request datadir.Request
@@ -114,13 +116,16 @@ type placement struct {
 	err     error
 }
 
-func judgePlacements(cluster *topology.Cluster, placements []*placement) (problems, warnings []string) {
+// validatePlacements returns the placements that are impossible or do not fit on the disk as problems, and
+// the suspicious placements as warnings.
+func validatePlacements(cluster *topology.Cluster, placements []*placement) (problems, warnings []string) {
 	incoming := map[string]int64{} // All nodes of a host have the same destination.
 	for _, p := range placements {
 		incoming[p.node.Host] += p.plan.Bytes
 	}
 	for _, p := range placements {
-		host, destination := p.node.Host, "Docker's disk"
+		host := p.node.Host
+		destination := "Docker's disk"
 		if p.request.Directory != "" {
 			destination = path.Dir(p.request.Directory)
 		}
@@ -128,18 +133,19 @@ func judgePlacements(cluster *topology.Cluster, placements []*placement) (proble
 		switch {
 		case p.err != nil:
 			problems = append(problems, fmt.Sprintf("%s%s: %v", p.node.Name, OnHost(host), p.err))
-		case p.request.Directory == "" && p.plan.Action == datadir.Keep: // The checks of the machine cover it.
+		case p.request.Directory == "" && p.plan.Action == datadir.Keep:
+			// machine.diskProblems checks this case.
 		case p.plan.Free < need:
 			problems = append(problems, diskProblem(cluster, destination+OnHost(host), p.plan.Free, need))
 		case p.plan.Action == datadir.Move && p.plan.SharesDockerDisk:
 			warnings = append(warnings, fmt.Sprintf("%s%s is on the same file system as Docker's volumes. If "+
-				"another disk belongs there, mount it first", destination, OnHost(host)))
+				"a separate disk should be mounted there, mount it first", destination, OnHost(host)))
 		}
 	}
 	return slices.Compact(problems), slices.Compact(warnings)
 }
 
-// abandonedDirectories returns a warning for each data directory whose node leaves its host.
+// abandonedDirectories returns a warning for each data directory whose node is removed from its host.
 func (s *LiveState) abandonedDirectories(cluster *topology.Cluster) []string {
 	var warnings []string
 	for _, name := range s.Last.Nodes {
@@ -150,7 +156,7 @@ func (s *LiveState) abandonedDirectories(cluster *topology.Cluster) []string {
 		})
 		if directory != "" && !stays {
 			warnings = append(warnings, fmt.Sprintf("%s leaves its directory %s%s behind. Delete that directory "+
-				"when this deployment has succeeded", name, directory, OnHost(host)))
+				"after this deployment has succeeded", name, directory, OnHost(host)))
 		}
 	}
 	return warnings

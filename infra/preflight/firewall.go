@@ -12,38 +12,39 @@ import (
 	"warren/topology"
 )
 
-// firewallProblems finds ports that hosts need of each other and can't reach. It tests them only while a host
-// has nothing of the stack yet, because running nodes reach each other. The error says that the test could
-// not run on some hosts. The problems of the other hosts are still returned.
-func firewallProblems(ctx context.Context, answers []machine, cluster *topology.Cluster) ([]string, error) {
+// firewallProblems finds the ports that the hosts need to reach on each other, but cannot. It only runs the
+// test if some host has no running containers of the stack yet, because running nodes already reach each
+// other. An error means that the test could not run on some hosts. The problems of the other hosts are
+// still returned.
+func firewallProblems(ctx context.Context, machines []machine, cluster *topology.Cluster) ([]string, error) {
 	var hosts []engine.HostPorts
-	isNew := false
-	for _, a := range answers {
-		running, err := a.Running(ctx, engine.OfStack(cluster.Stack))
+	hasNewHost := false
+	for _, m := range machines {
+		running, err := m.Running(ctx, engine.OfStack(cluster.Stack))
 		if err != nil {
 			return nil, err
 		}
 		host := engine.HostPorts{
-			Client: a.Client, Address: cluster.Host(a.Host).Address, Listening: len(running) > 0,
-			Ports: portsForHosts(cluster, a.Host),
+			Client: m.Client, Address: cluster.Host(m.Host).Address, Listening: len(running) > 0,
+			Ports: portsForHosts(cluster, m.Host),
 		}
 		if host.Listening {
 			host.Ports = slices.DeleteFunc(host.Ports, func(port int) bool {
-				_, published := publisher(running, host.Address, port)
+				_, published := findPublisher(running, host.Address, port)
 				return !published
 			})
 		}
-		isNew = isNew || !host.Listening
+		hasNewHost = hasNewHost || !host.Listening
 		hosts = append(hosts, host)
 	}
-	if !isNew || len(hosts) < 2 {
+	if !hasNewHost || len(hosts) < 2 {
 		return nil, nil
 	}
-	missed, tried, err := engine.UnreachablePorts(ctx, hosts, cluster.Image)
-	return unreachedPorts(hosts, missed, tried), err
+	unreachable, testedHosts, err := engine.UnreachablePorts(ctx, hosts, cluster.Image)
+	return describeUnreachablePorts(hosts, unreachable, testedHosts), err
 }
 
-// portsForHosts returns the ports of a host that the others use.
+// portsForHosts returns the ports of a host that the other hosts connect to.
 func portsForHosts(cluster *topology.Cluster, host string) []int {
 	var ports []int
 	for _, p := range hostPorts(cluster, host) {
@@ -54,38 +55,43 @@ func portsForHosts(cluster *topology.Cluster, host string) []int {
 	return ports
 }
 
-// unreachedPorts says which ports must be opened between hosts, with one sentence for the same problem. If no
-// host at all reaches a port of the running stack, the network is not the cause: the program behind that port
-// is down.
-func unreachedPorts(targets []engine.HostPorts, missed []engine.UnreachablePort, tried []string) []string {
+// describeUnreachablePorts lists the ports that must be opened between hosts. Ports that are blocked between
+// the same hosts are combined into one problem. If no host at all can reach a port of the running stack, the
+// cause is not the network but a service that is down, so the port is not listed.
+func describeUnreachablePorts(
+	targets []engine.HostPorts, unreachable []engine.UnreachablePort, testedHosts []string,
+) []string {
 	var problems []string
-	for _, to := range targets {
-		others := slices.DeleteFunc(slices.Clone(tried), func(host string) bool { return host == to.Host })
-		from := map[int][]string{}
-		for _, m := range missed {
-			if m.To == to.Host {
-				from[m.Port] = append(from[m.Port], m.From)
+	for _, target := range targets {
+		otherHosts := slices.DeleteFunc(slices.Clone(testedHosts),
+			func(host string) bool { return host == target.Host })
+		sourcesByPort := map[int][]string{}
+		for _, u := range unreachable {
+			if u.To == target.Host {
+				sourcesByPort[u.Port] = append(sourcesByPort[u.Port], u.From)
 			}
 		}
-		ports := map[string][]int{}
-		for _, port := range slices.Sorted(maps.Keys(from)) {
-			if to.Listening && len(from[port]) == len(others) {
+
+		portsBySources := map[string][]int{}
+		for _, port := range slices.Sorted(maps.Keys(sourcesByPort)) {
+			if target.Listening && len(sourcesByPort[port]) == len(otherHosts) {
 				continue
 			}
-			slices.Sort(from[port])
-			hosts := "host " + strings.Join(from[port], " and host ")
-			ports[hosts] = append(ports[hosts], port)
+			slices.Sort(sourcesByPort[port])
+			sources := "host " + strings.Join(sourcesByPort[port], " and host ")
+			portsBySources[sources] = append(portsBySources[sources], port)
 		}
-		for _, hosts := range slices.Sorted(maps.Keys(ports)) {
-			problems = append(problems, fmt.Sprintf("host %s can't be reached at %s from %s, port %s: open these "+
-				"ports between the hosts", to.Host, to.Address, hosts, portList(ports[hosts])))
+		for _, sources := range slices.Sorted(maps.Keys(portsBySources)) {
+			problems = append(problems, fmt.Sprintf("host %s cannot be reached at %s from %s, port %s: open these "+
+				"ports between the hosts", target.Host, target.Address, sources, formatPorts(portsBySources[sources])))
 		}
 	}
 	return problems
 }
 
-// portList writes sorted ports for people: "4369, 6000 to 6015".
-func portList(ports []int) string {
+// formatPorts formats a sorted list of ports, combining consecutive ports into ranges, as in "4369, 6000 to
+// 6015".
+func formatPorts(ports []int) string {
 	var parts []string
 	for i := 0; i < len(ports); i++ {
 		first := i

@@ -16,41 +16,43 @@ import (
 	"warren/topology/stackconfig"
 )
 
-func TestPortsThatHostsDoNotReach(t *testing.T) {
-	host := func(name, address string, served bool) engine.HostPorts {
-		return engine.HostPorts{Client: &engine.Client{Host: name}, Address: address, Listening: served}
+func TestDescribeUnreachablePorts(t *testing.T) {
+	host := func(name, address string, listening bool) engine.HostPorts {
+		return engine.HostPorts{Client: &engine.Client{Host: name}, Address: address, Listening: listening}
 	}
-	fresh := []engine.HostPorts{
+	newHosts := []engine.HostPorts{
 		host("h1", "192.0.2.1", false), host("h2", "192.0.2.2", false), host("h3", "192.0.2.3", false),
 	}
 	all := []string{"h1", "h2", "h3"}
-	assert.Empty(t, unreachedPorts(fresh, nil, all))
+	assert.Empty(t, describeUnreachablePorts(newHosts, nil, all))
 	assert.Equal(t, []string{
-		"host h1 can't be reached at 192.0.2.1 from host h2 and host h3, port 4369, 25672: open these ports " +
+		"host h1 cannot be reached at 192.0.2.1 from host h2 and host h3, port 4369, 25672: open these ports " +
 			"between the hosts",
-		"host h3 can't be reached at 192.0.2.3 from host h1, port 5672: open these ports between the hosts",
-	}, unreachedPorts(fresh, []engine.UnreachablePort{
+		"host h3 cannot be reached at 192.0.2.3 from host h1, port 5672: open these ports between the hosts",
+	}, describeUnreachablePorts(newHosts, []engine.UnreachablePort{
 		{From: "h3", To: "h1", Port: 25672}, {From: "h2", To: "h1", Port: 25672},
 		{From: "h2", To: "h1", Port: 4369}, {From: "h3", To: "h1", Port: 4369}, {From: "h1", To: "h3", Port: 5672},
 	}, all))
 
-	joins := []engine.HostPorts{host("h1", "192.0.2.1", true), host("h2", "192.0.2.2", true), fresh[2]}
-	assert.Empty(t, unreachedPorts(joins, []engine.UnreachablePort{
+	oneNewHost := []engine.HostPorts{host("h1", "192.0.2.1", true), host("h2", "192.0.2.2", true), newHosts[2]}
+	assert.Empty(t, describeUnreachablePorts(oneNewHost, []engine.UnreachablePort{
 		{From: "h2", To: "h1", Port: 25672}, {From: "h3", To: "h1", Port: 25672},
-	}, all), "the node there is down")
-	assert.Len(t, unreachedPorts(joins, []engine.UnreachablePort{{From: "h3", To: "h1", Port: 25672}}, all), 1,
-		"the others reach it")
-	assert.Len(t, unreachedPorts(joins, []engine.UnreachablePort{
+	}, all), "if no host reaches the port, the node is down")
+	assert.Len(t, describeUnreachablePorts(oneNewHost,
+		[]engine.UnreachablePort{{From: "h3", To: "h1", Port: 25672}}, all), 1,
+		"the port is blocked, because another host reaches it")
+	assert.Len(t, describeUnreachablePorts(oneNewHost, []engine.UnreachablePort{
 		{From: "h1", To: "h3", Port: 25672}, {From: "h2", To: "h3", Port: 25672},
-	}, all), 1, "the trial listens there")
+	}, all), 1, "the port is blocked, because the probe listens on it")
 }
 
-// A new host without the image tries nothing. At the ports for streams nothing listens while there are none.
-func TestPortsOfARunningStackAtWhichNothingListens(t *testing.T) {
-	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: hosts()})
+// Nothing listens on the stream ports while there are no streams, so it is not a problem if no host reaches
+// them. A new host that does not have the image cannot run the test.
+func TestIdlePortsOfARunningStack(t *testing.T) {
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: threeHosts()})
 	require.NoError(t, err)
-	tries := func(misses string, published ...container.PortSummary) *enginetest.Fake {
-		docker := &enginetest.Fake{Run: enginetest.Prints(misses)}
+	engineWith := func(unreachable string, published ...container.PortSummary) *enginetest.Fake {
+		docker := &enginetest.Fake{Run: enginetest.Prints(unreachable)}
 		if len(published) > 0 {
 			docker.Containers = []container.Summary{{
 				Labels: map[string]string{topology.LabelStack: enginetest.Stack}, Ports: published,
@@ -58,35 +60,35 @@ func TestPortsOfARunningStackAtWhichNothingListens(t *testing.T) {
 		}
 		return docker
 	}
-	streams := func(address string) container.PortSummary {
+	streamPort := func(address string) container.PortSummary {
 		return container.PortSummary{IP: netip.MustParseAddr(address), PublicPort: topology.FirstStreamPort}
 	}
-	check := func(fresh *enginetest.Fake) ([]string, error) {
+	check := func(newHost *enginetest.Fake) ([]string, error) {
 		return firewallProblems(t.Context(), []machine{
-			{Client: tries("192.0.2.2:6000", streams("192.0.2.1")).On("h1")},
-			{Client: tries("192.0.2.1:6000", streams("192.0.2.2")).On("h2")},
-			{Client: fresh.On("h3")},
+			{Client: engineWith("192.0.2.2:6000", streamPort("192.0.2.1")).On("h1")},
+			{Client: engineWith("192.0.2.1:6000", streamPort("192.0.2.2")).On("h2")},
+			{Client: newHost.On("h3")},
 		}, cluster)
 	}
 	withoutImage := map[string]http.HandlerFunc{"POST /containers/create": enginetest.Missing}
 	problems, err := check(&enginetest.Fake{Answers: withoutImage})
 	assert.Empty(t, problems)
 	assert.ErrorContains(t, err, "host h3: ", "the check has not run on the new host")
-	problems, err = check(tries(""))
+	problems, err = check(engineWith(""))
 	require.NoError(t, err)
-	assert.Len(t, problems, 2, "the new host reaches them, so that something listens")
+	assert.Len(t, problems, 2, "the new host reaches the ports, so they are blocked between the other hosts")
 }
 
 func TestPortsForHosts(t *testing.T) {
-	config := topology.Config{Hosts: hosts()}
+	config := topology.Config{Hosts: threeHosts()}
 	cluster, err := stackconfig.New("test", config)
 	require.NoError(t, err)
 	portsOf := func(host string) string {
-		return portList(slices.Sorted(slices.Values(portsForHosts(cluster, host))))
+		return formatPorts(slices.Sorted(slices.Values(portsForHosts(cluster, host))))
 	}
 	assert.Equal(t, "4369, 5672, 6000 to 6015, 8405, 15672, 15692, 15700, 25672", portsOf("h1"))
 	assert.Equal(t, "4369, 5672, 6000 to 6015, 15672, 15692, 15700, 25672", portsOf("h3"),
-		"without load balancer")
+		"h3 has no load balancer")
 	config.TLS = topology.TLSRequired
 	cluster, err = stackconfig.New("test", config)
 	require.NoError(t, err)

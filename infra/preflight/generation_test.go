@@ -12,8 +12,9 @@ import (
 	"warren/topology"
 )
 
-// A reconcile job that an interrupted deployment left at work may want other nodes than this one.
-func TestJobsAtWorkThatMayDoHarmAreKilled(t *testing.T) {
+// A reconcile job that is still running from an interrupted deployment may want a different set of nodes
+// than this deployment.
+func TestCancelReconcileOnlyKillsARunningReconcileJob(t *testing.T) {
 	docker := &enginetest.Fake{}
 	for _, c := range []struct {
 		role  string
@@ -27,67 +28,69 @@ func TestJobsAtWorkThatMayDoHarmAreKilled(t *testing.T) {
 			Labels: map[string]string{topology.LabelStack: enginetest.Stack, topology.LabelRole: c.role},
 		})
 	}
-	found, err := Observe(t.Context(), docker.Group(), three(t), LastDeployment{})
+	live, err := Observe(t.Context(), docker.Group(), threeNodeCluster(t), LastDeployment{})
 	require.NoError(t, err)
-	require.NoError(t, found.CancelReconcile(t.Context(), docker.Group()))
+	require.NoError(t, live.CancelReconcile(t.Context(), docker.Group()))
 	assert.ElementsMatch(t, []string{"reconcile-running"}, docker.Killed)
 }
 
 func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
-	cluster := three(t)
-	join, reconcile := Place{"", cluster.JoinJobName(cluster.Nodes[0])},
-		Place{"", cluster.ReconcileJobName()}
+	cluster := threeNodeCluster(t)
+	join := Place{"", cluster.JoinJobName(cluster.Nodes[0])}
+	reconcile := Place{"", cluster.ReconcileJobName()}
 	healthy := func() *LiveState {
 		done := Container{ID: "id", Generation: "3", Succeeded: true}
-		f := &LiveState{
+		live := &LiveState{
 			Containers: map[Place]Container{join: done, reconcile: done}, Last: LastDeployment{},
-			inventory: inventory{networks: map[Place]bool{{"", cluster.NetworkName()}: true}, fresh: "99"},
+			inventory: inventory{networks: map[Place]bool{{"", cluster.NetworkName()}: true}, renewalToken: "99"},
 			Observed:  plan.State{ClusterID: "c", QueuesKnown: true, LostKnown: true},
 		}
 		yes := plan.Known(true)
 		queue := plan.Queue{QueueID: plan.QueueID{VHost: "/", Name: "q"}, Type: plan.Quorum}
 		for _, n := range Nodes(cluster.Nodes) {
-			f.Observed.Nodes = append(f.Observed.Nodes, plan.Node{
+			live.Observed.Nodes = append(live.Observed.Nodes, plan.Node{
 				Name: n.Name, State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("c"),
 			})
 			queue.Leader = n.Name
 			queue.Replicas = append(queue.Replicas,
 				plan.Replica{Node: n.Name, Online: yes, Voter: yes, CaughtUp: yes})
 		}
-		f.Observed.Queues = []plan.Queue{queue}
-		return f
+		live.Observed.Queues = []plan.Queue{queue}
+		return live
 	}
 	for name, test := range map[string]struct {
 		change          func(*LiveState)
 		join, reconcile string
 	}{
 		"nothing to do": {func(*LiveState) {}, "3", "3"},
-		"a replica lags": {func(f *LiveState) {
-			f.Observed.Queues[0].Replicas[0].CaughtUp = plan.Known(false)
+		"a replica lags": {func(live *LiveState) {
+			live.Observed.Queues[0].Replicas[0].CaughtUp = plan.Known(false)
 		}, "3", "3"},
-		"a job has failed": {func(f *LiveState) {
-			f.Containers[join] = Container{ID: "id", Generation: "3"}
+		"a job has failed": {func(live *LiveState) {
+			live.Containers[join] = Container{ID: "id", Generation: "3"}
 		}, "4", "3"},
-		"a job was pruned": {func(f *LiveState) { delete(f.Containers, reconcile) }, "3", "99"},
-		"the node is down": {func(f *LiveState) { f.Observed.Nodes[0].State = plan.Down }, "4", "4"},
-		"the node is in a cluster of its own": {func(f *LiveState) {
-			f.Observed.Nodes[0].ClusterID, f.Observed.Nodes[0].Member = plan.Known("own"), plan.Known(false)
+		"a job was pruned": {func(live *LiveState) { delete(live.Containers, reconcile) }, "3", "99"},
+		"the node is down": {func(live *LiveState) { live.Observed.Nodes[0].State = plan.Down }, "4", "4"},
+		"the node is in a cluster of its own": {func(live *LiveState) {
+			live.Observed.Nodes[0].ClusterID, live.Observed.Nodes[0].Member = plan.Known("own"), plan.Known(false)
 		}, "4", "4"},
-		// It was declared while nodes were missing, or one node was left and went on alone.
-		"a queue lacks replicas": {func(f *LiveState) {
-			f.Observed.Queues[0].Replicas = f.Observed.Queues[0].Replicas[2:]
+		// The queue was declared while nodes were missing, or a single surviving node was recovered.
+		"a queue is missing replicas": {func(live *LiveState) {
+			live.Observed.Queues[0].Replicas = live.Observed.Queues[0].Replicas[2:]
 		}, "3", "4"},
-		// A scale-in was interrupted before the node's container was deleted, and it has joined once more.
-		"a member is not wanted": {func(f *LiveState) {
-			f.Observed.Nodes = append(f.Observed.Nodes, plan.Node{Name: "rabbit@rabbit4", Member: plan.Known(true)})
+		// A scale-in was interrupted before the node's container was deleted, and the node has rejoined the
+		// cluster.
+		"a member is not wanted": {func(live *LiveState) {
+			live.Observed.Nodes = append(live.Observed.Nodes,
+				plan.Node{Name: "rabbit@rabbit4", Member: plan.Known(true)})
 		}, "3", "4"},
 	} {
-		f := healthy()
-		test.change(f)
+		live := healthy()
+		test.change(live)
 		nodes := Nodes(cluster.Nodes)
-		assert.Equal(t, test.join, f.AgentJobGeneration("", join.Name,
+		assert.Equal(t, test.join, live.AgentJobGeneration("", join.Name,
 			plan.Desired{Scope: plan.ScopeJoin, Self: nodes[0].Name, Nodes: nodes}), name)
-		assert.Equal(t, test.reconcile, f.AgentJobGeneration("", reconcile.Name,
+		assert.Equal(t, test.reconcile, live.AgentJobGeneration("", reconcile.Name,
 			plan.Desired{Scope: plan.ScopeReconcile, Nodes: nodes}), name)
 	}
 }

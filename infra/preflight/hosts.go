@@ -16,18 +16,18 @@ import (
 	"warren/topology"
 )
 
-// Reachable returns the engines that answer, and the names of the hosts whose engines do not. It
-// fails with an *Error if the deployment can't go on without those.
+// Reachable returns the engines that respond, and the names of the hosts whose engines do not. It returns
+// an *Error if the deployment cannot continue without those hosts.
 func Reachable(
 	ctx context.Context, hosts engine.Group, cluster *topology.Cluster, last LastDeployment,
 ) (reachable engine.Group, unreachable []string, err error) {
-	answers, unreachable, problems := inspectHosts(ctx, hosts)
+	machines, unreachable, problems := inspectHosts(ctx, hosts)
 	if len(unreachable) == 0 {
 		return hosts, nil, nil
 	}
 	if !last.Deployed {
 		// The images have not been pulled yet, so some checks may not run. The next attempt repeats them.
-		others, _, _ := machineProblems(ctx, answers, cluster, &LiveState{})
+		others, _, _ := machineProblems(ctx, machines, cluster, &LiveState{})
 		return nil, nil, &Error{append(problems, others...)}
 	}
 	if err := checkSameNodes(cluster, last, unreachable); err != nil {
@@ -40,14 +40,14 @@ func Reachable(
 	if _, majorityLeft := nodesOnHosts(nodeHosts, unreachable); !majorityLeft {
 		return nil, nil, &Error{problems}
 	}
-	for _, a := range answers {
-		reachable = append(reachable, a.Client)
+	for _, m := range machines {
+		reachable = append(reachable, m.Client)
 	}
 	return reachable, unreachable, nil
 }
 
-// nodesOnHosts counts the nodes on some hosts, given the host of each node. It reports whether the other
-// nodes are a majority.
+// nodesOnHosts counts the nodes on the given hosts, where nodeHosts contains the host of each node. It also
+// reports whether the remaining nodes form a majority.
 func nodesOnHosts(nodeHosts, hosts []string) (n int, majorityLeft bool) {
 	for _, host := range nodeHosts {
 		if slices.Contains(hosts, host) {
@@ -57,8 +57,8 @@ func nodesOnHosts(nodeHosts, hosts []string) (n int, majorityLeft bool) {
 	return n, 2*n < len(nodeHosts)
 }
 
-// checkSameNodes returns an error if nodes come or go, which needs all hosts: it changes the members of
-// queues everywhere.
+// checkSameNodes returns an error if nodes are being added or removed. That requires all hosts to be
+// reachable, because it changes the replicas of queues everywhere.
 func checkSameNodes(cluster *topology.Cluster, last LastDeployment, unreachable []string) error {
 	var names []string
 	for _, n := range cluster.Nodes {
@@ -68,38 +68,38 @@ func checkSameNodes(cluster *topology.Cluster, last LastDeployment, unreachable 
 	if slices.Equal(sorted(names), sorted(last.Nodes)) {
 		return nil
 	}
-	return fmt.Errorf("nodes can't be added or removed while host %s does not answer: start it, or change "+
+	return fmt.Errorf("nodes cannot be added or removed while host %s does not answer: start it, or change "+
 		"warren:nodes back from %s to %s",
 		strings.Join(unreachable, " and host "), strings.Join(names, ", "), strings.Join(last.Nodes, ", "))
 }
 
-// pingTimeout bounds the question whether an engine answers. By SSH that takes several round trips.
+// pingTimeout limits the check whether an engine responds. Over SSH, this takes several round trips.
 const pingTimeout = 10 * time.Second
 
-// Unreachable returns the names of the hosts whose engines do not answer.
+// Unreachable returns the names of the hosts whose engines do not respond.
 func Unreachable(ctx context.Context, hosts []topology.Host) (names []string) {
 	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
-	failures := make([]error, len(hosts))
-	var all sync.WaitGroup
+	errs := make([]error, len(hosts))
+	var wg sync.WaitGroup
 	for i, h := range hosts {
-		all.Go(func() { _, failures[i] = EngineID(ctx, h) })
+		wg.Go(func() { _, errs[i] = EngineID(ctx, h) })
 	}
-	all.Wait()
+	wg.Wait()
 	for i, h := range hosts {
-		if failures[i] != nil {
+		if errs[i] != nil {
 			names = append(names, h.Name)
 		}
 	}
 	return names
 }
 
-// LostHosts returns the names of the hosts of the last deployment that are not among those that the stack
-// keeps, and are unreachable. Pulumi's state must forget them, see [CheckHostChanges]. It returns an error if
-// that would cost the cluster its data, or if such a host may still be up: its nodes would keep running
-// without anybody knowing.
+// LostHosts returns the names of the hosts from the last deployment that are not in kept and are
+// unreachable. Their resources must be removed from Pulumi's state, as [CheckHostChanges] explains. It
+// returns an error if removing them would lose the cluster's data, or if such a host may still be up,
+// because its nodes would then keep running unnoticed.
 func LostHosts(ctx context.Context, last LastDeployment, kept []topology.Host) ([]string, error) {
-	removed := without(last.Hosts, kept)
+	removed := subtractHosts(last.Hosts, kept)
 	lost := Unreachable(ctx, removed)
 	if len(lost) == 0 {
 		return nil, nil
@@ -107,8 +107,8 @@ func LostHosts(ctx context.Context, last LastDeployment, kept []topology.Host) (
 	return lost, errors.Join(checkMajorityLeft(last, lost), checkSwitchedOff(ctx, removed, kept, lost))
 }
 
-// checkMajorityLeft returns an error if half of the nodes or more were on the lost hosts. Then the cluster
-// has lost its data, and the other nodes would found a new one.
+// checkMajorityLeft returns an error if at least half of the nodes were on the lost hosts. The cluster has
+// then lost its majority, and the remaining nodes would form a new cluster.
 func checkMajorityLeft(last LastDeployment, lost []string) error {
 	var nodeHosts []string
 	for _, node := range last.Nodes {
@@ -118,13 +118,14 @@ func checkMajorityLeft(last LastDeployment, lost []string) error {
 	if majorityLeft {
 		return nil
 	}
-	return fmt.Errorf("host %s does not answer and is no longer in warren:hosts. %d of %d nodes were there, so "+
-		"that the others have no majority. Start one of these hosts again. Do not destroy the stack: the other "+
-		"nodes may have the only copy of messages. If the hosts are lost for good, run `warren recover`",
+	return fmt.Errorf("host %s does not answer and is no longer in warren:hosts. %d of %d nodes were there, "+
+		"so the others have no majority. Start one of these hosts again. Do not destroy the stack: the other "+
+		"nodes may have the only copy of messages. If the hosts are permanently lost, run `warren recover`",
 		strings.Join(lost, " and host "), n, len(nodeHosts))
 }
 
-// checkSwitchedOff returns an error if a lost host may be up, although its engine does not answer here.
+// checkSwitchedOff returns an error if a lost host may still be running, even though its engine does not
+// respond to this machine.
 func checkSwitchedOff(ctx context.Context, removed, kept []topology.Host, lost []string) error {
 	if others := Unreachable(ctx, kept); 2*len(others) >= len(kept) {
 		return fmt.Errorf("host %s is no longer in warren:hosts, and does not answer. Neither does host %s. "+
@@ -134,28 +135,30 @@ func checkSwitchedOff(ctx context.Context, removed, kept []topology.Host, lost [
 	for _, h := range removed {
 		if slices.Contains(lost, h.Name) && engineListens(ctx, h) {
 			return fmt.Errorf("host %s is no longer in warren:hosts. It is up, but its engine does not answer this "+
-				"machine. Repair the access to %s, so that its node can leave, or switch the host off", h.Name, h.Engine)
+				"machine. Restore access to %s so that its node can be removed, or switch the host off", h.Name, h.Engine)
 		}
 	}
 	return nil
 }
 
-// engineListens reports whether something takes connections where a host's engine, or its SSH server, should
-// be.
+// engineListens reports whether the address of a host's engine, or of its SSH server, accepts connections.
 func engineListens(ctx context.Context, h topology.Host) bool {
-	engine, err := url.Parse(h.Engine)
-	switch {
-	case err != nil:
+	address, err := url.Parse(h.Engine)
+	if err != nil {
 		return false
-	case engine.Scheme == "unix":
-		return accepts(ctx, "unix", engine.Path, pingTimeout)
-	case engine.Scheme == "ssh":
-		return accepts(ctx, "tcp", net.JoinHostPort(engine.Hostname(), cmp.Or(engine.Port(), "22")), pingTimeout)
 	}
-	return accepts(ctx, "tcp", engine.Host, pingTimeout)
+	switch address.Scheme {
+	case "unix":
+		return acceptsConnections(ctx, "unix", address.Path, pingTimeout)
+	case "ssh":
+		return acceptsConnections(ctx, "tcp", net.JoinHostPort(address.Hostname(), cmp.Or(address.Port(), "22")),
+			pingTimeout)
+	default:
+		return acceptsConnections(ctx, "tcp", address.Host, pingTimeout)
+	}
 }
 
-// EngineID asks the engine of a host for its ID, which no other engine has.
+// EngineID returns the ID of a host's Docker engine.
 func EngineID(ctx context.Context, host topology.Host) (string, error) {
 	docker, err := engine.Connect(host)
 	if err != nil {
@@ -166,58 +169,65 @@ func EngineID(ctx context.Context, host topology.Host) (string, error) {
 	return info.ID, err
 }
 
-// identifier asks the engine of a host for its ID, as EngineID does.
-type identifier func(context.Context, topology.Host) (string, error)
+// engineIDFunc is the type of [EngineID]. Tests replace that function.
+type engineIDFunc func(context.Context, topology.Host) (string, error)
 
-// CheckHostChanges checks the hosts of the last deployment that are no longer in the stack, or whose name now
-// belongs to another machine. If a host that left still answers, Pulumi deletes what is on it. If it is lost,
-// Pulumi would fail halfway, so the state must first forget what was there. If it only has another name now,
-// Pulumi would also fail, because what it wants to create there already exists. The error is an *Error.
+// CheckHostChanges checks the hosts of the last deployment that are no longer in the stack, or whose name
+// now refers to a different machine. The error is an *Error.
+//
+// A removed host that still responds is not a problem, because Pulumi deletes its resources. If the host is
+// lost, Pulumi would fail halfway, so its resources must first be removed from the state. If the host was
+// only renamed, Pulumi would also fail, because the resources that it wants to create there already exist.
 func CheckHostChanges(
-	ctx context.Context, cluster *topology.Cluster, last LastDeployment, identify identifier,
+	ctx context.Context, cluster *topology.Cluster, last LastDeployment, identify engineIDFunc,
 ) error {
 	ctx, cancel := context.WithTimeout(ctx, engineTimeout)
 	defer cancel()
-	var mu sync.Mutex // guards problems
+	var mu sync.Mutex // mu guards problems.
 	var problems []string
-	problem := func(format string, args ...any) {
+	addProblem := func(format string, args ...any) {
 		mu.Lock()
 		defer mu.Unlock()
 		problems = append(problems, fmt.Sprintf(format, args...))
 	}
-	var all sync.WaitGroup
+
+	var wg sync.WaitGroup
 	for _, h := range last.RemovedHosts(cluster) {
-		all.Go(func() {
+		wg.Go(func() {
 			id, err := identify(ctx, h)
 			if err != nil {
-				problem("host %s is not in warren:hosts any more, and its engine does not answer (%v), so that Pulumi "+
-					"can't delete what the stack has there: start the host. If it is lost, run `warren up --stack %s`, "+
-					"which removes it from Pulumi's state first", h.Name, err, cluster.Stack)
-			} else if name := newName(ctx, h, id, cluster, last, identify); name != "" {
-				problem("host %s is now called %s in warren:hosts. Pulumi would fail to create resources that the "+
+				addProblem("host %s is not in warren:hosts any more, and its engine does not answer (%v), so Pulumi "+
+					"cannot delete the stack's resources there: start the host. If it is lost, run `warren up --stack "+
+					"%s`, which removes it from Pulumi's state first", h.Name, err, cluster.Stack)
+				return
+			}
+			if name := newNameOf(ctx, h, id, cluster, last, identify); name != "" {
+				addProblem("host %s is now called %s in warren:hosts. Pulumi would fail to create resources that the "+
 					"host already has: change its name back to %[1]s", h.Name, name)
 			}
 		})
 	}
 	for _, swap := range swappedHosts(cluster, last) {
-		problem("host %s now has the engine or the address that host %s had. Its node would start with the data "+
-			"of another node. In warren:hosts, give each machine its old name back", swap[0], swap[1])
+		addProblem("host %s now has the engine or the address that host %s had. Its node would start with the "+
+			"data of another node. In warren:hosts, give each machine its old name back", swap[0], swap[1])
 	}
-	for _, was := range last.Hosts {
-		is := cluster.Host(was.Name)
-		if is.Name == "" || is.Engine == was.Engine {
+	for _, previous := range last.Hosts {
+		current := cluster.Host(previous.Name)
+		if current.Name == "" || current.Engine == previous.Engine {
 			continue
 		}
-		all.Go(func() {
-			before, err := identify(ctx, was)
-			after, err2 := identify(ctx, is)
-			if err == nil && err2 == nil && before != after {
-				problem("host %s is now another machine, at %[3]s, but the old one still answers at %[2]s and would go "+
-					"on running its node. Give the new host another name", was.Name, was.Engine, is.Engine)
+		wg.Go(func() {
+			previousID, previousErr := identify(ctx, previous)
+			currentID, currentErr := identify(ctx, current)
+			if previousErr == nil && currentErr == nil && previousID != currentID {
+				addProblem("host %s is now a different machine, at %[3]s, but the old machine still answers at %[2]s "+
+					"and would keep running its node. Give the new host another name", previous.Name, previous.Engine,
+					current.Engine)
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
+
 	if len(problems) > 0 {
 		slices.Sort(problems)
 		return &Error{problems}
@@ -225,33 +235,35 @@ func CheckHostChanges(
 	return nil
 }
 
-// swappedHosts returns the hosts that have the engine or the address which another host had at the last
-// deployment, with the name of that one. Both names are in the stack, so that neither host counts as gone.
+// swappedHosts finds the hosts that now have the engine or address that a different host had in the last
+// deployment. Each pair contains the name of the host and the name of that other host. Both names are still
+// in the stack, so neither host counts as removed.
 func swappedHosts(cluster *topology.Cluster, last LastDeployment) (pairs [][2]string) {
-	for _, is := range cluster.Hosts {
-		for _, was := range last.Hosts {
-			known := slices.ContainsFunc(last.Hosts, func(h topology.Host) bool { return h.Name == is.Name })
-			if known && was.Name != is.Name && (was.Engine == is.Engine || was.Address == is.Address) {
-				pairs = append(pairs, [2]string{is.Name, was.Name})
+	for _, current := range cluster.Hosts {
+		for _, previous := range last.Hosts {
+			existed := slices.ContainsFunc(last.Hosts, func(h topology.Host) bool { return h.Name == current.Name })
+			sameMachine := previous.Engine == current.Engine || previous.Address == current.Address
+			if existed && previous.Name != current.Name && sameMachine {
+				pairs = append(pairs, [2]string{current.Name, previous.Name})
 			}
 		}
 	}
 	return pairs
 }
 
-// newName returns the new name of a host that has left the list under its old one; empty if it is not in the
-// list any more. The engine's ID is not enough to tell, because machines made from the same template have the
-// same ID.
-func newName(
-	ctx context.Context, gone topology.Host, id string, cluster *topology.Cluster, last LastDeployment,
-	identify identifier,
+// newNameOf returns the new name of a host whose old name is no longer in the stack. It returns an empty
+// string if the host was really removed. The address must match as well as the engine ID, because machines
+// that were cloned from the same template share an engine ID.
+func newNameOf(
+	ctx context.Context, removed topology.Host, id string, cluster *topology.Cluster, last LastDeployment,
+	identify engineIDFunc,
 ) string {
 	for _, h := range cluster.Hosts {
-		known := slices.ContainsFunc(last.Hosts, func(was topology.Host) bool { return was.Name == h.Name })
-		if known || h.Address != gone.Address {
+		existed := slices.ContainsFunc(last.Hosts, func(old topology.Host) bool { return old.Name == h.Name })
+		if existed || h.Address != removed.Address {
 			continue
 		}
-		if its, err := identify(ctx, h); err == nil && its == id {
+		if otherID, err := identify(ctx, h); err == nil && otherID == id {
 			return h.Name
 		}
 	}

@@ -10,14 +10,15 @@ import (
 	"github.com/moby/moby/client"
 
 	"warren/internal/engine"
+	"warren/internal/progress"
 	"warren/topology"
 )
 
-// PullImages pulls the images that are missing on each engine, all engines at the same time. It calls
-// progress with a sentence every few seconds. The error is an *Error, with a problem for each image that an
-// engine cannot get, and for each engine that Warren does not support.
+// PullImages pulls the missing images on all engines concurrently, and reports progress every few seconds.
+// The error is an *Error, with a problem for each image that an engine cannot pull, and for each engine
+// that Warren does not support.
 func PullImages(
-	ctx context.Context, docker engine.Group, cluster *topology.Cluster, progress func(text string),
+	ctx context.Context, docker engine.Group, cluster *topology.Cluster, report progress.Func,
 ) error {
 	problems := make([][]string, len(docker))
 	for i, host := range docker {
@@ -29,33 +30,33 @@ func PullImages(
 		return &Error{unsupported}
 	}
 
-	var pulling sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, host := range docker {
-		pulling.Go(func() { problems[i] = pullOnHost(ctx, host, cluster, progress) })
+		wg.Go(func() { problems[i] = pullOnHost(ctx, host, cluster, report) })
 	}
-	pulling.Wait()
+	wg.Wait()
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	failed := mergeProblems(docker, problems)
-	if len(failed) == 0 {
+	pullProblems := mergeProblems(docker, problems)
+	if len(pullProblems) == 0 {
 		return nil
 	}
 	// Checks that need no image can already find further problems. The next attempt runs all the others.
-	answers, _, _ := inspectHosts(ctx, docker)
-	others, _, _ := machineProblems(ctx, answers, cluster, &LiveState{})
-	return &Error{append(failed, others...)}
+	machines, _, _ := inspectHosts(ctx, docker)
+	others, _, _ := machineProblems(ctx, machines, cluster, &LiveState{})
+	return &Error{append(pullProblems, others...)}
 }
 
 func pullOnHost(
-	ctx context.Context, docker *engine.Client, cluster *topology.Cluster, progress func(string),
+	ctx context.Context, docker *engine.Client, cluster *topology.Cluster, report progress.Func,
 ) (problems []string) {
 	for _, image := range imagesOn(cluster, docker.Host) {
-		err := docker.Pull(ctx, image.reference, progress)
+		err := docker.Pull(ctx, image.reference, report)
 		switch {
 		case err == nil:
 		case topology.IsOwnImage(image.reference):
-			problem := fmt.Sprintf("the image %s is not there: run `warren images --stack %s`", image.reference,
+			problem := fmt.Sprintf("the image %s is missing: run `warren images --stack %s`", image.reference,
 				cluster.Stack)
 			if image.setting != "" {
 				problem += ", or set " + image.setting + " to another image"
@@ -68,7 +69,8 @@ func pullOnHost(
 	return problems
 }
 
-// mergeProblems lists the problems of all hosts. A problem that several hosts have is listed once.
+// mergeProblems combines the problems of all hosts into one list. A problem that several hosts share is
+// listed once.
 func mergeProblems(docker engine.Group, byHost [][]string) []string {
 	var distinct []string
 	hosts := map[string][]string{}
@@ -89,7 +91,7 @@ func mergeProblems(docker engine.Group, byHost [][]string) []string {
 }
 
 // unsupportedEngine returns a problem if the engine is Podman or rootless Docker, and otherwise an empty
-// string. If the engine does not answer, the next request to it reports that.
+// string. If the engine does not respond, the next request to it reports that.
 func unsupportedEngine(ctx context.Context, docker *engine.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, engineTimeout)
 	defer cancel()
@@ -110,7 +112,8 @@ func unsupportedEngine(ctx context.Context, docker *engine.Client) string {
 	return ""
 }
 
-// configuredImage is an image with the setting that names it. The setting is empty if there is none.
+// configuredImage is an image reference together with the setting that selects it. The setting is empty if
+// the image cannot be configured.
 type configuredImage struct{ setting, reference string }
 
 // imagesOn returns the images that a host needs.

@@ -29,7 +29,8 @@ func TestMissingImagesArePulled(t *testing.T) {
 }
 
 func TestEachImageThatCannotBePulledIsReportedOnce(t *testing.T) {
-	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Image: "rabbitmq:4.3", Hosts: hosts()})
+	config := topology.Config{Image: "rabbitmq:4.3", Hosts: threeHosts()}
+	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
 	docker := &enginetest.Fake{Missing: map[string]error{
 		"rabbitmq:4.3": errors.New("toomanyrequests: slow down"), topology.DefaultHAProxyImage: nil,
@@ -41,7 +42,7 @@ func TestEachImageThatCannotBePulledIsReportedOnce(t *testing.T) {
 	require.Len(t, problems.Problems, 2)
 	assert.Contains(t, problems.Problems[0], "host h1, host h2, host h3: warren:image: the image rabbitmq:4.3 "+
 		"cannot be pulled, because the rate limit of docker.io is exceeded")
-	assert.Contains(t, problems.Problems[1], "host h1, host h2: the image warren/haproxy:3.2 is not there: run")
+	assert.Contains(t, problems.Problems[1], "host h1, host h2: the image warren/haproxy:3.2 is missing: run")
 	assert.Contains(t, docker.Missing, topology.DefaultHAProxyImage, "Warren's own image was not requested")
 }
 
@@ -57,17 +58,18 @@ func TestOtherEnginesAreRefusedByName(t *testing.T) {
 	}
 }
 
-// imageTest is a deployed stack whose nodes have run the image "old", and whose image reference is "new:4.3".
-type imageTest struct {
-	t     *testing.T
-	found *LiveState
+// imageTestFixture is a deployed stack whose nodes have run the image "old", and whose image setting is
+// "new:4.3".
+type imageTestFixture struct {
+	t    *testing.T
+	live *LiveState
 	ImageTest
-	// otp has the version of Erlang/OTP in each image, and tested the images that were tested.
+	// otp maps each image to its Erlang/OTP version. tested lists the images that were tested.
 	otp    map[string]int
 	tested []string
 }
 
-func newImageTest(t *testing.T) *imageTest {
+func newImageTest(t *testing.T) *imageTestFixture {
 	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Image: "new:4.3"})
 	require.NoError(t, err)
 	docker := &enginetest.Fake{Answers: map[string]http.HandlerFunc{
@@ -75,48 +77,49 @@ func newImageTest(t *testing.T) *imageTest {
 			fmt.Fprintf(w, `{"RootFS": {"Layers": [%q]}}`, r.PathValue("name"))
 		},
 	}}
-	it := &imageTest{t: t, otp: map[string]int{"old": 27, "new:4.3": 27}, found: &LiveState{
+	fixture := &imageTestFixture{t: t, otp: map[string]int{"old": 27, "new:4.3": 27}, live: &LiveState{
 		Last:       LastDeployment{Deployed: true, Series: "4.3"},
 		Containers: map[Place]Container{{Name: "rabbit1"}: {Role: topology.RoleNode, Image: "old", HasRun: true}},
 		inventory:  inventory{volumes: map[Place]bool{{Name: "data"}: true}},
 	}}
-	it.ImageTest = ImageTest{Engines: docker.Group(), Cluster: cluster, Test: it.selfTest}
-	return it
+	fixture.ImageTest = ImageTest{Engines: docker.Group(), Cluster: cluster, Test: fixture.selfTest}
+	return fixture
 }
 
-func (it *imageTest) selfTest(
+func (fixture *imageTestFixture) selfTest(
 	_ context.Context, _ *engine.Client, image string, _ topology.Series, _ func(),
 ) (topology.SelfTest, error) {
-	it.tested = append(it.tested, image)
-	return topology.SelfTest{Version: erlang.Version(), OTP: it.otp[image]}, nil
+	fixture.tested = append(fixture.tested, image)
+	return topology.SelfTest{Version: erlang.Version(), OTP: fixture.otp[image]}, nil
 }
 
-// deploy runs TestImage, and keeps its result as a deployment does.
-func (it *imageTest) deploy() error {
-	it.tested = nil
-	result, err := it.found.TestImage(it.t.Context(), it.ImageTest)
+// deploy runs TestImage and stores its result, as a deployment does.
+func (fixture *imageTestFixture) deploy() error {
+	fixture.tested = nil
+	result, err := fixture.live.TestImage(fixture.t.Context(), fixture.ImageTest)
 	if err == nil {
-		it.found.Last.SelfTest = result
+		fixture.live.Last.SelfTest = result
 	}
 	return err
 }
 
 func TestTheSelfTestRunsWhenTheImageOrWarrensErlangChanges(t *testing.T) {
-	it := newImageTest(t)
-	it.Pinned = map[string]string{"": "old"}
-	require.NoError(t, it.deploy())
-	assert.Equal(t, []string{"old", "old"}, it.tested, "the nodes keep their image although its tag has moved")
+	fixture := newImageTest(t)
+	fixture.Pinned = map[string]string{"": "old"}
+	require.NoError(t, fixture.deploy())
+	assert.Equal(t, []string{"old", "old"}, fixture.tested,
+		"the nodes keep their image although its tag has moved")
 
-	require.NoError(t, it.deploy())
-	assert.Empty(t, it.tested, "nothing has changed")
+	require.NoError(t, fixture.deploy())
+	assert.Empty(t, fixture.tested, "nothing has changed")
 
-	it.found.Last.SelfTest.Version = "older"
-	require.NoError(t, it.deploy())
-	assert.Contains(t, it.tested, "old", "Warren has changed")
+	fixture.live.Last.SelfTest.Version = "older"
+	require.NoError(t, fixture.deploy())
+	assert.Contains(t, fixture.tested, "old", "Warren has changed")
 
 	t.Setenv(topology.UpgradeVariable, "1")
-	require.NoError(t, it.deploy())
-	assert.Contains(t, it.tested, "new:4.3", "the nodes follow the tag")
+	require.NoError(t, fixture.deploy())
+	assert.Contains(t, fixture.tested, "new:4.3", "the nodes follow the tag")
 }
 
 func TestChangesOfOTPAreChecked(t *testing.T) {
@@ -130,19 +133,20 @@ func TestChangesOfOTPAreChecked(t *testing.T) {
 		{27, 29, "does not support a rolling upgrade from Erlang/OTP 27 to 29"},
 		{24, 27, "cannot form a cluster"},
 	} {
-		it := newImageTest(t)
-		it.otp = map[string]int{"old": test.running, "new:4.3": test.next}
+		fixture := newImageTest(t)
+		fixture.otp = map[string]int{"old": test.running, "new:4.3": test.next}
 		if test.refusal == "" {
-			assert.NoError(t, it.deploy(), test)
+			assert.NoError(t, fixture.deploy(), test)
 		} else {
-			assert.ErrorContains(t, it.deploy(), test.refusal)
+			assert.ErrorContains(t, fixture.deploy(), test.refusal)
 		}
 	}
 
-	it := newImageTest(t)
-	it.found.Last.SelfTest.OTP = 29
-	require.NoError(t, it.deploy(), "the last deployment has failed before a node ran its image")
-	it = newImageTest(t)
-	it.found.Last.SelfTest.OTP, it.found.Containers = 29, nil
-	assert.ErrorContains(t, it.deploy(), "going back to OTP 27", "only the volumes are left")
+	fixture := newImageTest(t)
+	fixture.live.Last.SelfTest.OTP = 29
+	require.NoError(t, fixture.deploy(), "the last deployment failed before a node ran its image")
+	fixture = newImageTest(t)
+	fixture.live.Last.SelfTest.OTP = 29
+	fixture.live.Containers = nil
+	assert.ErrorContains(t, fixture.deploy(), "going back to OTP 27", "only the volumes are left")
 }

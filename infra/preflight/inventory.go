@@ -13,86 +13,89 @@ import (
 	"github.com/moby/moby/api/types/volume"
 
 	"warren/internal/engine"
-	"warren/topology"
 )
 
-// Place names something on the engine of a host. Without hosts, the host's name is empty.
+// ObjectKey identifies a Docker object by its host and name. Host is empty if the stack has no hosts.
 type Place struct{ Host, Name string }
 
-// inventory is what exists on the engines. Pulumi's state may list things that were removed by hand or lost
-// with their host. A refresh would find that, but needs every engine. So the program looks by itself, and
-// gives what is missing a renewal: a value that can't be in the state yet, so that Pulumi creates the thing
-// again.
+// inventory records which volumes, networks and images exist on the engines.
+//
+// Pulumi's state may list objects that were removed manually or lost with their host. A refresh would
+// detect that, but it needs every engine to be reachable. Warren therefore checks for itself, and gives
+// each missing object a renewal token. The token is a value that cannot be in the state yet, so Pulumi
+// creates the object again.
 type inventory struct {
 	volumes, networks map[Place]bool
-	// images are the IDs of images, by reference.
+	// images maps image references to image IDs.
 	images map[Place]string
-	// fresh is the next renewal, a number higher than that of any earlier deployment.
-	fresh string
+	// renewalToken is this deployment's token. It is a number that is higher than that of any earlier
+	// deployment.
+	renewalToken string
 }
 
 func newInventory(now time.Time) inventory {
 	return inventory{
 		volumes: map[Place]bool{}, networks: map[Place]bool{}, images: map[Place]string{},
-		fresh: fmt.Sprint(now.Unix()),
+		renewalToken: fmt.Sprint(now.Unix()),
 	}
 }
 
-// listing is what one engine has of a stack.
-type listing struct {
+// stackObjects contains the Docker objects that a stack has on one engine.
+type stackObjects struct {
 	containers []container.Summary
 	volumes    []volume.Volume
 	networks   []network.Summary
 	images     map[string]string
 }
 
-// list lists what an engine has of a stack, and which of some images it has.
-func list(
+// listObjects lists a stack's objects on an engine, and looks up the IDs of the given images.
+func listObjects(
 	ctx context.Context, docker *engine.Client, stack string, images ...string,
-) (of listing, err error) {
-	ours := engine.OfStack(stack)
-	of.containers, err = docker.Containers(ctx, ours)
+) (objects stackObjects, err error) {
+	filter := engine.OfStack(stack)
+	objects.containers, err = docker.Containers(ctx, filter)
 	if err != nil {
-		return of, fmt.Errorf("list the containers of stack %s: %w", stack, err)
+		return objects, fmt.Errorf("listing the containers of stack %s: %w", stack, err)
 	}
-	volumes, err := docker.Volumes(ctx, ours)
+	objects.volumes, err = docker.Volumes(ctx, filter)
 	if err != nil {
-		return of, fmt.Errorf("list the volumes of stack %s: %w", stack, err)
+		return objects, fmt.Errorf("listing the volumes of stack %s: %w", stack, err)
 	}
-	of.volumes = volumes
-	if of.networks, err = docker.Networks(ctx, ours); err != nil {
-		return of, fmt.Errorf("list the networks of stack %s: %w", stack, err)
+	objects.networks, err = docker.Networks(ctx, filter)
+	if err != nil {
+		return objects, fmt.Errorf("listing the networks of stack %s: %w", stack, err)
 	}
-	of.images = map[string]string{}
+	objects.images = map[string]string{}
 	for _, reference := range images {
-		// What can't be looked up is for preflight to tell.
+		// An image that cannot be inspected is reported by other checks.
 		if image, err := docker.ImageInspect(ctx, reference); err == nil {
-			of.images[reference] = image.ID
+			objects.images[reference] = image.ID
 		}
 	}
-	return of, nil
+	return objects, nil
 }
 
-// add adds what the engine of a host has.
-func (s *LiveState) add(host string, of listing) {
-	for _, c := range of.containers {
-		s.Containers[Place{host, nameOf(c)}] = containerOf(c)
-		s.resources = append(s.resources, resource{"container " + nameOf(c), c.Labels})
+// addObjects records the objects that were found on a host.
+func (s *LiveState) addObjects(host string, objects stackObjects) {
+	for _, c := range objects.containers {
+		s.Containers[Place{host, containerName(c)}] = parseContainer(c)
+		s.resources = append(s.resources, resource{"container " + containerName(c), c.Labels})
 	}
-	for _, v := range of.volumes {
+	for _, v := range objects.volumes {
 		s.volumes[Place{host, v.Name}] = true
 		s.resources = append(s.resources, resource{"volume " + v.Name, v.Labels})
 	}
-	for _, n := range of.networks {
+	for _, n := range objects.networks {
 		s.networks[Place{host, n.Name}] = true
 		s.resources = append(s.resources, resource{"network " + n.Name, n.Labels})
 	}
-	for reference, id := range of.images {
+	for reference, id := range objects.images {
 		s.images[Place{host, reference}] = id
 	}
 }
 
-// OnHost returns " on host h1", or empty for the only engine.
+// OnHost returns a phrase such as " on host h1" for use in messages. It returns an empty string if the name
+// is empty.
 func OnHost(name string) string {
 	if name == "" {
 		return ""
@@ -100,60 +103,62 @@ func OnHost(name string) string {
 	return " on host " + name
 }
 
-// Image returns the ID of an image on a host; empty if it is not there.
+// Image returns the ID of an image on a host, or an empty string if the host does not have the image.
 func (s *LiveState) Image(host, reference string) string {
 	return s.images[Place{host, reference}]
 }
 
-// ImageOf returns the ID of the image that a container of a role has, and that container's host: the given
-// one, if it has such a container. The ID is empty if no host has.
-func (s *LiveState) ImageOf(role, host string) (on, id string) {
+// ImageOf finds a container with the given role, and returns its host and the ID of its image. It prefers a
+// container on the given host. The ID is empty if no host has such a container.
+func (s *LiveState) ImageOf(role, host string) (imageHost, id string) {
 	byName := func(a, b Place) int { return cmp.Compare(a.Name, b.Name) }
-	for _, at := range slices.SortedFunc(maps.Keys(s.Containers), byName) {
-		if c := s.Containers[at]; c.Role == role && (id == "" || at.Host == host) {
-			on, id = at.Host, c.Image
+	for _, key := range slices.SortedFunc(maps.Keys(s.Containers), byName) {
+		if c := s.Containers[key]; c.Role == role && (id == "" || key.Host == host) {
+			imageHost = key.Host
+			id = c.Image
 		}
 	}
-	return on, id
+	return imageHost, id
 }
 
-// InUse reports whether the last deployment has left a container on a host that needs the network or the
-// volume of a name.
+// InUse reports whether a container from the last deployment uses the named network or volume on a host.
 func (s *LiveState) InUse(host, name string) bool {
-	for at, c := range s.Containers {
-		if at.Host == host && (s.networks[Place{host, name}] || slices.Contains(c.Volumes, name)) {
+	for key, c := range s.Containers {
+		if key.Host == host && (s.networks[Place{host, name}] || slices.Contains(c.Volumes, name)) {
 			return s.Last.Deployed
 		}
 	}
 	return false
 }
 
-// VolumeRenewal returns the renewal of a volume: empty if it is there or was never made.
+// VolumeRenewal returns the renewal token for a volume. It is empty if the volume exists or was never
+// created.
 func (s *LiveState) VolumeRenewal(host, name string) string {
 	return s.renewal(host, s.volumes[Place{host, name}])
 }
 
-// NetworkRenewal returns the renewal of a network, see VolumeRenewal. If the only engine has nothing of the
-// state that owner identifies, it may be the wrong one. Then the network is not renewed, so that CheckEngine
-// gets the one of the state.
+// NetworkRenewal is like VolumeRenewal for a network. If the engine of a stack without hosts has no objects
+// that belong to owner, it may be the wrong engine. In that case the network is not renewed, so that
+// CheckEngine receives the network ID from the state.
 func (s *LiveState) NetworkRenewal(host, name, owner string) string {
-	if host == "" && !s.has(owner) && !s.lost {
+	if host == "" && !s.hasResourcesOf(owner) && !s.lossConfirmed {
 		return ""
 	}
 	return s.renewal(host, s.networks[Place{host, name}])
 }
 
-// ImageRenewal returns the renewal of an image, see VolumeRenewal.
+// ImageRenewal is like VolumeRenewal for an image.
 func (s *LiveState) ImageRenewal(host, reference string) string {
-	_, there := s.images[Place{host, reference}]
-	return s.renewal(host, there)
+	_, exists := s.images[Place{host, reference}]
+	return s.renewal(host, exists)
 }
 
-// renewal returns the renewal of something on a host. A first deployment renews nothing: the state knows
-// nothing, or what an interrupted one has made. If that is lost, somebody confirms it.
-func (s *LiveState) renewal(host string, there bool) string {
-	if there || s.IsUnreachable(host) || !s.Last.Deployed && !s.lost {
+// renewal returns the renewal token for an object on a host, or an empty string if the object must not be
+// recreated. A first deployment renews nothing, because the state is either empty or contains what an
+// interrupted deployment created. If those objects are lost, the operator has to confirm the loss.
+func (s *LiveState) renewal(host string, exists bool) string {
+	if exists || s.IsUnreachable(host) || !s.Last.Deployed && !s.lossConfirmed {
 		return ""
 	}
-	return s.fresh
+	return s.renewalToken
 }

@@ -17,49 +17,53 @@ import (
 	"warren/topology/certificate"
 )
 
-// maxClockSkew is how far the clocks of two hosts may be apart. Logs, expiry times of messages and the order
-// of readings from several nodes are wrong by that much.
+// maxClockSkew is the largest acceptable difference between the clocks of two hosts. Log timestamps,
+// message expiry and the order of readings from different nodes are off by that much.
 const maxClockSkew = time.Second
 
-// machine is what an engine says of its machine.
+// machine describes the machine that an engine runs on.
 type machine struct {
 	*engine.Client
 	info system.Info
-	// clock is how far the machine's clock is ahead of this one's, at least and at most.
-	clock span
+	// clockOffset is the range by which the machine's clock is ahead of the local clock.
+	clockOffset durationRange
 }
 
-// span is a range of durations.
-type span struct{ from, to time.Duration }
+// durationRange is a range of durations.
+type durationRange struct{ from, to time.Duration }
 
-// inspectHosts asks engines about their machines, all at once. It returns the answers, the names of the hosts
-// that are unreachable, and a problem for each of these.
+// inspectHosts queries all engines concurrently. It returns the machines of the engines that respond, the
+// names of the unreachable hosts, and a problem for each unreachable host.
 func inspectHosts(
 	ctx context.Context, hosts engine.Group,
-) (answers []machine, unreachable, problems []string) {
+) (machines []machine, unreachable, problems []string) {
 	ctx, cancel := context.WithTimeout(ctx, engineTimeout)
 	defer cancel()
-	all, failures := make([]machine, len(hosts)), make([]error, len(hosts))
-	var asking sync.WaitGroup
+	results := make([]machine, len(hosts))
+	errs := make([]error, len(hosts))
+	var wg sync.WaitGroup
 	for i, h := range hosts {
-		asking.Go(func() {
-			asked := time.Now()
+		wg.Go(func() {
+			sent := time.Now()
 			info, err := h.Info(ctx)
-			all[i], failures[i] = machine{h, info, clockOf(info.SystemTime, asked, time.Now())}, err
+			results[i] = machine{h, info, clockOffsetOf(info.SystemTime, sent, time.Now())}
+			errs[i] = err
 		})
 	}
-	asking.Wait()
+	wg.Wait()
+
 	for i, h := range hosts {
-		if failures[i] == nil {
-			answers = append(answers, all[i])
-		} else {
-			unreachable, problems = append(unreachable, h.Host), append(problems, UnreachableProblem(h, failures[i]))
+		if errs[i] != nil {
+			unreachable = append(unreachable, h.Host)
+			problems = append(problems, UnreachableProblem(h, errs[i]))
+			continue
 		}
+		machines = append(machines, results[i])
 	}
-	return answers, unreachable, problems
+	return machines, unreachable, problems
 }
 
-// UnreachableProblem says that an engine does not answer, and what to do.
+// UnreachableProblem returns a message that reports an unresponsive engine and suggests what to do.
 func UnreachableProblem(h *engine.Client, err error) string {
 	if h.Host == "" {
 		return fmt.Sprintf("no Docker engine answers at %s (%v): install or start one, or set DOCKER_HOST",
@@ -69,99 +73,99 @@ func UnreachableProblem(h *engine.Client, err error) string {
 		h.Host, err)
 }
 
-// prefix begins what is said of a host.
-func (a machine) prefix() string {
-	if a.Host == "" {
+// prefix returns the prefix for messages about this machine, such as "host h1: ".
+func (m machine) prefix() string {
+	if m.Host == "" {
 		return ""
 	}
-	return "host " + a.Host + ": "
+	return "host " + m.Host + ": "
 }
 
-// machineProblems finds what is missing on hosts, and what is wrong between them.
+// machineProblems runs the checks of each machine concurrently, and compares the machines' clocks.
 func machineProblems(
-	ctx context.Context, answers []machine, cluster *topology.Cluster, found *LiveState,
+	ctx context.Context, machines []machine, cluster *topology.Cluster, live *LiveState,
 ) (problems []string, report Report, err error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	findings := make([]hostFindings, len(answers))
+	findings := make([]hostFindings, len(machines))
 	group, ctx := errgroup.WithContext(ctx)
-	for i, a := range answers {
+	for i, m := range machines {
 		group.Go(func() (err error) {
-			findings[i], err = a.check(ctx, cluster, found)
+			findings[i], err = m.check(ctx, cluster, live)
 			return err
 		})
 	}
 	if err := group.Wait(); err != nil {
 		return nil, report, err
 	}
-	problems = append(clockProblems(answers), certificateProblems(answers, cluster)...)
+	problems = append(clockProblems(machines), certificateProblems(machines, cluster)...)
 	report.OpenFiles = map[string]int{}
-	for i, a := range answers {
+	for i, m := range machines {
 		for _, problem := range findings[i].problems {
-			problems = append(problems, a.prefix()+problem)
+			problems = append(problems, m.prefix()+problem)
 		}
-		for _, sentence := range findings[i].notRun {
-			report.NotRun = append(report.NotRun, a.prefix()+sentence)
+		for _, message := range findings[i].notRun {
+			report.NotRun = append(report.NotRun, m.prefix()+message)
 		}
 		if findings[i].openFiles > 0 {
-			report.OpenFiles[a.Host] = findings[i].openFiles
+			report.OpenFiles[m.Host] = findings[i].openFiles
 		}
 	}
 	return problems, report, nil
 }
 
-// hostFindings are the results of the checks of one host.
+// hostFindings contains the results of the checks of one host.
 type hostFindings struct {
 	problems, notRun []string
-	// openFiles is the limit for the host's nodes, or 0 if it is not known.
+	// openFiles is the open file limit for the host's nodes, or 0 if it is not known.
 	openFiles int
 }
 
-// add records the result of a check. The error says that the check could not run.
+// add records the result of a check. A non-nil error means that the check could not run.
 func (f *hostFindings) add(check string, problems []string, err error) {
 	f.problems = append(f.problems, problems...)
 	if err != nil {
-		f.notRun = append(f.notRun, notRun(check, err))
+		f.notRun = append(f.notRun, notRunMessage(check, err))
 	}
 }
 
-// check finds what is missing on one host.
-func (a machine) check(
-	ctx context.Context, cluster *topology.Cluster, found *LiveState,
+// check runs all checks of one machine.
+func (m machine) check(
+	ctx context.Context, cluster *topology.Cluster, live *LiveState,
 ) (hostFindings, error) {
 	var f hostFindings
-	ports, err := portProblems(ctx, a.Client, cluster, a.Host)
+	ports, err := portProblems(ctx, m.Client, cluster, m.Host)
 	if err != nil {
 		return f, err
 	}
-	names, err := nameProblems(ctx, a.Client, cluster, a.Host)
+	names, err := nameProblems(ctx, m.Client, cluster, m.Host)
 	if err != nil {
 		return f, err
 	}
-	f.problems = slices.Concat(memoryProblems(a.info, cluster, a.Host), ports, names)
+	f.problems = slices.Concat(memoryProblems(m.info, cluster, m.Host), ports, names)
 
-	problems, err := a.diskProblems(ctx, cluster)
+	problems, err := m.diskProblems(ctx, cluster)
 	f.add("the free disk space", problems, err)
-	problems, err = a.addressProblems(ctx, cluster)
+	problems, err = m.addressProblems(ctx, cluster)
 	f.add("the host's address", problems, err)
-	f.openFiles, problems, err = a.openFiles(ctx, cluster, found)
+	f.openFiles, problems, err = m.openFiles(ctx, cluster, live)
 	f.add("the limit on open files", problems, err)
 	return f, nil
 }
 
-// addressProblems finds a machine that does not have the address of its host. Containers of the stack that
-// publish ports there prove that it has, so that it is not tested again.
-func (a machine) addressProblems(ctx context.Context, cluster *topology.Cluster) ([]string, error) {
-	address := cluster.Host(a.Host).Address
+// addressProblems checks that the machine has the address that is configured for its host. The test is
+// skipped if the stack's containers already publish ports on that address.
+func (m machine) addressProblems(ctx context.Context, cluster *topology.Cluster) ([]string, error) {
+	address := cluster.Host(m.Host).Address
 	if address == "" {
 		return nil, nil
 	}
-	running, err := a.Running(ctx, engine.OfStack(cluster.Stack))
+	running, err := m.Running(ctx, engine.OfStack(cluster.Stack))
 	if err != nil || publishes(running, address) {
 		return nil, err
 	}
-	has, err := a.HasAddress(ctx, cluster.Image, address)
-	if err != nil || has {
+	hasAddress, err := m.HasAddress(ctx, cluster.Image, address)
+	if err != nil || hasAddress {
 		return nil, err
 	}
 	return []string{fmt.Sprintf("the machine does not have the address %s: correct the host's address in "+
@@ -175,8 +179,8 @@ func publishes(containers []container.Summary, address string) bool {
 	})
 }
 
-// nodesOn returns how many nodes a host has.
-func nodesOn(cluster *topology.Cluster, host string) int {
+// countNodes returns the number of nodes on a host.
+func countNodes(cluster *topology.Cluster, host string) int {
 	n := 0
 	for _, node := range cluster.Nodes {
 		if node.Host == host {
@@ -186,132 +190,146 @@ func nodesOn(cluster *topology.Cluster, host string) int {
 	return n
 }
 
-// clockOf compares a clock with this machine's. It was read at some moment between asked and answered. If the
-// engine does not tell its time, the clock counts as right.
-func clockOf(text string, asked, answered time.Time) span {
-	read, err := time.Parse(time.RFC3339Nano, text)
+// clockOffsetOf compares an engine's timestamp with the local clock. The timestamp was taken at some point
+// between sent and received. If the engine does not report a valid time, its clock is assumed to be
+// correct.
+func clockOffsetOf(text string, sent, received time.Time) durationRange {
+	engineTime, err := time.Parse(time.RFC3339Nano, text)
 	if err != nil {
-		return span{}
+		return durationRange{}
 	}
-	return span{read.Sub(answered), read.Sub(asked)}
+	return durationRange{engineTime.Sub(received), engineTime.Sub(sent)}
 }
 
-// certificateProblems finds machines whose clocks are so far from this one's that they would not accept the
-// certificates that are issued here.
-func certificateProblems(answers []machine, cluster *topology.Cluster) []string {
+// certificateProblems finds machines whose clocks are so far behind the local clock that they would reject
+// newly issued certificates.
+func certificateProblems(machines []machine, cluster *topology.Cluster) []string {
 	if !cluster.HasTLS() {
 		return nil
 	}
 	var problems []string
-	for _, a := range answers {
-		if behind := -a.clock.to; behind > certificate.ClockSkew {
-			problems = append(problems, fmt.Sprintf("%sthe clock of the engine's machine is %s behind this one's: "+
-				"it would not accept certificates that are issued now. Correct the clock that is wrong", a.prefix(),
-				behind.Round(time.Second)))
+	for _, m := range machines {
+		if behind := -m.clockOffset.to; behind > certificate.ClockSkew {
+			problems = append(problems,
+				fmt.Sprintf("%sthe clock of the engine's machine is %s behind the local clock: "+
+					"it would not accept certificates that are issued now. Correct the clock that is wrong", m.prefix(),
+					behind.Round(time.Second)))
 		}
 	}
 	return problems
 }
 
-// clockProblems finds hosts whose clocks are apart: beyond what the time of the answers explains.
-func clockProblems(answers []machine) []string {
-	if len(answers) < 2 {
+// clockProblems finds hosts whose clocks differ by more than maxClockSkew, after allowing for the duration
+// of the requests.
+func clockProblems(machines []machine) []string {
+	if len(machines) < 2 {
 		return nil
 	}
-	first := slices.MinFunc(answers, func(a, b machine) int { return int(a.clock.to - b.clock.to) })
+	slowest := slices.MinFunc(machines,
+		func(m, b machine) int { return int(m.clockOffset.to - b.clockOffset.to) })
 	var problems []string
-	for _, a := range answers {
-		if apart := a.clock.from - first.clock.to; apart > maxClockSkew {
-			problems = append(problems, fmt.Sprintf("the clock of host %s is at least %s ahead of that of host %s: "+
-				"let both follow a time server, such as with chrony", a.Host, apart.Round(100*time.Millisecond),
-				first.Host))
+	for _, m := range machines {
+		if skew := m.clockOffset.from - slowest.clockOffset.to; skew > maxClockSkew {
+			problems = append(problems,
+				fmt.Sprintf("the clock of host %s is at least %s ahead of the clock of host %s: "+
+					"synchronize both with a time server, for example using chrony", m.Host,
+					skew.Round(100*time.Millisecond),
+					slowest.Host))
 		}
 	}
 	return problems
 }
 
-// openFiles returns the limit on open files for the nodes of a host. Nodes that are running keep their limit
-// if it is high enough. Otherwise a container finds out how many files the engine grants, and it is a problem
-// if the nodes need more for their connections.
-func (a machine) openFiles(
-	ctx context.Context, cluster *topology.Cluster, found *LiveState,
+// openFiles returns the open file limit for the nodes of a host. Running nodes keep their limit if it is
+// high enough. Otherwise a probe container measures the limit that the engine allows. It is a problem if
+// the nodes need more than that for their connections.
+func (m machine) openFiles(
+	ctx context.Context, cluster *topology.Cluster, live *LiveState,
 ) (limit int, problems []string, err error) {
-	need, wanted := cluster.OpenFiles(), cluster.WantedOpenFiles()
-	if current := found.OpenFiles(cluster, a.Host); current >= need && current <= wanted {
+	need := cluster.OpenFiles()
+	wanted := cluster.WantedOpenFiles()
+	if current := live.OpenFiles(cluster, m.Host); current >= need && current <= wanted {
 		return current, nil, nil
 	}
-	if nodesOn(cluster, a.Host) == 0 {
+	if countNodes(cluster, m.Host) == 0 {
 		return 0, nil, nil
 	}
-	granted, err := a.OpenFiles(ctx, cluster.Image, wanted)
+	granted, err := m.OpenFiles(ctx, cluster.Image, wanted)
 	if err != nil || granted >= need {
 		return granted, nil, err
 	}
 	return 0, []string{fmt.Sprintf("warren:connectionMax is %d. A node then needs %d open files, and the "+
-		"Docker engine allows %d: write at most %d, or raise the engine's limit",
+		"Docker engine allows %d: set it to at most %d, or raise the engine's limit",
 		cluster.ConnectionMax, need, granted, max(1, topology.MostConnections(granted)))}, nil
 }
 
 const (
-	// idleNodeMemory is what a node without a memory limit takes when it is idle.
+	// idleNodeMemory is the memory that an idle node without a memory limit uses, in bytes.
 	idleNodeMemory = 256 << 20
-	// nodeDisk is what a node takes on the disk before the first message: logs, metadata, preallocated
-	// journals.
+	// nodeDisk is the disk space in bytes that a node uses before it has any messages, for logs, metadata and
+	// preallocated write-ahead logs.
 	nodeDisk = 128 << 20
 )
 
+// memoryProblems checks that a host has enough memory for its nodes, load balancer and monitoring.
 func memoryProblems(info system.Info, cluster *topology.Cluster, host string) []string {
 	perNode := max(cluster.MemoryLimit.Bytes(), idleNodeMemory)
-	nodes, balancer := nodesOn(cluster, host), slices.Contains(cluster.LoadBalancerHosts, host)
-	need, what := int64(nodes)*perNode, fmt.Sprintf("%d nodes of %s", nodes, gibibytes(perNode))
+	nodes := countNodes(cluster, host)
+	need := int64(nodes) * perNode
+	consumers := fmt.Sprintf("%d nodes of %s", nodes, gibibytes(perNode))
 	if nodes == 1 {
-		what = "a node of " + gibibytes(perNode)
+		consumers = "a node of " + gibibytes(perNode)
 	}
-	if balancer {
-		need, what = need+cluster.LoadBalancerMemory(), what+" and the load balancer"
+	if slices.Contains(cluster.LoadBalancerHosts, host) {
+		need += cluster.LoadBalancerMemory()
+		consumers += " and the load balancer"
 	}
-	if monitor, found := cluster.MonitorOn(host); found {
-		need, what = need+monitor.Memory(), what+", with the monitoring,"
+	if monitor, ok := cluster.MonitorOn(host); ok {
+		need += monitor.Memory()
+		consumers += ", with the monitoring,"
 	}
 	if info.MemTotal >= need {
 		return nil
 	}
-	return []string{fmt.Sprintf("%s take %s of memory, but the machine has only %s: lower "+
-		"warren:memoryLimit or warren:nodes", what, gibibytes(need), gibibytes(info.MemTotal))}
+	return []string{fmt.Sprintf("%s would need %s of memory, but the machine has only %s: lower "+
+		"warren:memoryLimit or warren:nodes", consumers, gibibytes(need), gibibytes(info.MemTotal))}
 }
 
-// freeDisk returns how many bytes are free where the engine keeps its volumes.
-func (a machine) freeDisk(ctx context.Context, image string) (int64, error) {
-	var fs syscall.Statfs_t
-	// That fails if the engine is in a virtual machine, as Docker Desktop's is, or the user may not look there.
-	if a.IsLocal() && syscall.Statfs(a.info.DockerRootDir, &fs) == nil {
-		return int64(fs.Bavail * uint64(fs.Bsize)), nil
+// freeDisk returns the number of free bytes on the disk where the engine stores its volumes.
+func (m machine) freeDisk(ctx context.Context, image string) (int64, error) {
+	if m.IsLocal() {
+		// Statfs fails if the engine runs in a virtual machine, as with Docker Desktop, or if the user has no
+		// access to the directory. A probe container is used in that case.
+		var fs syscall.Statfs_t
+		if err := syscall.Statfs(m.info.DockerRootDir, &fs); err == nil {
+			return int64(fs.Bavail * uint64(fs.Bsize)), nil
+		}
 	}
-	return a.FreeDisk(ctx, image, "")
+	return m.FreeDisk(ctx, image, "")
 }
 
 // diskProblems checks the free space on Docker's disk, unless the host's nodes have a data directory.
-func (a machine) diskProblems(ctx context.Context, cluster *topology.Cluster) ([]string, error) {
-	if cluster.DataDirectoryOn(a.Host) != "" {
+func (m machine) diskProblems(ctx context.Context, cluster *topology.Cluster) ([]string, error) {
+	if cluster.DataDirectoryOn(m.Host) != "" {
 		return nil, nil
 	}
-	need := neededDisk(cluster, a.Host)
-	free, err := a.freeDisk(ctx, cluster.Image)
+	need := neededDisk(cluster, m.Host)
+	free, err := m.freeDisk(ctx, cluster.Image)
 	if err != nil || free >= need {
 		return nil, err
 	}
-	return []string{diskProblem(cluster, a.info.DockerRootDir, free, need)}, nil
+	return []string{diskProblem(cluster, m.info.DockerRootDir, free, need)}, nil
 }
 
 // neededDisk returns how many bytes must be free for the nodes of a host.
 func neededDisk(cluster *topology.Cluster, host string) int64 {
-	return cluster.DiskFreeLimit.Bytes() + int64(nodesOn(cluster, host))*nodeDisk
+	return cluster.DiskFreeLimit.Bytes() + int64(countNodes(cluster, host))*nodeDisk
 }
 
-func diskProblem(cluster *topology.Cluster, where string, free, need int64) string {
-	return fmt.Sprintf("%s has %s of free disk space, but the stack needs %s. Its nodes take no messages with "+
-		"less than warren:diskFreeLimit (%s): free some space, or lower that limit",
-		where, gibibytes(free), gibibytes(need), gibibytes(cluster.DiskFreeLimit.Bytes()))
+func diskProblem(cluster *topology.Cluster, location string, free, need int64) string {
+	return fmt.Sprintf("%s has %s of free disk space, but the stack needs %s. Its nodes block publishers "+
+		"when free space is below warren:diskFreeLimit (%s): free some space, or lower that limit",
+		location, gibibytes(free), gibibytes(need), gibibytes(cluster.DiskFreeLimit.Bytes()))
 }
 
 func gibibytes(bytes int64) string { return fmt.Sprintf("%.1f GiB", float64(bytes)/(1<<30)) }

@@ -16,7 +16,7 @@ import (
 	"warren/topology/stackconfig"
 )
 
-func hosts() []topology.Host {
+func threeHosts() []topology.Host {
 	return []topology.Host{
 		{Name: "h1", Engine: "ssh://a", Address: "192.0.2.1"},
 		{Name: "h2", Engine: "ssh://b", Address: "192.0.2.2"},
@@ -24,21 +24,20 @@ func hosts() []topology.Host {
 	}
 }
 
-// checkHosts runs the preflight for a stack on three hosts.
+// checkHosts runs the preflight checks for a stack on three hosts.
 func checkHosts(t *testing.T, fakes ...*enginetest.Fake) error {
 	t.Helper()
-	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: hosts()})
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: threeHosts()})
 	require.NoError(t, err)
-	var members engine.Group
+	var group engine.Group
 	for i, h := range cluster.Hosts {
-		members = append(members, fakes[i].On(h.Name))
+		group = append(group, fakes[i].On(h.Name))
 	}
-	group := members
-	found, err := look(t, group, cluster)
+	live, err := observeNewStack(t, group, cluster)
 	if err != nil {
 		return err
 	}
-	_, err = Check(t.Context(), group, cluster, found, Desired(cluster, "COOKIE", "owner"))
+	_, err = Check(t.Context(), group, cluster, live, Desired(cluster, "COOKIE", "owner"))
 	return err
 }
 
@@ -57,7 +56,7 @@ func TestPreflightNamesAllHostsThatDoNotAnswer(t *testing.T) {
 	assert.Regexp(t, `^the engine of host h3 does not answer \(.*no route`+remedy, problems.Problems[1])
 }
 
-func TestPreflightLooksAtEveryHost(t *testing.T) {
+func TestPreflightChecksEveryHost(t *testing.T) {
 	err := checkHosts(t,
 		&enginetest.Fake{Memory: 1 << 28},
 		&enginetest.Fake{},
@@ -68,15 +67,17 @@ func TestPreflightLooksAtEveryHost(t *testing.T) {
 	var problems *Error
 	require.ErrorAs(t, err, &problems)
 	require.Len(t, problems.Problems, 2)
-	assert.Contains(t, problems.Problems[0], "host h1: a node of 1.0 GiB and the load balancer take 1.5 GiB")
+	assert.Contains(t, problems.Problems[0],
+		"host h1: a node of 1.0 GiB and the load balancer would need 1.5 GiB")
 	assert.Contains(t, problems.Problems[1],
 		"host h3: port 25672 (rabbit3, for its peers) belongs to the container other: stop it, or give the host")
 }
 
-// With a virtual address, load balancers publish on all addresses of their hosts, and nodes do not.
+// With a virtual address, load balancers publish their ports on all addresses of their hosts, but nodes do
+// not.
 func TestPortsWithAVirtualAddress(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack,
-		topology.Config{Hosts: hosts(), VirtualAddress: "192.0.2.99"})
+		topology.Config{Hosts: threeHosts(), VirtualAddress: "192.0.2.99"})
 	require.NoError(t, err)
 	docker := &enginetest.Fake{Containers: []container.Summary{{
 		Names: []string{"/other"}, Ports: []container.PortSummary{
@@ -91,29 +92,30 @@ func TestPortsWithAVirtualAddress(t *testing.T) {
 		"(load balancer, AMQP) belongs to the container other: stop it, or choose other warren:ports")
 }
 
-func TestClocks(t *testing.T) {
-	asked := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
-	at := func(name string, ahead, took time.Duration) machine {
+func TestClockProblems(t *testing.T) {
+	sent := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
+	host := func(name string, ahead, roundTrip time.Duration) machine {
 		return machine{Client: &engine.Client{Host: name},
-			clock: clockOf(asked.Add(ahead).Format(time.RFC3339Nano), asked, asked.Add(took))}
+			clockOffset: clockOffsetOf(sent.Add(ahead).Format(time.RFC3339Nano), sent, sent.Add(roundTrip))}
 	}
-	assert.Empty(t, clockProblems([]machine{at("h1", 0, 0), at("h2", time.Second, 0)}))
-	assert.Equal(t, []string{"the clock of host h2 is at least 1.5s ahead of that of host h1: " +
-		"let both follow a time server, such as with chrony"},
-		clockProblems([]machine{at("h1", 0, 0), at("h2", 1500*time.Millisecond, 0)}))
-	assert.Len(t, clockProblems([]machine{at("h1", -2*time.Second, 0), at("h2", 0, 0), at("h3", 0, 0)}), 2)
-	assert.Empty(t, clockProblems([]machine{at("h1", 0, 0), at("h2", 5*time.Second, 5*time.Second)}),
-		"the answer took that long")
-	assert.Empty(t, clockProblems([]machine{at("h1", time.Hour, 0)}), "one host agrees with itself")
-	assert.Equal(t, span{}, clockOf("", asked, asked))
+	assert.Empty(t, clockProblems([]machine{host("h1", 0, 0), host("h2", time.Second, 0)}))
+	assert.Equal(t, []string{"the clock of host h2 is at least 1.5s ahead of the clock of host h1: " +
+		"synchronize both with a time server, for example using chrony"},
+		clockProblems([]machine{host("h1", 0, 0), host("h2", 1500*time.Millisecond, 0)}))
+	assert.Len(t, clockProblems([]machine{host("h1", -2*time.Second, 0), host("h2", 0, 0), host("h3", 0, 0)}), 2)
+	assert.Empty(t, clockProblems([]machine{host("h1", 0, 0), host("h2", 5*time.Second, 5*time.Second)}),
+		"the duration of the request explains the difference")
+	assert.Empty(t, clockProblems([]machine{host("h1", time.Hour, 0)}), "a single host has no skew")
+	assert.Equal(t, durationRange{}, clockOffsetOf("", sent, sent))
 }
 
-// A certificate is valid from an hour before it is issued. An engine that lives earlier refuses it.
-func TestClocksAllowCertificates(t *testing.T) {
+// A certificate is valid from one hour before it is issued. A machine whose clock is further behind would
+// reject it.
+func TestAClockThatWouldRejectCertificatesIsReported(t *testing.T) {
 	cluster, err := stackconfig.New("test", topology.Config{TLS: "required"})
 	require.NoError(t, err)
 	behind := func(d time.Duration) []machine {
-		return []machine{{Client: &engine.Client{}, clock: span{-d, -d}}}
+		return []machine{{Client: &engine.Client{}, clockOffset: durationRange{-d, -d}}}
 	}
 	assert.Empty(t, certificateProblems(behind(time.Minute), cluster))
 	assert.Len(t, certificateProblems(behind(2*time.Hour), cluster), 1)

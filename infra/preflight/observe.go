@@ -19,59 +19,61 @@ import (
 	"warren/topology"
 )
 
-// observeTimeout bounds the cluster's own answer. It takes a look at every queue.
+// observeTimeout limits the time that the agents may take to observe the cluster, which involves examining
+// every queue.
 const observeTimeout = 2 * time.Minute
 
-// LiveState is what the engines have of a stack before a deployment, and what its cluster says of itself. The
-// planner decides by that.
+// LiveState describes a stack before a deployment. It combines the objects on the Docker engines with the
+// state that the cluster reports, and is the input for the planner.
 type LiveState struct {
-	// Observed is the cluster, with the stack's nodes that are not there yet.
+	// Observed is the state of the cluster. It includes the stack's nodes that do not exist yet.
 	Observed plan.State
-	// Containers are the stack's containers.
+	// Containers contains the stack's containers.
 	Containers map[Place]Container
-	// Last is what the stack's own state says of its last deployment.
+	// Last is the last deployment, as recorded in the Pulumi state.
 	Last LastDeployment
-	// Unreachable are the hosts whose engines don't answer. What they have is not among what was found.
+	// Unreachable lists the hosts whose engines do not respond. Their objects are missing from the other
+	// fields.
 	Unreachable []string
-	// lost reports that somebody has confirmed that all of the cluster is lost.
-	lost bool
-	// resources are the stack's containers, volumes and networks with who made them.
+	// lossConfirmed is true if the operator has confirmed that the whole cluster is lost.
+	lossConfirmed bool
+	// resources lists the stack's containers, volumes and networks with their labels.
 	resources []resource
 	inventory
-	// data describes the nodes' data directories after this deployment, by the node's name.
-	data map[string]DataDirectory
+	// dataDirectories maps node names to the data directories that the nodes will have after this deployment.
+	dataDirectories map[string]DataDirectory
 }
 
-// Container is a container of the stack.
+// Container describes one of the stack's containers.
 type Container struct {
 	ID string
-	// Generation is the value of its label LabelGeneration.
+	// Generation is the value of the label [topology.LabelGeneration].
 	Generation string
-	// Running reports that it runs, is paused or is being restarted.
+	// Running is true if the container is running, paused or being restarted.
 	Running bool
-	// Lost reports that it does not do its work any more and will not by itself: it was stopped or taken off
-	// its network, or is a sidecar whose health check has failed.
+	// Lost is true if the container no longer works and will not recover by itself. It was stopped or
+	// disconnected from its network, or it is a sidecar that fails its health check or keeps restarting.
 	Lost bool
-	// HasRun reports that RabbitMQ has run in the container of a node.
+	// HasRun is true if RabbitMQ has run in the node's container.
 	HasRun bool
-	// HadData reports that the stack had data when the container of a node was created.
+	// HadData is true if the stack already had data when the node's container was created.
 	HadData bool
-	// OpenFiles is the limit on open files that a node's container was given; 0 if that is not known.
+	// OpenFiles is the open file limit of a node's container, or 0 if it is not known.
 	OpenFiles int
-	// Role is the value of its label LabelRole, and Image the ID of its image.
+	// Role is the value of the label [topology.LabelRole]. Image is the ID of the container's image.
 	Role, Image string
-	// Created is when it was made, in seconds since 1970 by its engine's clock.
+	// Created is the creation time in Unix seconds, according to the engine's clock.
 	Created int64
-	// Succeeded reports that it has ended with status 0.
+	// Succeeded is true if the container has exited with status 0.
 	Succeeded bool
-	// Volumes are the names of the volumes that it mounts.
+	// Volumes lists the names of the volumes that the container mounts.
 	Volumes []string
-	// DataDirectory is the value of its label LabelDataDirectory.
+	// DataDirectory is the value of the label [topology.LabelDataDirectory].
 	DataDirectory string
 }
 
-// Desired returns what a deployment desires. The Erlang cookie and the owner are empty if they are not known
-// yet.
+// Desired returns the desired state of a deployment. Pass an empty Erlang cookie or owner if it is not
+// known yet.
 func Desired(cluster *topology.Cluster, cookie, owner string) plan.Desired {
 	d := plan.Desired{
 		Scope: plan.ScopeDeployment, Stack: cluster.Stack, Nodes: Nodes(cluster.Nodes), Series: cluster.Series,
@@ -83,7 +85,7 @@ func Desired(cluster *topology.Cluster, cookie, owner string) plan.Desired {
 	return d
 }
 
-// Nodes returns a cluster's nodes as the planner takes them.
+// Nodes converts a cluster's nodes to the planner's type.
 func Nodes(nodes []topology.Node) []plan.DesiredNode {
 	desired := make([]plan.DesiredNode, len(nodes))
 	for i, n := range nodes {
@@ -92,10 +94,10 @@ func Nodes(nodes []topology.Node) []plan.DesiredNode {
 	return desired
 }
 
-// Observe finds out what is there of a cluster. It changes nothing.
+// Observe determines the current state of a cluster, without changing anything.
 //
-// docker stands for the engines that answer. What is on hosts that are unreachable stays unknown, but for
-// what their peers say.
+// docker contains the engines that are reachable. Nothing is known about unreachable hosts, apart from what
+// the other nodes report about the nodes on them.
 func Observe(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, last LastDeployment,
 	unreachable ...string,
@@ -103,58 +105,61 @@ func Observe(
 	return observeFrom(ctx, docker, cluster, "", last, unreachable)
 }
 
-// observeFrom is Observe that asks the agents of a node first. They see which peers that node's host can
-// reach.
+// observeFrom is like Observe, but queries the agent of the given node first. That agent shows which peers
+// the node's host can reach.
 func observeFrom(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, node string, last LastDeployment,
 	unreachable []string,
 ) (*LiveState, error) {
-	found := &LiveState{
+	live := &LiveState{
 		Containers: map[Place]Container{}, Last: last, Unreachable: unreachable,
-		inventory: newInventory(time.Now()),
-		lost:      os.Getenv(topology.LostVariable) == "1",
+		inventory:     newInventory(time.Now()),
+		lossConfirmed: os.Getenv(topology.LostVariable) == "1",
 	}
 	var containers []container.Summary
 	var volumes []volume.Volume
-	engines := map[string]*engine.Client{} // by the IDs of containers
+	engines := map[string]*engine.Client{} // The keys are container IDs.
 	for _, host := range docker {
-		of, err := list(ctx, host, cluster.Stack, cluster.Images()...)
+		objects, err := listObjects(ctx, host, cluster.Stack, cluster.Images()...)
 		if err != nil {
 			return nil, fmt.Errorf("%w%s", err, OnHost(host.Host))
 		}
-		found.add(host.Host, of)
-		containers, volumes = append(containers, of.containers...), append(volumes, of.volumes...)
-		for _, c := range of.containers {
+		live.addObjects(host.Host, objects)
+		containers = append(containers, objects.containers...)
+		volumes = append(volumes, objects.volumes...)
+		for _, c := range objects.containers {
 			engines[c.ID] = host
 		}
 	}
-	adoptable, err := found.adoptableVolumes(ctx, docker, cluster)
+	adoptable, err := live.adoptableVolumes(ctx, docker, cluster)
 	if err != nil {
 		return nil, err
 	}
 	volumes = append(volumes, adoptable...)
-	found.Observed = askAgents(ctx, engines, cluster, containers, node)
-	complete(&found.Observed, cluster, containers, volumes, unreachable)
-	for i := range found.Observed.Nodes {
-		n := &found.Observed.Nodes[i]
+
+	live.Observed = queryAgents(ctx, engines, cluster, containers, node)
+	addEngineFacts(&live.Observed, cluster, containers, volumes, unreachable)
+	for i := range live.Observed.Nodes {
+		n := &live.Observed.Nodes[i]
 		n.Deployed = plan.Known(slices.Contains(last.Nodes, n.Name.Host()))
 	}
-	return found, nil
+	return live, nil
 }
 
-func nameOf(c container.Summary) string {
+func containerName(c container.Summary) string {
 	if len(c.Names) == 0 {
 		return c.ID
 	}
 	return strings.TrimPrefix(c.Names[0], "/")
 }
 
-func containerOf(c container.Summary) Container {
+// parseContainer converts an entry in the engine's container list to a Container.
+func parseContainer(c container.Summary) Container {
 	role := c.Labels[topology.LabelRole]
 	sidecar := role != topology.RoleNode && role != topology.RoleLoadBalancer
-	starts := c.State == container.StateRunning || c.State == container.StateRestarting ||
+	running := c.State == container.StateRunning || c.State == container.StateRestarting ||
 		c.State == container.StatePaused
-	openFiles, _ := strconv.Atoi(c.Labels[topology.LabelOpenFiles]) // none is 0
+	openFiles, _ := strconv.Atoi(c.Labels[topology.LabelOpenFiles]) // A missing label counts as 0.
 	var volumes []string
 	for _, m := range c.Mounts {
 		volumes = append(volumes, m.Name)
@@ -162,17 +167,27 @@ func containerOf(c container.Summary) Container {
 	failed := strings.Contains(c.Status, "(unhealthy)") || c.State == container.StateRestarting
 	disconnected := c.NetworkSettings != nil && len(c.NetworkSettings.Networks) == 0
 	return Container{
-		OpenFiles: openFiles, ID: c.ID, Generation: c.Labels[topology.LabelGeneration],
-		HadData: c.Labels[topology.LabelHadData] == "true", DataDirectory: c.Labels[topology.LabelDataDirectory],
-		Role: role, Image: c.ImageID, Created: c.Created, Succeeded: succeeded(c), Volumes: volumes,
-		HasRun: hasRun(c), Running: starts, Lost: !starts || disconnected || sidecar && failed,
+		ID:            c.ID,
+		Generation:    c.Labels[topology.LabelGeneration],
+		Running:       running,
+		Lost:          !running || disconnected || sidecar && failed,
+		HasRun:        hasRun(c),
+		HadData:       c.Labels[topology.LabelHadData] == "true",
+		OpenFiles:     openFiles,
+		Role:          role,
+		Image:         c.ImageID,
+		Created:       c.Created,
+		Succeeded:     succeeded(c),
+		Volumes:       volumes,
+		DataDirectory: c.Labels[topology.LabelDataDirectory],
 	}
 }
 
-// askAgents asks agents to look at the cluster and at the stack's other nodes. An agent may be cut off from
-// the others, so more are asked until one sees every node whose container runs. If none does, the view with
-// the most running nodes counts. If none answers, nothing is known.
-func askAgents(
+// queryAgents asks the nodes' agents to observe the cluster and the stack's other nodes, starting with the
+// node named first. An agent may be cut off from the others, so agents are queried until one of them sees
+// every node whose container is running. If none does, the view with the most running nodes is returned. If
+// no agent responds, the result is empty.
+func queryAgents(
 	ctx context.Context, engines map[string]*engine.Client, cluster *topology.Cluster,
 	containers []container.Summary, first string,
 ) (best plan.State) {
@@ -190,15 +205,19 @@ func askAgents(
 	if err != nil {
 		return plan.State{}
 	}
-	most := -1
-	for _, c := range withAgent(containers, first) {
-		ended, err := engines[c.ID].ExecWith(ctx, c.ID, client.ExecCreateOptions{
+
+	mostRunning := -1
+	for _, c := range runningNodeContainers(containers, first) {
+		result, err := engines[c.ID].ExecWith(ctx, c.ID, client.ExecCreateOptions{
 			User: "rabbitmq",
 			Env:  []string{"HOME=" + topology.DataPath, topology.DesiredVariable + "=" + string(desired)},
 			Cmd:  []string{topology.AgentPath, "look"},
 		})
+		if err != nil || result.ExitCode != 0 {
+			continue
+		}
 		var view plan.State
-		if err != nil || ended.ExitCode != 0 || json.Unmarshal([]byte(ended.Stdout), &view) != nil {
+		if err := json.Unmarshal([]byte(result.Stdout), &view); err != nil {
 			continue
 		}
 		running := 0
@@ -207,12 +226,13 @@ func askAgents(
 				running++
 			}
 		}
-		if running > most {
-			best, most = view, running
+		if running > mostRunning {
+			best = view
+			mostRunning = running
 		}
-		// An agent may not know the address of a node that moved to another host.
-		// So all are asked until one sees every node whose container runs.
-		if !slices.ContainsFunc(containers, func(c container.Summary) bool { return misses(view, c) }) {
+		// An agent may not know the address of a node that has moved to another host, so keep going until an
+		// agent sees every node whose container is running.
+		if !slices.ContainsFunc(containers, func(c container.Summary) bool { return missesRunningNode(view, c) }) {
 			break
 		}
 	}
@@ -224,32 +244,35 @@ func nodeOf(c container.Summary) plan.NodeName {
 	return plan.NodeName(topology.Node{Name: c.Labels[topology.LabelNode]}.NodeName())
 }
 
-// misses reports whether a view lacks the node that runs in a container.
-func misses(view plan.State, in container.Summary) bool {
-	if in.Labels[topology.LabelRole] != topology.RoleNode || in.State != container.StateRunning {
+// missesRunningNode reports whether c is the running container of a node that a view omits or does not see
+// running.
+func missesRunningNode(view plan.State, c container.Summary) bool {
+	if c.Labels[topology.LabelRole] != topology.RoleNode || c.State != container.StateRunning {
 		return false
 	}
-	n, known := view.Node(nodeOf(in))
+	n, known := view.Node(nodeOf(c))
 	return !known || n.State == plan.Down || n.State == plan.StateUnknown
 }
 
-// withAgent returns the running containers of nodes, with that of one node first.
-func withAgent(containers []container.Summary, first string) []container.Summary {
-	var own, others []container.Summary
+// runningNodeContainers returns the containers of the running nodes, starting with that of the node named
+// first.
+func runningNodeContainers(containers []container.Summary, first string) []container.Summary {
+	var preferred, others []container.Summary
 	for _, c := range containers {
-		switch {
-		case c.State != container.StateRunning || c.Labels[topology.LabelRole] != topology.RoleNode:
-		case c.Labels[topology.LabelNode] == first:
-			own = append(own, c)
-		default:
+		if c.State != container.StateRunning || c.Labels[topology.LabelRole] != topology.RoleNode {
+			continue
+		}
+		if c.Labels[topology.LabelNode] == first {
+			preferred = append(preferred, c)
+		} else {
 			others = append(others, c)
 		}
 	}
-	return append(own, others...)
+	return append(preferred, others...)
 }
 
-// complete adds what the engine knows to what the cluster says.
-func complete(
+// addEngineFacts adds the information from the Docker engines to the view that an agent has reported.
+func addEngineFacts(
 	view *plan.State, cluster *topology.Cluster, containers []container.Summary, volumes []volume.Volume,
 	unreachable []string,
 ) {
@@ -263,7 +286,7 @@ func complete(
 	for _, v := range volumes {
 		names = append(names, v.Labels[topology.LabelNode])
 	}
-	asked := len(view.Nodes) > 0
+	agentResponded := len(view.Nodes) > 0
 	for _, name := range names {
 		node := plan.NodeName(topology.Node{Name: name}.NodeName())
 		known := func(n plan.Node) bool { return n.Name == node }
@@ -276,14 +299,17 @@ func complete(
 		if slices.ContainsFunc(cluster.Nodes, func(node topology.Node) bool {
 			return node.NodeName() == string(n.Name) && slices.Contains(unreachable, node.Host)
 		}) {
-			continue // no engine knows of it
+			continue // The node's engine is unreachable.
 		}
-		completeNode(n, containers, volumes, asked)
+		addEngineFactsToNode(n, containers, volumes, agentResponded)
 	}
 }
 
-// completeNode does so for one node. asked reports that an agent has observed the cluster.
-func completeNode(n *plan.Node, containers []container.Summary, volumes []volume.Volume, asked bool) {
+// addEngineFactsToNode is addEngineFacts for a single node. agentResponded is true if an agent has observed
+// the cluster.
+func addEngineFactsToNode(
+	n *plan.Node, containers []container.Summary, volumes []volume.Volume, agentResponded bool,
+) {
 	host := n.Name.Host()
 	c := slices.IndexFunc(containers, func(c container.Summary) bool {
 		return c.Labels[topology.LabelRole] == topology.RoleNode && c.Labels[topology.LabelNode] == host
@@ -294,9 +320,9 @@ func completeNode(n *plan.Node, containers []container.Summary, volumes []volume
 		if !n.Running() {
 			n.State = plan.Down
 		}
-	case !asked && n.State == plan.StateUnknown &&
+	case !agentResponded && n.State == plan.StateUnknown &&
 		strings.Contains(containers[c].Status, "(healthy)"):
-		// No agent answers. The engine's own check of the node is left.
+		// No agent has responded, so fall back on the container's health check.
 		n.State = plan.Serving
 	}
 	if c >= 0 {
@@ -315,14 +341,16 @@ func completeNode(n *plan.Node, containers []container.Summary, volumes []volume
 	v := slices.IndexFunc(volumes, func(v volume.Volume) bool {
 		return v.Labels[topology.LabelRole] == topology.RoleNode && v.Labels[topology.LabelNode] == host
 	})
-	if v < 0 && !n.Running() { // one that runs may be on a host that the stack is to leave
-		n.Data, n.ClusterID = plan.Known(false), plan.Known("")
+	// A running node without a volume may be on a host that is being removed from the stack.
+	if v < 0 && !n.Running() {
+		n.Data = plan.Known(false)
+		n.ClusterID = plan.Known("")
 	}
 }
 
-// hasRun reports whether RabbitMQ has run in a container, as far as can be seen. If so, the container's label
-// tells which version wrote the data. A container that keeps ending may refuse data that another version
-// wrote; its agent knows which, and checks before it starts.
+// hasRun reports whether RabbitMQ has evidently run in a container. If it has, the container's label shows
+// which version wrote the data. A container that keeps exiting may be rejecting data that another version
+// wrote. Its agent can determine that version, and checks it before it starts RabbitMQ.
 func hasRun(c container.Summary) bool {
 	return strings.Contains(c.Status, "(healthy)") || succeeded(c)
 }

@@ -16,45 +16,46 @@ import (
 	"warren/topology/stackconfig"
 )
 
-func three(t *testing.T) *topology.Cluster {
+func threeNodeCluster(t *testing.T) *topology.Cluster {
 	t.Helper()
 	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{})
 	require.NoError(t, err)
 	return cluster
 }
 
-// orderOf is the order of a deployment by node names.
+// orderOf returns the names of the nodes in each group of a deployment, in order.
 func orderOf(t *testing.T, docker *enginetest.Fake, cluster *topology.Cluster) [][]string {
 	t.Helper()
-	found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
+	live, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 	require.NoError(t, err)
-	order, err := found.Order(cluster)
+	order, err := live.Order(cluster)
 	require.NoError(t, err)
 	var names [][]string
 	for _, group := range order {
-		var of []string
+		var groupNames []string
 		for _, n := range group.Nodes {
-			of = append(of, n.Name)
+			groupNames = append(groupNames, n.Name)
 		}
-		names = append(names, of)
+		names = append(names, groupNames)
 	}
 	return names
 }
 
-func TestNothingThereStartsTogether(t *testing.T) {
-	assert.Equal(t, [][]string{{"rabbit1", "rabbit2", "rabbit3"}}, orderOf(t, &enginetest.Fake{}, three(t)))
+func TestNodesOfANewClusterStartTogether(t *testing.T) {
+	assert.Equal(t, [][]string{{"rabbit1", "rabbit2", "rabbit3"}},
+		orderOf(t, &enginetest.Fake{}, threeNodeCluster(t)))
 }
 
-func TestNodesThatServeRoll(t *testing.T) {
+func TestServingNodesAreRestartedOneAtATime(t *testing.T) {
 	docker := &enginetest.Fake{Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
-	assert.Equal(t, [][]string{{"rabbit1"}, {"rabbit2"}, {"rabbit3"}}, orderOf(t, docker, three(t)))
+	assert.Equal(t, [][]string{{"rabbit1"}, {"rabbit2"}, {"rabbit3"}}, orderOf(t, docker, threeNodeCluster(t)))
 }
 
 func TestANodeThatIsDownComesFirst(t *testing.T) {
 	nodes := enginetest.Nodes("healthy", "healthy", "healthy")
 	nodes[1].State, nodes[1].Status = container.StateExited, "Exited (0) 1 minute ago"
 	docker := &enginetest.Fake{Volumes: 3, Containers: nodes}
-	assert.Equal(t, [][]string{{"rabbit2"}, {"rabbit1"}, {"rabbit3"}}, orderOf(t, docker, three(t)))
+	assert.Equal(t, [][]string{{"rabbit2"}, {"rabbit1"}, {"rabbit3"}}, orderOf(t, docker, threeNodeCluster(t)))
 }
 
 func TestNodesThatAreAllStoppedStartTogether(t *testing.T) {
@@ -63,14 +64,13 @@ func TestNodesThatAreAllStoppedStartTogether(t *testing.T) {
 		nodes[i].State, nodes[i].Status = container.StateExited, "Exited (0) 1 minute ago"
 	}
 	docker := &enginetest.Fake{Volumes: 3, Containers: nodes}
-	assert.Equal(t, [][]string{{"rabbit1", "rabbit2", "rabbit3"}}, orderOf(t, docker, three(t)))
+	assert.Equal(t, [][]string{{"rabbit1", "rabbit2", "rabbit3"}}, orderOf(t, docker, threeNodeCluster(t)))
 }
 
-// D8: two of three containers and volumes are removed, and the third node is stopped. The label of a
-// container in which RabbitMQ has not run says nothing of the data: its node may refuse to start on them, and
-// then the image that wrote them is to be refused as little as any.
-func TestALabelCountsWhereRabbitMQHasRun(t *testing.T) {
-	for status, counts := range map[string]bool{
+// The series label of a container in which RabbitMQ has never run says nothing about the data. The node may
+// be refusing to start on that data, and going back to the image that wrote the data must then be allowed.
+func TestTheSeriesLabelOnlyCountsIfRabbitMQHasRun(t *testing.T) {
+	for status, wantKnown := range map[string]bool{
 		"Up 5 minutes (healthy)":                   true,
 		"Exited (0) 1 minute ago":                  true,
 		"Restarting (1) 2 seconds ago":             false,
@@ -88,25 +88,26 @@ func TestALabelCountsWhereRabbitMQHasRun(t *testing.T) {
 			nodes[i].Labels[topology.LabelSeries] = "4.0"
 		}
 		docker := &enginetest.Fake{Volumes: 3, Containers: nodes}
-		found, err := Observe(t.Context(), docker.Group(), three(t), LastDeployment{})
+		live, err := Observe(t.Context(), docker.Group(), threeNodeCluster(t), LastDeployment{})
 		require.NoError(t, err)
-		_, known := found.Observed.Nodes[0].Version.Get()
-		assert.Equal(t, counts, known, status)
+		_, known := live.Observed.Nodes[0].Version.Get()
+		assert.Equal(t, wantKnown, known, status)
 	}
 }
 
-func TestEmptyNodesDoNotWinOverTheOnlyCopy(t *testing.T) {
+// The containers and volumes of two nodes were removed, and the third node is stopped.
+func TestEmptyNodesCannotOutvoteTheOnlyNodeWithData(t *testing.T) {
 	nodes := enginetest.Nodes("", "", "")[:1]
 	nodes[0].State, nodes[0].Status = container.StateExited, "Exited (0) 1 minute ago"
 	docker := &enginetest.Fake{Volumes: 1, Containers: nodes}
 	last := LastDeployment{Deployed: true, Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}}
-	found, err := Observe(t.Context(), docker.Group(), three(t), last)
+	live, err := Observe(t.Context(), docker.Group(), threeNodeCluster(t), last)
 	require.NoError(t, err)
-	_, err = found.Order(three(t))
+	_, err = live.Order(threeNodeCluster(t))
 	assert.ErrorContains(t, err, "rabbit1")
 }
 
-func TestTheClustersOwnWordCounts(t *testing.T) {
+func TestTheAgentsViewOverridesTheHealthCheck(t *testing.T) {
 	view := plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true}
 	for _, name := range []plan.NodeName{"rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"} {
 		view.Nodes = append(view.Nodes, plan.Node{
@@ -121,22 +122,22 @@ func TestTheClustersOwnWordCounts(t *testing.T) {
 		Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy"),
 		Run: enginetest.Prints(string(text)),
 	}
-	assert.Equal(t, [][]string{{"rabbit3"}, {"rabbit1"}, {"rabbit2"}}, orderOf(t, docker, three(t)),
-		"its container is healthy, and RabbitMQ does not run in it")
+	assert.Equal(t, [][]string{{"rabbit3"}, {"rabbit1"}, {"rabbit2"}}, orderOf(t, docker, threeNodeCluster(t)),
+		"rabbit3 has a healthy container, but RabbitMQ is stopped in it")
 	require.NotEmpty(t, docker.Execs)
 	assert.Equal(t, "rabbitmq", docker.Execs[0].User)
 }
 
-// TestNewNodesAreNotAskedFor: a node that is still to be made is missing in every view, so that more of them
-// show nothing else. Each is a process, and asks all nodes.
-func TestNewNodesAreNotAskedFor(t *testing.T) {
+// A node that has not been created yet is missing from every agent's view, so querying more agents would
+// not help. Each query starts a process that contacts all nodes.
+func TestNewNodesCauseNoExtraQueries(t *testing.T) {
 	five, err := stackconfig.New(enginetest.Stack, topology.Config{Nodes: topology.NodesConfig{Count: 5}})
 	require.NoError(t, err)
 	view := plan.State{Nodes: []plan.Node{
 		{Name: "rabbit@rabbit1", State: plan.Serving}, {Name: "rabbit@rabbit2", State: plan.Serving},
 		{Name: "rabbit@rabbit3", State: plan.Serving}, {Name: "rabbit@rabbit4", State: plan.Down},
 	}}
-	looks := func() int {
+	countQueries := func() int {
 		text, err := json.Marshal(view)
 		require.NoError(t, err)
 		docker := &enginetest.Fake{
@@ -147,34 +148,34 @@ func TestNewNodesAreNotAskedFor(t *testing.T) {
 		require.NoError(t, err)
 		return len(docker.Execs)
 	}
-	assert.Equal(t, 1, looks())
+	assert.Equal(t, 1, countQueries())
 	view.Nodes[1].State = plan.StateUnknown
-	assert.Greater(t, looks(), 1, "another agent may reach the node that runs")
+	assert.Greater(t, countQueries(), 1, "another agent may be able to reach the running node")
 }
 
 func TestContainersGetAnotherGenerationWhenTheyAreStopped(t *testing.T) {
-	cluster := three(t)
+	cluster := threeNodeCluster(t)
 	for status, want := range map[string]string{
 		"running Up 5 minutes (healthy)":          "7",
-		"running Up 5 minutes (unhealthy)":        "7", // a node that is busy
+		"running Up 5 minutes (unhealthy)":        "7", // The node is merely busy.
 		"restarting Restarting (1) 5 seconds ago": "7",
 		"exited Exited (0) 1 minute ago":          "8",
 		"created Created":                         "8",
 	} {
 		nodes := enginetest.Nodes("healthy")
-		state, rest, _ := strings.Cut(status, " ")
-		nodes[0].State, nodes[0].Status = container.ContainerState(state), rest
+		state, description, _ := strings.Cut(status, " ")
+		nodes[0].State, nodes[0].Status = container.ContainerState(state), description
 		nodes[0].Labels[topology.LabelGeneration] = "7"
 		docker := &enginetest.Fake{Volumes: 1, Containers: nodes}
-		found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
+		live, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 		require.NoError(t, err)
-		assert.Equal(t, want, found.Generation("", "warren-test-rabbit1"), status)
+		assert.Equal(t, want, live.Generation("", "warren-test-rabbit1"), status)
 	}
 }
 
 func TestAContainerWithoutANetworkIsLost(t *testing.T) {
 	c := container.Summary{State: container.StateRunning, NetworkSettings: &container.NetworkSettingsSummary{}}
-	assert.True(t, containerOf(c).Lost)
+	assert.True(t, parseContainer(c).Lost)
 	c.NetworkSettings.Networks = map[string]*network.EndpointSettings{"warren-dev": {}}
-	assert.False(t, containerOf(c).Lost)
+	assert.False(t, parseContainer(c).Lost)
 }

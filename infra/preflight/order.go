@@ -10,17 +10,17 @@ import (
 	"warren/topology"
 )
 
-// Group are nodes that are changed together.
+// Group is a set of nodes that a deployment changes together.
 type Group struct {
 	Nodes []topology.Node
-	// Action is the planner's, with what each node needs before it is changed.
+	// Action is the planner's action for the group. It contains the conditions that must hold before each node
+	// is changed.
 	Action plan.Action
 }
 
-// Order returns the order in which a deployment changes the nodes of a cluster: groups of nodes that are
-// changed together, each when the group before it is complete. It fails if the planner refuses the
-// deployment. Refusals because of secrets or the owner are left to preflight, since these may not be known
-// here yet.
+// Order returns the groups of nodes in the order in which a deployment changes them. Each group is changed
+// once the previous group is ready. It returns an error if the planner refuses the deployment. Refusals
+// because of the secrets or the owner are left to [Check], because these may not be known yet.
 func (s *LiveState) Order(cluster *topology.Cluster) ([]Group, error) {
 	if err := s.checkNodeMoves(cluster); err != nil {
 		return nil, err
@@ -46,53 +46,57 @@ func (s *LiveState) Order(cluster *topology.Cluster) ([]Group, error) {
 	return order, nil
 }
 
-// plan plans a deployment that is known to replace some nodes, and fails if the planner refuses it.
+// plan plans a deployment that is known to replace the nodes in changes. It returns an error if the planner
+// refuses the deployment.
 func (s *LiveState) plan(cluster *topology.Cluster, changes ...plan.NodeName) (plan.Decision, error) {
 	view := s.Observed
 	view.Nodes = slices.Clone(view.Nodes)
 	for i := range view.Nodes {
-		view.Nodes[i].Cookie, view.Nodes[i].Owner = plan.Maybe[string]{}, plan.Maybe[string]{}
+		view.Nodes[i].Cookie = plan.Maybe[string]{}
+		view.Nodes[i].Owner = plan.Maybe[string]{}
 	}
 	desired := Desired(cluster, "", "")
-	s.addHosts(cluster, &desired)
+	s.addHostChanges(cluster, &desired)
 	desired.Changes = slices.Concat(changes, desired.Moves)
 	decision := plan.Plan(view, desired)
-	if refused := problems(decision); len(refused) > 0 {
-		return decision, errors.New(strings.Join(refused, "\n"))
+	if refusals := decisionProblems(decision); len(refusals) > 0 {
+		return decision, errors.New(strings.Join(refusals, "\n"))
 	}
 	return decision, nil
 }
 
-// Problems returns what the planner refuses of a deployment, what it would have to know, and what was made
-// from another state.
+// Problems returns the reasons why the planner refuses a deployment or cannot plan it yet, and reports
+// objects that belong to another Pulumi state.
 func (s *LiveState) Problems(cluster *topology.Cluster, desired plan.Desired) []string {
 	if err := s.checkNodeMoves(cluster); err != nil {
 		return []string{err.Error()}
 	}
-	s.addHosts(cluster, &desired)
-	view, foreign := s.owned(desired.Owner)
-	texts := problems(plan.Plan(view, desired))
+	s.addHostChanges(cluster, &desired)
+	view, foreign := s.withOwners(desired.Owner)
+	texts := decisionProblems(plan.Plan(view, desired))
 	if len(foreign) > 0 && len(texts) == 0 {
 		texts = append(texts, foreignProblem(foreign))
 	}
 	return texts
 }
 
-func problems(decision plan.Decision) []string {
+// decisionProblems returns the planner's refusals. If the planner can only wait, it returns the conditions
+// that it waits for.
+func decisionProblems(decision plan.Decision) []string {
 	var texts []string
 	for _, r := range decision.Refusals {
 		texts = append(texts, r.Text())
 	}
 	if len(decision.Actions) == 0 && len(decision.Refusals) == 0 {
 		for _, w := range decision.Waiting {
-			texts = append(texts, fmt.Sprintf("the deployment can't be planned until %s", w))
+			texts = append(texts, fmt.Sprintf("the deployment cannot be planned until %s", w))
 		}
 	}
 	return texts
 }
 
-// addHosts adds what a deployment has to do with hosts to what is desired.
-func (s *LiveState) addHosts(cluster *topology.Cluster, desired *plan.Desired) {
+// addHostChanges adds the unreachable nodes, and the nodes that move to another host, to the desired state.
+func (s *LiveState) addHostChanges(cluster *topology.Cluster, desired *plan.Desired) {
 	for _, n := range cluster.Nodes {
 		name := plan.NodeName(n.NodeName())
 		if s.IsUnreachable(n.Host) {
@@ -104,17 +108,18 @@ func (s *LiveState) addHosts(cluster *topology.Cluster, desired *plan.Desired) {
 	}
 }
 
-// Moves reports whether a node goes to another host than it was on. It may have gone there in a deployment
-// that did not end: then it is there, and no more where it was.
+// Moves reports whether a node still has to move to another host. It returns false if an unfinished
+// deployment has already moved the node, so that its container exists on the new host and not on the old
+// one.
 func (s *LiveState) Moves(cluster *topology.Cluster, n topology.Node) bool {
 	name := cluster.ContainerName(n)
-	_, there := s.Containers[Place{n.Host, name}]
-	_, before := s.Containers[Place{s.Last.NodeHosts[n.Name], name}]
-	return s.Last.wasElsewhere(n) && (before || !there)
+	_, onNewHost := s.Containers[Place{n.Host, name}]
+	_, onOldHost := s.Containers[Place{s.Last.NodeHosts[n.Name], name}]
+	return s.Last.wasOnAnotherHost(n) && (onOldHost || !onNewHost)
 }
 
-// checkNodeMoves returns an error if nodes would move to hosts where other nodes of the stack are. Their data
-// would be deleted, and they could not start there.
+// checkNodeMoves returns an error if nodes would move to hosts that already run other nodes of the stack.
+// The data of the moving nodes would be deleted, and they could not start on the new hosts.
 func (s *LiveState) checkNodeMoves(cluster *topology.Cluster) error {
 	var moves []string
 	for _, n := range cluster.Nodes {
@@ -128,12 +133,12 @@ func (s *LiveState) checkNodeMoves(cluster *topology.Cluster) error {
 	if len(moves) == 0 {
 		return nil
 	}
-	return fmt.Errorf("the order of warren:hosts would move %s. Keep the hosts at their places in the list, "+
-		"and write a new host in place of the one that it replaces. Or say with `host` in warren:nodes where "+
-		"each node is", strings.Join(moves, "; "))
+	return fmt.Errorf("the order of warren:hosts would move %s. Keep each host at its position in the list, "+
+		"and put a new host at the position of the host that it replaces. Alternatively, set `host` for each "+
+		"node in warren:nodes", strings.Join(moves, "; "))
 }
 
-// node returns what was observed of a node; the zero value if nothing was.
+// node returns the observed state of a node, or the zero value if the node was not observed.
 func (s *LiveState) node(n topology.Node) plan.Node {
 	i := slices.IndexFunc(s.Observed.Nodes, func(v plan.Node) bool { return string(v.Name) == n.NodeName() })
 	if i < 0 {
@@ -142,5 +147,5 @@ func (s *LiveState) node(n topology.Node) plan.Node {
 	return s.Observed.Nodes[i]
 }
 
-// IsUnreachable reports whether the engine of a host does not answer.
+// IsUnreachable reports whether the engine of a host does not respond.
 func (s *LiveState) IsUnreachable(host string) bool { return slices.Contains(s.Unreachable, host) }

@@ -11,23 +11,22 @@ import (
 	"warren/topology"
 )
 
-// D16: what another state made is not touched.
-func TestWhatAnotherStateMadeIsRefused(t *testing.T) {
-	const mine, other = "0123", "4567"
-	deployed := LastDeployment{Deployed: true, Owner: mine,
-		Nodes: []string{"rabbit1"}}
-	begun := LastDeployment{}
+func TestResourcesOfAnotherStateAreRefused(t *testing.T) {
+	const thisOwner, otherOwner = "0123", "4567"
+	deployed := LastDeployment{Deployed: true, Owner: thisOwner, Nodes: []string{"rabbit1"}}
+	notDeployed := LastDeployment{}
 	for name, tc := range map[string]struct {
-		last    LastDeployment
-		owner   string // on the volumes and containers
+		last LastDeployment
+		// owner is the label on the volumes and containers.
+		owner   string
 		refused string
 	}{
-		"another clone's":                       {begun, other, "rabbit1"},
-		"another clone's, of the same name":     {deployed, other, "rabbit1"},
-		"of nobody's, before a deployment":      {begun, "", "rabbit1"},
-		"the stack's own":                       {deployed, mine, ""},
-		"the stack's own, restored by hand":     {deployed, "", ""},
-		"the stack's own, of a killed first up": {begun, mine, ""},
+		"another owner, new stack":            {notDeployed, otherOwner, "rabbit1"},
+		"another owner, deployed stack":       {deployed, otherOwner, "rabbit1"},
+		"no owner, new stack":                 {notDeployed, "", "rabbit1"},
+		"same owner":                          {deployed, thisOwner, ""},
+		"no owner, restored manually":         {deployed, "", ""},
+		"same owner, killed first deployment": {notDeployed, thisOwner, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			containers := enginetest.Nodes("healthy", "healthy", "healthy")
@@ -39,9 +38,9 @@ func TestWhatAnotherStateMadeIsRefused(t *testing.T) {
 				}
 			}
 			docker := &enginetest.Fake{Volumes: 3, VolumeLabels: labels, Containers: containers}
-			found, err := Observe(t.Context(), docker.Group(), three(t), tc.last)
+			live, err := Observe(t.Context(), docker.Group(), threeNodeCluster(t), tc.last)
 			require.NoError(t, err)
-			problems := found.Problems(three(t), Desired(three(t), "", mine))
+			problems := live.Problems(threeNodeCluster(t), Desired(threeNodeCluster(t), "", thisOwner))
 			if tc.refused == "" {
 				assert.Empty(t, problems)
 				return
@@ -57,19 +56,20 @@ func TestANetworkOfAnotherStateIsRefused(t *testing.T) {
 	docker := &enginetest.Fake{Networks: []network.Network{{
 		Name: "warren-test", Labels: map[string]string{topology.LabelStack: "test", topology.LabelOwner: "4567"},
 	}}}
-	found, err := Observe(t.Context(), docker.Group(), three(t), LastDeployment{})
+	live, err := Observe(t.Context(), docker.Group(), threeNodeCluster(t), LastDeployment{})
 	require.NoError(t, err)
-	problems := found.Problems(three(t), Desired(three(t), "", "0123"))
+	problems := live.Problems(threeNodeCluster(t), Desired(threeNodeCluster(t), "", "0123"))
 	require.Len(t, problems, 1)
 	assert.Contains(t, problems[0], "network warren-test")
-	assert.Empty(t, found.Problems(three(t), Desired(three(t), "", "4567")))
-	assert.Empty(t, found.Problems(three(t), Desired(three(t), "", "")), "not known yet")
+	assert.Empty(t, live.Problems(threeNodeCluster(t), Desired(threeNodeCluster(t), "", "4567")))
+	assert.Empty(t, live.Problems(threeNodeCluster(t), Desired(threeNodeCluster(t), "", "")),
+		"the owner is not known yet")
 }
 
-func TestWhatTheLastDeploymentLeft(t *testing.T) {
+func TestParseLastDeployment(t *testing.T) {
 	assert.Equal(t, LastDeployment{}, ParseLastDeployment(nil), "a new stack, or a program that exports nothing")
 	assert.Equal(t, LastDeployment{}, ParseLastDeployment(map[string]any{"amqpUrl": "x"}),
-		"somebody else's program")
+		"the outputs of an unrelated program")
 	last := ParseLastDeployment(map[string]any{
 		"warrenVersion": "0.1.0", "owner": "0123",
 		"nodes": []any{map[string]any{"name": "rabbit1", "nodeName": "rabbit@rabbit1"}},
@@ -80,34 +80,35 @@ func TestWhatTheLastDeploymentLeft(t *testing.T) {
 }
 
 func TestAnEngineWithoutTheNetworkIsRefused(t *testing.T) {
-	const lost = "run `warren up --stack test --lost`"
-	cluster := three(t)
+	const lostAdvice = "run `warren up --stack test --lost`"
+	cluster := threeNodeCluster(t)
 	last := LastDeployment{Deployed: true}
 	check := func(docker *enginetest.Fake) error {
-		found, err := Observe(t.Context(), docker.Group(), cluster, last)
+		live, err := Observe(t.Context(), docker.Group(), cluster, last)
 		require.NoError(t, err)
-		return found.CheckEngine(t.Context(), docker.Client(), cluster, "id")
+		return live.CheckEngine(t.Context(), docker.Client(), cluster, "id")
 	}
 	require.NoError(t, check(&enginetest.Fake{}))
-	require.ErrorContains(t, check(&enginetest.Fake{Unused: true}), lost)
+	require.ErrorContains(t, check(&enginetest.Fake{Unused: true}), lostAdvice)
 
 	err := check(&enginetest.Fake{Unused: true, Volumes: 1})
-	require.ErrorContains(t, err, "run this there")
-	assert.NotContains(t, err.Error(), lost, "not all is lost")
+	require.ErrorContains(t, err, "run this command there")
+	assert.NotContains(t, err.Error(), lostAdvice, "a volume still exists")
 	t.Setenv(topology.LostVariable, "1")
-	assert.NotContains(t, check(&enginetest.Fake{Unused: true}).Error(), lost, "that was said already")
+	assert.NotContains(t, check(&enginetest.Fake{Unused: true}).Error(), lostAdvice,
+		"the loss has already been confirmed")
 }
 
-// Pulumi keeps the network in its state, by which CheckEngine sees that the engine is another one. It is made
-// again if somebody confirms the loss, or if the rest of the cluster shows that the engine is the right one.
-// Another cluster of the same name shows nothing.
-func TestTheNetworkIsRenewedWhereTheClusterIs(t *testing.T) {
-	cluster := three(t)
+// The network stays in Pulumi's state, which lets CheckEngine detect a wrong engine. It is only recreated
+// if the operator confirms the loss, or if other resources of the cluster show that the engine is the right
+// one. Another cluster with the same name is no such evidence.
+func TestTheNetworkIsOnlyRenewedOnTheClustersEngine(t *testing.T) {
+	cluster := threeNodeCluster(t)
 	last := LastDeployment{Deployed: true}
 	renewal := func(docker *enginetest.Fake) string {
-		found, err := Observe(t.Context(), docker.Group(), cluster, last)
+		live, err := Observe(t.Context(), docker.Group(), cluster, last)
 		require.NoError(t, err)
-		return found.NetworkRenewal("", cluster.NetworkName(), "0123")
+		return live.NetworkRenewal("", cluster.NetworkName(), "0123")
 	}
 	volumeOf := func(owner string) *enginetest.Fake {
 		return &enginetest.Fake{Volumes: 1, VolumeLabels: map[string]string{topology.LabelOwner: owner}}
@@ -119,16 +120,18 @@ func TestTheNetworkIsRenewedWhereTheClusterIs(t *testing.T) {
 	assert.NotEmpty(t, renewal(&enginetest.Fake{}))
 }
 
-// A first deployment may have been interrupted when it had made the network, which somebody then removed.
+// A first deployment may have been interrupted after it created the network, and someone may then have
+// removed the network.
 func TestALossAfterAnInterruptedFirstDeploymentCanBeConfirmed(t *testing.T) {
-	cluster, docker := three(t), &enginetest.Fake{Unused: true}
-	look := func() *LiveState {
-		found, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
+	cluster := threeNodeCluster(t)
+	docker := &enginetest.Fake{Unused: true}
+	observe := func() *LiveState {
+		live, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 		require.NoError(t, err)
-		return found
+		return live
 	}
-	require.ErrorContains(t, look().CheckEngine(t.Context(), docker.Client(), cluster, "id"),
+	require.ErrorContains(t, observe().CheckEngine(t.Context(), docker.Client(), cluster, "id"),
 		"run `warren up --stack test --lost`")
 	t.Setenv(topology.LostVariable, "1")
-	assert.NotEmpty(t, look().NetworkRenewal("", cluster.NetworkName(), "0123"))
+	assert.NotEmpty(t, observe().NetworkRenewal("", cluster.NetworkName(), "0123"))
 }

@@ -20,27 +20,28 @@ import (
 
 // hostPort is a port that the stack publishes on the host.
 type hostPort struct {
-	// address is where it is published.
+	// address is the IP address on which the port is published.
 	address string
 	number  int
-	use     string
-	// forHosts reports that other hosts of the stack use it.
+	purpose string
+	// forHosts is true if other hosts of the stack connect to the port.
 	forHosts bool
 }
 
+// hostPorts returns the ports that the stack publishes on a host.
 func hostPorts(cluster *topology.Cluster, host string) []hostPort {
-	own := cluster.PublishAddress(host)
+	address := cluster.PublishAddress(host)
 	var ports []hostPort
 	for _, n := range cluster.Nodes {
 		if n.Host != host {
 			continue
 		}
 		for _, p := range cluster.ClientPorts(n) {
-			ports = append(ports, hostPort{own, p.Outside, n.Name + ", " + p.Use, true})
+			ports = append(ports, hostPort{address, p.Outside, n.Name + ", " + p.Use, true})
 		}
 		if host != "" {
 			for _, port := range cluster.HostPorts() {
-				ports = append(ports, hostPort{own, port, n.Name + ", for its peers", true})
+				ports = append(ports, hostPort{address, port, n.Name + ", for its peers", true})
 			}
 		}
 	}
@@ -51,36 +52,38 @@ func hostPorts(cluster *topology.Cluster, host string) []hostPort {
 	}
 	if monitor, found := cluster.MonitorOn(host); found {
 		hasPeers := len(monitor.Peers()) > 0
-		ports = append(ports, hostPort{own, cluster.Ports.Prometheus, "Prometheus", hasPeers},
-			hostPort{own, cluster.Ports.Alertmanager, "Alertmanager", hasPeers})
+		ports = append(ports, hostPort{address, cluster.Ports.Prometheus, "Prometheus", hasPeers},
+			hostPort{address, cluster.Ports.Alertmanager, "Alertmanager", hasPeers})
 		if hasPeers {
-			ports = append(ports, hostPort{own, topology.AlertmanagerClusterPort, "Alertmanager, for its peer", true})
+			ports = append(ports,
+				hostPort{address, topology.AlertmanagerClusterPort, "Alertmanager, for its peer", true})
 		}
 		if monitor.HasGrafana() {
-			ports = append(ports, hostPort{own, cluster.Ports.Grafana, "Grafana", false})
+			ports = append(ports, hostPort{address, cluster.Ports.Grafana, "Grafana", false})
 		}
 	}
 	return ports
 }
 
-// portProblems finds ports of the stack that something else uses. Ports of the stack's own containers are
-// free for it, whether these run or not: a container that is restarting has its ports although no list shows
-// them.
+// portProblems finds ports that the stack needs but that something else is using. Ports of the stack's own
+// containers count as available, whether or not those containers are running. A container that is
+// restarting holds its ports even though the container list does not show them.
 func portProblems(
 	ctx context.Context, docker *engine.Client, cluster *topology.Cluster, host string,
 ) ([]string, error) {
 	address := cluster.PublishAddress(host)
 	containers, err := docker.Running(ctx, nil)
 	if err != nil {
-		return nil, fmt.Errorf("list the engine's containers: %w", err)
+		return nil, fmt.Errorf("listing the engine's containers: %w", err)
 	}
 	own, err := ownPorts(ctx, docker, cluster)
 	if err != nil {
 		return nil, err
 	}
-	ports, listens := hostPorts(cluster, host), map[int]bool{}
+	ports := hostPorts(cluster, host)
+	var listens map[int]bool
 	if host != "" {
-		listens = listening(ctx, address, ports)
+		listens = listeningPorts(ctx, address, ports)
 	}
 	var problems []string
 	for _, port := range ports {
@@ -88,24 +91,26 @@ func portProblems(
 		switch {
 		case host != "" && port.address == address:
 			remedy = "stop it, or give the host another address"
-		case port.number == topology.BalancerMetricsPort: // on the loopback address of every host
+		// This port is fixed, on the loopback address of every host.
+		case port.number == topology.BalancerMetricsPort:
 			remedy = "stop it"
 		}
-		holder, found := publisher(containers, port.address, port.number)
+		holder, found := findPublisher(containers, port.address, port.number)
 		switch {
-		case found && holder.Labels[topology.LabelStack] == cluster.Stack:
-		case !found && own[port.number]:
+		case found && holder.Labels[topology.LabelStack] == cluster.Stack, !found && own[port.number]:
+			// The stack itself is using the port.
 		case found:
 			problems = append(problems, fmt.Sprintf("port %d (%s) belongs to the container %s: %s",
-				port.number, port.use, strings.TrimPrefix(holder.Names[0], "/"), remedy))
+				port.number, port.purpose, strings.TrimPrefix(holder.Names[0], "/"), remedy))
 		case host != "":
 			if listens[port.number] {
 				problems = append(problems, fmt.Sprintf("port %d (%s) is used at %s by a process outside Docker: %s",
-					port.number, port.use, address, remedy))
+					port.number, port.purpose, address, remedy))
 			}
 		case docker.IsLocal():
-			if err := listen(ctx, address, port.number); err != nil {
-				problems = append(problems, fmt.Sprintf("port %d (%s) can't be used: %v", port.number, port.use, err))
+			if err := checkCanListen(ctx, address, port.number); err != nil {
+				problems = append(problems,
+					fmt.Sprintf("port %d (%s) cannot be used: %v", port.number, port.purpose, err))
 			}
 		}
 	}
@@ -116,13 +121,13 @@ func portProblems(
 func ownPorts(ctx context.Context, docker *engine.Client, cluster *topology.Cluster) (map[int]bool, error) {
 	containers, err := docker.Containers(ctx, engine.OfStack(cluster.Stack))
 	if err != nil {
-		return nil, fmt.Errorf("list the containers of stack %s: %w", cluster.Stack, err)
+		return nil, fmt.Errorf("listing the containers of stack %s: %w", cluster.Stack, err)
 	}
 	own := map[int]bool{}
 	for _, c := range containers {
 		details, err := docker.Inspect(ctx, c.ID)
 		if err != nil || details.HostConfig == nil {
-			continue // it has just been removed
+			continue // The container has just been removed.
 		}
 		for _, bindings := range details.HostConfig.PortBindings {
 			for _, b := range bindings {
@@ -135,42 +140,44 @@ func ownPorts(ctx context.Context, docker *engine.Client, cluster *topology.Clus
 	return own, nil
 }
 
-// listening returns the ports of another host at which something listens. They are tried at the same time: a
-// packet filter may let each attempt wait until it is given up. What is only bound there, or does not answer
-// in time, is found when the container starts.
-func listening(ctx context.Context, address string, ports []hostPort) map[int]bool {
-	var mu sync.Mutex // guards found
-	found := map[int]bool{}
-	_ = parallel.Each(ports, func(port hostPort) error { // a port that does not answer is no failure
-		if accepts(ctx, "tcp", net.JoinHostPort(address, strconv.Itoa(port.number)), answerTimeout) {
+// listeningPorts returns the ports of a remote host that accept connections. The ports are tried
+// concurrently, because a firewall may make each attempt wait until it times out. A port that is bound but
+// not listening, or that responds too late, is only detected when the container starts.
+func listeningPorts(ctx context.Context, address string, ports []hostPort) map[int]bool {
+	var mu sync.Mutex // mu guards open.
+	open := map[int]bool{}
+	_ = parallel.Each(ports, func(port hostPort) error { // A closed port is not an error.
+		if acceptsConnections(ctx, "tcp", net.JoinHostPort(address, strconv.Itoa(port.number)), closedPortTimeout) {
 			mu.Lock()
 			defer mu.Unlock()
-			found[port.number] = true
+			open[port.number] = true
 		}
 		return nil
 	})
-	return found
+	return open
 }
 
-// accepts reports whether something accepts a connection at an address in time.
-func accepts(ctx context.Context, network, address string, timeout time.Duration) bool {
-	c, err := (&net.Dialer{Timeout: timeout}).DialContext(ctx, network, address)
-	if err == nil {
-		_ = c.Close() // it was only to see whether there is one
+// acceptsConnections reports whether a connection to an address succeeds within the timeout.
+func acceptsConnections(ctx context.Context, network, address string, timeout time.Duration) bool {
+	dialer := net.Dialer{Timeout: timeout}
+	conn, err := dialer.DialContext(ctx, network, address)
+	if err != nil {
+		return false
 	}
-	return err == nil
+	_ = conn.Close()
+	return true
 }
 
-// answerTimeout bounds the wait for a connection to a port that is probably closed.
-const answerTimeout = time.Second
+// closedPortTimeout limits the wait for a connection to a port that is probably closed.
+const closedPortTimeout = time.Second
 
-// publisher finds the container that publishes a port at an address or at all addresses.
-func publisher(containers []container.Summary, address string, port int) (container.Summary, bool) {
+// findPublisher finds the container that publishes a port, either on the given address or on all addresses.
+func findPublisher(containers []container.Summary, address string, port int) (container.Summary, bool) {
 	wanted := net.ParseIP(address)
 	for _, c := range containers {
 		for _, p := range c.Ports {
-			has := net.IP(p.IP.AsSlice())
-			overlap := has.Equal(wanted) || has.IsUnspecified() || wanted.IsUnspecified()
+			bound := net.IP(p.IP.AsSlice())
+			overlap := bound.Equal(wanted) || bound.IsUnspecified() || wanted.IsUnspecified()
 			if int(p.PublicPort) == port && overlap {
 				return c, true
 			}
@@ -179,8 +186,8 @@ func publisher(containers []container.Summary, address string, port int) (contai
 	return container.Summary{}, false
 }
 
-// listen tells what keeps a process from listening on a port of this machine.
-func listen(ctx context.Context, address string, port int) error {
+// checkCanListen returns an error if a process could not listen on a port of this machine.
+func checkCanListen(ctx context.Context, address string, port int) error {
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(address, strconv.Itoa(port)))
 	switch {
 	case err == nil:
@@ -191,7 +198,7 @@ func listen(ctx context.Context, address string, port int) error {
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return fmt.Errorf("this machine has no address %s: correct warren:bindAddress", address)
 	case errors.Is(err, syscall.EACCES):
-		return nil // a privileged port: the engine may use it although we may not
+		return nil // The port is privileged. The engine can use it even though this process cannot.
 	default:
 		return err
 	}

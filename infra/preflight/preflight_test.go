@@ -20,8 +20,8 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// look is the look of a first deployment.
-func look(t *testing.T, docker engine.Group, cluster *topology.Cluster) (*LiveState, error) {
+// observeNewStack observes a stack that has never been deployed.
+func observeNewStack(t *testing.T, docker engine.Group, cluster *topology.Cluster) (*LiveState, error) {
 	t.Helper()
 	reached, unreachable, err := Reachable(t.Context(), docker, cluster, LastDeployment{})
 	if err != nil {
@@ -31,16 +31,16 @@ func look(t *testing.T, docker engine.Group, cluster *topology.Cluster) (*LiveSt
 	return Observe(t.Context(), reached, cluster, LastDeployment{})
 }
 
-// check runs the preflight for a stack with a configuration.
+// check runs the preflight checks for a new stack with the given settings.
 func check(t *testing.T, docker *enginetest.Fake, config topology.Config) error {
 	t.Helper()
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
-	found, err := look(t, docker.Group(), cluster)
+	live, err := observeNewStack(t, docker.Group(), cluster)
 	if err != nil {
 		return err
 	}
-	_, err = Check(t.Context(), docker.Group(), cluster, found, Desired(cluster, "COOKIE", ""))
+	_, err = Check(t.Context(), docker.Group(), cluster, live, Desired(cluster, "COOKIE", ""))
 	return err
 }
 
@@ -54,7 +54,7 @@ func TestPreflightNoEngine(t *testing.T) {
 	assert.ErrorContains(t, err, "no route): install or start one, or set DOCKER_HOST")
 }
 
-func TestPreflightTellsEverythingAtOnce(t *testing.T) {
+func TestPreflightReportsAllProblemsAtOnce(t *testing.T) {
 	err := check(t, &enginetest.Fake{
 		Memory: 1 << 30,
 		Containers: []container.Summary{{
@@ -65,21 +65,21 @@ func TestPreflightTellsEverythingAtOnce(t *testing.T) {
 	var problems *Error
 	require.ErrorAs(t, err, &problems)
 	require.Len(t, problems.Problems, 2)
-	assert.ErrorContains(t, err, "3 nodes of 1.0 GiB and the load balancer take 3.5 GiB of memory, "+
+	assert.ErrorContains(t, err, "3 nodes of 1.0 GiB and the load balancer would need 3.5 GiB of memory, "+
 		"but the machine has only 1.0 GiB")
 	assert.ErrorContains(t, err, "port 5673 (rabbit2, AMQP) belongs to the container other")
 }
 
 func TestChecksThatCannotRunAreReported(t *testing.T) {
-	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: hosts()})
+	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: threeHosts()})
 	require.NoError(t, err)
 	docker := &enginetest.Fake{
 		Answers: map[string]http.HandlerFunc{"POST /containers/create": enginetest.Missing},
 	}
 	group := engine.Group{docker.On("h1"), docker.On("h2"), docker.On("h3")}
-	found, err := look(t, group, cluster)
+	live, err := observeNewStack(t, group, cluster)
 	require.NoError(t, err)
-	report, err := Check(t.Context(), group, cluster, found, Desired(cluster, "COOKIE", "owner"))
+	report, err := Check(t.Context(), group, cluster, live, Desired(cluster, "COOKIE", "owner"))
 	require.NoError(t, err)
 	assert.Empty(t, report.OpenFiles)
 	for _, check := range []string{
@@ -95,16 +95,16 @@ func TestPreflightDisk(t *testing.T) {
 	err := check(t, &enginetest.Fake{Local: true, Root: t.TempDir()}, config)
 	assert.ErrorContains(t, err, "warren:diskFreeLimit (3725290.3 GiB)")
 
-	// A container measures a disk that is out of sight.
-	outOfSight := &enginetest.Fake{Local: true, Root: "/absent", Logs: map[string]string{"created": "1 4096"}}
-	assert.ErrorContains(t, check(t, outOfSight, config), "has 0.0 GiB of free disk space")
+	// If the engine's directory is not accessible from this process, a container measures the disk.
+	inaccessible := &enginetest.Fake{Local: true, Root: "/absent", Logs: map[string]string{"created": "1 4096"}}
+	assert.ErrorContains(t, check(t, inaccessible, config), "has 0.0 GiB of free disk space")
 }
 
 func TestPreflightPorts(t *testing.T) {
-	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	defer taken.Close()
-	port := taken.Addr().(*net.TCPAddr).Port
+	defer listener.Close()
+	port := listener.Addr().(*net.TCPAddr).Port
 	ports := livestack.FreePorts(t)
 	ports.Stats = port
 	config := topology.Config{Ports: ports}
@@ -117,7 +117,7 @@ func TestPreflightPorts(t *testing.T) {
 	}
 
 	err = check(t, &enginetest.Fake{Local: true}, config)
-	assert.ErrorContains(t, err, "port "+strconv.Itoa(port)+" (load balancer, statistics) can't be used: "+
+	assert.ErrorContains(t, err, "port "+strconv.Itoa(port)+" (load balancer, statistics) cannot be used: "+
 		"another process listens there")
 
 	err = check(t, &enginetest.Fake{Local: true, Containers: publishing("other")}, config)
@@ -126,7 +126,7 @@ func TestPreflightPorts(t *testing.T) {
 	err = check(t, &enginetest.Fake{Local: true, Containers: publishing(enginetest.Stack)}, config)
 	assert.NoError(t, err, "the stack's own container")
 
-	// A container that crashes starts again and again. Lists show its ports from time to time only.
+	// A crashing container restarts repeatedly, and the container list only shows its ports some of the time.
 	crashing := container.Summary{
 		ID: "crashing", State: container.StateRestarting,
 		Labels: map[string]string{topology.LabelStack: enginetest.Stack},
@@ -151,7 +151,7 @@ func TestPreflightPorts(t *testing.T) {
 
 func TestPreflightRefusesWhatThePlannerRefuses(t *testing.T) {
 	for name, tc := range map[string]struct {
-		label, value, says string
+		label, value, wantErr string
 	}{
 		"a downgrade": {topology.LabelSeries, "4.4", "4.4"},
 		"another Erlang cookie": {topology.LabelCookie,
@@ -162,7 +162,7 @@ func TestPreflightRefusesWhatThePlannerRefuses(t *testing.T) {
 			nodes := enginetest.Nodes("healthy", "healthy", "healthy")
 			nodes[1].Labels[tc.label] = tc.value
 			err := check(t, &enginetest.Fake{Volumes: 3, Containers: nodes}, topology.Config{})
-			assert.ErrorContains(t, err, tc.says)
+			assert.ErrorContains(t, err, tc.wantErr)
 			assert.ErrorContains(t, err, "rabbit2")
 		})
 	}

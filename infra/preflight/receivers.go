@@ -15,12 +15,13 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// alertmanagerFile is the configuration of Alertmanager in the container in which it is tried out.
+// alertmanagerFile is the name of Alertmanager's configuration file in the probe container.
 const alertmanagerFile = "alertmanager.yml"
 
-// CheckReceivers finds mistakes in the receivers and the route of an operator that would keep Alertmanager
-// from starting. It asks Alertmanager's own image, because each version accepts other settings. The error is
-// a topology.Problems, and shows none of the values. If the check cannot run, the report says so.
+// CheckReceivers checks the operator's receivers and route for errors that would prevent Alertmanager from
+// starting. It runs amtool in the stack's own Alertmanager image, because each version accepts different
+// settings. The error is a topology.Problems, and does not reveal any configured values. If the check
+// cannot run, that is noted in the report.
 func (r *Report) CheckReceivers(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, text string,
 ) error {
@@ -37,56 +38,59 @@ func (r *Report) CheckReceivers(
 		[]string{"amtool", "check-config", "/" + alertmanagerFile},
 		engine.File{Path: alertmanagerFile, Content: conf})
 	if err != nil {
-		r.NotRun = append(r.NotRun, notRun("the setting warren:"+stackconfig.ReceiversKey, err))
+		r.NotRun = append(r.NotRun, notRunMessage("the setting warren:"+stackconfig.ReceiversKey, err))
 		return nil
 	}
 	if result.ExitCode == 0 {
 		return nil
 	}
 	return topology.Problems{{
-		Key: stackconfig.ReceiversKey, Wrong: "is refused by Alertmanager (" + refusal(result.Output(), text) + ")",
+		Key: stackconfig.ReceiversKey, Wrong: "is rejected by Alertmanager (" +
+			rejectionReason(result.Output(), text) + ")",
 		Remedy: "correct it: https://prometheus.io/docs/alerting/latest/configuration",
 	}}
 }
 
-// ofRendered are places in the rendered file, which an operator does not see.
-var ofRendered = regexp.MustCompile(`line \d+: `)
+// lineNumbers matches references to lines in the generated file, which the operator never sees.
+var lineNumbers = regexp.MustCompile(`line \d+: `)
 
-// refusal is why Alertmanager's tool refuses a configuration, without the values of what was written.
-func refusal(output, text string) string {
-	const begins = "FAILED: "
-	if i := strings.Index(output, begins); i >= 0 {
-		output = output[i+len(begins):]
+// rejectionReason extracts from amtool's output the reason why it rejected a configuration. The values that
+// appear in the operator's receivers are hidden, because they may be secrets.
+func rejectionReason(output, receivers string) string {
+	const marker = "FAILED: "
+	if i := strings.Index(output, marker); i >= 0 {
+		output = output[i+len(marker):]
 	}
 	output, _, _ = strings.Cut(output, "\n\n")
 	output, _, _ = strings.Cut(output, "\namtool: ")
 	var reasons []string
 	for line := range strings.Lines(output) {
-		reason := ofRendered.ReplaceAllString(strings.TrimSpace(line), "")
+		reason := lineNumbers.ReplaceAllString(strings.TrimSpace(line), "")
 		if reason != "yaml: unmarshal errors:" && !slices.Contains(reasons, reason) {
 			reasons = append(reasons, reason)
 		}
 	}
 	output = strings.Join(reasons, "; ")
 	var document yaml.Node
-	if err := yaml.Unmarshal([]byte(text), &document); err != nil {
-		return "for a reason that may show a secret"
+	if err := yaml.Unmarshal([]byte(receivers), &document); err != nil {
+		return "the reason is hidden, because it may contain a secret"
 	}
-	return hide(output, &document)
+	return hideValues(output, &document)
 }
 
-// hide replaces in a text the values in a document, but for names of receivers and very short ones.
-func hide(text string, n *yaml.Node) string {
-	const short = 3
-	if n.Kind == yaml.ScalarNode && len(n.Value) > short {
+// hideValues replaces each value of a YAML document that appears in text with "(hidden)". The names of
+// receivers and very short values are not replaced.
+func hideValues(text string, n *yaml.Node) string {
+	const maxVisibleLength = 3
+	if n.Kind == yaml.ScalarNode && len(n.Value) > maxVisibleLength {
 		quoted := strconv.Quote(n.Value)
 		return strings.NewReplacer(quoted, "(hidden)", quoted[1:len(quoted)-1], "(hidden)").Replace(text)
 	}
-	for i, inner := range n.Content {
+	for i, child := range n.Content {
 		isKey := n.Kind == yaml.MappingNode && i%2 == 0
-		ofName := n.Kind == yaml.MappingNode && i%2 == 1 && n.Content[i-1].Value == "name"
-		if !isKey && !ofName {
-			text = hide(text, inner)
+		isName := n.Kind == yaml.MappingNode && i%2 == 1 && n.Content[i-1].Value == "name"
+		if !isKey && !isName {
+			text = hideValues(text, child)
 		}
 	}
 	return text

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-func TestARefusalShowsNoSecret(t *testing.T) {
+func TestTheRejectionReasonRevealsNoSecret(t *testing.T) {
 	const receivers = "receivers: [{name: ops, webhook_configs: [{url: 'hunter2://x/\"y'}]}]"
 	for output, want := range map[string]string{
 		"Checking '/alertmanager.yml'  FAILED: yaml: unmarshal errors:\n" +
@@ -16,6 +16,6 @@ func TestARefusalShowsNoSecret(t *testing.T) {
 		"FAILED: bad URL \"hunter2://x/\\\"y\"\namtool: error: x": "bad URL (hidden)",
 		"missing to address in email config of ops":               "missing to address in email config of ops",
 	} {
-		assert.Equal(t, want, refusal(output, receivers))
+		assert.Equal(t, want, rejectionReason(output, receivers))
 	}
 }

@@ -10,9 +10,9 @@ import (
 	"warren/topology"
 )
 
-// CheckRuleFiles validates the operator's Prometheus rule files with promtool, in the stack's own Prometheus
-// image. contents are in the order of the setting. The error is a topology.Problems. If the check cannot run,
-// the report says so.
+// CheckRuleFiles validates the operator's Prometheus rule files with promtool, in the stack's own
+// Prometheus image. contents must be in the same order as the ruleFiles setting. The error is a
+// topology.Problems. If the check cannot run, that is noted in the report.
 func (r *Report) CheckRuleFiles(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, contents []string,
 ) error {
@@ -25,7 +25,7 @@ func (r *Report) CheckRuleFiles(
 		result, err := monitoringEngine(docker, cluster).Probe(ctx, cluster.Monitoring.PrometheusImage,
 			[]string{"promtool", "check", "rules", path}, engine.File{Path: path, Content: content})
 		if err != nil {
-			r.NotRun = append(r.NotRun, notRun("the rule file "+name, err))
+			r.NotRun = append(r.NotRun, notRunMessage("the rule file "+name, err))
 			continue
 		}
 		if result.ExitCode == 0 {
@@ -36,13 +36,14 @@ func (r *Report) CheckRuleFiles(
 			reason = result.Output()
 		}
 		reason = strings.ReplaceAll(strings.Join(strings.Fields(reason), " "), path, name)
-		problems.Add(fmt.Sprintf("monitoring.ruleFiles[%d]", i), "is refused by Prometheus ("+reason+")",
+		problems.Add(fmt.Sprintf("monitoring.ruleFiles[%d]", i), "is rejected by Prometheus ("+reason+")",
 			"correct it: https://prometheus.io/docs/prometheus/latest/configuration/alerting_rules")
 	}
 	return problems.Err()
 }
 
-// monitoringEngine returns an engine that has the monitoring's images, preferring one that answers.
+// monitoringEngine returns a reachable engine that has the monitoring images. If there is none, it returns
+// the first reachable engine.
 func monitoringEngine(reachable engine.Group, cluster *topology.Cluster) *engine.Client {
 	for _, docker := range reachable {
 		if slices.Contains(cluster.MonitoringHosts, docker.Host) {

@@ -10,11 +10,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"warren/internal/engine"
+	"warren/internal/progress"
 	"warren/internal/rabbitmq/erlang"
 	"warren/topology"
 )
 
-// selfTestTimeout bounds a self-test with the boot of its node. Together they take some seconds.
+// selfTestTimeout limits a self-test, including the boot of its temporary node. It normally takes a few
+// seconds.
 const selfTestTimeout = 10 * time.Minute
 
 // ImageTester runs the self-test for an image on an engine. It is tempnode.SelfTest, except in tests.
@@ -26,19 +28,20 @@ type ImageTester func(
 type ImageTest struct {
 	Engines engine.Group
 	Cluster *topology.Cluster
-	// Pinned are the IDs of the RabbitMQ images that the state keeps for the cluster's image reference, by host.
+	// Pinned maps host names to the ID of the RabbitMQ image that the state has pinned for the cluster's image
+	// reference.
 	Pinned map[string]string
 	Test   ImageTester
-	// Progress is called with a sentence when a node has to be booted.
-	Progress func(text string)
+	// Progress reports when a temporary node has to be booted.
+	Progress progress.Func
 }
 
-// TestImage finds out which of Warren's features work with the RabbitMQ image that the nodes will run. It
+// TestImage determines which of Warren's features work with the RabbitMQ image that the nodes will run. It
 // returns the result of the last deployment if neither the image nor Warren's Erlang code has changed.
 //
-// The error is an *Error if Warren cannot deploy the image, or the existing nodes cannot be changed to its
-// version of Erlang/OTP. With [topology.SkipTrialVariable], a new image is not tested, and the result is
-// empty.
+// The error is an *Error if Warren cannot deploy the image, or if the existing nodes cannot be switched to
+// its version of Erlang/OTP. If [topology.SkipTrialVariable] is set, a new image is not tested, and the
+// result is empty.
 func (s *LiveState) TestImage(ctx context.Context, t ImageTest) (topology.SelfTest, error) {
 	ctx, cancel := context.WithTimeout(ctx, selfTestTimeout)
 	defer cancel()
@@ -50,8 +53,8 @@ func (s *LiveState) TestImage(ctx context.Context, t ImageTest) (topology.SelfTe
 	isTested := !slices.ContainsFunc(fingerprints, func(fingerprint string) bool {
 		return !slices.Contains(last.Images, fingerprint)
 	})
-	repeat := len(last.Failures) > 0 && os.Getenv(topology.UpgradeVariable) == "1"
-	if isTested && last.Version == erlang.Version() && !repeat {
+	retest := len(last.Failures) > 0 && os.Getenv(topology.UpgradeVariable) == "1"
+	if isTested && last.Version == erlang.Version() && !retest {
 		return last, nil
 	}
 	if os.Getenv(topology.SkipTrialVariable) == "1" {
@@ -71,12 +74,13 @@ func (s *LiveState) TestImage(ctx context.Context, t ImageTest) (topology.SelfTe
 	return result, s.checkOTP(ctx, t, result.OTP)
 }
 
-// images returns the image that the nodes will run on each engine, and the distinct fingerprints of these.
+// images returns the image that the nodes will run on each engine, and the distinct fingerprints of those
+// images.
 func (t ImageTest) images(ctx context.Context) (images, fingerprints []string, err error) {
 	for _, docker := range t.Engines {
 		image := t.Cluster.Image
 		if pinned := t.Pinned[docker.Host]; pinned != "" && os.Getenv(topology.UpgradeVariable) != "1" {
-			// If that image is gone, the deployment says so later.
+			// If the pinned image no longer exists, the deployment reports that later.
 			if _, err := docker.ImageInspect(ctx, pinned); err == nil {
 				image = pinned
 			}
@@ -85,7 +89,8 @@ func (t ImageTest) images(ctx context.Context) (images, fingerprints []string, e
 		if err != nil {
 			return nil, nil, fmt.Errorf("%w%s", err, OnHost(docker.Host))
 		}
-		images, fingerprints = append(images, image), append(fingerprints, fingerprint)
+		images = append(images, image)
+		fingerprints = append(fingerprints, fingerprint)
 	}
 	slices.Sort(fingerprints)
 	return images, slices.Compact(fingerprints), nil
@@ -99,11 +104,11 @@ func (t ImageTest) run(ctx context.Context, images []string) (topology.SelfTest,
 		name := t.Cluster.Image + OnHost(docker.Host)
 		group.Go(func() (err error) {
 			results[i], err = t.Test(ctx, docker, images[i], t.Cluster.Series, func() {
-				t.Progress("Testing the image " + name + ".")
+				t.Progress.Printf("Testing the image %s.", name)
 			})
 			if err != nil {
 				return &Error{[]string{fmt.Sprintf("Warren's self-test cannot run in the image %s: %v. Choose another "+
-					"warren:image. To deploy this one untested, set %s=1", name, err, topology.SkipTrialVariable)}}
+					"warren:image. To deploy this image untested, set %s=1", name, err, topology.SkipTrialVariable)}}
 			}
 			return nil
 		})
@@ -125,8 +130,8 @@ func (t ImageTest) run(ctx context.Context, images []string) (topology.SelfTest,
 	return combined, nil
 }
 
-// checkOTP returns an *Error if RabbitMQ does not support changing the existing nodes to a major version of
-// Erlang/OTP.
+// checkOTP returns an *Error if RabbitMQ does not support switching the existing nodes to the given major
+// version of Erlang/OTP.
 func (s *LiveState) checkOTP(ctx context.Context, t ImageTest, next int) error {
 	if !s.Last.Deployed {
 		return nil
@@ -140,17 +145,18 @@ func (s *LiveState) checkOTP(ctx context.Context, t ImageTest, next int) error {
 			"OTP %d, or deploy a new stack and move the messages with `warren migrate`", t.Cluster.Image, reason,
 			current)}}
 	}
-	// The last deployment may have failed before any node ran its image, so the containers are asked first.
+	// The last deployment may have failed before any node ran its image, so the images of the containers are
+	// checked first.
 	var checked []Place
-	for at, c := range s.Containers {
-		image := Place{at.Host, c.Image}
+	for key, c := range s.Containers {
+		image := Place{key.Host, c.Image}
 		if c.Role != topology.RoleNode || !c.HasRun || slices.Contains(checked, image) {
 			continue
 		}
 		checked = append(checked, image)
-		running, err := t.Test(ctx, t.Engines.On(at.Host), c.Image, series, func() {})
+		running, err := t.Test(ctx, t.Engines.On(key.Host), c.Image, series, func() {})
 		if err != nil {
-			return fmt.Errorf("find the version of Erlang/OTP that %s runs: %w", at.Name, err)
+			return fmt.Errorf("determining the version of Erlang/OTP that %s runs: %w", key.Name, err)
 		}
 		if err := topology.CheckOTPForRollingRestart(running.OTP, next, t.Cluster.Series); err != nil {
 			return refusal(err, running.OTP)

@@ -18,10 +18,11 @@ import (
 	"warren/internal/release"
 )
 
-// ServeLanguage is Pulumi's language plugin for projects with `runtime: warren`, whose program is [Run]. It
-// tells Pulumi its port on out, and serves the engine at an address until that or ctx ends.
+// ServeLanguage runs the Pulumi language plugin for projects with `runtime: warren`, whose program is
+// [Run]. It writes its port to out, and serves the Pulumi engine at the given address until that engine
+// exits or ctx is canceled.
 //
-// `runtime: go` can run a compiled program too, but its plugin fails without Go on the PATH: see
+// `runtime: go` can also run a compiled program, but its plugin fails if Go is not on PATH. See
 // GetRequiredPackages in pulumi-language-go.
 func ServeLanguage(ctx context.Context, engine string, out io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -30,7 +31,7 @@ func ServeLanguage(ctx context.Context, engine string, out io.Writer) error {
 		return err
 	}
 	handle, err := rpcutil.ServeWithOptions(rpcutil.ServeOptions{Init: func(server *grpc.Server) error {
-		pulumirpc.RegisterLanguageRuntimeServer(server, &language{engine: engine})
+		pulumirpc.RegisterLanguageRuntimeServer(server, &languageServer{engine: engine})
 		return nil
 	}})
 	if err != nil {
@@ -45,21 +46,30 @@ func ServeLanguage(ctx context.Context, engine string, out io.Writer) error {
 	}
 }
 
-type language struct {
+// languageServer implements Pulumi's language runtime protocol.
+type languageServer struct {
 	pulumirpc.UnimplementedLanguageRuntimeServer
 	engine string
 }
 
-func (l *language) Run(_ context.Context, request *pulumirpc.RunRequest) (*pulumirpc.RunResponse, error) {
+// Run runs the Pulumi program in this process.
+func (l *languageServer) Run(
+	_ context.Context, request *pulumirpc.RunRequest,
+) (*pulumirpc.RunResponse, error) {
 	if err := os.Chdir(request.Pwd); err != nil {
 		return nil, err
 	}
 	err := Run(Production, func(info *pulumi.RunInfo) {
-		info.Organization, info.Project, info.Stack = request.Organization, request.Project, request.Stack
-		info.Config, info.ConfigSecretKeys = request.Config, request.ConfigSecretKeys
-		info.Parallel, info.DryRun = request.Parallel, request.DryRun
+		info.Organization = request.Organization
+		info.Project = request.Project
+		info.Stack = request.Stack
+		info.Config = request.Config
+		info.ConfigSecretKeys = request.ConfigSecretKeys
+		info.Parallel = request.Parallel
+		info.DryRun = request.DryRun
 		info.RootDirectory = request.Info.RootDirectory
-		info.MonitorAddr, info.EngineAddr = request.MonitorAddress, l.engine
+		info.MonitorAddr = request.MonitorAddress
+		info.EngineAddr = l.engine
 	})
 	if err != nil && !errors.Is(err, component.ErrReported) {
 		return &pulumirpc.RunResponse{Error: err.Error()}, nil
@@ -67,13 +77,15 @@ func (l *language) Run(_ context.Context, request *pulumirpc.RunRequest) (*pulum
 	return &pulumirpc.RunResponse{Bail: err != nil}, nil
 }
 
-// GetRequiredPackages has none to tell: Pulumi installs the Docker plugin when the program asks for it.
-func (*language) GetRequiredPackages(
+// GetRequiredPackages returns an empty list, because Pulumi installs the Docker plugin when the program
+// first uses it.
+func (*languageServer) GetRequiredPackages(
 	context.Context, *pulumirpc.GetRequiredPackagesRequest,
 ) (*pulumirpc.GetRequiredPackagesResponse, error) {
 	return &pulumirpc.GetRequiredPackagesResponse{}, nil
 }
 
-func (*language) GetPluginInfo(context.Context, *emptypb.Empty) (*pulumirpc.PluginInfo, error) {
+// GetPluginInfo returns Warren's version.
+func (*languageServer) GetPluginInfo(context.Context, *emptypb.Empty) (*pulumirpc.PluginInfo, error) {
 	return &pulumirpc.PluginInfo{Version: release.Version}, nil
 }

@@ -1,5 +1,6 @@
-// Package program has the ways in which Pulumi runs Warren: as the program of a stack, which is compiled in a
-// clone and is a language plugin where Warren is installed, and as the package that gives the component to
+// Package program contains the entry points through which Pulumi runs Warren. [Run] is the program of a
+// stack. In a clone it is compiled from source, and in an installed Warren it is served by a language
+// plugin ([ServeLanguage]). [ServeProvider] serves the Pulumi package that makes the component available to
 // programs in other languages.
 package program
 
@@ -18,22 +19,25 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// Defaults say what a stack gets for the settings that it leaves out.
+// Defaults selects the values of the settings that a stack does not specify.
 type Defaults int
 
-// The defaults: see [stackconfig.ForProduction] for how they differ.
+// See [stackconfig.ForProduction] for how the two sets of defaults differ.
 const (
 	Production Defaults = iota
 	Clone
 )
 
 // Run deploys the cluster that a stack's configuration describes, and exports its outputs. Without options,
-// Pulumi names the stack in the environment. The error is [component.ErrReported] if Pulumi shows the reason.
+// the stack is taken from the environment variables that Pulumi sets. The error is [component.ErrReported]
+// if the cause has already been written to Pulumi's log.
 func Run(defaults Defaults, opts ...pulumi.RunOption) error {
 	var args *component.ClusterArgs
-	capture := func(info *pulumi.RunInfo) { args = argsOf(info) }
+	capture := func(info *pulumi.RunInfo) { args = argsFromConfig(info) }
 	return pulumi.RunErr(func(ctx *pulumi.Context) error {
-		args.Name, args.PlainNames, args.Development = ctx.Stack(), true, defaults == Clone
+		args.Name = ctx.Stack()
+		args.PlainNames = true
+		args.Development = defaults == Clone
 		cluster, err := component.NewCluster(ctx, ctx.Stack(), args)
 		if err != nil {
 			return errors.Join(component.ErrReported, ctx.Log.Error(err.Error(), nil))
@@ -43,19 +47,24 @@ func Run(defaults Defaults, opts ...pulumi.RunOption) error {
 		}
 		if file := os.Getenv(topology.AddressesVariable); file != "" {
 			text, err := json.Marshal(cluster.Addresses)
-			return errors.Join(err, os.WriteFile(file, text, 0o600))
+			if err != nil {
+				return err
+			}
+			return os.WriteFile(file, text, 0o600)
 		}
 		return nil
 	}, append(opts, capture)...)
 }
 
-// argsOf returns the arguments that a stack's configuration stands for.
-func argsOf(info *pulumi.RunInfo) *component.ClusterArgs {
-	keys, settings := stackconfig.Keys(info.Project, info.Config), map[string]string{}
+// argsFromConfig converts a stack's configuration to the component's arguments.
+func argsFromConfig(info *pulumi.RunInfo) *component.ClusterArgs {
+	keys := stackconfig.Keys(info.Project, info.Config)
+	settings := map[string]string{}
 	for name, key := range keys {
 		settings[name] = info.Config[key]
 	}
-	// The program has no providers but these, so that any other namespace is a misspelt one.
+	// The program uses no other providers, so any other namespace is a typo. Passing the key on makes it
+	// appear as an unknown setting.
 	for key, value := range info.Config {
 		namespace, _, _ := strings.Cut(key, ":")
 		if !slices.Contains([]string{"warren", info.Project, "docker", "pulumi"}, namespace) {

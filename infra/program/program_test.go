@@ -11,7 +11,7 @@ import (
 )
 
 func TestSettingsOfAProjectWithAnotherName(t *testing.T) {
-	args := argsOf(&pulumi.RunInfo{
+	args := argsFromConfig(&pulumi.RunInfo{
 		Project: "shop",
 		Config: map[string]string{
 			"shop:nodes": "3", "shop:logLevel": "debug", "shop:adminPassword": "secret", "warren:nodes": "5",
@@ -19,14 +19,14 @@ func TestSettingsOfAProjectWithAnotherName(t *testing.T) {
 		},
 		ConfigSecretKeys: []string{"shop:adminPassword"},
 	})
-	assert.Equal(t, 5, args.Settings.Nodes.Count, "Warren's own namespace wins")
+	assert.Equal(t, 5, args.Settings.Nodes.Count, "the warren namespace must take precedence")
 	assert.Equal(t, "debug", args.Settings.LogLevel)
 	assert.Equal(t, "secret", args.Secrets.AdminPassword)
 }
 
 func TestInputsOfThePackage(t *testing.T) {
 	require.NoError(t, pulumi.RunErr(func(ctx *pulumi.Context) error {
-		args, err := argsOfInputs(ctx, pulumi.Map{
+		args, err := argsFromInputs(ctx, pulumi.Map{
 			"name": pulumi.String("mail"), "nodes": pulumi.Float64(5),
 			"ports":         pulumi.Map{"amqp": pulumi.Float64(6000)},
 			"definitions":   pulumi.Map{"queues": pulumi.Array{pulumi.Map{"name": pulumi.String("outbox")}}},
@@ -39,7 +39,7 @@ func TestInputsOfThePackage(t *testing.T) {
 		assert.JSONEq(t, `{"queues": [{"name": "outbox"}]}`, args.Definitions)
 		assert.Equal(t, map[string]string{"mail": "s3cret"}, args.UserPasswords)
 
-		_, err = argsOfInputs(ctx, pulumi.Map{"image": pulumi.UnsafeUnknownOutput(nil)})
+		_, err = argsFromInputs(ctx, pulumi.Map{"image": pulumi.UnsafeUnknownOutput(nil)})
 		assert.ErrorContains(t, err, "input image is not known")
 		return nil
 	}, pulumitest.WithRecorder(&pulumitest.Recorder{})))

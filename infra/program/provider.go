@@ -16,13 +16,13 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// ProviderFile is the name under which Pulumi runs the plugin of the package.
+// ProviderFile is the name of the executable that Pulumi runs as the package's plugin.
 const ProviderFile = "pulumi-resource-" + packageName
 
 const packageName = "warren"
 
-// ServeProvider is the plugin of the Pulumi package, whose one resource is the cluster. It takes its
-// arguments from the command line, and serves until Pulumi ends it.
+// ServeProvider runs the plugin of the Pulumi package, whose only resource is the cluster. It reads its
+// arguments from the command line, and serves until Pulumi stops it.
 func ServeProvider() error {
 	schema, err := json.Marshal(packageSchema())
 	if err != nil {
@@ -31,30 +31,36 @@ func ServeProvider() error {
 	return provider.ComponentMain(packageName, release.Version, schema, construct)
 }
 
-// ownInputs are the component's inputs beside the settings of a stack.
-var ownInputs = map[string]*topology.Schema{
-	"name": {Type: "string", Description: "in the names of containers and volumes, unique on the engine; by " +
-		"default <project>-<stack>-<resource>"},
-	"definitions": {Type: "object", Description: "the application's users, queues and policies, as in " +
-		"RabbitMQ's definitions"},
-	"engine": {Type: "string", Description: "the address of the Docker engine, if the component gets a Docker " +
-		"provider of another one than docker:host names"},
+// extraInputs lists the component's inputs that are not stack settings.
+var extraInputs = map[string]*topology.Schema{
+	"name": {Type: "string", Description: "The name used in the names of containers and volumes. It " +
+		"must be unique on the Docker engine. The default is <project>-<stack>-<resource>."},
+	"definitions": {Type: "object",
+		Description: "The application's users, queues and policies, in the format of RabbitMQ's definitions."},
+	"engine": {Type: "string", Description: "The address of the Docker engine. Set this if the " +
+		"component is given a Docker provider for a different engine than docker:host."},
 }
 
-// outputs are those of the component that programs get.
+// outputs lists the outputs that the package exposes.
 var outputs = map[string]*topology.Schema{
-	"amqpUrl":         {Type: "string", Description: "the load balancer, as the application's first user"},
-	"amqpUrls":        {Type: "array", Items: &topology.Schema{Type: "string"}, Description: "the nodes"},
-	"internalAmqpUrl": {Type: "string", Description: "the load balancer, for containers on the network"},
-	"network":         {Type: "string", Description: "the name of the cluster's Docker network"},
-	"managementUrl":   {Type: "string", Description: "the management interface"},
-	"statsUrl":        {Type: "string", Description: "the load balancer's statistics"},
-	"username":        {Type: "string", Description: "the administrator's name"},
-	"password":        {Type: "string", Description: "the administrator's password"},
-	"users":           {Type: "object", Description: "password and addresses of each user of the application"},
-	"caCertificate":   {Type: "string", Description: "with TLS, the certificate that clients must trust"},
+	"amqpUrl": {Type: "string",
+		Description: "The AMQP URL of the load balancer, with the credentials of the application's first user."},
+	"amqpUrls": {Type: "array", Items: &topology.Schema{Type: "string"},
+		Description: "The AMQP URLs of the individual nodes."},
+	"internalAmqpUrl": {Type: "string",
+		Description: "The AMQP URL of the load balancer for containers on the cluster's network."},
+	"network":       {Type: "string", Description: "The name of the cluster's Docker network."},
+	"managementUrl": {Type: "string", Description: "The URL of the management UI."},
+	"statsUrl":      {Type: "string", Description: "The URL of the load balancer's statistics page."},
+	"username":      {Type: "string", Description: "The administrator's user name."},
+	"password":      {Type: "string", Description: "The administrator's password."},
+	"users": {Type: "object",
+		Description: "The password and URLs of each of the application's users."},
+	"caCertificate": {Type: "string",
+		Description: "The CA certificate that clients must trust if TLS is enabled."},
 }
 
+// construct creates the cluster component when a program in any language declares it.
 func construct(
 	ctx *pulumi.Context, kind, name string, inputs provider.ConstructInputs, options pulumi.ResourceOption,
 ) (*provider.ConstructResult, error) {
@@ -66,7 +72,7 @@ func construct(
 	if err != nil {
 		return nil, err
 	}
-	args, err := argsOfInputs(ctx, values)
+	args, err := argsFromInputs(ctx, values)
 	if err != nil {
 		return nil, err
 	}
@@ -81,9 +87,10 @@ func construct(
 	return &provider.ConstructResult{URN: cluster.URN(), State: state}, nil
 }
 
-// argsOfInputs returns the arguments that inputs stand for, once they are known.
-func argsOfInputs(ctx *pulumi.Context, inputs pulumi.Map) (*component.ClusterArgs, error) {
-	settings, secret := map[string]string{}, map[string]bool{}
+// argsFromInputs waits until the inputs have resolved, and converts them to the component's arguments.
+func argsFromInputs(ctx *pulumi.Context, inputs pulumi.Map) (*component.ClusterArgs, error) {
+	settings := map[string]string{}
+	secret := map[string]bool{}
 	for name, input := range inputs {
 		result, err := internals.UnsafeAwaitOutput(ctx.Context(), pulumi.ToOutput(input))
 		if err != nil {
@@ -97,18 +104,22 @@ func argsOfInputs(ctx *pulumi.Context, inputs pulumi.Map) (*component.ClusterArg
 		if !isText {
 			encoded, err := json.Marshal(result.Value)
 			if err != nil {
-				return nil, fmt.Errorf("the cluster's input %s: %w", name, err)
+				return nil, fmt.Errorf("encoding the cluster's input %s: %w", name, err)
 			}
 			text = string(encoded)
 		}
 		if result.Value != nil {
-			settings[name], secret[name] = text, result.Secret
+			settings[name] = text
+			secret[name] = result.Secret
 		}
 	}
-	own := maps.Clone(settings)
-	maps.DeleteFunc(settings, func(name, _ string) bool { return ownInputs[name] != nil })
+
+	allInputs := maps.Clone(settings)
+	maps.DeleteFunc(settings, func(name, _ string) bool { return extraInputs[name] != nil })
 	args := component.ParseArgs(settings, func(name string) bool { return secret[name] })
-	args.Name, args.Definitions, args.Engine = own["name"], own["definitions"], own["engine"]
+	args.Name = allInputs["name"]
+	args.Definitions = allInputs["definitions"]
+	args.Engine = allInputs["engine"]
 	return args, nil
 }
 
@@ -118,10 +129,10 @@ type object = map[string]any
 // https://www.pulumi.com/docs/iac/guides/building-extending/packages/schema.
 func packageSchema() object {
 	inputs := stackconfig.SettingsSchema().Properties
-	maps.Copy(inputs, ownInputs)
-	properties := func(of map[string]*topology.Schema) object {
+	maps.Copy(inputs, extraInputs)
+	properties := func(schemas map[string]*topology.Schema) object {
 		all := object{}
-		for name, s := range of {
+		for name, s := range schemas {
 			property := pulumiType(s)
 			property["description"] = s.Description
 			property["secret"] = s.Secret || slices.Contains(component.SecretOutputs, name)
@@ -143,7 +154,7 @@ func packageSchema() object {
 	}
 }
 
-// pulumiType returns a type as Pulumi writes it. What has several forms is of any type.
+// pulumiType converts a type to Pulumi's schema format. A setting that accepts several types becomes Any.
 func pulumiType(s *topology.Schema) object {
 	switch {
 	case s == nil || s.Type == "":

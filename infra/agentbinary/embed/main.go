@@ -1,6 +1,6 @@
-// Command embed builds the programs that a release of Warren has inside. Run it in the module's folder,
-// before `go build -tags release`. Its arguments are processors, such as amd64; the default is all of a
-// release.
+// Command embed builds the binaries that a release of Warren embeds. Run it in the module's root directory
+// before `go build -tags release`. Its arguments are architectures, such as amd64. By default, it builds
+// all architectures that a release supports.
 package main
 
 import (

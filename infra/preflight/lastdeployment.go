@@ -17,26 +17,26 @@ import (
 	"warren/topology"
 )
 
-// LastDeployment is what the stack's own state says of its last deployment.
+// LastDeployment describes a stack's last deployment, as recorded in its Pulumi state.
 type LastDeployment struct {
-	// Deployed reports that there was a deployment since the stack was created or destroyed.
+	// Deployed is true if the stack has been deployed since it was created or last destroyed.
 	Deployed bool
-	// Version is that of the Warren which has made it.
+	// Version is the version of Warren that performed the deployment.
 	Version string
-	// Owner is what the state identifies itself by; empty before the first deployment.
+	// Owner identifies the state. It is empty before the first deployment.
 	Owner string
-	// Nodes are the names of the nodes, NodeHosts the names of their hosts.
+	// Nodes lists the names of the nodes. NodeHosts maps each of them to the name of its host.
 	Nodes     []string
 	NodeHosts map[string]string
-	// Data describes the nodes' data directories, by the node's name. It is nil if no node has one.
+	// Data maps node names to their data directories. It is nil if no node has one.
 	Data map[string]DataDirectory
-	// Hosts are the hosts that the stack was spread over.
+	// Hosts lists the stack's hosts.
 	Hosts []topology.Host
-	// Series is that of RabbitMQ.
+	// Series is the RabbitMQ release series.
 	Series string
-	// SelfTest is the result for the image that was deployed.
+	// SelfTest is the result of the self-test of the deployed image.
 	SelfTest topology.SelfTest
-	// AMQPUser is the user of the output amqpUrl.
+	// AMQPUser is the user in the amqpUrl output.
 	AMQPUser string
 }
 
@@ -84,14 +84,15 @@ func hasReleasedFormat(outputs map[string]any) bool {
 	return hasSelfTest && !hasSinglePrometheus
 }
 
-// InState reports whether the state of the stack that ctx deploys has a resource.
+// InState reports whether the state of the stack that ctx deploys contains a resource.
 func InState(ctx *pulumi.Context, urn pulumi.URN) (bool, error) {
 	types, err := readTypes(ctx)
 	_, exists := types[string(urn)]
 	return exists, err
 }
 
-// ReadStashes returns the values of the stashes in the state whose names are wanted, by name.
+// ReadStashes returns the values of the stashes in the state for whose names wanted returns true. The
+// result is keyed by name.
 func ReadStashes(ctx *pulumi.Context, wanted func(name string) bool) (map[string]string, error) {
 	types, err := readTypes(ctx)
 	if err != nil {
@@ -110,26 +111,28 @@ func ReadStashes(ctx *pulumi.Context, wanted func(name string) bool) (map[string
 		if err != nil {
 			return nil, err
 		}
-		values[name], _ = outputs["output"].(string) // Any other value counts as none.
+		values[name], _ = outputs["output"].(string) // A value of another type counts as empty.
 	}
 	return values, nil
 }
 
-type typed struct {
+// resourceType is the part of a resource in the state that readTypes decodes.
+type resourceType struct {
 	Type string `pulumi:"type"`
 }
 
 // readTypes returns the type of each resource in the stack's state, by URN.
-func readTypes(ctx *pulumi.Context) (map[string]typed, error) {
+func readTypes(ctx *pulumi.Context) (map[string]resourceType, error) {
 	var result struct {
-		Resources map[string]typed `pulumi:"outputs"`
+		Resources map[string]resourceType `pulumi:"outputs"`
 	}
 	err := readState(ctx, &result)
 	return result.Resources, err
 }
 
-// readOutputs returns the outputs of one resource in the stack's state. Those of the others are not decoded:
-// they may refer to resources which the program has not declared yet, and the SDK would ask for these.
+// readOutputs returns the outputs of one resource in the stack's state. It builds a struct type that
+// selects only that resource. The outputs of other resources must not be decoded, because they may refer to
+// resources that the program has not declared yet, and the SDK would try to look those up.
 func readOutputs(ctx *pulumi.Context, urn string) (map[string]any, error) {
 	t := reflect.TypeFor[map[string]any]()
 	for _, key := range []string{"outputs", urn, "outputs"} {
@@ -142,41 +145,44 @@ func readOutputs(ctx *pulumi.Context, urn string) (map[string]any, error) {
 	return result.Elem().FieldByIndex([]int{0, 0, 0}).Interface().(map[string]any), err
 }
 
-// readState calls Pulumi's own function that reads the resources in the stack's state.
+// readState reads the resources in the stack's state with Pulumi's built-in function, and decodes them into
+// result.
 func readState(ctx *pulumi.Context, result any) error {
 	args := map[string]any{"stackName": fmt.Sprintf("%s/%s/%s", ctx.Organization(), ctx.Project(), ctx.Stack())}
-	// The outputs have secrets among them. None of those is kept.
-	err := whileHalfWritten(ctx.Context(), func() error {
+	// The outputs include secrets, but none of them is retained.
+	err := retryIncompleteState(ctx.Context(), func() error {
 		_, err := ctx.InvokePackageRaw("pulumi:pulumi:readStackResourceOutputs", args, result, "")
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("read what the stack's last deployment left: %w", err)
+		return fmt.Errorf("reading the stack's state: %w", err)
 	}
 	return nil
 }
 
-// stateWrite bounds the wait for a state that Pulumi is writing: many times what that takes on a slow disk.
-const stateWrite = 30 * time.Second
+// stateWriteTimeout limits the wait for Pulumi to finish writing the state. It is many times what a write
+// takes on a slow disk.
+const stateWriteTimeout = 30 * time.Second
 
-// whileHalfWritten repeats a read of the stack's state as long as it finds an incomplete one. Pulumi saves
-// the state with every resource, and does not replace a file in one step.
-func whileHalfWritten(ctx context.Context, read func() error) error {
+// retryIncompleteState repeats a read of the stack's state for as long as the state is incomplete. Pulumi
+// saves the state after every resource, and does not replace the file atomically.
+func retryIncompleteState(ctx context.Context, read func() error) error {
 	var err error
-	waited := wait.Within(ctx, stateWrite, 50*time.Millisecond, "Pulumi to save the state",
+	waitErr := wait.Within(ctx, stateWriteTimeout, 50*time.Millisecond, "Pulumi to save the state",
 		func(context.Context) error {
-			if err = read(); err != nil && strings.Contains(err.Error(), "failed to load checkpoint") {
+			err = read()
+			if err != nil && strings.Contains(err.Error(), "failed to load checkpoint") {
 				return err
 			}
 			return nil
 		})
-	if waited != nil {
-		return waited
+	if waitErr != nil {
+		return waitErr
 	}
 	return err
 }
 
-// ParseLastDeployment reads a cluster's outputs.
+// ParseLastDeployment extracts the last deployment from a cluster's outputs.
 func ParseLastDeployment(outputs map[string]any) LastDeployment {
 	var out struct {
 		Owner, WarrenVersion    string
@@ -188,8 +194,8 @@ func ParseLastDeployment(outputs map[string]any) LastDeployment {
 		Hosts    []topology.Host
 		SelfTest topology.SelfTest
 	}
-	text, _ := json.Marshal(outputs) // they were JSON
-	_ = json.Unmarshal(text, &out)   // an output of another type is skipped
+	text, _ := json.Marshal(outputs) // This cannot fail, because the outputs were decoded from JSON.
+	_ = json.Unmarshal(text, &out)   // An output with an unexpected type is skipped.
 	last := LastDeployment{
 		Version: out.WarrenVersion, Owner: out.Owner, Hosts: out.Hosts, Series: out.RabbitMQSeries,
 		SelfTest: out.SelfTest,
@@ -219,42 +225,43 @@ func ParseLastDeployment(outputs map[string]any) LastDeployment {
 	return last
 }
 
-// RemovedHosts returns the hosts of the last deployment that a cluster has no more.
+// RemovedHosts returns the hosts of the last deployment that are no longer in the cluster.
 func (l LastDeployment) RemovedHosts(cluster *topology.Cluster) []topology.Host {
 	if !l.Deployed {
 		return nil
 	}
-	return without(l.Hosts, cluster.Hosts)
+	return subtractHosts(l.Hosts, cluster.Hosts)
 }
 
-// without returns the hosts whose names none of the others has.
-func without(hosts, others []topology.Host) []topology.Host {
+// subtractHosts returns the hosts whose names do not appear in others.
+func subtractHosts(hosts, others []topology.Host) []topology.Host {
 	return slices.DeleteFunc(slices.Clone(hosts), func(h topology.Host) bool {
 		return slices.ContainsFunc(others, func(other topology.Host) bool { return other.Name == h.Name })
 	})
 }
 
-// RemovedNodes returns the nodes of the last deployment that a cluster has no more.
+// RemovedNodes returns the nodes of the last deployment that are no longer in the cluster.
 func (l LastDeployment) RemovedNodes(cluster *topology.Cluster) []string {
 	return slices.DeleteFunc(slices.Clone(l.Nodes), func(name string) bool {
 		return slices.ContainsFunc(cluster.Nodes, func(n topology.Node) bool { return n.Name == name })
 	})
 }
 
-// RemovesOrMoves reports whether a cluster lacks a node or a host of the last deployment, or has a node
-// elsewhere.
+// RemovesOrMoves reports whether deploying the cluster removes a node or a host, or moves a node to another
+// host.
 func (l LastDeployment) RemovesOrMoves(cluster *topology.Cluster) bool {
 	return len(l.RemovedNodes(cluster)) > 0 || len(l.RemovedHosts(cluster)) > 0 ||
-		slices.ContainsFunc(cluster.Nodes, l.wasElsewhere)
+		slices.ContainsFunc(cluster.Nodes, l.wasOnAnotherHost)
 }
 
-// HostOf returns the host that a node was on.
+// HostOf returns the host that a node was on in the last deployment.
 func (l LastDeployment) HostOf(n topology.Node) topology.Host {
-	return (&topology.Cluster{Config: topology.Config{Hosts: l.Hosts}}).Host(l.NodeHosts[n.Name])
+	previous := &topology.Cluster{Config: topology.Config{Hosts: l.Hosts}}
+	return previous.Host(l.NodeHosts[n.Name])
 }
 
-// wasElsewhere reports whether a node was on another host.
-func (l LastDeployment) wasElsewhere(n topology.Node) bool {
-	was := l.NodeHosts[n.Name]
-	return was != "" && was != n.Host
+// wasOnAnotherHost reports whether a node was on a different host in the last deployment.
+func (l LastDeployment) wasOnAnotherHost(n topology.Node) bool {
+	previousHost := l.NodeHosts[n.Name]
+	return previousHost != "" && previousHost != n.Host
 }

@@ -1,0 +1,57 @@
+package preflight
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"warren/internal/engine"
+	"warren/internal/observe"
+	"warren/internal/plan"
+	"warren/internal/wait"
+	"warren/topology"
+)
+
+// CheckReplace returns an error if the planner refuses to replace a node's container in the observed state.
+// While a host is unreachable, for example, it would be pointless to wait until the node can be stopped.
+func (s *LiveState) CheckReplace(cluster *topology.Cluster, n topology.Node) error {
+	_, err := s.plan(cluster, plan.NodeName(n.NodeName()))
+	return err
+}
+
+// AwaitSafeToStop waits until the cluster can do without a node. It is called immediately before the node's
+// container is stopped, because a rolling restart takes minutes, and another node or replica may have
+// failed since it began.
+//
+// It returns an error if the node was down together with the rest of its group and is now serving, because
+// the whole group would be stopped at once.
+func (s *LiveState) AwaitTurn(
+	ctx context.Context, docker engine.Group, cluster *topology.Cluster, group Group, n topology.Node,
+) error {
+	desired := Desired(cluster, "", "")
+	s.addHostChanges(cluster, &desired)
+	cameUp := false
+	err := observe.Turn{
+		Action: group.Action.Of(plan.NodeName(n.NodeName())), Desired: desired,
+		Look: func(ctx context.Context) (plan.State, error) {
+			current, err := observeFrom(ctx, docker, cluster, n.Name, s.Last, s.Unreachable)
+			if err != nil {
+				return plan.State{}, err
+			}
+			cameUp = len(group.Nodes) > 1 && s.node(n).State != plan.Serving && current.node(n).State == plan.Serving
+			if cameUp {
+				return plan.State{}, wait.Abort(errors.New("the node is serving"))
+			}
+			return current.Observed, nil
+		},
+	}.Await(ctx)
+	if cameUp {
+		return fmt.Errorf("%s was down when the deployment began, but is serving now. Run `pulumi up` again: it "+
+			"restarts the nodes one at a time", n.Name)
+	}
+	if notSafe, ok := errors.AsType[observe.NotSafeError](err); ok {
+		return fmt.Errorf("%s was not restarted: %w. Run `warren doctor` to see what is wrong and fix it. Then "+
+			"run `pulumi up` again; it resumes from here", n.Name, notSafe)
+	}
+	return err
+}

@@ -28,14 +28,15 @@ import (
 )
 
 const (
-	// recoveryStall is how long nothing may get better while a host comes back.
+	// recoveryStall is how long the recovery of a host may go without making progress.
 	recoveryStall = 3 * time.Minute
-	// noticeLimit is how long the loss of a host may go unnoticed by its peers. It covers a busy machine.
-	noticeLimit = 2 * time.Minute
+	// detectionTimeout is how long the other hosts may take to detect the loss of a host, even on a busy
+	// machine.
+	detectionTimeout = 2 * time.Minute
 )
 
-// newLab makes hosts with the images that a stack needs, and describes them. One of them is reached by
-// SSH where that is installed.
+// newLab starts simulated hosts that have the images a stack needs, and returns the settings for them. If
+// SSH is installed, one of the hosts is reached over SSH.
 func newLab(t *testing.T, name string, count int) (*hosts.Lab, []topology.Host) {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -52,53 +53,57 @@ func newLab(t *testing.T, name string, count int) (*hosts.Lab, []topology.Host) 
 		}
 	}
 	if l.Key != "" {
-		hosts[1].Engine, hosts[1].SSHOptions = l.Hosts[1].SSH, l.SSHOptions()
+		hosts[1].Engine = l.Hosts[1].SSH
+		hosts[1].SSHOptions = l.SSHOptions()
 	}
 	return l, hosts
 }
 
-// leftovers lists what hosts have of a stack.
+// leftovers lists the containers, volumes and networks that a stack has on the hosts.
 func leftovers(t *testing.T, hosts []topology.Host, stack string) []string {
 	t.Helper()
-	ours := engine.OfStack(stack)
-	var found []string
+	filter := engine.OfStack(stack)
+	var names []string
 	for _, h := range hosts {
 		docker, err := engine.Connect(h)
 		require.NoError(t, err)
-		containers, err := docker.Containers(t.Context(), ours)
+		containers, err := docker.Containers(t.Context(), filter)
 		require.NoError(t, err)
-		volumes, err := docker.Volumes(t.Context(), ours)
+		volumes, err := docker.Volumes(t.Context(), filter)
 		require.NoError(t, err)
-		networks, err := docker.Networks(t.Context(), ours)
+		networks, err := docker.Networks(t.Context(), filter)
 		require.NoError(t, err)
 		for _, c := range containers {
-			found = append(found, h.Name+c.Names[0])
+			names = append(names, h.Name+c.Names[0])
 		}
 		for _, v := range volumes {
-			found = append(found, h.Name+"/"+v.Name)
+			names = append(names, h.Name+"/"+v.Name)
 		}
 		for _, n := range networks {
-			found = append(found, h.Name+"/"+n.Name)
+			names = append(names, h.Name+"/"+n.Name)
 		}
 		require.NoError(t, docker.Close())
 	}
-	return found
+	return names
 }
 
-// requireStreams requires that streams have replicas on other hosts. A stream confirms a message only when a
-// majority has it, and its replicas use connections of their own.
+// requireStreams requires that streams replicate between hosts. A stream only confirms a message once a
+// majority of its replicas has it, and the replicas use their own ports.
 func requireStreams(t *testing.T, outputs topology.Outputs) {
 	t.Helper()
 	for i, url := range outputs.AMQPURLs {
-		require.NoError(t, confirmBy(t.Context(), url, fmt.Sprint("stream-", i), "stream"))
+		require.NoError(t, publishConfirmedTo(t.Context(), url, fmt.Sprint("stream-", i), "stream"))
 	}
 }
 
-// confirm publishes a message to the queue over an endpoint, and waits for its confirm.
-func confirm(ctx context.Context, url string) error { return confirmBy(ctx, url, queue, "quorum") }
+// publishConfirmed publishes a message to the test's quorum queue through an endpoint, and waits for the
+// confirm.
+func publishConfirmed(ctx context.Context, url string) error {
+	return publishConfirmedTo(ctx, url, queue, "quorum")
+}
 
-// confirmBy does the same with any queue or stream.
-func confirmBy(ctx context.Context, url, queue, kind string) error {
+// publishConfirmedTo is like publishConfirmed for any queue or stream.
+func publishConfirmedTo(ctx context.Context, url, queue, kind string) error {
 	connection, err := amqp.DialConfig(url, amqp.Config{Dial: amqp.DefaultDial(5 * time.Second)})
 	if err != nil {
 		return err
@@ -111,8 +116,8 @@ func confirmBy(ctx context.Context, url, queue, kind string) error {
 	if err := channel.Confirm(false); err != nil {
 		return err
 	}
-	if _, err := channel.QueueDeclare(queue, true, false, false, false,
-		amqp.Table{"x-queue-type": kind}); err != nil {
+	_, err = channel.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-queue-type": kind})
+	if err != nil {
 		return err
 	}
 	deferred, err := channel.PublishWithDeferredConfirmWithContext(ctx, "", queue, true, false,
@@ -123,14 +128,17 @@ func confirmBy(ctx context.Context, url, queue, kind string) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	acknowledged, err := deferred.WaitContext(ctx)
-	if err == nil && !acknowledged {
-		err = errors.New("the message was rejected")
+	if err != nil {
+		return err
 	}
-	return err
+	if !acknowledged {
+		return errors.New("the message was rejected")
+	}
+	return nil
 }
 
-// TestAStackOnThreeHosts brings a stack up, changes nothing, loses a host and gets it back, loses it for good
-// and replaces it by a fourth, and leaves nothing.
+// TestAStackOnThreeHosts deploys a stack and checks that a second deployment changes nothing. It then
+// powers a host off and on again, replaces that host with a fourth host, and destroys the stack.
 func TestAStackOnThreeHosts(t *testing.T) {
 	l, hosts := newLab(t, "three", 4)
 	spare := hosts[3]
@@ -138,31 +146,32 @@ func TestAStackOnThreeHosts(t *testing.T) {
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts[:3], "warren:ports": nil})
 	c := livetest.Connect(t, s.MustUp())
 	s.Unchanged()
-	assert.Equal(t, []string{"h1", "h2", "h3"}, placesOf(c))
+	assert.Equal(t, []string{"h1", "h2", "h3"}, nodeHosts(c))
 	status, err := doctor.Observe(t.Context(), c)
 	require.NoError(t, err)
 	assert.Empty(t, failures(status))
 	outputs := c.Outputs()
 	require.Len(t, outputs.BalancedAMQPURLs, 2)
 	for _, url := range slices.Concat(outputs.BalancedAMQPURLs, outputs.AMQPURLs) {
-		require.NoError(t, confirm(t.Context(), url))
+		require.NoError(t, publishConfirmed(t.Context(), url))
 	}
 	requireStreams(t, outputs)
-	lost := l.Hosts[2] // it has a node, and neither a load balancer nor the reconcile job
+	// This host runs a node, but neither a load balancer nor the reconcile job.
+	lost := l.Hosts[2]
 
 	t.Run("a host is lost and comes back", func(t *testing.T) {
 		require.NoError(t, l.PowerOff(t.Context(), lost))
 		for _, url := range slices.Concat(outputs.BalancedAMQPURLs, outputs.AMQPURLs[:2]) {
-			require.NoError(t, wait.Within(t.Context(), noticeLimit, time.Second, "a confirm without host h3",
-				func(ctx context.Context) error { return confirm(ctx, url) }))
+			require.NoError(t, wait.Within(t.Context(), detectionTimeout, time.Second, "a confirm without host h3",
+				func(ctx context.Context) error { return publishConfirmed(ctx, url) }))
 		}
 		status, err := doctor.Observe(t.Context(), c)
-		require.NoError(t, err, "a host that is off does not stop the look at the others")
+		require.NoError(t, err, "an unreachable host must not prevent observing the others")
 		assert.Equal(t, cluster.StateUnreachable, status.Nodes[2].State)
 		assert.True(t, status.Nodes[0].AMQP && status.Nodes[1].AMQP)
 
-		s.Unchanged() // by `pulumi up` as it is
-		before := nodesOf(t, c, "h1", "h2")
+		s.Unchanged() // Even a plain `pulumi up` succeeds.
+		before := nodeContainerIDs(t, c, "h1", "h2")
 		_, err = s.Pulumi.Up(t.Context(), optup.Replace([]string{"**Container::rabbit1"}))
 		require.ErrorContains(t, err, "would be restarted")
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 17})
@@ -170,32 +179,32 @@ func TestAStackOnThreeHosts(t *testing.T) {
 		require.ErrorContains(t, err, "would be restarted")
 		_, err = s.Pulumi.Preview(t.Context())
 		require.ErrorContains(t, err, "would be restarted")
-		assert.Equal(t, before, nodesOf(t, c, "h1", "h2"), "what is refused touches nothing")
+		assert.Equal(t, before, nodeContainerIDs(t, c, "h1", "h2"), "a refused deployment must not replace a node")
 
 		require.NoError(t, l.PowerOn(t.Context(), lost))
 		require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
 		s.MustUp()
-		for name, id := range nodesOf(t, c, "h1", "h2") {
-			assert.NotEqual(t, before[name], id, "%s has its new setting when all hosts are back", name)
+		for name, id := range nodeContainerIDs(t, c, "h1", "h2") {
+			assert.NotEqual(t, before[name], id, "%s must get its new setting once all hosts are back", name)
 		}
 		require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
 	})
 
-	t.Run("a host is lost for good and replaced", func(t *testing.T) {
+	t.Run("a host is permanently lost and replaced", func(t *testing.T) {
 		require.NoError(t, l.PowerOff(t.Context(), lost))
 		hosts = []topology.Host{hosts[0], hosts[1], spare}
 		s.Configure(map[string]any{"warren:hosts": hosts})
 		_, err := s.Up(t.Context())
 		require.ErrorContains(t, err, "If it is lost, run `warren up --stack "+s.Name)
-		s.UpAgain() // as `make up` does
+		s.UpAgain() // This is what `make up` does.
 		s.Unchanged()
 		c := livetest.Connect(t, s.MustUp())
 		require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
-		assert.Equal(t, []string{"h1", "h2", "h4"}, placesOf(c))
-		noTraceOf(t, s, c, lost)
+		assert.Equal(t, []string{"h1", "h2", "h4"}, nodeHosts(c))
+		assertHostForgotten(t, s, c, lost)
 		outputs := c.Outputs()
 		for _, url := range slices.Concat(outputs.BalancedAMQPURLs, outputs.AMQPURLs) {
-			require.NoError(t, confirm(t.Context(), url))
+			require.NoError(t, publishConfirmed(t.Context(), url))
 		}
 	})
 
@@ -203,31 +212,32 @@ func TestAStackOnThreeHosts(t *testing.T) {
 	assert.Empty(t, leftovers(t, hosts, s.Cluster))
 }
 
-// TestAHostIsReplacedInTwoAttempts replaces a host that answers, is killed while it does, and is run again.
+// TestAHostIsReplacedInTwoAttempts starts to replace a running host, kills the deployment, and deploys
+// again.
 func TestAHostIsReplacedInTwoAttempts(t *testing.T) {
 	l, hosts := newLab(t, "attempts", 4)
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts[:3], "warren:ports": nil})
 	c := livetest.Connect(t, s.MustUp())
-	require.NoError(t, confirm(t.Context(), c.Outputs().AMQPURL))
+	require.NoError(t, publishConfirmed(t.Context(), c.Outputs().AMQPURL))
 	hosts[3].Zone = hosts[2].Zone
 	s.Configure(map[string]any{"warren:hosts": []topology.Host{hosts[0], hosts[1], hosts[3]}})
-	// By then Pulumi has the program's outputs, and the node has not gone.
-	const begun = 15 * time.Second
-	require.True(t, s.KilledUp(begun))
+	// After this delay, Pulumi has received the program's outputs, but the node has not been removed yet.
+	const killAfter = 15 * time.Second
+	require.True(t, s.KilledUp(killAfter))
 	s.UpAgain()
 	c = livetest.Connect(t, s.MustUp())
 	require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
-	assert.Equal(t, []string{"h1", "h2", "h4"}, placesOf(c))
-	noTraceOf(t, s, c, l.Hosts[2])
+	assert.Equal(t, []string{"h1", "h2", "h4"}, nodeHosts(c))
+	assertHostForgotten(t, s, c, l.Hosts[2])
 	assert.Empty(t, leftovers(t, hosts[2:3], s.Cluster))
 }
 
-// queue is a quorum queue that has a replica on every host.
+// queue is the name of a quorum queue that has a replica on every host.
 const queue = "over-all-hosts"
 
-// noTraceOf asserts that neither the cluster nor Pulumi's state knows anything of a host, and that all queues
-// have their replicas.
-func noTraceOf(t *testing.T, s *livestack.Stack, c *cluster.Cluster, lost hosts.Host) {
+// assertHostForgotten asserts that neither the cluster nor Pulumi's state refers to a host, and that all
+// queues have their replicas.
+func assertHostForgotten(t *testing.T, s *livestack.Stack, c *cluster.Cluster, lost hosts.Host) {
 	t.Helper()
 	state, err := s.Command(t.Context(), "pulumi", "stack", "export", "--stack", s.Name).Output()
 	require.NoError(t, err)
@@ -236,7 +246,7 @@ func noTraceOf(t *testing.T, s *livestack.Stack, c *cluster.Cluster, lost hosts.
 	}
 	status, err := doctor.Observe(t.Context(), c)
 	require.NoError(t, err)
-	assert.Empty(t, failures(status), "members and queues")
+	assert.Empty(t, failures(status), "the members and queues must be healthy")
 	for _, balancer := range c.LoadBalancers() {
 		conf, err := c.Run(t.Context(), balancer.Container, "cat", topology.LoadBalancerPath+"/haproxy.cfg")
 		require.NoError(t, err)
@@ -245,36 +255,36 @@ func noTraceOf(t *testing.T, s *livestack.Stack, c *cluster.Cluster, lost hosts.
 	}
 }
 
-// nodesOf are the IDs of the containers of the nodes on hosts, by the names of the nodes.
-func nodesOf(t *testing.T, c *cluster.Cluster, hosts ...string) map[string]string {
+// nodeContainerIDs maps the names of the nodes on the given hosts to the IDs of their containers.
+func nodeContainerIDs(t *testing.T, c *cluster.Cluster, hosts ...string) map[string]string {
 	t.Helper()
 	ids := map[string]string{}
 	for _, n := range c.Nodes() {
 		if slices.Contains(hosts, n.Host) {
-			found, err := c.Inspect(t.Context(), n.Container)
+			inspected, err := c.Inspect(t.Context(), n.Container)
 			require.NoError(t, err)
-			ids[n.Name] = found.ID
+			ids[n.Name] = inspected.ID
 		}
 	}
 	return ids
 }
 
-// placesOf are the hosts of the nodes.
-func placesOf(c *cluster.Cluster) []string {
-	var places []string
+// nodeHosts returns the host of each node.
+func nodeHosts(c *cluster.Cluster) []string {
+	var names []string
 	for _, n := range c.Nodes() {
-		places = append(places, n.Host)
+		names = append(names, n.Host)
 	}
-	return places
+	return names
 }
 
-// failures are the problems that matter.
+// failures returns the problems in a status whose severity is Failure.
 func failures(status doctor.Status) []string {
-	var found []string
+	var messages []string
 	for _, problem := range status.Problems() {
 		if problem.Severity == doctor.Failure {
-			found = append(found, fmt.Sprint(problem))
+			messages = append(messages, fmt.Sprint(problem))
 		}
 	}
-	return found
+	return messages
 }

@@ -1,3 +1,3 @@
-// Package hosts tests stacks that are spread over several hosts. The hosts are those of a lab on this machine
-// (lab/hosts), which needs root.
+// Package hosts tests stacks that span several hosts. The hosts are simulated on this machine by package
+// lab/hosts, which requires root.
 package hosts

@@ -26,22 +26,23 @@ import (
 	"warren/verify/traffic"
 )
 
-// promised is how long clients may go without a confirm under the faults that several hosts are made for:
-// those that know several endpoints, and those that know the virtual address. The others promise what `warren
-// verify` holds them to.
-var promised = map[string]struct{ several, one time.Duration }{
+// outageLimits contains the longest acceptable time without a confirm for the faults that a multi-host
+// stack is designed to survive. There is one limit for clients that know several endpoints, and one for
+// clients that use the virtual address. All other faults have the limits that `warren verify` applies.
+var outageLimits = map[string]struct{ severalEndpoints, virtualAddress time.Duration }{
 	"host-lost":            {3 * time.Second, 4 * time.Second},
 	"load-balancer-killed": {time.Second, 4 * time.Second},
 	"virtual-address-lost": {3 * time.Second, 4 * time.Second},
 }
 
-// stepsBack is how many times a client waits for others until it has a confirm again: for the failure to be
-// noticed, an election, a connection, a channel, and the confirm itself. Each takes longer on a busy machine,
-// by about the time that a confirm takes longer there without a fault.
-const stepsBack = 5
+// recoverySteps is the number of steps before a client receives confirms again. They are detecting the
+// failure, electing a leader, opening a connection, opening a channel, and the confirm itself. On a busy
+// machine, each step is delayed by roughly the longest time between confirms without a fault.
+const recoverySteps = 5
 
-// TestFaultsOfHosts injects the faults of hosts into a stack with a virtual address and a load balancer on
-// every host, under traffic on all paths, and judges them. WARREN_TEST_FAULTS names some of them only.
+// TestFaultsOfHosts injects each host fault into a stack that has a virtual address and a load balancer on
+// every host. It sends traffic over all paths and checks the result. Set WARREN_TEST_FAULTS to a
+// comma-separated list of names to run only those faults.
 func TestFaultsOfHosts(t *testing.T) {
 	killed, err := fault.Find("load-balancer-killed")
 	require.NoError(t, err)
@@ -53,26 +54,26 @@ func TestFaultsOfHosts(t *testing.T) {
 	livestack.InstallLab(t)
 	l, hosts := newLab(t, "faults", 3)
 	require.NoError(t, l.Load(t.Context(), topology.KeepalivedImage, topology.NetworkToolsImage))
-	bytes := l.Hosts[0].Address.As4()
-	bytes[3] = 100
-	address := netip.AddrFrom4(bytes).String()
+	octets := l.Hosts[0].Address.As4()
+	octets[3] = 100
+	address := netip.AddrFrom4(octets).String()
 	s := livestack.New(t, map[string]any{
 		"warren:hosts": hosts, "warren:ports": nil, "warren:virtualAddress": address,
 		"warren:loadBalancers": len(hosts),
 	})
 	c := livetest.Connect(t, s.MustUp())
 	assert.Contains(t, c.Outputs().AMQPURL, "@"+address+":")
-	require.NoError(t, confirm(t.Context(), c.Outputs().AMQPURL))
+	require.NoError(t, publishConfirmed(t.Context(), c.Outputs().AMQPURL))
 	for _, f := range faults {
-		t.Run(f.Name, func(t *testing.T) { judge(t, c, f) })
+		t.Run(f.Name, func(t *testing.T) { injectAndCheck(t, c, f) })
 	}
 	s.Destroy()
 	assert.Empty(t, leftovers(t, hosts, s.Cluster))
 }
 
-// judge injects a fault under traffic on all paths. Nothing may be lost. How long clients may go without a
-// confirm depends on how long they do so without a fault.
-func judge(t *testing.T, c *cluster.Cluster, f fault.Fault) {
+// injectAndCheck injects a fault under traffic on all paths, and requires that no message is lost. The
+// acceptable time without a confirm depends on the time between confirms before the fault.
+func injectAndCheck(t *testing.T, c *cluster.Cluster, f fault.Fault) {
 	t.Helper()
 	require.NoError(t, f.Available(c))
 	rig := scenario.ClusterRig{
@@ -81,7 +82,8 @@ func judge(t *testing.T, c *cluster.Cluster, f fault.Fault) {
 	}
 	require.NoError(t, rig.Sweep(t.Context()))
 	runner := scenario.Runner{Cluster: c, Rig: rig, Limits: scenario.DefaultLimits()}
-	runner.Limits.Healthy, runner.Limits.Flow = 8*time.Minute, 2*time.Minute
+	runner.Limits.Healthy = 8 * time.Minute
+	runner.Limits.Flow = 2 * time.Minute
 	runner.Limits.WarmUp = 10 * time.Second
 	result, h := runner.Play(t.Context(), scenario.Single(f, 0))
 	t.Logf("%v; recovered after %.1f s; %d confirmed, %d lost", result.Injected, result.Recovery.Seconds(),
@@ -89,13 +91,14 @@ func judge(t *testing.T, c *cluster.Cluster, f fault.Fault) {
 	if dir := os.Getenv("WARREN_TEST_REPORT"); dir != "" {
 		dir = filepath.Join(dir, f.Name)
 		run := scenario.NewRun(rig, 0)
-		run.Scenarios, run.Took = []report.Scenario{result}, result.Took
+		run.Scenarios = []report.Scenario{result}
+		run.Took = result.Took
 		require.NoError(t, report.Write(dir, run))
 		require.NoError(t, h.Save(filepath.Join(dir, "history.jsonl.gz")))
 	}
 	require.Empty(t, result.Error)
 	for _, v := range result.Verdict.Violations {
-		if v.Kind != checker.OutageTooLong { // judged below
+		if v.Kind != checker.OutageTooLong { // Outages are checked below.
 			assert.Fail(t, v.Text)
 		}
 	}
@@ -106,29 +109,32 @@ func judge(t *testing.T, c *cluster.Cluster, f fault.Fault) {
 		if path == history.VirtualAddress && c.Outputs().VirtualAddress == "" {
 			continue
 		}
-		usual, during := pauses(h, path)
-		until := result.Verdict.Faults[0].Confirms[path]
-		t.Logf("longest time without a confirm, %q: %.2f s with the fault; %.2f s before, %.2f s in all", path,
-			during.Seconds(), usual.Seconds(), until.Seconds())
-		limit, held := f.Expect.MaxOutage[path]
-		if held {
-			assert.LessOrEqual(t, until, limit+stepsBack*usual, "%s, with the return of what was lost", path)
+		baseline, during := longestConfirmGaps(h, path)
+		total := result.Verdict.Faults[0].Confirms[path]
+		t.Logf("longest time without a confirm on path %q: %.2f s during the fault, %.2f s before it, %.2f s "+
+			"including recovery", path,
+			during.Seconds(), baseline.Seconds(), total.Seconds())
+
+		limit, hasLimit := f.Expect.MaxOutage[path]
+		if hasLimit {
+			assert.LessOrEqual(t, total, limit+recoverySteps*baseline, "%s, including recovery", path)
 		}
-		if p, found := promised[f.Name]; found {
-			limit, held = p.several, true
+		if limits, ok := outageLimits[f.Name]; ok {
+			hasLimit = true
+			limit = limits.severalEndpoints
 			if path == history.VirtualAddress {
-				limit = p.one
+				limit = limits.virtualAddress
 			}
 		}
-		if held {
-			assert.LessOrEqual(t, during, limit+stepsBack*usual, path)
+		if hasLimit {
+			assert.LessOrEqual(t, during, limit+recoverySteps*baseline, path)
 		}
 	}
 }
 
-// pauses are the longest times without a confirm over a path before the fault of a history, and from its
-// beginning until it was healed. One that reaches into the fault counts whole.
-func pauses(h history.History, path string) (before, during time.Duration) {
+// longestConfirmGaps returns the longest time without a confirm on a path before the history's fault, and
+// between the injection of the fault and its healing. A gap that overlaps the fault counts in full.
+func longestConfirmGaps(h history.History, path string) (before, during time.Duration) {
 	moments := []time.Duration{h.Traffic.From, h.Traffic.To}
 	for _, p := range h.Publishes {
 		if p.Path == path && p.Outcome == history.Confirmed && p.Done > h.Traffic.From && p.Done < h.Traffic.To {
@@ -137,7 +143,8 @@ func pauses(h history.History, path string) (before, during time.Duration) {
 	}
 	slices.Sort(moments)
 	for i, to := range moments[1:] {
-		switch from := moments[i]; {
+		from := moments[i]
+		switch {
 		case to <= h.Faults[0].Begun:
 			before = max(before, to-from)
 		case from < h.Faults[0].Healing:

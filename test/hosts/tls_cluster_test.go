@@ -26,13 +26,11 @@ import (
 	"warren/topology"
 )
 
-const (
-	// answerTimeout is how long a port may take to answer.
-	answerTimeout = 5 * time.Second
-)
+// responseTimeout is how long a port may take to respond.
+const responseTimeout = 5 * time.Second
 
-// TestHostsWithTLSOnly brings up a stack on three hosts whose clients must use TLS, and renews its
-// certificates. Then it allows plain text and closes it again, which rolls the nodes each time.
+// TestHostsWithTLSOnly deploys a stack on three hosts that requires TLS, and renews its certificates. It
+// then enables and disables plain-text connections, each of which causes a rolling restart.
 func TestHostsWithTLSOnly(t *testing.T) {
 	_, hosts := newLab(t, "tls", 3)
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts, "warren:ports": nil, "warren:tls": "required"})
@@ -41,32 +39,33 @@ func TestHostsWithTLSOnly(t *testing.T) {
 	requireTLS(t, c, false)
 
 	for _, step := range []struct {
-		name   string
-		change map[string]any
-		rolls  bool
-		plain  bool
+		name            string
+		change          map[string]any
+		restartsNodes   bool
+		allowsPlainText bool
 	}{
-		{"other certificates", map[string]any{"warren:tlsRenew": "a second time"}, false, false},
+		{"the certificates are renewed", map[string]any{"warren:tlsRenew": "a second time"}, false, false},
 		{"plain text is allowed", map[string]any{"warren:tls": "optional"}, true, true},
-		{"plain text is closed on a running stack", map[string]any{"warren:tls": "required"}, true, false},
+		{"plain text is disabled on a running stack", map[string]any{"warren:tls": "required"}, true, false},
 	} {
 		t.Log(step.name)
-		before, start := nodesOf(t, c, "h1", "h2", "h3"), time.Now()
+		before := nodeContainerIDs(t, c, "h1", "h2", "h3")
+		start := time.Now()
 		s.Configure(step.change)
 		s.MustUp()
 		t.Logf("deployed after %.0f s", time.Since(start).Seconds())
-		for name, id := range nodesOf(t, c, "h1", "h2", "h3") {
-			assert.Equal(t, step.rolls, id != before[name], "%s: %s is another container", step.name, name)
+		for name, id := range nodeContainerIDs(t, c, "h1", "h2", "h3") {
+			assert.Equal(t, step.restartsNodes, id != before[name], "%s: whether %s was replaced", step.name, name)
 		}
-		requireTLS(t, c, step.plain)
+		requireTLS(t, c, step.allowsPlainText)
 	}
 	s.Destroy()
 	assert.Empty(t, leftovers(t, hosts, s.Cluster))
 }
 
-// requireTLS requires that the cluster is healthy and serves clients over TLS by all ways, and that clients'
-// ports on the hosts' addresses answer in plain text only if they may.
-func requireTLS(t *testing.T, c *cluster.Cluster, plain bool) {
+// requireTLS requires that the cluster is healthy and serves clients over TLS on every endpoint. The
+// plain-text client ports on the hosts must be open if and only if allowsPlainText is true.
+func requireTLS(t *testing.T, c *cluster.Cluster, allowsPlainText bool) {
 	t.Helper()
 	require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
 	status, err := doctor.Observe(t.Context(), c)
@@ -77,11 +76,11 @@ func requireTLS(t *testing.T, c *cluster.Cluster, plain bool) {
 	out := c.Outputs()
 	for i, from := range append(out.BalancedAMQPURLs, out.AMQPURLs...) {
 		to := out.AMQPURLs[i%len(out.AMQPURLs)]
-		require.NoError(t, wait.Within(t.Context(), noticeLimit, time.Second, "a message over TLS",
-			func(ctx context.Context) error { return exchange(ctx, config, from, to) }))
+		require.NoError(t, wait.Within(t.Context(), detectionTimeout, time.Second, "a message over TLS",
+			func(ctx context.Context) error { return publishAndGet(ctx, config, from, to) }))
 	}
 	for _, balancer := range out.LoadBalancers {
-		requireAllNodes(t, out, config, balancer)
+		requireBalancerReachesAllNodes(t, out, config, balancer)
 	}
 
 	for _, host := range out.Hosts {
@@ -96,8 +95,8 @@ func requireTLS(t *testing.T, c *cluster.Cluster, plain bool) {
 		}
 		for _, port := range ports {
 			address := net.JoinHostPort(host.Address, strconv.Itoa(port))
-			conn, err := net.DialTimeout("tcp", address, answerTimeout)
-			assert.Equal(t, plain, err == nil, "%s answers in plain text: %v", address, err)
+			conn, err := net.DialTimeout("tcp", address, responseTimeout)
+			assert.Equal(t, allowsPlainText, err == nil, "whether %s accepts plain text: %v", address, err)
 			if err == nil {
 				_ = conn.Close()
 			}
@@ -106,44 +105,43 @@ func requireTLS(t *testing.T, c *cluster.Cluster, plain bool) {
 }
 
 // requireMetrics requires that a host publishes metrics over TLS, and not in plain text.
-func requireMetrics(t *testing.T, config *tls.Config, host string, plain, secure int) {
+func requireMetrics(t *testing.T, config *tls.Config, host string, plainPort, tlsPort int) {
 	t.Helper()
-	conn, err := net.DialTimeout("tcp", net.JoinHostPort(host, strconv.Itoa(plain)), answerTimeout)
-	if !assert.Error(t, err, "%s publishes metrics in plain text at port %d", host, plain) {
+	conn, err := net.DialTimeout("tcp", net.JoinHostPort(host, strconv.Itoa(plainPort)), responseTimeout)
+	if !assert.Error(t, err, "%s publishes metrics in plain text at port %d", host, plainPort) {
 		_ = conn.Close()
 	}
-	client := http.Client{Timeout: 2 * answerTimeout,
+	client := http.Client{Timeout: 2 * responseTimeout,
 		Transport: &http.Transport{TLSClientConfig: config.Clone(), DisableKeepAlives: true}}
-	response, err := client.Get("https://" + net.JoinHostPort(host, strconv.Itoa(secure)) + "/metrics")
+	response, err := client.Get("https://" + net.JoinHostPort(host, strconv.Itoa(tlsPort)) + "/metrics")
 	if assert.NoError(t, err) {
 		assert.Equal(t, http.StatusOK, response.StatusCode)
 		assert.NoError(t, response.Body.Close())
 	}
 }
 
-// exchange publishes a message over an endpoint, waits for its confirm, and gets a message over another.
-func exchange(ctx context.Context, config *tls.Config, from, to string) error {
-	channelTo := func(url string) (*amqp.Connection, *amqp.Channel, error) {
-		connection, err := amqp.DialConfig(url,
-			amqp.Config{TLSClientConfig: config.Clone(), Dial: amqp.DefaultDial(answerTimeout)})
-		if err != nil {
-			return nil, nil, err
-		}
-		channel, err := connection.Channel()
-		return connection, channel, errors.Join(err, ctx.Err())
+// publishAndGet publishes a message through one endpoint, waits for the confirm, and gets a message through
+// another endpoint.
+func publishAndGet(ctx context.Context, config *tls.Config, from, to string) error {
+	dial := func(url string) (*amqp.Connection, error) {
+		return amqp.DialConfig(url,
+			amqp.Config{TLSClientConfig: config.Clone(), Dial: amqp.DefaultDial(responseTimeout)})
 	}
-	producer, channel, err := channelTo(from)
-	if producer != nil {
-		defer producer.Close()
+
+	producer, err := dial(from)
+	if err != nil {
+		return err
 	}
+	defer producer.Close()
+	channel, err := producer.Channel()
 	if err != nil {
 		return err
 	}
 	_, err = channel.QueueDeclare(queue, true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
-	if err == nil {
-		err = channel.Confirm(false)
-	}
 	if err != nil {
+		return err
+	}
+	if err := channel.Confirm(false); err != nil {
 		return err
 	}
 	deferred, err := channel.PublishWithDeferredConfirmWithContext(ctx, "", queue, true, false,
@@ -151,34 +149,42 @@ func exchange(ctx context.Context, config *tls.Config, from, to string) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*responseTimeout)
 	defer cancel()
-	switch confirmed, err := deferred.WaitContext(ctx); {
-	case err != nil:
-		return err
-	case !confirmed:
-		return errors.New("the message was rejected")
-	}
-	consumer, channel, err := channelTo(to)
-	if consumer != nil {
-		defer consumer.Close()
-	}
+	confirmed, err := deferred.WaitContext(ctx)
 	if err != nil {
 		return err
 	}
-	_, there, err := channel.Get(queue, true)
-	if err == nil && !there {
-		err = errors.New("the queue is empty")
+	if !confirmed {
+		return errors.New("the message was rejected")
 	}
-	return err
+
+	consumer, err := dial(to)
+	if err != nil {
+		return err
+	}
+	defer consumer.Close()
+	channel, err = consumer.Channel()
+	if err != nil {
+		return err
+	}
+	_, received, err := channel.Get(queue, true)
+	if err != nil {
+		return err
+	}
+	if !received {
+		return errors.New("the queue is empty")
+	}
+	return nil
 }
 
-// requireAllNodes requires that a load balancer passes requests for the management interface to every node.
-func requireAllNodes(
+// requireBalancerReachesAllNodes requires that a load balancer forwards management API requests to every
+// node.
+func requireBalancerReachesAllNodes(
 	t *testing.T, out topology.Outputs, config *tls.Config, balancer topology.LoadBalancerOutput,
 ) {
 	t.Helper()
-	client := http.Client{Timeout: 2 * answerTimeout,
+	client := http.Client{Timeout: 2 * responseTimeout,
 		Transport: &http.Transport{TLSClientConfig: config.Clone(), DisableKeepAlives: true}}
 	address := ""
 	for _, host := range out.Hosts {
@@ -186,9 +192,9 @@ func requireAllNodes(
 			address = net.JoinHostPort(host.Address, strconv.Itoa(balancer.ManagementPort))
 		}
 	}
-	answered := map[string]bool{}
-	require.NoError(t, wait.Within(t.Context(), noticeLimit, 100*time.Millisecond,
-		"answers of all nodes through "+balancer.Container, func(ctx context.Context) error {
+	responders := map[string]bool{}
+	require.NoError(t, wait.Within(t.Context(), detectionTimeout, 100*time.Millisecond,
+		"responses from all nodes through "+balancer.Container, func(ctx context.Context) error {
 			request, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+address+"/api/overview", nil)
 			if err != nil {
 				return err
@@ -203,9 +209,9 @@ func requireAllNodes(
 			if err := json.NewDecoder(response.Body).Decode(&overview); err != nil {
 				return fmt.Errorf("%s: %w", response.Status, err)
 			}
-			answered[overview.Node] = true
-			if len(answered) < len(out.Nodes) {
-				return fmt.Errorf("only %v have answered", answered)
+			responders[overview.Node] = true
+			if len(responders) < len(out.Nodes) {
+				return fmt.Errorf("only %v have responded", responders)
 			}
 			return nil
 		}))

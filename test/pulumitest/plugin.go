@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// PluginArchive writes an archive with a plugin of RabbitMQ's, and returns its path.
+// PluginArchive writes an .ez archive that contains an empty RabbitMQ plugin, and returns its path.
 func PluginArchive(t *testing.T, name, plugin, version string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), name)

@@ -1,4 +1,4 @@
-// Package pulumitest plays Pulumi's engine in tests: it runs a program and tells which resources it declared.
+// Package pulumitest replaces Pulumi's engine in tests. It records the resources that a program declares.
 package pulumitest
 
 import (
@@ -13,7 +13,7 @@ import (
 	"warren/topology"
 )
 
-// The types of the Docker provider's resources.
+// These are the type tokens of the resources that Warren declares.
 const (
 	Container = "docker:index/container:Container"
 	Image     = "docker:index/remoteImage:RemoteImage"
@@ -26,115 +26,121 @@ const (
 type Resource struct {
 	Type, Name string
 	Inputs     resource.PropertyMap
-	// Parent is the name of its parent.
+	// Parent is the name of the resource's parent.
 	Parent string
-	// DependsOn are the names of the resources that it depends on, by a property or by an option.
+	// DependsOn lists the names of the resources that this resource depends on, through a property or an
+	// option.
 	DependsOn []string
-	// Uses are those that it depends on by a property, so that their replacement may replace it.
+	// Uses lists the resources that this resource depends on through a property. Replacing one of them may
+	// replace this resource.
 	Uses []string
-	// Provider is the name of its explicit provider, if it has one.
+	// Provider is the name of the resource's explicit provider, if it has one.
 	Provider string
-	// IgnoreChanges are the properties whose changes are ignored.
+	// IgnoreChanges lists the properties whose changes are ignored.
 	IgnoreChanges []string
-	// BeforeCreate and OnError are the names of its hooks.
+	// BeforeCreate and OnError list the names of the resource's hooks.
 	BeforeCreate, OnError []string
 }
 
-// Recorder creates every resource at once, and remembers it.
+// Recorder is a mock Pulumi engine. It creates every resource immediately, and records it.
 type Recorder struct {
-	// Resources are those that the program declared.
+	// Resources lists the resources that the program declared.
 	Resources []Resource
-	// Outputs are those of the stack's last deployment, Kept what its state keeps, by the names of stashes.
-	Outputs, Kept map[string]any
+	// Outputs contains the outputs of the stack's last deployment.
+	Outputs map[string]any
+	// Stashes maps the names of the stashes in the state to their stored values.
+	Kept map[string]any
 
 	mu sync.Mutex
 }
 
-// WithRecorder makes a run of a program in stack enginetest.Stack use the recorder in place of Pulumi's
-// engine.
+// WithRecorder returns an option that runs a program in the stack enginetest.Stack, with the recorder in
+// place of Pulumi's engine.
 func WithRecorder(r *Recorder) pulumi.RunOption {
 	return pulumi.WithMocks("warren", enginetest.Stack, r)
 }
 
-// NewResource is called by Pulumi's SDK.
+// NewResource records a resource. It implements [pulumi.MockResourceMonitor].
 func (r *Recorder) NewResource(args pulumi.MockResourceArgs) (string, resource.PropertyMap, error) {
-	d := Resource{Type: args.TypeToken, Name: args.Name, Inputs: args.Inputs}
+	res := Resource{Type: args.TypeToken, Name: args.Name, Inputs: args.Inputs}
 	if rpc := args.RegisterRPC; rpc != nil {
-		d.Parent = nameOf(rpc.GetParent())
-		d.IgnoreChanges = rpc.GetIgnoreChanges()
-		d.BeforeCreate, d.OnError = rpc.GetHooks().GetBeforeCreate(), rpc.GetHooks().GetOnError()
+		res.Parent = nameOf(rpc.GetParent())
+		res.IgnoreChanges = rpc.GetIgnoreChanges()
+		res.BeforeCreate = rpc.GetHooks().GetBeforeCreate()
+		res.OnError = rpc.GetHooks().GetOnError()
 		if reference := rpc.GetProvider(); reference != "" {
-			d.Provider = nameOf(reference[:strings.LastIndex(reference, "::")]) // behind it is the provider's ID
+			// A provider reference consists of the provider's URN and its ID.
+			res.Provider = nameOf(reference[:strings.LastIndex(reference, "::")])
 		}
 		for _, urn := range rpc.GetDependencies() {
-			d.DependsOn = append(d.DependsOn, nameOf(urn))
+			res.DependsOn = append(res.DependsOn, nameOf(urn))
 		}
 		for _, property := range rpc.GetPropertyDependencies() {
 			for _, urn := range property.GetUrns() {
-				d.Uses = append(d.Uses, nameOf(urn))
+				res.Uses = append(res.Uses, nameOf(urn))
 			}
 		}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, other := range r.Resources {
-		if other.Type == d.Type && other.Name == d.Name {
-			return "", nil, errors.New(d.Name + " was declared twice")
+		if other.Type == res.Type && other.Name == res.Name {
+			return "", nil, errors.New(res.Name + " was declared twice")
 		}
 	}
-	r.Resources = append(r.Resources, d)
+	r.Resources = append(r.Resources, res)
 	outputs := args.Inputs.Copy()
-	if d.Type == Stash {
+	if res.Type == Stash {
 		outputs["output"] = args.Inputs["input"]
 		if kept, exists := r.Kept[args.Name]; exists {
 			outputs["output"] = resource.NewPropertyValue(kept)
 		}
 	}
-	if d.Type == Image {
-		outputs["imageId"] = resource.NewStringProperty("sha256:" + d.Name)
+	if res.Type == Image {
+		outputs["imageId"] = resource.NewStringProperty("sha256:" + res.Name)
 	}
 	return args.Name + "-id", outputs, nil
 }
 
-// Call is called by Pulumi's SDK. The only function that a program calls reads the stack's state.
+// Call implements [pulumi.MockResourceMonitor]. It only supports the function that reads the stack's state.
 func (r *Recorder) Call(args pulumi.MockCallArgs) (resource.PropertyMap, error) {
 	if args.Token != "pulumi:pulumi:readStackResourceOutputs" {
-		return nil, errors.New("the program calls " + args.Token)
+		return nil, errors.New("unexpected call of " + args.Token)
 	}
 	cluster := map[string]any{"type": topology.ClusterType, "outputs": r.Outputs}
 	return resource.NewPropertyMapFromMap(map[string]any{"outputs": map[string]any{"urn": cluster}}), nil
 }
 
-// Of returns the resources of a type by their names.
+// Of returns the resources of a type, keyed by name.
 func (r *Recorder) Of(typ string) map[string]Resource {
-	found := map[string]Resource{}
-	for _, d := range r.Resources {
-		if d.Type == typ {
-			found[d.Name] = d
+	resources := map[string]Resource{}
+	for _, res := range r.Resources {
+		if res.Type == typ {
+			resources[res.Name] = res
 		}
 	}
-	return found
+	return resources
 }
 
-// Labels are the labels of a container or a volume.
-func (d Resource) Labels() map[string]string {
+// Labels returns the labels of a container, volume or network.
+func (res Resource) Labels() map[string]string {
 	labels := map[string]string{}
-	for _, label := range Array(d.Inputs["labels"]) {
+	for _, label := range Array(res.Inputs["labels"]) {
 		labels[label.ObjectValue()["label"].StringValue()] = label.ObjectValue()["value"].StringValue()
 	}
 	return labels
 }
 
-// Permissions are the permissions of the files that are uploaded to a container, by path.
-func (d Resource) Permissions() map[string]string {
+// Permissions maps the path of each file that is uploaded to a container to its permissions.
+func (res Resource) Permissions() map[string]string {
 	modes := map[string]string{}
-	for _, upload := range Array(d.Inputs["uploads"]) {
+	for _, upload := range Array(res.Inputs["uploads"]) {
 		modes[upload.ObjectValue()["file"].StringValue()] = upload.ObjectValue()["permissions"].StringValue()
 	}
 	return modes
 }
 
-// Array returns the elements of an array; a value that is none has no elements.
+// Array returns the elements of an array, or nil if the value is not an array.
 func Array(v resource.PropertyValue) []resource.PropertyValue {
 	if !v.IsArray() {
 		return nil
@@ -142,7 +148,7 @@ func Array(v resource.PropertyValue) []resource.PropertyValue {
 	return v.ArrayValue()
 }
 
-// Plain is a value without the marks of secrets.
+// Plain converts a property value to plain Go values, unwrapping any secrets.
 func Plain(v resource.PropertyValue) any {
 	return v.MapRepl(nil, func(v resource.PropertyValue) (any, bool) {
 		if v.IsSecret() {
@@ -152,5 +158,5 @@ func Plain(v resource.PropertyValue) any {
 	})
 }
 
-// nameOf is the name of the resource of a URN.
+// nameOf returns the resource name in a URN.
 func nameOf(urn string) string { return urn[strings.LastIndex(urn, "::")+2:] }

@@ -20,19 +20,19 @@ import (
 	"warren/topology/certificate"
 )
 
-// clientUser is the user as which a client with a certificate logs in.
+// clientUser is the user that a client with a certificate logs in as.
 const clientUser = "with-certificate"
 
-// clientAuthority draws an authority of clients' certificates.
-func clientAuthority(t *testing.T) certificate.Pair {
+// newClientCA creates a CA for client certificates.
+func newClientCA(t *testing.T) certificate.Pair {
 	t.Helper()
 	pair, err := certificate.NewAuthority("clients", time.Now())
 	require.NoError(t, err)
 	return pair
 }
 
-// requireClientCertificates requires that a client logs in with a certificate of an authority and without a
-// password, that one of another authority is refused, and that passwords go on.
+// requireClientCertificates requires that a client can log in without a password using a certificate from
+// the given CA, that a certificate from another CA is rejected, and that passwords still work.
 func requireClientCertificates(
 	t *testing.T, c *cluster.Cluster, out topology.Outputs, pair certificate.Pair,
 ) {
@@ -41,52 +41,54 @@ func requireClientCertificates(
 		return api.PutUserWithoutPassword(clientUser, rabbithole.UserSettings{})
 	}))
 	require.NoError(t, livetest.Ask(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
-		nothing := rabbithole.Permissions{Configure: "^$", Write: "^$", Read: "^$"}
-		return api.UpdatePermissionsIn("/", clientUser, nothing)
+		noPermissions := rabbithole.Permissions{Configure: "^$", Write: "^$", Read: "^$"}
+		return api.UpdatePermissionsIn("/", clientUser, noPermissions)
 	}))
-	external := func(shown *tls.Certificate) error {
+	logInWith := func(clientCert *tls.Certificate) error {
 		endpoint, err := url.Parse(out.AMQPURL)
 		require.NoError(t, err)
 		endpoint.User = nil
 		config := tlsConfig(t, out)
-		if shown != nil {
-			config.Certificates = []tls.Certificate{*shown}
+		if clientCert != nil {
+			config.Certificates = []tls.Certificate{*clientCert}
 		}
 		connection, err := amqp.DialConfig(endpoint.String(), amqp.Config{
 			TLSClientConfig: config, SASL: []amqp.Authentication{&amqp.ExternalAuth{}}, Vhost: "/",
 		})
-		if err == nil {
-			err = connection.Close()
+		if err != nil {
+			return err
 		}
-		return err
+		return connection.Close()
 	}
-	assert.NoError(t, external(issued(t, pair, clientUser)))
-	assert.Error(t, external(issued(t, pair, "nobody")), "of no user")
-	assert.Error(t, external(issued(t, clientAuthority(t), clientUser)), "of another authority")
-	assert.Error(t, external(nil), "without a certificate")
+	assert.NoError(t, logInWith(issueClientCertificate(t, pair, clientUser)))
+	assert.Error(t, logInWith(issueClientCertificate(t, pair, "nobody")),
+		"with a certificate for an unknown user")
+	assert.Error(t, logInWith(issueClientCertificate(t, newClientCA(t), clientUser)),
+		"with a certificate from another CA")
+	assert.Error(t, logInWith(nil), "without a certificate")
 	connection, err := amqp.DialTLS(out.AMQPURL, tlsConfig(t, out))
 	if assert.NoError(t, err, "with a password") {
 		assert.NoError(t, connection.Close())
 	}
 }
 
-// issued is a certificate of a client.
-func issued(t *testing.T, pair certificate.Pair, name string) *tls.Certificate {
+// issueClientCertificate issues a client certificate for a user from the CA in pair.
+func issueClientCertificate(t *testing.T, pair certificate.Pair, name string) *tls.Certificate {
 	t.Helper()
 	authority, err := certificate.ReadAuthority(pair)
 	require.NoError(t, err)
-	own, err := authority.Issue(certificate.Subject{Name: name, Peer: true}, "", time.Now())
+	leaf, err := authority.Issue(certificate.Subject{Name: name, Peer: true}, "", time.Now())
 	require.NoError(t, err)
-	shown, err := tls.X509KeyPair([]byte(own.Chain), []byte(own.Key))
+	clientCert, err := tls.X509KeyPair([]byte(leaf.Chain), []byte(leaf.Key))
 	require.NoError(t, err)
-	return &shown
+	return &clientCert
 }
 
-// requireNoAnonymous requires that nobody logs in without a name, or as guest.
+// requireNoAnonymous requires that clients can log in neither anonymously nor as guest.
 func requireNoAnonymous(t *testing.T, out topology.Outputs) {
 	t.Helper()
 	for name, auth := range map[string]amqp.Authentication{
-		"anonymous": anonymous{}, "guest": &amqp.PlainAuth{Username: "guest", Password: "guest"},
+		"anonymous": anonymousAuth{}, "guest": &amqp.PlainAuth{Username: "guest", Password: "guest"},
 	} {
 		endpoint, err := url.Parse(out.AMQPURL)
 		require.NoError(t, err)
@@ -100,8 +102,8 @@ func requireNoAnonymous(t *testing.T, out topology.Outputs) {
 	}
 }
 
-// anonymous is SASL's mechanism of that name.
-type anonymous struct{}
+// anonymousAuth implements the SASL ANONYMOUS mechanism.
+type anonymousAuth struct{}
 
-func (anonymous) Mechanism() string { return "ANONYMOUS" }
-func (anonymous) Response() string  { return "" }
+func (anonymousAuth) Mechanism() string { return "ANONYMOUS" }
+func (anonymousAuth) Response() string  { return "" }

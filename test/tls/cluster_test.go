@@ -37,53 +37,55 @@ import (
 )
 
 const (
-	// patience is how long a cluster may take to be healthy, and messages to arrive, on a busy machine.
-	patience = 2 * time.Minute
-	// answerTimeout is how long a port may take to answer.
-	answerTimeout = 5 * time.Second
-	// queue is what messages go to.
+	// settleTimeout is how long a cluster may take to become healthy, and messages may take to arrive, on a
+	// busy machine.
+	settleTimeout = 2 * time.Minute
+	// responseTimeout is how long a port may take to respond.
+	responseTimeout = 5 * time.Second
+	// queue is the queue that receives the test traffic.
 	queue = "tls"
-	// rate is that of each producer; there is one for every path.
+	// rate is the number of messages per second for each producer. There is one producer per path.
 	rate = 20
-	// maxGap is how long no message may be confirmed while certificates are renewed: three times the longest gap
-	// that was seen, on a machine with a load of 12 for each core. That no connection is closed proves more.
+	// maxGap is the longest acceptable time without a confirm while certificates are renewed. It is three
+	// times the longest gap that was measured on a machine with a load average of 12 per core. The check that
+	// no connection is closed is the stronger one.
 	maxGap = 3 * time.Second
 )
 
-// TestOnlyTLS brings up a stack whose clients must use TLS, looks at it as clients do, and renews its
+// TestOnlyTLS deploys a stack that requires TLS, checks it from the perspective of clients, and renews its
 // certificates.
 func TestOnlyTLS(t *testing.T) {
-	ofClients := clientAuthority(t)
+	clientCA := newClientCA(t)
 	s := livestack.New(t, map[string]any{
-		"warren:tls": "required", "warren:tlsClientCaCertificate": ofClients.Chain, "warren:monitoring": true,
+		"warren:tls": "required", "warren:tlsClientCaCertificate": clientCA.Chain, "warren:monitoring": true,
 	})
 	out := s.MustUp().AsAdministrator()
 	c := livetest.Connect(t, out)
-	livetest.HealthyWithin(t, c, patience)
+	livetest.HealthyWithin(t, c, settleTimeout)
 
-	t.Log("nothing that is published answers in plain text, and everything over TLS")
-	ports := published(t, s)
+	t.Log("every published port accepts TLS, and none accepts plain text")
+	ports := publishedPorts(t, s)
 	assert.Len(t, ports, 2*len(out.Nodes)+3+2, "nodes, HAProxy, and the pages of the monitoring")
 	for name, port := range ports {
 		requireOnlyTLS(t, out, name, port)
 	}
 
-	t.Log("clients refuse what they should, and say why")
-	requireRefusals(t, out)
-	t.Log("clients log in with certificates, and nobody without a name")
-	requireClientCertificates(t, c, out, ofClients)
+	t.Log("clients reject invalid server certificates, and report why")
+	requireVerificationFailures(t, out)
+	t.Log("clients log in with certificates, and anonymous logins are rejected")
+	requireClientCertificates(t, c, out, clientCA)
 	requireNoAnonymous(t, out)
 	t.Log("openssl and pika connect")
 	requireOpenSSL(t, out)
 	requirePika(t, out)
-	t.Log("the management interface, the statistics and the spread of connections are seen over TLS")
+	t.Log("the doctor reads the management API, the statistics and the spread of connections over TLS")
 	spread, err := doctor.MeasureSpread(t.Context(), c)
 	require.NoError(t, err)
 	assert.Len(t, spread.Nodes, len(out.Nodes))
 
-	t.Log("renewed certificates are in place while messages flow, and nobody notices")
+	t.Log("certificates are renewed under traffic, without affecting clients")
 	started := startTimes(t, s)
-	before := presented(t, c)
+	before := certificateSerials(t, c)
 	connection, lost := holdConnection(t, out)
 	verdict := underTraffic(t, c, func() {
 		s.Configure(map[string]any{"warren:tlsRenew": "a second time"})
@@ -91,22 +93,23 @@ func TestOnlyTLS(t *testing.T) {
 	})
 	assert.Zero(t, lost.Load(), "connections that were closed")
 	_, err = connection.Channel()
-	assert.NoError(t, err, "a connection from before")
+	assert.NoError(t, err, "an existing connection must stay open")
 	assert.Equal(t, started, startTimes(t, s), "no node and no HAProxy was restarted")
-	for name, after := range presented(t, c) {
+	for name, after := range certificateSerials(t, c) {
 		assert.NotEqual(t, before[name], after, "%s has the new certificate", name)
 	}
 	assert.Zero(t, verdict.Lost.Count, "messages that were confirmed and did not arrive")
-	assert.Less(t, verdict.Overall.Confirms.Longest.Length(), maxGap, "without a confirm")
-	for name, port := range published(t, s) {
+	assert.Less(t, verdict.Overall.Confirms.Longest.Length(), maxGap, "longest time without a confirm")
+	for name, port := range publishedPorts(t, s) {
 		requireOnlyTLS(t, out, name, port)
 	}
 	s.Destroy()
 	s.NothingLeft()
 }
 
-// published are the ports on the host that the stack's containers publish, with what they are.
-func published(t *testing.T, s *livestack.Stack) map[string]string {
+// publishedPorts returns the host addresses of the ports that the stack's containers publish, keyed by
+// container name and container port.
+func publishedPorts(t *testing.T, s *livestack.Stack) map[string]string {
 	t.Helper()
 	containers, err := s.Docker.Running(t.Context(), engine.OfStack(s.Cluster))
 	require.NoError(t, err)
@@ -122,17 +125,19 @@ func published(t *testing.T, s *livestack.Stack) map[string]string {
 	return ports
 }
 
-// sentAway begins what servers that are written in Go answer to HTTP at a port for HTTPS.
-const sentAway = "HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server."
+// httpsRequiredResponse is how a Go server's response to a plain HTTP request on an HTTPS port begins.
+const httpsRequiredResponse = "HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS " +
+	"server."
 
-// requireOnlyTLS requires that a port answers in TLS and neither in HTTP nor in AMQP.
+// requireOnlyTLS requires that a port accepts TLS 1.2 and 1.3, and does not accept older versions, plain
+// HTTP or plain AMQP.
 func requireOnlyTLS(t *testing.T, out topology.Outputs, name, address string) {
 	t.Helper()
 	for _, greeting := range []string{"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", "AMQP\x00\x00\x09\x01"} {
-		answer := plainAnswer(t, address, greeting)
-		// A TLS alert begins with 21. Nothing at all is as good.
-		if len(answer) > 0 && answer[0] != 21 && !strings.HasPrefix(string(answer), sentAway) {
-			assert.Failf(t, "it answers in plain text", "%s answers %q with %q", name, greeting, answer)
+		response := plainTextResponse(t, address, greeting)
+		// A TLS alert starts with the byte 21. An empty response is also acceptable.
+		if len(response) > 0 && response[0] != 21 && !strings.HasPrefix(string(response), httpsRequiredResponse) {
+			assert.Failf(t, "the port responds in plain text", "%s responds to %q with %q", name, greeting, response)
 		}
 	}
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
@@ -142,22 +147,22 @@ func requireOnlyTLS(t *testing.T, out topology.Outputs, name, address string) {
 	}
 	config := tlsConfig(t, out)
 	config.MinVersion, config.MaxVersion = tls.VersionTLS10, tls.VersionTLS11
-	assert.Errorf(t, handshake(t, address, config), "%s takes an old version", name)
+	assert.Errorf(t, handshake(t, address, config), "%s accepts an obsolete TLS version", name)
 }
 
-// plainAnswer is what a port says to a client that does not use TLS.
-func plainAnswer(t *testing.T, address, greeting string) []byte {
+// plainTextResponse sends a greeting to a port without TLS, and returns the start of the response.
+func plainTextResponse(t *testing.T, address, greeting string) []byte {
 	t.Helper()
-	conn, err := net.DialTimeout("tcp", address, answerTimeout)
+	conn, err := net.DialTimeout("tcp", address, responseTimeout)
 	require.NoError(t, err)
 	defer conn.Close()
-	require.NoError(t, conn.SetDeadline(time.Now().Add(answerTimeout)))
+	require.NoError(t, conn.SetDeadline(time.Now().Add(responseTimeout)))
 	if _, err := conn.Write([]byte(greeting)); err != nil {
 		return nil
 	}
-	answer := make([]byte, 256)
-	n, _ := conn.Read(answer) // it may be closed at once
-	return answer[:n]
+	response := make([]byte, 256)
+	n, _ := conn.Read(response) // The server may close the connection immediately.
+	return response[:n]
 }
 
 func tlsConfig(t *testing.T, out topology.Outputs) *tls.Config {
@@ -170,28 +175,28 @@ func tlsConfig(t *testing.T, out topology.Outputs) *tls.Config {
 
 func handshake(t *testing.T, address string, config *tls.Config) error {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), answerTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), responseTimeout)
 	defer cancel()
 	conn, err := (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", address)
-	if err == nil {
-		err = conn.Close()
+	if err != nil {
+		return err
 	}
-	return err
+	return conn.Close()
 }
 
-// requireRefusals requires that clients who expect another authority, another name, or another time, refuse
-// every endpoint, and say so.
-func requireRefusals(t *testing.T, out topology.Outputs) {
+// requireVerificationFailures requires that clients reject every endpoint, and report the reason, if they
+// expect a different CA or host name, or if the certificate has expired by their clock.
+func requireVerificationFailures(t *testing.T, out topology.Outputs) {
 	t.Helper()
-	stranger, err := certificate.NewAuthority("another", time.Now())
+	otherCA, err := certificate.NewAuthority("another", time.Now())
 	require.NoError(t, err)
-	others := x509.NewCertPool()
-	require.True(t, others.AppendCertsFromPEM([]byte(stranger.Chain)))
+	otherRoots := x509.NewCertPool()
+	require.True(t, otherRoots.AppendCertsFromPEM([]byte(otherCA.Chain)))
 	for name, test := range map[string]struct {
-		change func(*tls.Config)
-		says   string
+		change  func(*tls.Config)
+		wantErr string
 	}{
-		"wrong authority": {func(c *tls.Config) { c.RootCAs = others }, "unknown authority"},
+		"wrong CA": {func(c *tls.Config) { c.RootCAs = otherRoots }, "unknown authority"},
 		"wrong name": {func(c *tls.Config) {
 			c.ServerName = "elsewhere.example.com"
 		}, "not elsewhere.example.com"},
@@ -206,19 +211,19 @@ func requireRefusals(t *testing.T, out topology.Outputs) {
 		for _, endpoint := range append([]string{out.AMQPURL}, out.AMQPURLs...) {
 			_, err := amqp.DialTLS(endpoint, config)
 			require.Error(t, err, name)
-			assert.ErrorContains(t, err, test.says, name)
+			assert.ErrorContains(t, err, test.wantErr, name)
 		}
 		producer, err := clients.NewProducer([]string{out.AMQPURL}, clients.WithTLSConfig(config))
 		require.NoError(t, err)
-		ctx, cancel := context.WithTimeout(t.Context(), answerTimeout)
+		ctx, cancel := context.WithTimeout(t.Context(), responseTimeout)
 		err = producer.Publish(ctx, clients.Message{RoutingKey: "tls"})
 		cancel()
-		assert.ErrorContains(t, err, test.says, name)
+		assert.ErrorContains(t, err, test.wantErr, name)
 		require.NoError(t, producer.Close(t.Context()))
 	}
 }
 
-// writeCA writes the certificate of the stack's authority into a file.
+// writeCA writes the stack's CA certificate to a file, and returns its path.
 func writeCA(t *testing.T, out topology.Outputs) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "ca.pem")
@@ -236,31 +241,31 @@ func requireOpenSSL(t *testing.T, out topology.Outputs) {
 	} {
 		for _, name := range []string{"-verify_ip=127.0.0.1", "-verify_hostname=localhost"} {
 			flag, value, _ := strings.Cut(name, "=")
-			said, err := openssl(t, ca, port, flag, value)
-			assert.NoErrorf(t, err, "port %d: %s", port, said)
-			assert.Containsf(t, said, "Verify return code: 0 (ok)", "port %d", port)
+			output, err := openssl(t, ca, port, flag, value)
+			assert.NoErrorf(t, err, "port %d: %s", port, output)
+			assert.Containsf(t, output, "Verify return code: 0 (ok)", "port %d", port)
 		}
-		said, err := openssl(t, ca, port, "-verify_hostname", "elsewhere.example.com")
-		assert.Errorf(t, err, "port %d: %s", port, said)
-		assert.Containsf(t, said, "ostname mismatch", "port %d", port)
+		output, err := openssl(t, ca, port, "-verify_hostname", "elsewhere.example.com")
+		assert.Errorf(t, err, "port %d: %s", port, output)
+		assert.Containsf(t, output, "ostname mismatch", "port %d", port)
 	}
 }
 
 func openssl(t *testing.T, ca string, port int, flags ...string) (string, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 4*answerTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*responseTimeout)
 	defer cancel()
 	args := append([]string{
 		"s_client", "-connect", fmt.Sprintf("127.0.0.1:%d", port), "-CAfile", ca, "-verify_return_error",
 	}, flags...)
 	command := exec.CommandContext(ctx, "openssl", args...)
 	command.Stdin = strings.NewReader("")
-	said, err := command.CombinedOutput()
-	return string(said), err
+	output, err := command.CombinedOutput()
+	return string(output), err
 }
 
-// requirePika requires that Python's usual client publishes with a confirm and gets the message back, with
-// the authority of the stack and with no other.
+// requirePika requires that pika, the most common Python client, can publish a message with a confirm and
+// receive it again. It must succeed with the stack's CA, and fail without it.
 func requirePika(t *testing.T, out topology.Outputs) {
 	t.Helper()
 	const script = `
@@ -280,7 +285,7 @@ connection.close()
 `
 	python := ""
 	for _, candidate := range []string{"python3", "/usr/bin/python3"} {
-		// Debian's package is for Debian's interpreter
+		// Debian's pika package is only visible to Debian's own interpreter.
 		if exec.CommandContext(t.Context(), candidate, "-c", "import pika").Run() == nil {
 			python = candidate
 			break
@@ -292,20 +297,20 @@ connection.close()
 		defer cancel()
 		command := exec.CommandContext(ctx, python, "-c", script)
 		command.Env = append(os.Environ(), "CA="+ca, "AMQP_URL="+out.AMQPURL)
-		var said bytes.Buffer
-		command.Stdout, command.Stderr = &said, &said
+		var output bytes.Buffer
+		command.Stdout, command.Stderr = &output, &output
 		err := command.Run()
-		return said.String(), err
+		return output.String(), err
 	}
-	said, err := run(writeCA(t, out))
-	assert.NoError(t, err, said)
-	assert.Contains(t, said, "over TLS")
-	said, err = run("")
+	output, err := run(writeCA(t, out))
+	assert.NoError(t, err, output)
+	assert.Contains(t, output, "over TLS")
+	output, err = run("")
 	assert.Error(t, err)
-	assert.Contains(t, said, "CERTIFICATE_VERIFY_FAILED")
+	assert.Contains(t, output, "CERTIFICATE_VERIFY_FAILED")
 }
 
-// startTimes are when the containers of nodes and HAProxy were started, by their IDs.
+// startTimes maps the IDs of the node and HAProxy containers to their start times.
 func startTimes(t *testing.T, s *livestack.Stack) map[string]string {
 	t.Helper()
 	times := map[string]string{}
@@ -323,8 +328,9 @@ func startTimes(t *testing.T, s *livestack.Stack) map[string]string {
 	return times
 }
 
-// presented are the serial numbers of the certificates that are presented, by who presents them.
-func presented(t *testing.T, c *cluster.Cluster) map[string]string {
+// certificateSerials returns the serial number of the certificate that each node and load balancer
+// presents.
+func certificateSerials(t *testing.T, c *cluster.Cluster) map[string]string {
 	t.Helper()
 	serials := map[string]string{}
 	for _, node := range c.Nodes() {
@@ -340,7 +346,8 @@ func presented(t *testing.T, c *cluster.Cluster) map[string]string {
 	return serials
 }
 
-// holdConnection opens a connection through the load balancer and counts when it is closed.
+// holdConnection opens a connection through the load balancer. The returned counter is incremented if the
+// connection is closed unexpectedly.
 func holdConnection(t *testing.T, out topology.Outputs) (*amqp.Connection, *atomic.Int32) {
 	t.Helper()
 	u, err := url.Parse(out.AMQPURL)
@@ -362,9 +369,9 @@ func holdConnection(t *testing.T, out topology.Outputs) (*amqp.Connection, *atom
 	return connection, &lost
 }
 
-// underTraffic keeps messages flowing over all paths while something is done, and requires that none is lost,
-// that no connection is, and that confirms have no gap to speak of.
-func underTraffic(t *testing.T, c *cluster.Cluster, do func()) checker.Result {
+// underTraffic runs an action while messages flow over all paths. It requires that every message arrives,
+// and returns the checker's result.
+func underTraffic(t *testing.T, c *cluster.Cluster, action func()) checker.Result {
 	t.Helper()
 
 	require.NoError(t, traffic.Queue{Name: queue, Type: "quorum", Replicas: 3}.Declare(t.Context(), c))
@@ -372,8 +379,11 @@ func underTraffic(t *testing.T, c *cluster.Cluster, do func()) checker.Result {
 		Config: traffic.Config{
 			Queue: queue, Paths: traffic.Paths(c.Outputs()), Rate: rate, Size: 256, TLS: c.TLS(),
 		},
-		Name: "renewed certificates", After: time.Second, Timeout: patience, Drain: patience,
-	}.Do(t.Context(), func() error { do(); return nil })
+		Name: "renewed certificates", After: time.Second, Timeout: settleTimeout, Drain: settleTimeout,
+	}.Do(t.Context(), func() error {
+		action()
+		return nil
+	})
 	require.NoError(t, err)
 	assert.Zero(t, missing, "messages that did not arrive")
 	verdict := checker.Check(h, nil)

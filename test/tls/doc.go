@@ -1,3 +1,3 @@
-// Package tls has the tests of a stack whose clients must use TLS: what it refuses, who can connect, and that
-// its certificates are renewed while messages flow.
+// Package tls tests stacks that require TLS. It checks which connections they accept and reject, and that
+// certificates can be renewed while messages flow.
 package tls

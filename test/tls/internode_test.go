@@ -26,40 +26,42 @@ import (
 	"warren/verify/traffic"
 )
 
-// TestNodesTalkOverTLS brings up a stack whose nodes talk to each other over TLS, and sees that they take
-// nobody else, that their tools work, and that certificates are renewed, a leader dies and the nodes roll
-// without a loss. Then it goes back to plain text, which can't roll.
-func TestNodesTalkOverTLS(t *testing.T) {
+// TestInterNodeTLS deploys a stack whose nodes communicate over TLS. It checks that the nodes reject other
+// peers, and that the CLI tools work. No message may be lost while certificates are renewed, a leader is
+// killed, and the nodes are restarted. Finally it switches back to plain text, which is not possible with a
+// rolling restart.
+func TestInterNodeTLS(t *testing.T) {
 	s := livestack.New(t, map[string]any{"warren:tls": "required", "warren:tlsInterNode": true})
 	out := s.MustUp().AsAdministrator()
 	c := livetest.Connect(t, out)
-	livetest.HealthyWithin(t, c, patience)
+	livetest.HealthyWithin(t, c, settleTimeout)
 
-	t.Log("nodes take nobody who has no certificate of the stack's authority")
+	t.Log("nodes reject peers without a certificate from the stack's CA")
 	for _, node := range c.Nodes() {
-		requireOnlyPeers(t, out, node.Name, distributionOf(t, s, node.Container))
+		requireOnlyPeers(t, out, node.Name, distributionAddress(t, s, node.Container))
 	}
-	t.Log("rabbitmqctl works as it is, and only over TLS")
+	t.Log("rabbitmqctl works without extra options, and only over TLS")
 	first := c.Nodes()[0].Container
-	said, err := c.Run(t.Context(), first, "rabbitmqctl", "cluster_status")
+	output, err := c.Run(t.Context(), first, "rabbitmqctl", "cluster_status")
 	assert.NoError(t, err)
-	assert.Contains(t, said, c.Nodes()[2].NodeName)
+	assert.Contains(t, output, c.Nodes()[2].NodeName)
 	_, err = c.Run(t.Context(), first, "env", "-u", "RABBITMQ_CTL_ERL_ARGS", "rabbitmqctl", "-t", "10", "status")
 	assert.Error(t, err)
 
-	t.Log("renewed certificates are in place while messages flow")
-	before, started := betweenNodes(t, s, c), startTimes(t, s)
+	t.Log("certificates are renewed while messages flow")
+	before := interNodeSerials(t, s, c)
+	started := startTimes(t, s)
 	verdict := underTraffic(t, c, func() {
 		s.Configure(map[string]any{"warren:tlsRenew": "a second time"})
 		s.MustUp()
 	})
 	assert.Zero(t, verdict.Lost.Count)
 	assert.Equal(t, started, startTimes(t, s), "no node and no HAProxy was restarted")
-	for name, after := range betweenNodes(t, s, c) {
+	for name, after := range interNodeSerials(t, s, c) {
 		assert.NotEqual(t, before[name], after, "%s has the new certificate", name)
 	}
 
-	t.Log("a leader dies and comes back while messages flow, and all nodes roll")
+	t.Log("a leader is killed and restarted while messages flow, followed by a rolling restart")
 	verdict = underTraffic(t, c, func() {
 		q, err := c.Queue(t.Context(), traffic.VHost, queue)
 		require.NoError(t, err)
@@ -67,66 +69,70 @@ func TestNodesTalkOverTLS(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, c.Kill(t.Context(), leader.Container))
 		require.NoError(t, c.Start(t.Context(), leader.Container))
-		livetest.HealthyWithin(t, c, patience)
+		livetest.HealthyWithin(t, c, settleTimeout)
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 30})
 		s.MustUp()
 	})
 	assert.Zero(t, verdict.Lost.Count)
-	livetest.HealthyWithin(t, c, patience)
+	livetest.HealthyWithin(t, c, settleTimeout)
 
-	t.Log("another way to talk can't roll, and takes effect when all nodes are stopped")
+	t.Log("turning inter-node TLS off is refused until all nodes are stopped")
 	started = startTimes(t, s)
 	s.Configure(map[string]any{"warren:tlsInterNode": false})
 	_, err = s.Up(t.Context())
 	require.ErrorContains(t, err, "can't talk to nodes without it")
-	assert.Equal(t, started, startTimes(t, s), "nothing was touched")
-	publish(t, out)
-	requireMessages(t, c)
-	var all sync.WaitGroup
+	assert.Equal(t, started, startTimes(t, s), "no container may have been restarted")
+	publishBacklog(t, out)
+	requireBacklog(t, c)
+	var wg sync.WaitGroup
 	for _, node := range c.Nodes() {
-		all.Go(func() { assert.NoError(t, c.Stop(t.Context(), node.Container, patience)) })
+		wg.Go(func() { assert.NoError(t, c.Stop(t.Context(), node.Container, settleTimeout)) })
 	}
-	all.Wait()
+	wg.Wait()
 	s.MustUp()
-	livetest.HealthyWithin(t, c, patience)
-	requireMessages(t, c)
-	assert.Error(t, handshake(t, distributionOf(t, s, first), &tls.Config{InsecureSkipVerify: true}))
+	livetest.HealthyWithin(t, c, settleTimeout)
+	requireBacklog(t, c)
+	assert.Error(t, handshake(t, distributionAddress(t, s, first), &tls.Config{InsecureSkipVerify: true}))
 	_, err = c.Run(t.Context(), first, "rabbitmqctl", "cluster_status")
 	assert.NoError(t, err)
 	s.Destroy()
 	s.NothingLeft()
 }
 
-// kept is how many messages are left in the queue.
-const kept = 10
+// backlog is the number of messages that publishBacklog leaves in the queue.
+const backlog = 10
 
-// requireMessages requires that the queue has the messages that were left in it, as soon as the statistics,
-// which are seconds old, say so.
-func requireMessages(t *testing.T, c *cluster.Cluster) {
+// requireBacklog waits until the queue's statistics, which lag by a few seconds, show the messages from
+// publishBacklog.
+func requireBacklog(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
-	there := func(ctx context.Context) error {
+	hasBacklog := func(ctx context.Context) error {
 		q, err := c.Queue(ctx, traffic.VHost, queue)
-		if err == nil && q.Messages != kept {
-			err = fmt.Errorf("%d are in the queue", q.Messages)
+		if err != nil {
+			return err
 		}
-		return err
+		if q.Messages != backlog {
+			return fmt.Errorf("the queue contains %d messages", q.Messages)
+		}
+		return nil
 	}
-	require.NoError(t, wait.Within(t.Context(), patience, time.Second, "the messages", there))
+	require.NoError(t, wait.Within(t.Context(), settleTimeout, time.Second, "the messages", hasBacklog))
 }
 
-// publish leaves some messages in the queue.
-func publish(t *testing.T, out topology.Outputs) {
+// publishBacklog publishes messages that stay in the queue.
+func publishBacklog(t *testing.T, out topology.Outputs) {
 	t.Helper()
 	producer, err := clients.NewProducer(out.AMQPURLs, clients.WithTLSConfig(tlsConfig(t, out)))
 	require.NoError(t, err)
-	for range kept {
+	for range backlog {
 		require.NoError(t, producer.Publish(t.Context(), clients.Message{RoutingKey: queue, Body: []byte("kept")}))
 	}
 	require.NoError(t, producer.Close(t.Context()))
 }
 
-// distributionOf is where a node's container listens for other nodes, as this machine reaches it.
-func distributionOf(t *testing.T, s *livestack.Stack, container string) string {
+// distributionAddress returns the address at which this machine reaches the Erlang distribution port of a
+// node's container.
+func distributionAddress(t *testing.T, s *livestack.Stack, container string) string {
 	t.Helper()
 	details, err := s.Docker.Inspect(t.Context(), container)
 	require.NoError(t, err)
@@ -137,34 +143,35 @@ func distributionOf(t *testing.T, s *livestack.Stack, container string) string {
 	return ""
 }
 
-// requireOnlyPeers requires that the port for other nodes answers those only who show a certificate of the
-// stack's authority.
+// requireOnlyPeers requires that a node's distribution port only accepts peers with a certificate from the
+// stack's CA.
 func requireOnlyPeers(t *testing.T, out topology.Outputs, name, address string) {
 	t.Helper()
-	// What a node says first to another one, in plain text: its name.
+	// The greeting is the first message of the plain-text Erlang distribution handshake, which contains the
+	// node's name.
 	const flags = "\x00\x00\x00\x0d\x07\xdf\x7f\xbd\x00\x00\x00\x01\x00\x01"
 	greeting := fmt.Sprintf("\x00%cN%s%s", len("N")+len(flags)+len(name), flags, name)
-	if answer := plainAnswer(t, address, greeting); len(answer) > 0 && answer[0] != 21 {
-		assert.Failf(t, "it answers in plain text", "%s: %q", name, answer)
+	if response := plainTextResponse(t, address, greeting); len(response) > 0 && response[0] != 21 {
+		assert.Failf(t, "the port responds in plain text", "%s: %q", name, response)
 	}
 	config := tlsConfig(t, out)
 	config.ServerName, config.MaxVersion = name, tls.VersionTLS12
 	assert.Error(t, handshake(t, address, config), "without a certificate")
-	stranger, err := certificate.NewAuthority("another", time.Now())
+	otherCA, err := certificate.NewAuthority("another", time.Now())
 	require.NoError(t, err)
-	authority, err := certificate.ReadAuthority(stranger)
+	authority, err := certificate.ReadAuthority(otherCA)
 	require.NoError(t, err)
 	subject := certificate.Subject{Name: name, Names: []string{name}, Peer: true}
 	pair, err := authority.Issue(subject, "", time.Now())
 	require.NoError(t, err)
-	shown, err := tls.X509KeyPair([]byte(pair.Chain), []byte(pair.Key))
+	peerCert, err := tls.X509KeyPair([]byte(pair.Chain), []byte(pair.Key))
 	require.NoError(t, err)
-	config.Certificates = []tls.Certificate{shown}
-	assert.Error(t, handshake(t, address, config), "with one of another authority")
+	config.Certificates = []tls.Certificate{peerCert}
+	assert.Error(t, handshake(t, address, config), "with a certificate from another CA")
 }
 
-// betweenNodes are the serial numbers of the certificates that nodes present to each other.
-func betweenNodes(t *testing.T, s *livestack.Stack, c *cluster.Cluster) map[string]string {
+// interNodeSerials returns the serial number of the certificate that each node presents to other nodes.
+func interNodeSerials(t *testing.T, s *livestack.Stack, c *cluster.Cluster) map[string]string {
 	t.Helper()
 	serials := map[string]string{}
 	for _, node := range c.Nodes() {
@@ -178,8 +185,9 @@ func betweenNodes(t *testing.T, s *livestack.Stack, c *cluster.Cluster) map[stri
 			assert.NoError(t, err, node.Name)
 			return nil
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), answerTimeout)
-		conn, err := (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", distributionOf(t, s, node.Container))
+		ctx, cancel := context.WithTimeout(t.Context(), responseTimeout)
+		dialer := tls.Dialer{Config: config}
+		conn, err := dialer.DialContext(ctx, "tcp", distributionAddress(t, s, node.Container))
 		cancel()
 		if err == nil {
 			_ = conn.Close()

@@ -26,60 +26,59 @@ import (
 )
 
 const (
-	// patience is how long a cluster may take to be healthy, and messages to arrive, on a busy machine.
-	patience = 2 * time.Minute
-	// interval is between two messages.
-	interval = 10 * time.Millisecond
-	// around is for how long messages flow before and after what is done.
-	around = 2 * time.Second
+	// settleTimeout is how long a cluster may take to become healthy, and messages may take to arrive, on a
+	// busy machine.
+	settleTimeout = 2 * time.Minute
+	// publishInterval is the time between two messages.
+	publishInterval = 10 * time.Millisecond
+	// trafficMargin is how long messages flow before and after the change.
+	trafficMargin = 2 * time.Second
 
-	passwords = "warren:userPasswords"
+	passwordsSetting = "warren:userPasswords"
 )
 
-// TestAPasswordChangesWhileMessagesFlow changes the password of the application's user, and then removes the
-// user. No connection is closed and no message is lost by the first. No secret is in plain text anywhere.
+// TestAPasswordChangesWhileMessagesFlow changes the password of the application's user, which must not
+// close any connection or lose any message. It checks that no secret is exposed, and then removes the user.
 func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 	secrets := map[string]string{"the first password": "s3cret-one", "the second password": "s3cret-two"}
 	s := livestack.New(t, map[string]any{"warren:tls": "required"})
-	s.SetSecret(passwords+".app", secrets["the first password"])
+	s.SetSecret(passwordsSetting+".app", secrets["the first password"])
 	out := s.MustUp()
-	assert.True(t, strings.HasPrefix(out.AMQPURL, "amqps://app:s3cret-one@"), "the application's endpoint")
+	assert.True(t, strings.HasPrefix(out.AMQPURL, "amqps://app:s3cret-one@"),
+		"amqpUrl must contain the application's credentials")
 	c := livetest.Connect(t, out)
-	livetest.HealthyWithin(t, c, patience)
+	livetest.HealthyWithin(t, c, settleTimeout)
 
-	flow := start(t, out)
-	require.NoError(t, wait.Sleep(t.Context(), around))
-	t.Log("longest time without a confirm while nothing is done:", flow.gap())
+	traffic := startWorkload(t, out)
+	require.NoError(t, wait.Sleep(t.Context(), trafficMargin))
+	t.Log("longest time without a confirm without a deployment:", traffic.longestGap())
 	s.MustUp()
-	t.Log("while Pulumi finds nothing to do:", flow.gap())
-	s.SetSecret(passwords+".app", secrets["the second password"])
+	t.Log("during a deployment without changes:", traffic.longestGap())
+	s.SetSecret(passwordsSetting+".app", secrets["the second password"])
 	changed := s.MustUp()
 	renewed := livetest.Connect(t, changed)
-	require.NoError(t, wait.Sleep(t.Context(), around))
-	t.Log("while the cluster gets the new password:", flow.gap())
-	flow.stop(t)
+	require.NoError(t, wait.Sleep(t.Context(), trafficMargin))
+	t.Log("during the password change:", traffic.longestGap())
+	traffic.stop(t)
 
 	t.Log("new connections need the new password")
 	assert.NoError(t, logIn(t, changed.AMQPURL, changed))
 	assert.ErrorIs(t, logIn(t, out.AMQPURL, changed), amqp.ErrCredentials)
 
-	t.Log("no secret is where anybody can read it")
-	for name, secret := range map[string]string{
-		"the administrator's password": out.Password, "the statistics password": out.StatsPassword,
-	} {
-		secrets[name] = secret
-	}
+	t.Log("no secret is exposed")
+	secrets["the administrator's password"] = out.Password
+	secrets["the statistics password"] = out.StatsPassword
 	requireHidden(t, s, renewed, secrets)
 
-	t.Log("a user that is in no file goes")
-	require.NoError(t, s.Unset(passwords))
+	t.Log("a user that is no longer in the definitions is removed")
+	require.NoError(t, s.Unset(passwordsSetting))
 	declare(t, renewed, "queues: []", live.Options{Prune: true})
 	assert.ErrorIs(t, logIn(t, changed.AMQPURL, changed), amqp.ErrCredentials)
 	s.Destroy()
 	s.NothingLeft()
 }
 
-// declare does what `warren declare` does.
+// declare applies definitions in the same way as `warren declare`.
 func declare(t *testing.T, c *cluster.Cluster, text string, options live.Options) {
 	t.Helper()
 	state, err := live.Read(t.Context(), c)
@@ -96,125 +95,132 @@ func declare(t *testing.T, c *cluster.Cluster, text string, options live.Options
 	require.NoError(t, err)
 }
 
-// logIn connects and leaves.
+// logIn opens a connection and closes it again.
 func logIn(t *testing.T, endpoint string, out topology.Outputs) error {
 	t.Helper()
 	config, err := out.TLSConfig()
 	require.NoError(t, err)
 	connection, err := amqp.DialTLS(endpoint, config)
-	if err == nil {
-		err = connection.Close()
+	if err != nil {
+		return err
 	}
-	return err
+	return connection.Close()
 }
 
-// flow is an application's messages: a producer and a consumer at work.
-type flow struct {
-	producer *clients.Producer
-	consumer *clients.Consumer
-	cancel   context.CancelFunc
-	ended    sync.WaitGroup
+// workload is a running producer and consumer, with a record of their messages.
+type workload struct {
+	producer   *clients.Producer
+	consumer   *clients.Consumer
+	cancel     context.CancelFunc
+	goroutines sync.WaitGroup
 
-	mu        sync.Mutex
-	confirmed map[string]bool
-	received  map[string]bool
-	last      time.Time
-	longest   time.Duration
-	failed    atomic.Int64
+	mu          sync.Mutex
+	confirmed   map[string]bool
+	received    map[string]bool
+	lastConfirm time.Time
+	longest     time.Duration
+	failed      atomic.Int64
 }
 
-// start lets messages flow as the application's user.
-func start(t *testing.T, out topology.Outputs) *flow {
+// startWorkload starts to publish and consume messages as the application's user.
+func startWorkload(t *testing.T, out topology.Outputs) *workload {
 	t.Helper()
 	config, err := out.TLSConfig()
 	require.NoError(t, err)
-	f := &flow{confirmed: map[string]bool{}, received: map[string]bool{}}
-	f.producer, err = clients.NewProducer([]string{out.AMQPURL}, clients.WithTLSConfig(config))
+	w := &workload{confirmed: map[string]bool{}, received: map[string]bool{}}
+	w.producer, err = clients.NewProducer([]string{out.AMQPURL}, clients.WithTLSConfig(config))
 	require.NoError(t, err)
-	f.consumer, err = clients.NewConsumer(out.AMQPURLs, topology.DefaultQueue,
+	w.consumer, err = clients.NewConsumer(out.AMQPURLs, topology.DefaultQueue,
 		func(_ context.Context, d clients.Delivery) error {
-			f.mu.Lock()
-			defer f.mu.Unlock()
-			f.received[d.ID] = true
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.received[d.ID] = true
 			return nil
 		}, clients.WithTLSConfig(config))
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
-	f.cancel = cancel
-	running, stop := context.WithCancel(t.Context())
+	w.cancel = cancel
+	consumerCtx, stop := context.WithCancel(t.Context())
 	t.Cleanup(stop)
-	f.ended.Go(func() { assert.NoError(t, f.consumer.Run(running)) })
+	w.goroutines.Go(func() { assert.NoError(t, w.consumer.Run(consumerCtx)) })
 	t.Cleanup(cancel)
-	f.ended.Go(func() { f.publish(ctx); f.drain(running); stop() })
-	return f
+	w.goroutines.Go(func() {
+		w.publish(ctx)
+		w.drain(consumerCtx)
+		stop()
+	})
+	return w
 }
 
-// publish sends a message every interval until ctx ends.
-func (f *flow) publish(ctx context.Context) {
+// publish sends a message every publishInterval until ctx is canceled.
+func (w *workload) publish(ctx context.Context) {
 	var pending sync.WaitGroup
-	for wait.Sleep(ctx, interval) == nil {
+	for wait.Sleep(ctx, publishInterval) == nil {
 		pending.Go(func() {
 			m := clients.Message{
 				ID: uuid.NewString(), Exchange: topology.DefaultExchange, RoutingKey: topology.DefaultRoutingKey,
 			}
-			if err := f.producer.Publish(context.WithoutCancel(ctx), m); err != nil {
-				f.failed.Add(1)
+			if err := w.producer.Publish(context.WithoutCancel(ctx), m); err != nil {
+				w.failed.Add(1)
 				return
 			}
-			f.mu.Lock()
-			defer f.mu.Unlock()
-			f.confirmed[m.ID] = true
-			if !f.last.IsZero() { // before the first confirm, it connects
-				f.longest = max(f.longest, time.Since(f.last))
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.confirmed[m.ID] = true
+			if !w.lastConfirm.IsZero() { // The time before the first confirm is spent connecting.
+				w.longest = max(w.longest, time.Since(w.lastConfirm))
 			}
-			f.last = time.Now()
+			w.lastConfirm = time.Now()
 		})
 	}
 	pending.Wait()
 }
 
-// gap is the longest time without a confirm since it was asked for last.
-func (f *flow) gap() time.Duration {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	longest := f.longest
-	if !f.last.IsZero() {
-		longest = max(longest, time.Since(f.last))
+// longestGap returns the longest time without a confirm since the previous call.
+func (w *workload) longestGap() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	longest := w.longest
+	if !w.lastConfirm.IsZero() {
+		longest = max(longest, time.Since(w.lastConfirm))
 	}
-	f.longest = 0
+	w.longest = 0
 	return longest.Round(time.Millisecond)
 }
 
-// missing is how many confirmed messages have not been received.
-func (f *flow) missing() (n int) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for id := range f.confirmed {
-		if !f.received[id] {
+// missing returns the number of confirmed messages that have not been received.
+func (w *workload) missing() (n int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for id := range w.confirmed {
+		if !w.received[id] {
 			n++
 		}
 	}
 	return n
 }
 
-// drain waits until all have been received, or none comes any more.
-func (f *flow) drain(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// drain waits until all confirmed messages have been received, for at most settleTimeout.
+func (w *workload) drain(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	for f.missing() > 0 && wait.Sleep(ctx, interval) == nil {
+	for w.missing() > 0 {
+		if err := wait.Sleep(ctx, publishInterval); err != nil {
+			return
+		}
 	}
 }
 
-// stop ends the flow, and requires that nothing was lost and no connection was closed.
-func (f *flow) stop(t *testing.T) {
+// stop stops the workload, and requires that no message was lost and no connection was closed.
+func (w *workload) stop(t *testing.T) {
 	t.Helper()
-	f.cancel()
-	f.ended.Wait()
-	t.Logf("%d confirmed, %d lost", len(f.confirmed), f.missing())
-	assert.NotEmpty(t, f.confirmed)
-	assert.Zero(t, f.missing(), "messages that were confirmed and did not arrive")
-	assert.Zero(t, f.failed.Load(), "messages that were not confirmed")
-	assert.Zero(t, f.producer.Stats().Reconnects, "connections of the producer that were closed")
-	assert.Zero(t, f.consumer.Stats().Reconnects, "connections of the consumer that were closed")
-	assert.NoError(t, f.producer.Close(t.Context()))
+	w.cancel()
+	w.goroutines.Wait()
+	t.Logf("%d confirmed, %d lost", len(w.confirmed), w.missing())
+	assert.NotEmpty(t, w.confirmed)
+	assert.Zero(t, w.missing(), "messages that were confirmed and did not arrive")
+	assert.Zero(t, w.failed.Load(), "messages that were not confirmed")
+	assert.Zero(t, w.producer.Stats().Reconnects, "connections of the producer that were closed")
+	assert.Zero(t, w.consumer.Stats().Reconnects, "connections of the consumer that were closed")
+	assert.NoError(t, w.producer.Close(t.Context()))
 }

@@ -1,3 +1,3 @@
-// Package users has the tests of those who log in: that an application's password changes while its messages
-// flow, that a user goes, and that no secret shows where it should not.
+// Package users tests RabbitMQ users on a real cluster. It checks that an application's password can change
+// while messages flow, that a user can be removed, and that no secret is exposed.
 package users

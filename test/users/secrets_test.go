@@ -29,9 +29,10 @@ import (
 	"warren/verify/traffic"
 )
 
-// requireHidden requires that no secret is in what anybody may read: what the engine says of containers,
-// their logs, the command lines of their processes, Pulumi's state and outputs without --show-secrets, and
-// the report of a verification. Private keys and the Erlang cookie are secrets of every stack.
+// requireHidden requires that no secret appears in any text that is not access-controlled. This covers the
+// `docker inspect` output, logs and process command lines of the containers, Pulumi's state and outputs
+// without --show-secrets, and the report of a verification run. Private keys and the Erlang cookie are
+// always checked in addition to the given secrets.
 func requireHidden(t *testing.T, s *livestack.Stack, c *cluster.Cluster, secrets map[string]string) {
 	t.Helper()
 	first := c.Nodes()[0].Container
@@ -41,27 +42,29 @@ func requireHidden(t *testing.T, s *livestack.Stack, c *cluster.Cluster, secrets
 	require.NoError(t, err)
 	lines := strings.Split(pair, "\n")
 	require.Contains(t, lines[0], "PRIVATE KEY")
-	secrets["the Erlang cookie"], secrets["a node's private key"] = cookie, lines[1]
-	secrets["the authority's private key"] = authorityKey(t, s)
+	secrets["the Erlang cookie"] = cookie
+	secrets["a node's private key"] = lines[1]
+	secrets["the CA's private key"] = caKeyLine(t, s)
 	secrets["the agents' password"] = topology.Secrets{ErlangCookie: cookie}.AgentPassword()
-	texts := readable(t, s)
-	maps.Copy(texts, reported(t, c))
+	texts := exposedTexts(t, s)
+	maps.Copy(texts, reportFiles(t, c))
 	for name, text := range texts {
-		for what, secret := range secrets {
-			require.NotEmpty(t, secret, what)
-			assert.NotContains(t, shown(text, secret), secret, "%s is in %s", what, name)
+		for description, secret := range secrets {
+			require.NotEmpty(t, secret, description)
+			assert.NotContains(t, excerpt(text, secret), secret, "%s is in %s", description, name)
 		}
 	}
-	// The search finds what there is.
+	// Make sure that the searched texts are not empty.
 	assert.Contains(t, texts["the state"], c.Outputs().Network)
 	assert.Contains(t, texts["index.html of the report"], c.Nodes()[0].Name)
-	found, err := c.Run(t.Context(), first, "grep", "-c", "PRIVATE KEY", topology.CertificatePath)
+	count, err := c.Run(t.Context(), first, "grep", "-c", "PRIVATE KEY", topology.CertificatePath)
 	require.NoError(t, err)
-	assert.NotEqual(t, "0", found)
+	assert.NotEqual(t, "0", count)
 }
 
-// shown is the part of a text around a secret, so that a failure shows no more than that.
-func shown(text, secret string) string {
+// excerpt returns the part of a text around a secret, so that a failure does not print the whole text. It
+// is empty if the text does not contain the secret.
+func excerpt(text, secret string) string {
 	i := strings.Index(text, secret)
 	if i < 0 {
 		return ""
@@ -69,8 +72,8 @@ func shown(text, secret string) string {
 	return text[max(0, i-80):min(len(text), i+len(secret)+80)]
 }
 
-// authorityKey is a line of the private key of the stack's authority, which only the state has.
-func authorityKey(t *testing.T, s *livestack.Stack) string {
+// caKeyLine returns one line of the private key of the stack's CA, which is only stored in the state.
+func caKeyLine(t *testing.T, s *livestack.Stack) string {
 	t.Helper()
 	export := s.Command(t.Context(), "pulumi", "stack", "export", "--show-secrets", "--stack", s.Name)
 	text, err := export.Output()
@@ -86,18 +89,19 @@ func authorityKey(t *testing.T, s *livestack.Stack) string {
 	require.NoError(t, json.Unmarshal(text, &state))
 	for _, r := range state.Deployment.Resources {
 		if strings.HasSuffix(r.URN, "Stash::ca") {
-			// It is JSON in JSON, which has backslashes before the end of a line.
-			found := regexp.MustCompile(`PRIVATE KEY-----\\+n([A-Za-z0-9+/]+)`).FindSubmatch(r.Outputs)
-			require.NotNil(t, found)
-			return string(found[1])
+			// The value is JSON nested in JSON, so each newline is preceded by several backslashes.
+			match := regexp.MustCompile(`PRIVATE KEY-----\\+n([A-Za-z0-9+/]+)`).FindSubmatch(r.Outputs)
+			require.NotNil(t, match)
+			return string(match[1])
 		}
 	}
-	require.Fail(t, "the state has no authority")
+	require.Fail(t, "the state contains no CA")
 	return ""
 }
 
-// reported plays a short fault, and returns the files of the report, by what they are.
-func reported(t *testing.T, c *cluster.Cluster) map[string]string {
+// reportFiles runs a short fault scenario, and returns the contents of the report's files, keyed by
+// description.
+func reportFiles(t *testing.T, c *cluster.Cluster) map[string]string {
 	t.Helper()
 	faults, err := scenario.Select(fault.Usual(), []string{"follower-killed"})
 	require.NoError(t, err)
@@ -106,15 +110,15 @@ func reported(t *testing.T, c *cluster.Cluster) map[string]string {
 		Queue:   traffic.Queue{Type: topology.QuorumQueue},
 		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 20, Size: 256},
 	}
-	folder := t.TempDir()
+	dir := t.TempDir()
 	_, err = scenario.Suite{
 		Runner: scenario.Runner{Cluster: c, Rig: rig, Limits: scenario.DefaultLimits()},
-		Run:    scenario.NewRun(rig, 0), Dir: folder, Before: rig.Sweep,
+		Run:    scenario.NewRun(rig, 0), Dir: dir, Before: rig.Sweep,
 	}.Play(t.Context(), slices.Values(scenario.Table(faults, time.Second)))
 	require.NoError(t, err)
 
 	texts := map[string]string{}
-	require.NoError(t, filepath.WalkDir(folder, func(path string, entry fs.DirEntry, err error) error {
+	require.NoError(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
 			return err
 		}
@@ -125,7 +129,8 @@ func reported(t *testing.T, c *cluster.Cluster) map[string]string {
 		defer file.Close()
 		var content io.Reader = file
 		if filepath.Ext(path) == ".gz" {
-			if content, err = gzip.NewReader(file); err != nil {
+			content, err = gzip.NewReader(file)
+			if err != nil {
 				return err
 			}
 		}
@@ -136,18 +141,19 @@ func reported(t *testing.T, c *cluster.Cluster) map[string]string {
 	return texts
 }
 
-// readable is what anybody may read who can see the engine and the stack's files, by what it is.
-func readable(t *testing.T, s *livestack.Stack) map[string]string {
+// exposedTexts returns everything that someone with access to the Docker engine and the stack's files can
+// read, keyed by description.
+func exposedTexts(t *testing.T, s *livestack.Stack) map[string]string {
 	t.Helper()
 	run := func(args ...string) string {
-		said, err := exec.CommandContext(t.Context(), "docker", args...).CombinedOutput()
-		require.NoError(t, err, "docker %s: %s", strings.Join(args, " "), said)
-		return string(said)
+		output, err := exec.CommandContext(t.Context(), "docker", args...).CombinedOutput()
+		require.NoError(t, err, "docker %s: %s", strings.Join(args, " "), output)
+		return string(output)
 	}
 	pulumi := func(args ...string) string {
-		said, err := s.Command(t.Context(), "pulumi", append(args, "--stack", s.Name)...).Output()
+		output, err := s.Command(t.Context(), "pulumi", append(args, "--stack", s.Name)...).Output()
 		require.NoError(t, err, args)
-		return string(said)
+		return string(output)
 	}
 	texts := map[string]string{
 		"the state": pulumi("stack", "export"), "the outputs": pulumi("stack", "output", "--json"),
@@ -155,14 +161,14 @@ func readable(t *testing.T, s *livestack.Stack) map[string]string {
 	}
 	containers, volumes, networks := s.Leftovers(t.Context())
 	for _, name := range containers {
-		texts["what the engine says of "+name] = run("inspect", name)
+		texts["the inspect output of "+name] = run("inspect", name)
 		texts["the log of "+name] = run("logs", name)
 		if strings.TrimSpace(run("inspect", "--format", "{{.State.Running}}", name)) == "true" {
 			texts["the processes of "+name] = run("top", name, "-eo", "pid,args")
 		}
 	}
 	for _, name := range append(volumes, networks...) {
-		texts["what the engine says of "+name] = run("inspect", name)
+		texts["the inspect output of "+name] = run("inspect", name)
 	}
 	encoded, err := json.Marshal(texts["the state"])
 	require.NoError(t, err)

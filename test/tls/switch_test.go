@@ -1,0 +1,125 @@
+//go:build cluster
+
+package tls
+
+import (
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"warren/operate/cluster"
+	"warren/test/livestack"
+	"warren/test/livetest"
+	"warren/topology"
+)
+
+// TestARunningStackMovesToTLS switches a stack from plain text to TLS and back while messages flow. As real
+// clients would, the test's clients switch over while the setting is "optional", which serves both. The
+// protocols of plugins must switch as well.
+func TestARunningStackMovesToTLS(t *testing.T) {
+	s := livestack.New(t, map[string]any{
+		"warren:plugins": []string{"rabbitmq_mqtt", "rabbitmq_stomp", "rabbitmq_stream"},
+	})
+	plain := s.MustUp()
+	before := livetest.Connect(t, plain)
+	livetest.HealthyWithin(t, before, settleTimeout)
+	requireProtocols(t, plain, plain)
+
+	var outputs topology.Outputs
+	after := before
+	for _, step := range []struct {
+		to string
+		// clients is the connection that carries the traffic during the step. If it is nil, the traffic uses
+		// the endpoints that the previous step produced.
+		clients *cluster.Cluster
+	}{{"optional", before}, {"required", nil}, {"optional", nil}, {"off", before}} {
+		clients := step.clients
+		if clients == nil {
+			clients = after
+		}
+		t.Log("setting warren:tls to", step.to)
+		verdict := underTraffic(t, clients, func() {
+			s.Configure(map[string]any{"warren:tls": step.to})
+			outputs = s.MustUp()
+		})
+		assert.Zero(t, verdict.Lost.Count, step.to)
+		after = livetest.Connect(t, outputs)
+		livetest.HealthyWithin(t, after, settleTimeout)
+		requireProtocols(t, outputs, plain)
+		for name, ports := range plain.ProtocolPorts {
+			_, err := sendGreeting(t, nil, ports[0], greetings(outputs)[name])
+			assert.Equal(t, step.to == "required", err != nil, "%s in plain text: %v", name, err)
+		}
+	}
+	s.Destroy()
+	s.NothingLeft()
+}
+
+// greetings returns the first message that a client sends in each protocol. The stream client only requests
+// the server's peer properties.
+func greetings(out topology.Outputs) map[string]string {
+	mqttString := func(s string) string { return string([]byte{byte(len(s) >> 8), byte(len(s))}) + s }
+	connect := mqttString("MQTT") + "\x04\xc2\x00\x3c" + mqttString("test") + mqttString(out.Username) +
+		mqttString(out.Password)
+	return map[string]string{
+		"mqtt": "\x10" + string([]byte{byte(len(connect))}) + connect,
+		"stomp": fmt.Sprintf("CONNECT\naccept-version:1.2\nhost:/\nlogin:%s\npasscode:%s\n\n\x00", out.Username,
+			out.Password),
+		"stream": "\x00\x00\x00\x0c\x00\x11\x00\x01\x00\x00\x00\x01\x00\x00\x00\x00",
+	}
+}
+
+// requireProtocols requires that every node and the load balancer respond to MQTT, STOMP and stream clients
+// on the ports in the outputs.
+func requireProtocols(t *testing.T, out, initial topology.Outputs) {
+	t.Helper()
+	require.Len(t, out.ProtocolPorts, 3)
+	var config *tls.Config
+	if out.HasTLS() {
+		config = tlsConfig(t, out)
+	}
+	for name, want := range map[string]string{
+		"mqtt": "\x20\x02\x00\x00", "stomp": "CONNECTED", "stream": "\x80\x11",
+	} {
+		require.Len(t, out.ProtocolPorts[name], len(initial.Nodes), name)
+		for _, port := range append(out.ProtocolPorts[name], out.LoadBalancer.ProtocolPorts[name]) {
+			response, err := sendGreeting(t, config, port, greetings(out)[name])
+			assert.NoError(t, err, "%s at %d", name, port)
+			assert.Truef(t, strings.Contains(response, want), "%s at %d: %q", name, port, response)
+		}
+	}
+}
+
+// sendGreeting connects to a local port, over TLS if config is not nil, sends a greeting and returns the
+// start of the response.
+func sendGreeting(t *testing.T, config *tls.Config, port int, greeting string) (string, error) {
+	t.Helper()
+	address := net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
+	conn, err := net.DialTimeout("tcp", address, responseTimeout)
+	if err != nil {
+		return "", err
+	}
+	defer conn.Close()
+	if err := conn.SetDeadline(time.Now().Add(responseTimeout)); err != nil {
+		return "", err
+	}
+	if config != nil {
+		config = config.Clone()
+		config.ServerName = "127.0.0.1"
+		conn = tls.Client(conn, config)
+	}
+	if _, err := io.WriteString(conn, greeting); err != nil {
+		return "", err
+	}
+	response := make([]byte, 64)
+	n, err := conn.Read(response)
+	return string(response[:n]), err
+}

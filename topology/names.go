@@ -122,10 +122,6 @@ func (c *Cluster) JoinJobName(n Node) string {
 // runs a node.
 func (c *Cluster) TrialContainerName() string { return c.NetworkName() + "-" + TrialHost }
 
-// ReplacedSuffix is appended to the name of a stopped container that has been replaced, until Pulumi
-// deletes the container.
-const ReplacedSuffix = ".replaced"
-
 // ReconcileJobName returns the container name of the reconcile job.
 func (c *Cluster) ReconcileJobName() string { return c.NetworkName() + "-" + ReconcileJobHost }
 

@@ -1,0 +1,267 @@
+package preflight
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pulumi/pulumi/sdk/v3/go/pulumi"
+
+	"warren/internal/wait"
+	"warren/topology"
+)
+
+// LastDeployment describes a stack's last deployment, as recorded in its Pulumi state.
+type LastDeployment struct {
+	// Deployed is true if the stack has been deployed since it was created or last destroyed.
+	Deployed bool
+	// Version is the version of Warren that performed the deployment.
+	Version string
+	// Owner identifies the state. It is empty before the first deployment.
+	Owner string
+	// Nodes lists the names of the nodes. NodeHosts maps each of them to the name of its host.
+	Nodes     []string
+	NodeHosts map[string]string
+	// Data maps node names to their data directories. It is nil if no node has one.
+	Data map[string]DataDirectory
+	// Hosts lists the stack's hosts.
+	Hosts []topology.Host
+	// Series is the RabbitMQ release series.
+	Series string
+	// SelfTest is the result of the self-test of the deployed image.
+	SelfTest topology.SelfTest
+	// AMQPUser is the user in the amqpUrl output.
+	AMQPUser string
+}
+
+// ReadLastDeployment reads the last deployment of the named cluster from the state of the stack that ctx
+// deploys. It returns an error if a development build from before the first release deployed the cluster.
+func ReadLastDeployment(ctx *pulumi.Context, cluster string) (LastDeployment, error) {
+	types, err := readTypes(ctx)
+	if err != nil {
+		return LastDeployment{}, err
+	}
+	// The root resource is searched as well. If it alone has the outputs, the stack must not be mistaken for a
+	// new one.
+	for _, wanted := range []string{topology.ClusterType, "pulumi:pulumi:Stack"} {
+		for urn, r := range types {
+			if r.Type != wanted {
+				continue
+			}
+			outputs, err := readOutputs(ctx, urn)
+			if err != nil {
+				return LastDeployment{}, err
+			}
+			if outputs["stack"] != cluster {
+				continue
+			}
+			last := ParseLastDeployment(outputs)
+			if last.Deployed && !hasReleasedFormat(outputs) {
+				return LastDeployment{}, fmt.Errorf("stack %s was deployed by a development build of Warren, and this "+
+					"version cannot update it without risking its volumes. Nothing was changed. Either keep using the "+
+					"build that deployed it, or deploy a new stack and move the messages there with `warren migrate`",
+					cluster)
+			}
+			return last, nil
+		}
+	}
+	return LastDeployment{}, nil
+}
+
+// hasReleasedFormat reports whether a cluster's outputs have the format of the first release. Development
+// builds that declared different resources either lack the selfTest output or describe a single Prometheus.
+// Pulumi would replace or delete some of the resources of such a stack.
+func hasReleasedFormat(outputs map[string]any) bool {
+	_, hasSelfTest := outputs["selfTest"]
+	monitoring, _ := outputs["monitoring"].(map[string]any)
+	_, hasSinglePrometheus := monitoring["prometheusUrl"]
+	return hasSelfTest && !hasSinglePrometheus
+}
+
+// InState reports whether the state of the stack that ctx deploys contains a resource.
+func InState(ctx *pulumi.Context, urn pulumi.URN) (bool, error) {
+	types, err := readTypes(ctx)
+	_, exists := types[string(urn)]
+	return exists, err
+}
+
+// ReadStashes returns the values of the stashes in the state for whose names wanted returns true. The
+// result is keyed by name.
+func ReadStashes(ctx *pulumi.Context, wanted func(name string) bool) (map[string]string, error) {
+	types, err := readTypes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	values := map[string]string{}
+	for urn, r := range types {
+		if r.Type != "pulumi:index:Stash" {
+			continue
+		}
+		name := urn[strings.LastIndex(urn, "::")+len("::"):]
+		if !wanted(name) {
+			continue
+		}
+		outputs, err := readOutputs(ctx, urn)
+		if err != nil {
+			return nil, err
+		}
+		values[name], _ = outputs["output"].(string) // A value of another type counts as empty.
+	}
+	return values, nil
+}
+
+// resourceType is the part of a resource in the state that readTypes decodes.
+type resourceType struct {
+	Type string `pulumi:"type"`
+}
+
+// readTypes returns the type of each resource in the stack's state, by URN.
+func readTypes(ctx *pulumi.Context) (map[string]resourceType, error) {
+	var result struct {
+		Resources map[string]resourceType `pulumi:"outputs"`
+	}
+	err := readState(ctx, &result)
+	return result.Resources, err
+}
+
+// readOutputs returns the outputs of one resource in the stack's state. It builds a struct type that
+// selects only that resource. The outputs of other resources must not be decoded, because they may refer to
+// resources that the program has not declared yet, and the SDK would try to look those up.
+func readOutputs(ctx *pulumi.Context, urn string) (map[string]any, error) {
+	t := reflect.TypeFor[map[string]any]()
+	for _, key := range []string{"outputs", urn, "outputs"} {
+		t = reflect.StructOf([]reflect.StructField{
+			{Name: "Inner", Type: t, Tag: reflect.StructTag("pulumi:" + strconv.Quote(key))},
+		})
+	}
+	result := reflect.New(t)
+	err := readState(ctx, result.Interface())
+	return result.Elem().FieldByIndex([]int{0, 0, 0}).Interface().(map[string]any), err
+}
+
+// readState reads the resources in the stack's state with Pulumi's built-in function, and decodes them into
+// result.
+func readState(ctx *pulumi.Context, result any) error {
+	args := map[string]any{"stackName": fmt.Sprintf("%s/%s/%s", ctx.Organization(), ctx.Project(), ctx.Stack())}
+	// The outputs include secrets, but none of them is retained.
+	err := retryIncompleteState(ctx.Context(), func() error {
+		_, err := ctx.InvokePackageRaw("pulumi:pulumi:readStackResourceOutputs", args, result, "")
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("reading the stack's state: %w", err)
+	}
+	return nil
+}
+
+// stateWriteTimeout limits the wait for Pulumi to finish writing the state. It is many times what a write
+// takes on a slow disk.
+const stateWriteTimeout = 30 * time.Second
+
+// retryIncompleteState repeats a read of the stack's state for as long as the state is incomplete. Pulumi
+// saves the state after every resource, and does not replace the file atomically.
+func retryIncompleteState(ctx context.Context, read func() error) error {
+	var err error
+	waitErr := wait.Within(ctx, stateWriteTimeout, 50*time.Millisecond, "Pulumi to save the state",
+		func(context.Context) error {
+			err = read()
+			if err != nil && strings.Contains(err.Error(), "failed to load checkpoint") {
+				return err
+			}
+			return nil
+		})
+	if waitErr != nil {
+		return waitErr
+	}
+	return err
+}
+
+// ParseLastDeployment extracts the last deployment from a cluster's outputs.
+func ParseLastDeployment(outputs map[string]any) LastDeployment {
+	var out struct {
+		Owner, WarrenVersion    string
+		AMQPURL, RabbitMQSeries string
+		Nodes                   []struct {
+			Name, NodeName, Host, DataDirectory, DataToken string
+			DataOnOwnDisk                                  bool
+		}
+		Hosts    []topology.Host
+		SelfTest topology.SelfTest
+	}
+	text, _ := json.Marshal(outputs) // This cannot fail, because the outputs were decoded from JSON.
+	_ = json.Unmarshal(text, &out)   // An output with an unexpected type is skipped.
+	last := LastDeployment{
+		Version: out.WarrenVersion, Owner: out.Owner, Hosts: out.Hosts, Series: out.RabbitMQSeries,
+		SelfTest: out.SelfTest,
+	}
+	if u, err := url.Parse(out.AMQPURL); err == nil {
+		last.AMQPUser = u.User.Username()
+	}
+	for _, n := range out.Nodes {
+		if n.NodeName == "" {
+			continue
+		}
+		last.Nodes = append(last.Nodes, n.Name)
+		if n.DataToken != "" {
+			if last.Data == nil {
+				last.Data = map[string]DataDirectory{}
+			}
+			last.Data[n.Name] = DataDirectory{Path: n.DataDirectory, Token: n.DataToken, OwnDisk: n.DataOnOwnDisk}
+		}
+		if n.Host != "" {
+			if last.NodeHosts == nil {
+				last.NodeHosts = map[string]string{}
+			}
+			last.NodeHosts[n.Name] = n.Host
+		}
+	}
+	last.Deployed = len(last.Nodes) > 0
+	return last
+}
+
+// RemovedHosts returns the hosts of the last deployment that are no longer in the cluster.
+func (l LastDeployment) RemovedHosts(cluster *topology.Cluster) []topology.Host {
+	if !l.Deployed {
+		return nil
+	}
+	return subtractHosts(l.Hosts, cluster.Hosts)
+}
+
+// subtractHosts returns the hosts whose names do not appear in others.
+func subtractHosts(hosts, others []topology.Host) []topology.Host {
+	return slices.DeleteFunc(slices.Clone(hosts), func(h topology.Host) bool {
+		return slices.ContainsFunc(others, func(other topology.Host) bool { return other.Name == h.Name })
+	})
+}
+
+// RemovedNodes returns the nodes of the last deployment that are no longer in the cluster.
+func (l LastDeployment) RemovedNodes(cluster *topology.Cluster) []string {
+	return slices.DeleteFunc(slices.Clone(l.Nodes), func(name string) bool {
+		return slices.ContainsFunc(cluster.Nodes, func(n topology.Node) bool { return n.Name == name })
+	})
+}
+
+// RemovesOrMoves reports whether deploying the cluster removes a node or a host, or moves a node to another
+// host.
+func (l LastDeployment) RemovesOrMoves(cluster *topology.Cluster) bool {
+	return len(l.RemovedNodes(cluster)) > 0 || len(l.RemovedHosts(cluster)) > 0 ||
+		slices.ContainsFunc(cluster.Nodes, l.wasOnAnotherHost)
+}
+
+// HostOf returns the host that a node was on in the last deployment.
+func (l LastDeployment) HostOf(n topology.Node) topology.Host {
+	previous := &topology.Cluster{Config: topology.Config{Hosts: l.Hosts}}
+	return previous.Host(l.NodeHosts[n.Name])
+}
+
+// wasOnAnotherHost reports whether a node was on a different host in the last deployment.
+func (l LastDeployment) wasOnAnotherHost(n topology.Node) bool {
+	previousHost := l.NodeHosts[n.Name]
+	return previousHost != "" && previousHost != n.Host
+}

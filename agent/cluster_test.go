@@ -44,10 +44,10 @@ func TestAgentRunsACluster(t *testing.T) {
 			for _, n := range state.Nodes {
 				assert.Equal(t, plan.Serving, n.State, n.Name)
 				assert.True(t, n.Member.Is(true))
-				assert.True(t, n.Data.Is(true))
+				assert.True(t, n.HasData.Is(true))
 			}
 			assert.True(t, state.QueuesKnown)
-			assert.True(t, state.LostKnown)
+			assert.True(t, state.LostReplicasKnown)
 			for _, scope := range []plan.Scope{plan.ScopeReconcile, plan.ScopeJoin} {
 				decision := plan.Plan(state, cluster.Desired(scope, "rabbit2"))
 				assert.Truef(t, decision.Done(), "%s: %+v", scope, decision)

@@ -153,7 +153,7 @@ func reloadHAProxyCertificate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = reconcile.SetHAProxyFile(ctx, topology.LoadBalancerSocketPath, reconcile.Certificate,
+	err = reconcile.SetHAProxyFile(ctx, topology.LoadBalancerSocketPath, reconcile.CertificateFile,
 		topology.LoadBalancerCertificatePath, string(text))
 	if err != nil {
 		return err
@@ -166,6 +166,6 @@ func reloadHAProxyCertificate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return reconcile.SetHAProxyFile(ctx, topology.LoadBalancerSocketPath, reconcile.Authority,
+	return reconcile.SetHAProxyFile(ctx, topology.LoadBalancerSocketPath, reconcile.CAFile,
 		topology.LoadBalancerAuthorityPath, certificate.Pair{Chain: string(text)}.PEM())
 }

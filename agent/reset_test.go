@@ -46,7 +46,7 @@ func TestANodeThatWasResetWaitsForItsCluster(t *testing.T) {
 			cluster.Docker("kill", first, second, third)
 			cluster.Docker("start", first)
 			cluster.Await("rabbit1 to report that it has no data", func(ctx context.Context) error {
-				if n := observer.Observe(ctx).Nodes[0]; !n.Data.Is(false) {
+				if n := observer.Observe(ctx).Nodes[0]; !n.HasData.Is(false) {
 					return fmt.Errorf("it is %s", n.State)
 				}
 				return nil

@@ -17,6 +17,6 @@ func TestBindingCanBeCopiedToAnotherQueue(t *testing.T) {
 	}
 	bindings := BindingsOf(apiBindings("old"))
 	require.Len(t, bindings, 1, "the implicit binding to the default exchange must be omitted")
-	assert.Equal(t, BindingsOf(apiBindings("new"))[0], bindings[0].LeadingTo("new"))
+	assert.Equal(t, BindingsOf(apiBindings("new"))[0], bindings[0].WithDestination("new"))
 	assert.Equal(t, "old", bindings[0].Text("destination"), "the original binding must not change")
 }

@@ -134,9 +134,9 @@ func (p *parser) checkUser(e entry) {
 			"use a hash from `rabbitmqctl hash_password` or from an export, or remove the key")
 	}
 	if hashing := e.Text(KeyHashing); hashing != "" &&
-		!slices.Contains(Hashings, hashing) {
+		!slices.Contains(HashingAlgorithms, hashing) {
 		p.add(e.positionOf(KeyHashing), subject, fmt.Sprintf("has the unknown hashing_algorithm %q", hashing),
-			suggestOneOf(Hashings, hashing))
+			suggestOneOf(HashingAlgorithms, hashing))
 	}
 }
 

@@ -65,7 +65,7 @@ type Plan struct {
 }
 
 // WithVerb returns the changes that have any of the given verbs.
-func (p Plan) Of(verbs ...Verb) []Change {
+func (p Plan) WithVerb(verbs ...Verb) []Change {
 	return slices.DeleteFunc(slices.Clone(p.Changes), func(c Change) bool {
 		return !slices.Contains(verbs, c.Verb)
 	})
@@ -73,7 +73,7 @@ func (p Plan) Of(verbs ...Verb) []Change {
 
 // Wanted returns the items that are to be created or updated.
 func (p Plan) Wanted() (items []Item) {
-	for _, change := range p.Of(Create, Update) {
+	for _, change := range p.WithVerb(Create, Update) {
 		items = append(items, change.Want)
 	}
 	return items
@@ -164,7 +164,7 @@ func samePassword(want Item, hash, hashing string, passwords map[string]string) 
 		return wanted == hash
 	}
 	password, hasPassword := passwords[want.Name]
-	return !hasPassword || Verify(hash, hashing, password)
+	return !hasPassword || VerifyPassword(hash, hashing, password)
 }
 
 // differences returns the properties of want that have a different value in existing. Properties that want
@@ -289,7 +289,7 @@ func (o Owned) Add(id ID, hashes map[string]string) {
 // AfterPlan returns the record as it is after a plan has been applied. It contains the definitions from the
 // files that now exist, and those that have yet to be removed. The skipped changes were not applied, and
 // hashes contains password hashes by user name.
-func (o Owned) Remember(plan Plan, skipped []Change, hashes map[string]string) Owned {
+func (o Owned) AfterPlan(plan Plan, skipped []Change, hashes map[string]string) Owned {
 	owned := Owned{}
 	for _, id := range plan.Present {
 		owned.Add(id, hashes)

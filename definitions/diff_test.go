@@ -124,7 +124,7 @@ func TestChangesToQueuesAndExchangesAreRefused(t *testing.T) {
 		"type: classic}]")
 	plan := definitions.Diff(desired, actual, nil, nil)
 	require.Len(t, plan.Changes, 2)
-	assert.Len(t, plan.Of(definitions.Refuse), 2)
+	assert.Len(t, plan.WithVerb(definitions.Refuse), 2)
 	assert.Equal(t, []definitions.Difference{{Property: "type", Want: `"fanout"`, Found: `"topic"`}},
 		plan.Changes[0].Differences)
 	assert.Equal(t, []definitions.Difference{
@@ -147,7 +147,7 @@ func TestDifferencesHidePasswords(t *testing.T) {
 		return app
 	}
 	plan := definitions.Diff(withPassword("one"), withPassword("two"), nil, nil)
-	require.Len(t, plan.Of(definitions.Update), 1)
+	require.Len(t, plan.WithVerb(definitions.Update), 1)
 	assert.Equal(t, []definitions.Difference{
 		{Property: "uri", Want: `"amqp://u:${PASSWORD}@h"`, Found: `"amqp://u:${PASSWORD}@h"`},
 	}, plan.Changes[0].Differences)
@@ -157,7 +157,7 @@ func TestPoliciesAreUpdated(t *testing.T) {
 	actual := parse(t, "policies: [{name: p, pattern: a, definition: {max-length: 5, expires: 9}}]")
 	plan := definitions.Diff(parse(t, "policies: [{name: p, pattern: a, definition: {max-length: 6}}]"),
 		actual, nil, nil)
-	require.Len(t, plan.Of(definitions.Update), 1)
+	require.Len(t, plan.WithVerb(definitions.Update), 1)
 	assert.Equal(t, []definitions.Difference{
 		{Property: "expires", Want: "-", Found: "9"}, {Property: "max-length", Want: "6", Found: "5"},
 	}, plan.Changes[0].Differences)
@@ -169,19 +169,19 @@ func TestOnlyOwnedDefinitionsAreRemoved(t *testing.T) {
 		"{name: new}, {name: theirs}]\nbindings: [{source: e, destination: old}]")
 	before := parse(t, "vhosts: [{name: /}]\nexchanges: [{name: e, type: topic}]\nqueues: [{name: "+
 		"old}]\nbindings: [{source: e, destination: old}]")
-	owned := definitions.Owned{}.Remember(definitions.Diff(before, actual, nil, nil), nil, nil)
+	owned := definitions.Owned{}.AfterPlan(definitions.Diff(before, actual, nil, nil), nil, nil)
 	desired := parse(t, "queues: [{name: new}]")
 	plan := definitions.Diff(desired, actual, owned, nil)
 	var removed []string
-	for _, change := range plan.Of(definitions.Remove) {
+	for _, change := range plan.WithVerb(definitions.Remove) {
 		removed = append(removed, change.String())
 	}
 	assert.Equal(t, []string{"binding e -> queue old in vhost /", "queue old in vhost /",
 		"exchange e in vhost /"}, removed)
 
 	// A definition stays owned until it has actually been removed.
-	skipped := plan.Of(definitions.Remove)[1:2]
-	owned = owned.Remember(plan, skipped, nil)
+	skipped := plan.WithVerb(definitions.Remove)[1:2]
+	owned = owned.AfterPlan(plan, skipped, nil)
 	assert.Equal(t, []definitions.ID{
 		{Kind: definitions.Queue, VHost: "/", Name: "new"}, {Kind: definitions.Queue, VHost: "/", Name: "old"},
 	}, owned.IDs())
@@ -205,8 +205,8 @@ func TestUsers(t *testing.T) {
 		return parse(t, "users: [{name: orders, password_hash: '"+hash+
 			"', hashing_algorithm: rabbit_password_hashing_sha256}]")
 	}
-	stackHash := definitions.Hash("mine")
-	otherHash := definitions.Hash("other")
+	stackHash := definitions.HashPassword("mine")
+	otherHash := definitions.HashPassword("other")
 	none := &definitions.Application{}
 	for name, test := range map[string]struct {
 		actual *definitions.Application
@@ -242,13 +242,13 @@ func TestUsers(t *testing.T) {
 	plan := definitions.Diff(desired, escalated, definitions.Owned{id: definitions.Fingerprint(stackHash)},
 		map[string]string{"orders": "mine"})
 	require.Len(t, plan.Changes, 2)
-	assert.Equal(t, "tags", plan.Of(definitions.Update)[0].Differences[0].Property)
-	assert.Equal(t, "password", plan.Of(definitions.Restore)[0].Differences[0].Property)
+	assert.Equal(t, "tags", plan.WithVerb(definitions.Update)[0].Differences[0].Property)
+	assert.Equal(t, "password", plan.WithVerb(definitions.Restore)[0].Differences[0].Property)
 	assert.Equal(t, definitions.Restore, plan.Changes[1].Verb, "the restore must be applied last")
 
 	// An explicitly empty hash means that the user has no password, even if the stack has one for it.
 	certificate := parse(t, "users: [{name: orders, password_hash: ''}]")
-	assert.Len(t, definitions.Diff(certificate, withHash(stackHash), nil, nil).Of(definitions.Update), 1)
+	assert.Len(t, definitions.Diff(certificate, withHash(stackHash), nil, nil).WithVerb(definitions.Update), 1)
 	assert.Empty(t,
 		definitions.Diff(certificate, withHash(""), nil, map[string]string{"orders": "mine"}).Changes)
 
@@ -259,10 +259,10 @@ func TestUsers(t *testing.T) {
 func TestHashes(t *testing.T) {
 	// This example is from RabbitMQ's documentation of the algorithm. The salt is 908DC60A.
 	const documented = "kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR"
-	assert.True(t, definitions.Verify(documented, "rabbit_password_hashing_sha256", "test12"))
-	assert.False(t, definitions.Verify(documented, "rabbit_password_hashing_sha256", "test13"))
-	assert.False(t, definitions.Verify("", "", "test12"))
-	assert.NotEqual(t, definitions.Hash("a"), definitions.Hash("a"))
+	assert.True(t, definitions.VerifyPassword(documented, "rabbit_password_hashing_sha256", "test12"))
+	assert.False(t, definitions.VerifyPassword(documented, "rabbit_password_hashing_sha256", "test13"))
+	assert.False(t, definitions.VerifyPassword("", "", "test12"))
+	assert.NotEqual(t, definitions.HashPassword("a"), definitions.HashPassword("a"))
 }
 
 // TestExportsAreRead renders the exports of real clusters as files, and compares the files with the
@@ -300,7 +300,7 @@ func TestProtectionOfVirtualHosts(t *testing.T) {
 	}
 	desired := parse(t, "vhosts: [{name: v, protected_from_deletion: true}]")
 	assert.Empty(t, definitions.Diff(desired, cluster("true"), nil, nil).Changes)
-	assert.Len(t, definitions.Diff(desired, cluster("false"), nil, nil).Of(definitions.Update), 1)
+	assert.Len(t, definitions.Diff(desired, cluster("false"), nil, nil).WithVerb(definitions.Update), 1)
 	assert.Empty(t, definitions.Diff(parse(t, "vhosts: [{name: v}]"), cluster("true"), nil, nil).Changes)
 
 	text, err := definitions.Render(cluster("true"))
@@ -350,7 +350,7 @@ func TestRenderAndParseRoundTrip(t *testing.T) {
 func withoutPositions(app *definitions.Application) []definitions.Item {
 	var items []definitions.Item
 	for _, item := range app.Items {
-		item.At = definitions.Position{}
+		item.Position = definitions.Position{}
 		items = append(items, item)
 	}
 	return items
@@ -359,6 +359,6 @@ func withoutPositions(app *definitions.Application) []definitions.Item {
 func TestUsersWithGeneratedPasswordsAndTheirVHosts(t *testing.T) {
 	app := parse(t, shop)
 	assert.Equal(t, []string{"orders"}, app.UsersWithoutHash())
-	assert.Equal(t, "shop", app.VHostOf("orders"))
-	assert.Equal(t, "/", app.VHostOf("nobody"))
+	assert.Equal(t, "shop", app.PrimaryVHost("orders"))
+	assert.Equal(t, "/", app.PrimaryVHost("nobody"))
 }

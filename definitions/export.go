@@ -119,7 +119,7 @@ func isGeneratedName(name string) bool {
 //     newer release series export without the queues
 func (a *Application) Portable(reserved []string, ownTag string) *Application {
 	omittedUsers := map[string]bool{}
-	for _, user := range a.Of(User) {
+	for _, user := range a.OfKind(User) {
 		omittedUsers[user.Name] = slices.Contains(reserved, user.Name) || slices.Contains(user.Tags(), ownTag)
 	}
 	var kept Application
@@ -143,7 +143,7 @@ func (a *Application) Portable(reserved []string, ownTag string) *Application {
 				delete(item.Properties, KeyPasswordHash)
 			}
 		}
-		if !omit && !item.OfMigration() {
+		if !omit && !item.BelongsToMigration() {
 			kept.Items = append(kept.Items, item)
 		}
 	}
@@ -174,7 +174,7 @@ func BindingsOf(listed []map[string]any) []Item {
 }
 
 // WithDestination returns a copy of the binding that routes to another queue.
-func (i Item) LeadingTo(queue string) Item {
+func (i Item) WithDestination(queue string) Item {
 	properties := maps.Clone(i.Properties)
 	properties["destination"] = queue
 	return Item{ID: sectionOf(Binding).Identify(properties), Properties: properties}
@@ -203,7 +203,7 @@ func Render(a *Application) ([]byte, error) {
 	passwords := passwordVariables{}
 	for _, s := range sections {
 		entries := &yaml.Node{Kind: yaml.SequenceNode}
-		for _, item := range a.Of(s.Kind) {
+		for _, item := range a.OfKind(s.Kind) {
 			node, err := entryNode(s, item, a, passwords)
 			if err != nil {
 				return nil, fmt.Errorf("rendering %s: %w", item.ID, err)
@@ -303,7 +303,7 @@ func (v passwordVariables) hide(parameter string, value map[string]any) map[stri
 // hideInURI replaces the password in one URI. If the variable name is already used for a different
 // password, a number is appended to it.
 func (v passwordVariables) hideInURI(address, name string) string {
-	u, hasPassword, err := ParseAddress(address)
+	u, hasPassword, err := ParseURI(address)
 	if err != nil || !hasPassword {
 		return hidePassword(address, name)
 	}

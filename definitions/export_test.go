@@ -44,7 +44,8 @@ parameters:
 
 // Exporting and redeclaring a user without a password must not give that user a password.
 func TestExportKeepsUsersPasswordless(t *testing.T) {
-	file := "users: [{name: a, password_hash: ''}, {name: b, password_hash: " + definitions.Hash("b") + "}]"
+	file := "users: [{name: a, password_hash: ''}, {name: b, password_hash: " + definitions.HashPassword("b") +
+		"}]"
 	app, err := definitions.Parse(target, definitions.Source{Name: "app.yaml", Text: []byte(file)})
 	require.NoError(t, err)
 	assert.Empty(t, app.UsersWithoutHash())

@@ -13,14 +13,14 @@ import (
 // Note explains how and why an import changed a definition.
 type Note struct {
 	// Subject names the definition, such as "queue orders in vhost /". Text completes the sentence.
-	Thing string `json:"thing"`
-	Text  string `json:"text"`
+	Subject string `json:"thing"`
+	Text    string `json:"text"`
 	// NeedsAction is true if applications may stop working, or messages may be dropped, unless the operator
 	// acts on the note.
-	Care bool `json:"care,omitempty"`
+	NeedsAction bool `json:"care,omitempty"`
 }
 
-func (n Note) String() string { return n.Thing + " " + n.Text }
+func (n Note) String() string { return n.Subject + " " + n.Text }
 
 const notImported = "it was not imported"
 
@@ -76,13 +76,14 @@ func Import(old *Application, target Target, existing *Application) Imported {
 	m := &importer{
 		Imported: Imported{Passwords: map[string]string{}}, old: old, target: target, existing: existing,
 		kept: map[ID]Item{}, users: map[string]string{},
-		policies: compilePolicies(old.Of(Policy)), operatorPolicies: compilePolicies(old.Of(OperatorPolicy)),
+		policies:         compilePolicies(old.OfKind(Policy)),
+		operatorPolicies: compilePolicies(old.OfKind(OperatorPolicy)),
 	}
 	// The items are in declaration order, so each item refers only to earlier items.
 	for _, item := range old.Items {
 		// Work on a deep copy, because the conversion modifies the properties.
 		item.Properties, _ = mapStrings(item.Properties, func(s string) string { return s }).(map[string]any)
-		if !item.OfMigration() && m.convert(&item) {
+		if !item.BelongsToMigration() && m.convert(&item) {
 			m.keep(item)
 		}
 	}
@@ -106,13 +107,13 @@ type importer struct {
 }
 
 func (m *importer) note(item Item, format string, args ...any) {
-	m.Notes = append(m.Notes, Note{Thing: item.String(), Text: fmt.Sprintf(format, args...)})
+	m.Notes = append(m.Notes, Note{Subject: item.String(), Text: fmt.Sprintf(format, args...)})
 }
 
 // warn adds a note that the operator needs to act on.
 func (m *importer) warn(item Item, format string, args ...any) {
 	m.note(item, format, args...)
-	m.Notes[len(m.Notes)-1].Care = true
+	m.Notes[len(m.Notes)-1].NeedsAction = true
 }
 
 // skip adds a note that explains why an item is not imported. It always returns false.
@@ -214,7 +215,7 @@ func (m *importer) convertUser(user *Item) bool {
 	case slices.Contains(user.Tags(), topology.ManagedTag) || name == topology.AgentUsername:
 		m.note(*user, "is an internal Warren user of the old cluster: %s, nor were its permissions", notImported)
 		return false
-	case name == "guest" && (password == name || Verify(hash, detectAlgorithm(hash), name)):
+	case name == "guest" && (password == name || VerifyPassword(hash, detectAlgorithm(hash), name)):
 		m.warn(*user, "has the well-known default password: %s, nor were its permissions. Applications that log "+
 			"in as guest need another user", notImported)
 		return false
@@ -269,8 +270,8 @@ func (m *importer) convertPolicy(policy *Item) bool {
 	for _, key := range slices.Sorted(maps.Keys(definition)) {
 		// RabbitMQ does not apply a policy to a quorum queue if one of its keys is for classic queues.
 		argument := "x-" + key
-		isClassicKey := OfOtherQueues(topology.QuorumQueue, argument) &&
-			!OfOtherQueues(topology.ClassicQueue, argument)
+		isClassicKey := IsForOtherQueueTypes(topology.QuorumQueue, argument) &&
+			!IsForOtherQueueTypes(topology.ClassicQueue, argument)
 		if strings.HasPrefix(key, "ha-") || isClassicKey {
 			obsolete = append(obsolete, key)
 			delete(definition, key)
@@ -307,7 +308,8 @@ func (m *importer) convertQueue(queue Item) {
 	}
 	// Policies come before queues in declaration order, so all policies have been converted by now.
 	if m.newPolicies == nil {
-		m.newPolicies = compilePolicies(slices.Concat(m.existing.Of(Policy), New(maps.Values(m.kept)).Of(Policy)))
+		m.newPolicies = compilePolicies(slices.Concat(m.existing.OfKind(Policy),
+			New(maps.Values(m.kept)).OfKind(Policy)))
 	}
 	oldPolicy := m.policies.match(queue.ID, queueType)
 	if queueType == topology.ClassicQueue {
@@ -318,7 +320,7 @@ func (m *importer) convertQueue(queue Item) {
 	arguments[topology.QueueTypeArgument] = queueType
 	for _, name := range slices.Sorted(maps.Keys(arguments)) {
 		switch {
-		case OfOtherQueues(queueType, name):
+		case IsForOtherQueueTypes(queueType, name):
 			m.note(queue, "has the argument %s, which a %s queue does not support: the argument was removed", name,
 				queueType)
 		case isUnsupported(m.target.Series, name, arguments[name]):
@@ -330,7 +332,7 @@ func (m *importer) convertQueue(queue Item) {
 		delete(arguments, name)
 	}
 	newPolicy := m.newPolicies.match(queue.ID, queueType)
-	if newPolicy.Name != "" && newPolicy.Name != oldPolicy.Name && !newPolicy.OfMigration() {
+	if newPolicy.Name != "" && newPolicy.Name != oldPolicy.Name && !newPolicy.BelongsToMigration() {
 		m.warn(queue, "is now matched by the policy %s, which did not apply to it before: %s", newPolicy.Name,
 			Canonical(newPolicy.Object(keyDefinition)))
 	}
@@ -376,7 +378,7 @@ func (m *importer) chooseQueueType(queue, policy Item, defaultsToQuorum bool) (q
 	}
 	if obstacle != "" {
 		m.note(queue, "%s, but %s: it remains a classic queue, without replicas%s", reason, obstacle, advice)
-		m.Notes[len(m.Notes)-1].Care = advice != ""
+		m.Notes[len(m.Notes)-1].NeedsAction = advice != ""
 		return topology.ClassicQueue
 	}
 
@@ -415,8 +417,8 @@ func isUnsupported(series topology.Series, name string, value any) bool {
 
 // Unsupported returns a problem for each queue argument and policy key that the given release series no
 // longer accepts.
-func (a *Application) Denied(series topology.Series) (problems topology.Problems) {
-	for _, item := range slices.Concat(a.Of(Policy), a.Of(OperatorPolicy), a.Of(Queue)) {
+func (a *Application) Unsupported(series topology.Series) (problems topology.Problems) {
+	for _, item := range slices.Concat(a.OfKind(Policy), a.OfKind(OperatorPolicy), a.OfKind(Queue)) {
 		settings := item.Object(keyDefinition)
 		remedy := "remove the key from the policy"
 		if item.Kind == Queue {
@@ -449,7 +451,7 @@ func (i Item) MissingPlugin(target Target) string {
 	words := append(slices.Sorted(maps.Keys(i.Object(keyDefinition))), i.Text("type"), i.Text("component"))
 	for _, word := range words {
 		for prefix, plugin := range plugins {
-			if strings.HasPrefix(word, prefix) && !target.Enables(plugin) {
+			if strings.HasPrefix(word, prefix) && !target.HasPlugin(plugin) {
 				return plugin
 			}
 		}

@@ -70,7 +70,7 @@ func TestImport(t *testing.T) {
 			want: "queues: [{name: q, type: classic, arguments: {x-ha-policy: all}}]",
 			note: "x-queue-master-locator, which RabbitMQ 4.3 rejects: the argument was removed"},
 		"guest": {
-			export: `"users": [{"name": "guest", "password_hash": "` + definitions.Hash("guest") + `"}],
+			export: `"users": [{"name": "guest", "password_hash": "` + definitions.HashPassword("guest") + `"}],
 				"permissions": [{"user": "guest", ` + rights + `}]`,
 			note: "it was not imported, nor were its permissions"},
 		"the administrator's name, and a hash from before RabbitMQ 3.6": {
@@ -143,8 +143,8 @@ func TestUnsupportedDependsOnTheReleaseSeries(t *testing.T) {
 	app := parse(t, `
 policies: [{name: p, pattern: a, definition: {ha-mode: all, queue-version: 2}}]
 queues: [{name: q, arguments: {x-queue-master-locator: random, x-ha-policy: all}}]`)
-	assert.Empty(t, app.Denied(targetOfSeries(3, 13).Series))
-	assert.Len(t, app.Denied(targetOfSeries(4, 2).Series), 1)
+	assert.Empty(t, app.Unsupported(targetOfSeries(3, 13).Series))
+	assert.Len(t, app.Unsupported(targetOfSeries(4, 2).Series), 1)
 	assert.Equal(t, 2,
-		strings.Count(app.Denied(targetOfSeries(4, 3).Series).Error(), "which RabbitMQ 4.3 rejects"))
+		strings.Count(app.Unsupported(targetOfSeries(4, 3).Series).Error(), "which RabbitMQ 4.3 rejects"))
 }

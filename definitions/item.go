@@ -77,7 +77,7 @@ type Item struct {
 	// stored as int64 and lists as []any. A property that has a default value is always present.
 	Properties map[string]any
 	// Position is the location of the definition in a file. It is zero for definitions read from a cluster.
-	At Position
+	Position Position
 }
 
 // Text returns a string property, or "" if the property is missing or not a string.
@@ -122,7 +122,7 @@ func (a *Application) Find(id ID) (Item, bool) {
 }
 
 // OfKind returns the items of the given kind.
-func (a *Application) Of(kind Kind) []Item {
+func (a *Application) OfKind(kind Kind) []Item {
 	var items []Item
 	for _, item := range a.Items {
 		if item.Kind == kind {
@@ -143,7 +143,7 @@ func (i Item) PasswordHash() (hash string, ok bool) {
 // passwords.
 func (a *Application) UsersWithoutHash() []string {
 	var names []string
-	for _, user := range a.Of(User) {
+	for _, user := range a.OfKind(User) {
 		if _, hashed := user.PasswordHash(); !hashed {
 			names = append(names, user.Name)
 		}
@@ -153,9 +153,9 @@ func (a *Application) UsersWithoutHash() []string {
 
 // PrimaryVHost returns the first virtual host, in alphabetical order, in which the user has permissions. It
 // returns "/" if there is none.
-func (a *Application) VHostOf(user string) string {
+func (a *Application) PrimaryVHost(user string) string {
 	var vhosts []string
-	for _, permission := range a.Of(Permission) {
+	for _, permission := range a.OfKind(Permission) {
 		if permission.Text("user") == user {
 			vhosts = append(vhosts, permission.VHost)
 		}

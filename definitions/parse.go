@@ -45,7 +45,7 @@ func (t Target) reserves(user string) bool {
 }
 
 // HasPlugin reports whether the features of a plugin are available on the cluster.
-func (t Target) Enables(plugin string) bool {
+func (t Target) HasPlugin(plugin string) bool {
 	return slices.ContainsFunc(t.Plugins, func(enabled string) bool {
 		isFederationPart := enabled == "rabbitmq_exchange_federation" || enabled == "rabbitmq_queue_federation"
 		// Enabling a plugin's management extension also enables the plugin itself.
@@ -83,7 +83,7 @@ func (e entry) positionOf(key string) Position {
 	if m, ok := e.members[key]; ok {
 		return m.position
 	}
-	return e.At
+	return e.Position
 }
 
 // parser collects the entries of definitions files and the problems in them.
@@ -104,7 +104,7 @@ type parser struct {
 // tolerate reports a problem, or in lenient mode adds a note that describes the problem and the fallback.
 func (p *parser) tolerate(position Position, subject, problem, remedy, fallback string) {
 	if p.lenient {
-		p.notes = append(p.notes, Note{Thing: subject, Text: problem + ": " + fallback})
+		p.notes = append(p.notes, Note{Subject: subject, Text: problem + ": " + fallback})
 		return
 	}
 	p.add(position, subject, problem, remedy)
@@ -113,7 +113,8 @@ func (p *parser) tolerate(position Position, subject, problem, remedy, fallback 
 // add reports a problem with a subject such as "queue orders".
 func (p *parser) add(position Position, subject, problem, remedy string) {
 	p.problems = append(p.problems,
-		topology.Problem{File: position.File, Line: position.Line, Key: subject, Wrong: problem, Remedy: remedy})
+		topology.Problem{File: position.File, Line: position.Line, Key: subject, Description: problem,
+			Remedy: remedy})
 }
 
 // parseDocument parses one file. The result has no keys if the file is empty or invalid.
@@ -202,7 +203,7 @@ func (p *parser) parseSection(s section, m member) {
 
 // parseEntry parses one entry of a section.
 func (p *parser) parseEntry(s section, v value) {
-	e := entry{Item: Item{Properties: map[string]any{}, At: v.position}, members: v.object}
+	e := entry{Item: Item{Properties: map[string]any{}, Position: v.position}, members: v.object}
 	subject := describeEntry(s, v)
 	valid := true
 	for _, key := range slices.Sorted(maps.Keys(v.object)) {
@@ -256,7 +257,7 @@ func (p *parser) recordInvalid(s section, e entry) {
 	s.applyDefaults(e.Properties)
 	id := s.Identify(e.Properties)
 	if _, duplicate := p.seen[id]; !duplicate && id.Name != "" && !p.lenient {
-		p.seen[id] = Item{ID: id, Properties: e.Properties, At: e.At}
+		p.seen[id] = Item{ID: id, Properties: e.Properties, Position: e.Position}
 	}
 }
 
@@ -269,7 +270,7 @@ func (p *parser) accept(e entry) {
 	// Exports contain internal definitions, but they cannot be declared.
 	if e.Internal() {
 		if p.lenient && e.Kind == GlobalParameter {
-			p.notes = append(p.notes, Note{Thing: e.String(), Text: "belongs to the old cluster: " + notImported})
+			p.notes = append(p.notes, Note{Subject: e.String(), Text: "belongs to the old cluster: " + notImported})
 		}
 		return
 	}
@@ -277,7 +278,8 @@ func (p *parser) accept(e entry) {
 		// An export lists the limits of a virtual host in two places.
 		if e.Kind != VHostLimits ||
 			Canonical(first.Properties) != Canonical(e.Properties) {
-			p.tolerate(e.At, e.String(), "is already defined in "+first.At.String(), "keep only one of them",
+			p.tolerate(e.Position, e.String(), "is already defined in "+first.Position.String(),
+				"keep only one of them",
 				"the first definition was kept")
 		}
 		return

@@ -115,7 +115,7 @@ func TestJSONIsReadAsJSON(t *testing.T) {
 		`{"name": "\ud83d\udc07", "vhost": "\/", "arguments": {"x-max-length": 9223372036854775807, "a": 1e3, "b": null}}]}`)
 	queue := app.Items[0]
 	assert.Equal(t, definitions.ID{Kind: definitions.Queue, VHost: "/", Name: "🐇"}, queue.ID)
-	assert.Equal(t, 3, queue.At.Line)
+	assert.Equal(t, 3, queue.Position.Line)
 	assert.Equal(t, map[string]any{"x-max-length": int64(1<<63 - 1), "a": int64(1000), "b": nil},
 		queue.Object("arguments"))
 }

@@ -205,7 +205,7 @@ func (f field) coerce(value any) any {
 	text, isText := value.(string)
 	switch {
 	case isText && (f.Type == typeBool || f.Type == typeInteger):
-		return Scalar(text)
+		return ParseScalar(text)
 	case value == nil || text == "" && isText:
 		return map[valueType]any{typeMap: map[string]any{}, typePattern: ""}[f.Type]
 	}
@@ -216,12 +216,12 @@ func (f field) coerce(value any) any {
 }
 
 // ParseScalar parses a number or a boolean. It returns any other input unchanged, as a string.
-func Scalar(text string) any {
+func ParseScalar(text string) any {
 	var value any
 	if err := json.Unmarshal([]byte(text), &value); err == nil {
 		switch value.(type) {
 		case float64, bool:
-			return NormalNumber(value)
+			return NormalizeNumber(value)
 		}
 	}
 	return text
@@ -267,7 +267,7 @@ const (
 var migrationNames = regexp.MustCompile(MigrationPattern)
 
 // BelongsToMigration reports whether a migration created the item for its own use.
-func (i Item) OfMigration() bool {
+func (i Item) BelongsToMigration() bool {
 	switch i.Kind {
 	case User, Permission, GlobalParameter, Policy, OperatorPolicy, Exchange, Queue:
 		return migrationNames.MatchString(i.Name)
@@ -382,7 +382,7 @@ func limitMap(limits any) map[string]any {
 
 func limitsItem(owner Item, kind Kind, limits map[string]any) Item {
 	return Item{
-		ID: ID{Kind: kind, Name: owner.Name}, At: owner.At,
+		ID: ID{Kind: kind, Name: owner.Name}, Position: owner.Position,
 		Properties: map[string]any{"name": owner.Name, KeyLimits: limits},
 	}
 }
@@ -395,13 +395,13 @@ func normalizeParameter(item Item) []Item {
 	switch component := Text(p["component"]); {
 	case !isObject:
 	case component == vHostLimitsComponent:
-		owner := Item{ID: ID{Kind: VHost, Name: item.VHost}, At: item.At}
+		owner := Item{ID: ID{Kind: VHost, Name: item.VHost}, Position: item.Position}
 		return []Item{limitsItem(owner, VHostLimits, inner)}
 	case component == operatorPolicyComponent:
 		policy := map[string]any{"vhost": item.VHost, "name": p["name"]}
 		maps.Copy(policy, inner)
 		operator := NewItem(OperatorPolicy, policy)
-		operator.At = item.At
+		operator.Position = item.Position
 		return []Item{operator}
 	}
 	return []Item{item}
@@ -431,14 +431,14 @@ func sortedTags(tags any) []any {
 }
 
 // NormalizeNumber converts a number to an int64 if it is an integer.
-func NormalNumber(data any) any {
+func NormalizeNumber(data any) any {
 	switch n := data.(type) {
 	case json.Number:
 		if whole, err := n.Int64(); err == nil {
 			return whole
 		}
 		fraction, _ := n.Float64() // A json.Number is always a valid number.
-		return NormalNumber(fraction)
+		return NormalizeNumber(fraction)
 	case int:
 		return int64(n)
 	case uint64:
@@ -467,7 +467,7 @@ func normalizeNumbers(data any) any {
 		}
 		return list
 	default:
-		return NormalNumber(data)
+		return NormalizeNumber(data)
 	}
 }
 
@@ -477,14 +477,16 @@ func FileSchema() *topology.Schema {
 		typeString: "string", typePattern: "string", typeInteger: "integer", typeBool: "boolean", typeMap: "object",
 	}
 	file := &topology.Schema{
-		Dialect: topology.SchemaDialect, Type: "object", Properties: map[string]*topology.Schema{}, Others: false,
+		Dialect: topology.SchemaDialect, Type: "object", Properties: map[string]*topology.Schema{},
+		AdditionalProperties: false,
 	}
 	for _, key := range ignoredKeys {
 		file.Properties[key] = &topology.Schema{Description: "appears in RabbitMQ's exports and is ignored"}
 	}
 	for _, s := range sections {
 		entry := &topology.Schema{
-			Type: "object", Properties: map[string]*topology.Schema{}, Others: false, Required: s.RequiredKeys(),
+			Type: "object", Properties: map[string]*topology.Schema{}, AdditionalProperties: false,
+			Required: s.RequiredKeys(),
 		}
 		for key, f := range s.Fields {
 			entry.Properties[key] = &topology.Schema{Type: types[f.Type], Description: string(f.Type),

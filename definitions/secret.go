@@ -108,7 +108,7 @@ func mapStrings(v any, f func(string) string) any {
 const placeholderStandIn = "placeholder"
 
 // ParseURI parses a URI that may contain placeholders, and reports whether it contains a literal password.
-func ParseAddress(address string) (u *url.URL, hasPassword bool, err error) {
+func ParseURI(address string) (u *url.URL, hasPassword bool, err error) {
 	u, err = url.Parse(placeholder.ReplaceAllString(address, placeholderStandIn))
 	if err != nil {
 		return nil, false, err
@@ -119,7 +119,7 @@ func ParseAddress(address string) (u *url.URL, hasPassword bool, err error) {
 
 // hidePassword replaces the password in a URI with a placeholder for the given variable.
 func hidePassword(address, variable string) string {
-	u, hasPassword, err := ParseAddress(address)
+	u, hasPassword, err := ParseURI(address)
 	switch {
 	case err != nil && strings.Contains(address, "@"): // Even an invalid URI may contain a password.
 		return "amqp://user:${" + variable + "}" + address[strings.LastIndex(address, "@"):]
@@ -146,12 +146,12 @@ func (i Item) hasPassword() bool {
 }
 
 // HashingAlgorithms lists RabbitMQ's password hashing algorithms. The last one, MD5, is insecure.
-var Hashings = []string{
+var HashingAlgorithms = []string{
 	topology.PasswordHashing, "rabbit_password_hashing_sha512", "rabbit_password_hashing_md5",
 }
 
 // HashPassword hashes a password as RabbitMQ does, with a random salt.
-func Hash(password string) string {
+func HashPassword(password string) string {
 	salt := make([]byte, topology.SaltLength)
 	_, _ = rand.Read(salt) // rand.Read never fails.
 	return topology.HashPassword(salt, password)
@@ -168,11 +168,11 @@ func detectAlgorithm(hash string) string {
 	if i < 0 {
 		return ""
 	}
-	return Hashings[i]
+	return HashingAlgorithms[i]
 }
 
 // VerifyPassword reports whether a hash matches a password.
-func Verify(hash, algorithm, password string) bool {
+func VerifyPassword(hash, algorithm, password string) bool {
 	decoded, err := base64.StdEncoding.DecodeString(hash)
 	if err != nil || len(decoded) <= topology.SaltLength {
 		return false
@@ -185,10 +185,10 @@ func Verify(hash, algorithm, password string) bool {
 func saltedDigest(algorithm string, salt []byte, password string) []byte {
 	salted := slices.Concat(salt, []byte(password))
 	switch algorithm {
-	case Hashings[1]:
+	case HashingAlgorithms[1]:
 		digest := sha512.Sum512(salted)
 		return digest[:]
-	case Hashings[2]:
+	case HashingAlgorithms[2]:
 		digest := md5.Sum(salted)
 		return digest[:]
 	}

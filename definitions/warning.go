@@ -9,6 +9,7 @@ import (
 
 	"github.com/dlclark/regexp2"
 
+	"warren/internal/english"
 	"warren/internal/suggest"
 	"warren/topology"
 )
@@ -47,7 +48,7 @@ var queueArguments = map[string][]string{
 }
 
 // IsForOtherQueueTypes reports whether an argument is known and is not supported by the given queue type.
-func OfOtherQueues(queueType, argument string) bool {
+func IsForOtherQueueTypes(queueType, argument string) bool {
 	types, known := queueArguments[argument]
 	return known && !slices.Contains(types, queueType)
 }
@@ -91,7 +92,7 @@ func (all policies) match(queue ID, queueType string) Item {
 
 // Priority returns the priority of a policy.
 func (i Item) Priority() int64 {
-	priority, _ := NormalNumber(i.Properties["priority"]).(int64)
+	priority, _ := NormalizeNumber(i.Properties["priority"]).(int64)
 	return priority
 }
 
@@ -121,20 +122,20 @@ const maxWarnings = 10
 
 // Warnings formats the first few results of [Application.Lint], followed by a count of the remaining ones.
 func (a *Application) Warnings(series topology.Series, items []Item) (lines []string) {
-	problems := a.Regrets(series, items)
+	problems := a.Lint(series, items)
 	for _, problem := range problems[:min(len(problems), maxWarnings)] {
 		lines = append(lines, problem.String())
 	}
 	if remaining := len(problems) - maxWarnings; remaining > 0 {
-		lines = append(lines, "and "+topology.Plural(remaining, "other warning"))
+		lines = append(lines, "and "+english.Plural(remaining, "other warning"))
 	}
 	return lines
 }
 
 // Lint finds definitions that RabbitMQ accepts but that are probably mistakes, such as a misspelled
 // argument or a queue that drops messages.
-func (a *Application) Regrets(series topology.Series, items []Item) (problems topology.Problems) {
-	all := compilePolicies(a.Of(Policy))
+func (a *Application) Lint(series topology.Series, items []Item) (problems topology.Problems) {
+	all := compilePolicies(a.OfKind(Policy))
 	for _, item := range items {
 		warn := func(problem, remedy string) {
 			problems = append(problems, item.Problem(problem, remedy))
@@ -168,7 +169,8 @@ func (a *Application) Regrets(series topology.Series, items []Item) (problems to
 // Problem returns a problem that is located at the item's position.
 func (i Item) Problem(problem, remedy string) topology.Problem {
 	return topology.Problem{
-		File: cmp.Or(i.At.File, "the cluster"), Line: i.At.Line, Key: i.String(), Wrong: problem, Remedy: remedy,
+		File: cmp.Or(i.Position.File, "the cluster"), Line: i.Position.Line, Key: i.String(), Description: problem,
+		Remedy: remedy,
 	}
 }
 

@@ -125,7 +125,7 @@ func (r reader) readScalar(node *yaml.Node) any {
 		r.add(r.positionOf(node), "the value "+strconv.Quote(node.Value), "cannot be read", err.Error())
 		return nil
 	}
-	return NormalNumber(data)
+	return NormalizeNumber(data)
 }
 
 // jsonNode converts valid JSON to YAML nodes with line numbers.

@@ -99,7 +99,7 @@ func TestClusterLifecycle(t *testing.T) {
 
 	t.Log("destroying the stack leaves nothing behind")
 	s.Destroy()
-	s.NothingLeft()
+	s.AssertNothingLeft()
 }
 
 // All problems must be reported together, before anything is created.
@@ -134,7 +134,7 @@ func TestProblemsAreReportedBeforeDeploying(t *testing.T) {
 			for _, text := range tc.want {
 				assert.ErrorContains(t, err, text)
 			}
-			s.NothingLeft()
+			s.AssertNothingLeft()
 		})
 	}
 	t.Run("no engine", func(t *testing.T) {

@@ -76,7 +76,7 @@ func TestHostileCallersAndNames(t *testing.T) {
 	docker("rm", "-f", node)
 	docker("volume", "rm", node+"-data")
 	start := time.Now()
-	s.UpAgain()
+	s.WarrenUp()
 	t.Logf("the repair took %.0f s", time.Since(start).Seconds())
 	eventually(t, "all queues to have their replicas", func(ctx context.Context) error {
 		_, body := get(ctx, out.ManagementURL+"/api/queues?disable_stats=true", out.Username, out.Password)

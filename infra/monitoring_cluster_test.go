@@ -64,7 +64,7 @@ func TestMonitoring(t *testing.T) {
 	t.Log("every dashboard query returns data")
 	output, err := s.Warren("declare").CombinedOutput()
 	require.NoErrorf(t, err, "%s", output)
-	monitored := monitoring.Of(out)
+	monitored := monitoring.FromFirstHost(out)
 	prometheus.requireSeries(monitored)
 
 	t.Log("a second deployment changes nothing, and no alert fires")
@@ -163,7 +163,7 @@ func TestMonitoring(t *testing.T) {
 
 	t.Log("destroying the stack leaves nothing behind")
 	s.Destroy()
-	s.NothingLeft()
+	s.AssertNothingLeft()
 }
 
 // monitoredQueues matches the queues of Warren's example application.

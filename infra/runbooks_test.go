@@ -93,7 +93,7 @@ func TestRunbooks(t *testing.T) {
 		{"missing containers", replaceContainers},
 	} {
 		passed := t.Run(step.name, func(t *testing.T) {
-			r := &operator{t: t, repository: repository, Stack: r.In(t)}
+			r := &operator{t: t, repository: repository, Stack: r.ForSubtest(t)}
 			step.do(r)
 			c := r.awaitHealthy(3)
 			r.consume(c)
@@ -107,7 +107,7 @@ func TestRunbooks(t *testing.T) {
 	t.Log("the stack can be destroyed even if containers are missing")
 	r.Remove("rabbit1", "rabbit2-join", "reconcile", "haproxy-config")
 	r.Destroy()
-	r.NothingLeft()
+	r.AssertNothingLeft()
 }
 
 func upgradeSeries(r *operator) {
@@ -118,7 +118,7 @@ func upgradeSeries(r *operator) {
 	}
 	const balancerStartTime = "docker inspect --format '{{.State.StartedAt}}' warren-prod-haproxy"
 	started := r.run(balancerStartTime)
-	fewest := livetest.Lowest(r.t, countAccepting(plainPorts...))
+	fewest := livetest.TrackMinimum(r.t, countAccepting(plainPorts...))
 	r.Configure(map[string]any{"warren:image": r.repository + ":4.3"})
 	assert.Regexp(r.t, `upgrade: from version 4\.\d.* which is version 4\.3`, r.runDocumented(upCommand))
 	assert.GreaterOrEqual(r.t, fewest(), 2, "at least two nodes must accept clients at all times")
@@ -138,7 +138,7 @@ func upgradeMovedTag(r *operator) {
 	buildImage(r.t, r.repository+":4.3", "LABEL moved=yes")
 	_, err := r.Pulumi.Refresh(r.t.Context(), optrefresh.SuppressOutputs())
 	require.NoError(r.t, err)
-	assert.Regexp(r.t, `is now version 4\.3\.\d+ \(.*The stack stays at version 4\.3\.\d+ \(`, r.Unchanged())
+	assert.Regexp(r.t, `is now version 4\.3\.\d+ \(.*The stack stays at version 4\.3\.\d+ \(`, r.UpExpectingNoChanges())
 
 	output := r.runDocumented(upCommand + " --upgrade")
 	assert.Regexp(r.t, `upgrade: from version 4\.3.* which is version 4\.3`, output)
@@ -312,7 +312,7 @@ func importState(r *operator) {
 	require.Equal(r.t, before, r.NodeIDs())
 
 	r.runDocumented("warren init prod", "warren pulumi stack import --stack prod --file prod-state.json")
-	r.Unchanged()
+	r.UpExpectingNoChanges()
 }
 
 // moveAndRebuild migrates the messages to a new stack, as an operator would after losing the state. That
@@ -342,7 +342,7 @@ func moveAndRebuild(r *operator) {
 			}
 			return nil
 		}
-		require.NoError(t, wait.Within(t.Context(), livetest.Patience, time.Second, step[0], run))
+		require.NoError(t, wait.Within(t.Context(), livetest.RecoveryTimeout, time.Second, step[0], run))
 	}
 	next.consume(next.connect())
 
@@ -350,7 +350,7 @@ func moveAndRebuild(r *operator) {
 		"docker ps -aq --filter label=warren.stack=prod | xargs -r docker rm -f",
 		"docker volume ls -q --filter label=warren.stack=prod | xargs -r docker volume rm",
 		"docker network ls -q --filter label=warren.stack=prod | xargs -r docker network rm")
-	r.NothingLeft()
+	r.AssertNothingLeft()
 	r.requireRefused(upCommand, "--lost")
 	r.Configure(map[string]any{"warren:application": "backup.yaml"})
 	r.runDocumented(upCommand+" --lost", checkCommand)
@@ -378,7 +378,7 @@ func (r *operator) run(commands ...string) string {
 // runDocumented is like run, but also requires that each command appears verbatim in the runbooks.
 func (r *operator) runDocumented(commands ...string) string {
 	r.t.Helper()
-	docs := r.run("cat docs/day-two.md docs/recovery.md")
+	docs := r.run("cat docs/*.md")
 	for _, command := range commands {
 		require.True(r.t, strings.Contains(docs, command), "the docs do not contain %s", command)
 	}

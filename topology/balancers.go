@@ -27,7 +27,7 @@ func (c *Cluster) Balancers() []Balancer {
 
 // BalancerAddressesFrom maps the name of each load balancer to the address at which a container on the
 // given host reaches it.
-func (c *Cluster) BalancersFrom(host string) map[string]string {
+func (c *Cluster) BalancerAddressesFrom(host string) map[string]string {
 	addresses := map[string]string{}
 	for _, b := range c.Balancers() {
 		if b.Host == host {
@@ -81,7 +81,7 @@ type BalancerPort struct {
 	PublishedPort
 	Address string
 	// UsedByOtherHosts reports whether other hosts of the stack connect to the port.
-	ForHosts bool
+	UsedByOtherHosts bool
 }
 
 // Ports returns all published ports of the load balancer. These are the client ports and, in a multi-host
@@ -91,7 +91,7 @@ func (b Balancer) Ports() []BalancerPort {
 	amqp := b.Cluster.balancedAMQPPort()
 	for _, p := range b.Cluster.LoadBalancerPorts() {
 		// The nodes' agents probe this port to find out whether the virtual address responds.
-		isProbed := b.Cluster.VirtualAddress != "" && p.Outside == amqp
+		isProbed := b.Cluster.VirtualAddress != "" && p.HostPort == amqp
 		ports = append(ports, BalancerPort{p, b.PublishAddress(), isProbed})
 	}
 	if !b.Cluster.HasHosts() {

@@ -143,7 +143,7 @@ func (c *Cluster) PublishAddress(host string) string {
 
 // RemoteNodeAddresses maps the name of each node that is not on the given host to the address of the node's
 // host. Containers on the given host cannot resolve these names through Docker's DNS.
-func (c *Cluster) ForeignNames(host string) map[string]string {
+func (c *Cluster) RemoteNodeAddresses(host string) map[string]string {
 	names := map[string]string{}
 	for _, n := range c.Nodes {
 		if n.Host != host {

@@ -53,7 +53,7 @@ func (c *Cluster) OpenFiles() int { return descriptorsPerConnection*c.Connection
 func (c *Cluster) WantedOpenFiles() int { return max(c.OpenFiles(), recommendedOpenFiles) }
 
 // MaxConnections returns the number of connections that a node can accept with the given open file limit.
-func MostConnections(openFiles int) int {
+func MaxConnections(openFiles int) int {
 	return (openFiles - nodeDescriptors) / descriptorsPerConnection
 }
 

@@ -200,7 +200,7 @@ func (c *Cluster) Outputs(s Secrets) Outputs {
 			if balancer.ProtocolPorts == nil {
 				balancer.ProtocolPorts = map[string]int{}
 			}
-			balancer.ProtocolPorts[p.Key] = c.clientPort(p.Outside)
+			balancer.ProtocolPorts[p.Key] = c.clientPort(p.HostPort)
 		}
 		if c.VirtualAddress != "" {
 			balancer.Keepalived = b.KeepalivedContainerName()

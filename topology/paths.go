@@ -13,11 +13,11 @@ const (
 	RestoringPath = DataPath + "/warren-restoring"
 
 	// RabbitMQConfDir is the directory that contains a node's configuration files.
-	RabbitMQConfFolder = "/etc/rabbitmq"
+	RabbitMQConfDir = "/etc/rabbitmq"
 	// RabbitMQConfPath, AdvancedConfigPath and EnabledPluginsPath are a node's configuration files.
-	RabbitMQConfPath   = RabbitMQConfFolder + "/rabbitmq.conf"
-	AdvancedConfigPath = RabbitMQConfFolder + "/advanced.config"
-	EnabledPluginsPath = RabbitMQConfFolder + "/enabled_plugins"
+	RabbitMQConfPath   = RabbitMQConfDir + "/rabbitmq.conf"
+	AdvancedConfigPath = RabbitMQConfDir + "/advanced.config"
+	EnabledPluginsPath = RabbitMQConfDir + "/enabled_plugins"
 
 	// UploadPath is the directory for files that only Warren's own programs read.
 	UploadPath = "/etc/warren"
@@ -77,7 +77,7 @@ const (
 	ReachPath = TLSPath + "/reach.json"
 
 	// HAProxyConfDir is the directory that contains HAProxy's configuration.
-	HAProxyConfFolder = "/usr/local/etc/haproxy"
+	HAProxyConfDir = "/usr/local/etc/haproxy"
 
 	// LoadBalancerPath is the mount point of the volume that HAProxy shares with its config job.
 	LoadBalancerPath = "/var/lib/warren"
@@ -97,7 +97,7 @@ const (
 	AlivePath = "/alive"
 	// AcceptsClientsPath is served on BalancerMetricsPort by load balancers that share a virtual address. It
 	// returns status 200 if at least one node is serving clients.
-	TakesClientsPath = "/takes-clients"
+	AcceptsClientsPath = "/takes-clients"
 	// AgentCheckPath is served by a node's agent on AgentPort. It returns a line for HAProxy's agent check
 	// that states whether the node accepts clients.
 	AgentCheckPath = "/verdict"

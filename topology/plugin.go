@@ -14,7 +14,7 @@ import (
 // PluginDirs lists the directories in which third-party plugins are installed. The first is for images
 // based on the Debian package, and the second is for the official images. RabbitMQ ignores whichever does
 // not apply.
-var PluginFolders = []string{"/usr/lib/rabbitmq/plugins", "/opt/rabbitmq/plugins"}
+var PluginDirs = []string{"/usr/lib/rabbitmq/plugins", "/opt/rabbitmq/plugins"}
 
 // firstZipYear is the earliest year that a ZIP archive can represent. An entry without a date appears to be
 // older.

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"warren/internal/english"
 )
 
 // Problem is a single mistake in a stack's configuration or in a definitions file.
@@ -18,7 +20,7 @@ type Problem struct {
 	Key string
 	// Description continues a sentence that begins with Key, and explains what is wrong. Remedy explains how
 	// to fix it. Neither contains a secret.
-	Wrong, Remedy string
+	Description, Remedy string
 }
 
 // String formats the problem as a single line.
@@ -27,7 +29,7 @@ func (p Problem) String() string {
 	if p.File != "" {
 		prefix = strings.TrimSuffix(fmt.Sprintf("%s:%d", p.File, p.Line), ":0") + ": "
 	}
-	return fmt.Sprintf("%s%s %s: %s", prefix, p.Key, p.Wrong, p.Remedy)
+	return fmt.Sprintf("%s%s %s: %s", prefix, p.Key, p.Description, p.Remedy)
 }
 
 // Problems collects mistakes, so that all are reported at once. The zero value is an empty list.
@@ -35,7 +37,7 @@ type Problems []Problem
 
 // Add records a problem with a setting.
 func (l *Problems) Add(key, description, remedy string) {
-	*l = append(*l, Problem{Key: key, Wrong: description, Remedy: remedy})
+	*l = append(*l, Problem{Key: key, Description: description, Remedy: remedy})
 }
 
 // Sorted sorts the list in place by file and line, and returns it.
@@ -63,20 +65,9 @@ func (l Problems) Error() string {
 		bullet = "\n  "
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, heading, Plural(len(l), "mistake"))
+	fmt.Fprintf(&b, heading, english.Plural(len(l), "mistake"))
 	for _, p := range l {
 		b.WriteString(bullet + p.String())
 	}
 	return b.String()
-}
-
-// Plural returns a count followed by the singular or plural of a noun, such as "1 node" or "2 policies".
-func Plural(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	if stem, found := strings.CutSuffix(noun, "y"); found {
-		noun = stem + "ie"
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
 }

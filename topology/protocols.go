@@ -15,7 +15,7 @@ type Protocol struct {
 	Port, TLSPort int
 	// HostPort is the load balancer's published plain-text port. Node i, counting from 1, uses HostPort+i. In
 	// a multi-host stack, every node uses HostPort+1.
-	Outside int
+	HostPort int
 }
 
 // StreamProtocol is the Key of the stream protocol.
@@ -43,11 +43,11 @@ func (c *Cluster) Protocols() []Protocol {
 func (p Protocol) OverWebSockets() bool { return strings.HasPrefix(p.Key, "web_") }
 
 // ProtocolHostPort returns the published plain-text port on which a node serves a protocol.
-func (c *Cluster) OutsidePort(n Node, p Protocol) int {
+func (c *Cluster) ProtocolHostPort(n Node, p Protocol) int {
 	if c.HasHosts() {
-		return p.Outside + 1
+		return p.HostPort + 1
 	}
-	return p.Outside + 1 + slices.IndexFunc(c.Nodes, func(other Node) bool { return other.Name == n.Name })
+	return p.HostPort + 1 + slices.IndexFunc(c.Nodes, func(other Node) bool { return other.Name == n.Name })
 }
 
 // Address is a host with a plain-text port and a TLS port.
@@ -62,7 +62,7 @@ type Address struct {
 func (c *Cluster) StreamAddress(n Node) *Address {
 	for _, p := range c.Protocols() {
 		if p.Key == StreamProtocol {
-			port := c.OutsidePort(n, p)
+			port := c.ProtocolHostPort(n, p)
 			return &Address{c.connectAddress(n.Host), port, port + c.Ports.TLSOffset}
 		}
 	}
@@ -74,7 +74,7 @@ func (c *Cluster) protocolPorts() map[string][]int {
 	ports := map[string][]int{}
 	for _, p := range c.Protocols() {
 		for _, n := range c.Nodes {
-			ports[p.Key] = append(ports[p.Key], c.clientPort(c.OutsidePort(n, p)))
+			ports[p.Key] = append(ports[p.Key], c.clientPort(c.ProtocolHostPort(n, p)))
 		}
 	}
 	return ports

@@ -14,9 +14,9 @@ type Schema struct {
 	Required []string  `json:"required,omitempty"`
 	// Properties describes the known keys of an object. AdditionalProperties is either false, which forbids
 	// other keys, or a *Schema for their values.
-	Properties map[string]*Schema `json:"properties,omitempty"`
-	Patterns   map[string]*Schema `json:"patternProperties,omitempty"`
-	Others     any                `json:"additionalProperties,omitempty"`
+	Properties           map[string]*Schema `json:"properties,omitempty"`
+	PatternProperties    map[string]*Schema `json:"patternProperties,omitempty"`
+	AdditionalProperties any                `json:"additionalProperties,omitempty"`
 	// Secret reports whether the value must be stored encrypted.
 	Secret bool `json:"-"`
 }

@@ -93,7 +93,7 @@ const (
 // PasswordTag returns a user tag that records which password the stack last assigned to the administrator.
 // The tag survives a manual password change, so Warren overwrites the password only when the configured
 // password changes. The tag grants no permissions, and reveals nothing without the Erlang cookie.
-func (s Secrets) GivenTag(username string) string {
+func (s Secrets) PasswordTag(username string) string {
 	const length = 6
 	mac := hmac.New(sha256.New, []byte(s.ErlangCookie))
 	_, _ = fmt.Fprintf(mac, "%s\x00%s", username, s.AdminPassword) // Writing to a hash never fails.

@@ -32,9 +32,9 @@ const OverTLS = " over TLS"
 // PublishedPort is a port of a container that is published on its host.
 type PublishedPort struct {
 	// Purpose describes the port, such as "AMQP" or "management over TLS".
-	Use string
+	Purpose string
 	// ContainerPort is the port inside the container, and HostPort is the port on the host.
-	Inside, Outside int
+	ContainerPort, HostPort int
 }
 
 // ClientPorts returns the ports of a node that are published for clients.
@@ -44,7 +44,7 @@ func (c *Cluster) ClientPorts(n Node) []PublishedPort {
 		{"management", ManagementPort, ManagementTLSPort, n.ManagementPort, c.clientPort(n.ManagementPort)},
 	}
 	for _, p := range c.Protocols() {
-		hostPort := c.OutsidePort(n, p)
+		hostPort := c.ProtocolHostPort(n, p)
 		endpoints = append(endpoints, endpoint{p.Name, p.Port, p.TLSPort, hostPort, c.clientPort(hostPort)})
 	}
 	return c.publishedPorts(endpoints)
@@ -59,7 +59,7 @@ func (c *Cluster) LoadBalancerPorts() []PublishedPort {
 		{"statistics", StatsPort, StatsTLSPort, c.Ports.Stats, c.clientPort(c.Ports.Stats)},
 	}
 	for _, p := range c.Protocols() {
-		endpoints = append(endpoints, endpoint{p.Name, p.Port, p.TLSPort, p.Outside, c.clientPort(p.Outside)})
+		endpoints = append(endpoints, endpoint{p.Name, p.Port, p.TLSPort, p.HostPort, c.clientPort(p.HostPort)})
 	}
 	return c.publishedPorts(endpoints)
 }
@@ -208,7 +208,7 @@ func (o Outputs) TLSConfig() (*tls.Config, error) {
 type Reach struct {
 	// Local lists the host names of the load balancer and of the nodes that run on the same host as the
 	// agents.
-	Near []string `json:"near"`
+	Local []string `json:"near"`
 	// TLSPortOffset is the difference between a published TLS port and the corresponding plain-text port.
 	TLSPortOffset int `json:"tlsPortOffset"`
 	// ServerName is the name to expect in the nodes' certificates. If it is empty, the address is expected.
@@ -217,13 +217,13 @@ type Reach struct {
 
 // ReachFrom returns the [Reach] for the agents on the given host of a multi-host stack with TLS.
 func (c *Cluster) ReachFrom(host string) Reach {
-	r := Reach{Near: []string{LoadBalancerHost}, TLSPortOffset: c.Ports.TLSOffset}
+	r := Reach{Local: []string{LoadBalancerHost}, TLSPortOffset: c.Ports.TLSOffset}
 	if len(c.TLSNames) > 0 {
 		r.ServerName = c.TLSNames[0]
 	}
 	for _, n := range c.Nodes {
 		if n.Host == host {
-			r.Near = append(r.Near, n.Name)
+			r.Local = append(r.Local, n.Name)
 		}
 	}
 	return r
@@ -232,7 +232,7 @@ func (c *Cluster) ReachFrom(host string) Reach {
 // Port returns the port to connect to in order to reach containerPort of the named container, and reports
 // whether the connection must use TLS. Ports that have no TLS variant are published under the same number.
 func (r Reach) Port(host string, containerPort int) (port int, overTLS bool) {
-	if r.Near == nil || slices.Contains(r.Near, host) {
+	if r.Local == nil || slices.Contains(r.Local, host) {
 		return containerPort, false
 	}
 	switch containerPort { // In a multi-host stack, all nodes use the standard ports.

@@ -27,7 +27,7 @@ func withTLS(t *testing.T, mode topology.TLS) *topology.Cluster {
 func TestPortsWithTLS(t *testing.T) {
 	hostPorts := func(c *topology.Cluster) (ports []int) {
 		for _, p := range append(c.ClientPorts(c.Nodes[1]), c.LoadBalancerPorts()...) {
-			ports = append(ports, p.Outside)
+			ports = append(ports, p.HostPort)
 		}
 		return ports
 	}
@@ -65,7 +65,7 @@ func TestMetricsPortsArePublishedOnlyWithHosts(t *testing.T) {
 			require.NoError(t, err)
 			var got []string
 			for _, p := range c.Balancers()[0].Ports()[len(c.LoadBalancerPorts()):] {
-				got = append(got, fmt.Sprintf("%s:%d %t", p.Address, p.Outside, p.ForHosts))
+				got = append(got, fmt.Sprintf("%s:%d %t", p.Address, p.HostPort, p.UsedByOtherHosts))
 			}
 			assert.Equal(t, test.want, got)
 			if c.HasHosts() {

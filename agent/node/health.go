@@ -85,7 +85,7 @@ func (a *Agent) probeSilentNode(ctx context.Context) {
 			continue
 		}
 		probeCtx, cancel := context.WithTimeout(ctx, interval)
-		responded := a.rabbit.Greets(probeCtx, string(a.desired.Self), topology.AMQPPort)
+		responded := a.rabbit.SpeaksAMQP(probeCtx, string(a.desired.Self), topology.AMQPPort)
 		cancel()
 		a.health.mu.Lock()
 		a.health.tracker.addProbe(responded, now)

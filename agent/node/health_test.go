@@ -43,9 +43,9 @@ func TestReadinessFollowsThePulses(t *testing.T) {
 	awaitState(stateDrain, `{"tickSeconds":60,"members":3,"present":2,"draining":true,"lost":[]}`)
 	sendPulse(t, "no pulse") // The agent must recover from an invalid pulse.
 	awaitState(stateReady, `{"tickSeconds":60,"members":3,"present":2,"draining":false,"lost":[]}`)
-	assert.False(t, a.status().Node.WithoutQueues)
+	assert.False(t, a.status().Node.QueuesStopped)
 	awaitState(stateDown, `{"tickSeconds":60,"members":3,"present":3,"draining":false,"lost":["quorum_queues"]}`)
-	assert.True(t, a.status().Node.WithoutQueues, "the status for other agents must report it too")
+	assert.True(t, a.status().Node.QueuesStopped, "the status for other agents must report it too")
 }
 
 func TestStoppingNodeWaitsForLoadBalancers(t *testing.T) {

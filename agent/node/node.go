@@ -177,7 +177,8 @@ func (a *Agent) start(ctx context.Context, stop <-chan struct{}) error {
 	}
 	desired := a.desired
 	desired.Scope = plan.ScopeStart
-	decision, err := a.loop(func() plan.Desired { return desired }).Run(ctx, plan.StartNode, plan.FoundCluster)
+	decision,
+		err := a.loop(func() plan.Desired { return desired }).Run(ctx, plan.StartNode, plan.BootstrapCluster)
 	if err != nil {
 		return nil // The agent was stopped before RabbitMQ started.
 	}
@@ -368,8 +369,8 @@ func (a *Agent) drainAndStop(ctx context.Context, start time.Time) error {
 	desired := func() plan.Desired {
 		d := a.desired
 		d.Scope = plan.ScopeStop
-		d.CameUp = a.hasBooted.Load()
-		d.OutOfTime = time.Since(start) > a.peerTimeout()
+		d.HasBooted = a.hasBooted.Load()
+		d.DeadlinePassed = time.Since(start) > a.peerTimeout()
 		return d
 	}
 	if _, err := a.loop(desired).Run(ctx, plan.StopNode); err != nil {

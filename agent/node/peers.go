@@ -51,7 +51,7 @@ func (a *Agent) isExporter(ctx context.Context) bool {
 	up := func(name plan.NodeName) bool {
 		status, err := localFirst{a}.Status(ctx, name.Host())
 		return err == nil && status.Phase == peer.Running && status.Node != nil &&
-			!status.Node.Booting && !status.Node.WithoutQueues
+			!status.Node.Booting && !status.Node.QueuesStopped
 	}
 	names := a.desired.Names()
 	first := slices.IndexFunc(names, up)
@@ -63,7 +63,7 @@ func (a *Agent) isExporter(ctx context.Context) bool {
 func (a *Agent) watch(ctx context.Context, nodes []plan.NodeName) (stop func()) {
 	exporter := observe.Exporter{
 		RabbitMQ: a.rabbit, Agents: a.peers,
-		Balancers: a.desired.Balancers, VirtualAddress: a.desired.VirtualAddress,
+		LoadBalancers: a.desired.LoadBalancers, VirtualAddress: a.desired.VirtualAddress,
 	}
 	for _, name := range nodes {
 		exporter.Nodes = append(exporter.Nodes, string(name))
@@ -103,7 +103,7 @@ func (a *Agent) allStopping(ctx context.Context) bool {
 	listCtx, cancel := context.WithTimeout(ctx, membersTimeout)
 	defer cancel()
 	members, _ := a.members(listCtx)
-	return len(members) > 1 && a.announceStop(ctx, slices.DeleteFunc(members, a.desired.Has))
+	return len(members) > 1 && a.announceStop(ctx, slices.DeleteFunc(members, a.desired.Contains))
 }
 
 // announceStop informs the given nodes that this node is stopping, and reports whether they are all

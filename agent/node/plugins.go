@@ -21,7 +21,7 @@ func pluginsEnvironment(root string) []string {
 	if os.Getenv(pluginsVariable) != "" {
 		return nil
 	}
-	custom := filepath.Join(root, topology.PluginFolders[0])
+	custom := filepath.Join(root, topology.PluginDirs[0])
 	shipped, err := filepath.Glob(filepath.Join(root, shippedPlugins))
 	if err != nil || len(shipped) == 0 {
 		return nil

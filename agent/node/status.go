@@ -89,8 +89,8 @@ func (a *Agent) status() peer.Status {
 	origin := a.data.origin()
 	status.Node = &peer.Node{
 		Name: string(a.desired.Self), Booting: status.Phase == peer.Running && !a.hasBooted.Load(),
-		Data: a.data.initialized(), ClusterID: origin.ClusterID, Version: origin.Version,
-		WithoutQueues: a.healthState().queuesStopped(),
+		HasData: a.data.initialized(), ClusterID: origin.ClusterID, Version: origin.Version,
+		QueuesStopped: a.healthState().queuesStopped(),
 	}
 	return status
 }
@@ -106,7 +106,7 @@ func (l localFirst) Status(ctx context.Context, host string) (peer.Status, error
 		return l.peers.Status(ctx, host)
 	}
 	status := l.status()
-	status.Node.Data = l.data.exists()
+	status.Node.HasData = l.data.exists()
 	return status, nil
 }
 

@@ -53,7 +53,7 @@ type Executor struct {
 func (e *Executor) Do(ctx context.Context, action plan.Action, state plan.State) error {
 	timeout := callTimeout
 	switch action.Verb {
-	case plan.StartNode, plan.FoundCluster, plan.StopNode, plan.StartApp, plan.StopApp, plan.ResetNode:
+	case plan.StartNode, plan.BootstrapCluster, plan.StopNode, plan.StartApp, plan.StopApp, plan.ResetNode:
 		timeout = bootTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -67,7 +67,7 @@ func (e *Executor) Do(ctx context.Context, action plan.Action, state plan.State)
 func (e *Executor) do(ctx context.Context, action plan.Action, state plan.State) error {
 	node := string(action.Node)
 	switch action.Verb {
-	case plan.StartNode, plan.FoundCluster, plan.StopNode, plan.SetDataAside:
+	case plan.StartNode, plan.BootstrapCluster, plan.StopNode, plan.SetDataAside:
 		return e.onHost(ctx, action.Verb)
 	case plan.RestartNode:
 		return e.run(ctx, rabbitmq.CTL, node, "stop")
@@ -91,11 +91,11 @@ func (e *Executor) do(ctx context.Context, action plan.Action, state plan.State)
 	switch action.Verb {
 	case plan.ForgetNode:
 		return e.run(ctx, rabbitmq.CTL, member, "forget_cluster_node", node)
-	case plan.RememberReplicas:
+	case plan.RecordLostReplicas:
 		return e.RabbitMQ.SetLostReplicas(ctx, member, node, queueNames(action.Queues))
 	case plan.AddReplica, plan.RemoveReplica:
 		return e.changeReplica(ctx, action, state, member)
-	case plan.EnableFlags:
+	case plan.EnableFeatureFlags:
 		return e.enableFlags(ctx, state, member)
 	case plan.DeleteUser:
 		return e.RabbitMQ.DeleteUser(ctx, member, action.User)
@@ -173,7 +173,7 @@ func (e *Executor) changeReplica(
 	queue := rabbitmq.QueueName(action.Queue)
 	observed, _ := state.Node(action.Node)
 	switch {
-	case action.QueueType == plan.Stream, !state.HasQuorumQueueAPI(), queue.HasNoPath(),
+	case action.QueueType == plan.Stream, !state.HasQuorumQueueAPI(), queue.IsUnaddressable(),
 		!observed.Member.Is(true):
 		return e.RabbitMQ.ChangeReplica(ctx, member, queue, node, add)
 	case add:

@@ -107,7 +107,7 @@ func TestEveryActionIsOneCall(t *testing.T) {
 		want    string
 	}{
 		{plan.Action{Verb: plan.StartNode, Node: rabbit1}, "", "start"},
-		{plan.Action{Verb: plan.FoundCluster, Node: rabbit1}, "", "start"},
+		{plan.Action{Verb: plan.BootstrapCluster, Node: rabbit1}, "", "start"},
 		{plan.Action{Verb: plan.StopNode, Node: rabbit1}, "", "stop"},
 		{plan.Action{Verb: plan.SetDataAside, Node: rabbit1}, "", "aside"},
 		{plan.Action{Verb: plan.RestartNode, Node: rabbit1}, "", "rabbitmqctl -n rabbit@rabbit1 stop"},
@@ -117,10 +117,10 @@ func TestEveryActionIsOneCall(t *testing.T) {
 		{plan.Action{Verb: plan.StopApp, Node: rabbit1}, "", "rabbitmqctl -n rabbit@rabbit1 stop_app"},
 		{plan.Action{Verb: plan.ForgetNode, Node: rabbit1}, "",
 			"rabbitmqctl -n rabbit@rabbit2 forget_cluster_node rabbit@rabbit1"},
-		{plan.Action{Verb: plan.RememberReplicas, Node: rabbit1, Queues: []plan.QueueID{queue}}, "",
+		{plan.Action{Verb: plan.RecordLostReplicas, Node: rabbit1, Queues: []plan.QueueID{queue}}, "",
 			"PUT rabbit@rabbit2 lost rabbit@rabbit1 1"},
 		{plan.Action{Verb: plan.DeleteUser, User: "old"}, "", "DELETE rabbit@rabbit1 user old"},
-		{plan.Action{Verb: plan.EnableFlags}, "", "PUT rabbit@rabbit1 flag new"},
+		{plan.Action{Verb: plan.EnableFeatureFlags}, "", "PUT rabbit@rabbit1 flag new"},
 		{withVerb(plan.TransferLeadership, quorum), "", "transfer rabbit@rabbit1 1"},
 		{withVerb(plan.AddReplica, quorum), "4.3.6", "POST rabbit@rabbit2 add q rabbit@rabbit1"},
 		{withVerb(plan.RemoveReplica, quorum), "3.13.1", "DELETE rabbit@rabbit2 q rabbit@rabbit1"},

@@ -15,9 +15,9 @@ const commandTimeout = 10 * time.Second
 // These are the kinds of files that can be replaced in a running HAProxy.
 const (
 	// CertificateFile contains a certificate that HAProxy presents, together with its key.
-	Certificate = "cert"
+	CertificateFile = "cert"
 	// CAFile contains the CA certificates with which HAProxy verifies servers.
-	Authority = "ca-file"
+	CAFile = "ca-file"
 )
 
 // SetHAProxyFile replaces a [CertificateFile] or a [CAFile] in a running HAProxy, using its runtime API

@@ -63,8 +63,8 @@ func TestSetHAProxyFile(t *testing.T) {
 		"abort": "No ongoing transaction!\n", "set": "Transaction created for certificate /c!\n",
 		"commit": "Committing /c.\nSuccess!\n",
 	})
-	require.NoError(t, SetHAProxyFile(t.Context(), socket, Certificate, "/c", "key\nchain\n"))
-	require.NoError(t, SetHAProxyFile(t.Context(), socket, Authority, "/ca", "root\n"))
+	require.NoError(t, SetHAProxyFile(t.Context(), socket, CertificateFile, "/c", "key\nchain\n"))
+	require.NoError(t, SetHAProxyFile(t.Context(), socket, CAFile, "/ca", "root\n"))
 	assert.Equal(t, []string{"abort ssl cert /c\n", "set ssl cert /c <<\nkey\nchain\n\n",
 		"commit ssl cert /c\n", "abort ssl ca-file /ca\n", "set ssl ca-file /ca <<\nroot\n\n",
 		"commit ssl ca-file /ca\n"}, received())
@@ -72,11 +72,11 @@ func TestSetHAProxyFile(t *testing.T) {
 
 func TestSetHAProxyFileErrors(t *testing.T) {
 	socket, received := startFakeHAProxy(t, map[string]string{"set": "unable to load certificate\n"})
-	err := SetHAProxyFile(t.Context(), socket, Certificate, "/c", "secret\n")
+	err := SetHAProxyFile(t.Context(), socket, CertificateFile, "/c", "secret\n")
 	require.ErrorContains(t, err, "unable to load certificate")
 	assert.NotContains(t, err.Error(), "secret")
 	assert.Len(t, received(), 2, "a rejected certificate must not be committed")
 
-	assert.ErrorContains(t, SetHAProxyFile(t.Context(), socket, Certificate, "/c", "a\n\nb"), "empty line")
-	assert.Error(t, SetHAProxyFile(t.Context(), socket, Certificate, "/c", "a"), "the socket is closed")
+	assert.ErrorContains(t, SetHAProxyFile(t.Context(), socket, CertificateFile, "/c", "a\n\nb"), "empty line")
+	assert.Error(t, SetHAProxyFile(t.Context(), socket, CertificateFile, "/c", "a"), "the socket is closed")
 }

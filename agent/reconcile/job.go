@@ -83,7 +83,7 @@ func (j *job) converge(ctx context.Context) (plan.State, error) {
 	}
 	l.OnDecision = func(d plan.Decision) {
 		j.report(JobStatus{Waiting: describeWaits(d.Waiting), Refusals: d.Refusals})
-		j.watchdog.recordCopied(l.State.Copied(d.Waiting))
+		j.watchdog.recordCopied(l.State.CopyProgress(d.Waiting))
 	}
 	decision, err := l.Run(ctx)
 	if err == nil && len(decision.Refusals) > 0 {

@@ -88,7 +88,7 @@ func (j *job) announceAddress(ctx context.Context, calls *sync.WaitGroup) {
 // reclaimLeaders makes the node the leader of its share of the quorum queues. A failed transfer is
 // harmless, because the queue keeps its current leader.
 func (j *job) reclaimLeaders(ctx context.Context, state plan.State) {
-	for from, transfers := range plan.TakeLeaders(state, j.desired) {
+	for from, transfers := range plan.ReclaimLeaders(state, j.desired) {
 		j.log.Info("transferring queue leaders to this node", "queues", len(transfers), "from", from)
 		if err := j.executor.Transfer(ctx, transfers); err != nil {
 			j.log.Warn("could not transfer all queue leaders", "error", err)
@@ -99,7 +99,7 @@ func (j *job) reclaimLeaders(ctx context.Context, state plan.State) {
 // checkAMQP returns an error unless the node responds to an AMQP client. An open port is not enough,
 // because a misconfigured node may accept connections and then close them all.
 func (j *job) checkAMQP(ctx context.Context) error {
-	if !j.rabbit.Greets(ctx, string(j.desired.Self), topology.AMQPPort) {
+	if !j.rabbit.SpeaksAMQP(ctx, string(j.desired.Self), topology.AMQPPort) {
 		return errors.New("the node closes client connections; see its log for the reason")
 	}
 	return nil
@@ -114,14 +114,14 @@ func (j *job) checkCertificates(ctx context.Context) error {
 		topology.AMQPTLSPort:      topology.CertificatePath,
 		topology.DistributionPort: topology.InterNodePath,
 	} {
-		presented, err := j.rabbit.Presents(ctx, self, port, file)
+		presented, err := j.rabbit.PresentsCertificate(ctx, self, port, file)
 		if presented || errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		if err := j.rabbit.ForgetCertificates(ctx, self); err != nil {
+		if err := j.rabbit.ReloadCertificates(ctx, self); err != nil {
 			return fmt.Errorf("the node presents an older certificate, and cannot reload it: %w", err)
 		}
 		return errors.New("the node presents an older certificate, and has been asked to reload it")

@@ -119,7 +119,7 @@ func (l *Loop) decide(ctx context.Context) (plan.State, plan.Decision) {
 // needsQueues reports whether a condition depends on more than the state of the nodes.
 func needsQueues(c plan.Condition) bool {
 	switch c.Predicate {
-	case plan.Serves, plan.ClusterServes, plan.NotStopping, plan.DataKnown, plan.PeersSeeStopped:
+	case plan.IsServing, plan.ClusterHasMajority, plan.NotStopping, plan.DataKnown, plan.PeersSeeStopped:
 		return false
 	default:
 		return true
@@ -149,14 +149,14 @@ func (l *Loop) execute(
 		}
 		action := actions[0]
 		actions = actions[1:]
-		if len(action.Needs) > 0 {
+		if len(action.Preconditions) > 0 {
 			state = l.Observer.Refresh(ctx, state, action.Queue)
 		}
 		if unmet := action.Unmet(state, l.Desired()); len(unmet) > 0 {
 			l.Log.Info("action skipped: the cluster has changed", "action", action.String(),
 				"unmet", unmet[0].Predicate)
 			skipped = true
-			actions = plan.AfterChange(unmet[0], actions)
+			actions = plan.RemainingAfterUnmet(unmet[0], actions)
 			continue
 		}
 
@@ -170,7 +170,7 @@ func (l *Loop) execute(
 			if !action.BestEffort {
 				failed = true
 			}
-			actions = plan.AfterFailure(action, actions)
+			actions = plan.RemainingAfterFailure(action, actions)
 			continue
 		}
 		if slices.Contains(finalVerbs, action.Verb) {

@@ -30,12 +30,12 @@ type world struct {
 
 func serving() *world {
 	w := &world{fail: map[plan.Verb]int{}}
-	w.state = plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true}
+	w.state = plan.State{ClusterID: "id", QueuesKnown: true, LostReplicasKnown: true}
 	for _, n := range []plan.NodeName{r1, r2, r3} {
 		w.state.Nodes = append(w.state.Nodes, plan.Node{
 			Name: n, State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("id"),
-			Data: plan.Known(true),
-			Type: plan.Known(plan.DesiredNode{Type: "disc"}.Type),
+			HasData: plan.Known(true),
+			Type:    plan.Known(plan.DesiredNode{Type: "disc"}.Type),
 		})
 	}
 	return w
@@ -185,7 +185,7 @@ func TestARefusalEndsTheLoop(t *testing.T) {
 	decision, err := w.loop(plan.Desired{Scope: plan.ScopeReconcile}).Run(t.Context())
 	require.NoError(t, err)
 	require.NotEmpty(t, decision.Refusals)
-	assert.Equal(t, plan.DurableQueues, decision.Refusals[0].Kind)
+	assert.Equal(t, plan.DurableQueuesOnRemoval, decision.Refusals[0].Kind)
 	assert.Empty(t, w.done)
 }
 

@@ -26,8 +26,8 @@ type firingAlerts struct {
 
 // fetchAlerts queries the stack's Prometheus for the alerts that are firing.
 func fetchAlerts(ctx context.Context, outputs topology.Outputs) firingAlerts {
-	client, err := prometheus.Of(outputs)
-	if errors.Is(err, prometheus.ErrOff) {
+	client, err := prometheus.NewClient(outputs)
+	if errors.Is(err, prometheus.ErrNoMonitoring) {
 		return firingAlerts{}
 	}
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 
 	"warren/infra/deploy"
 	"warren/internal/engine"
+	"warren/internal/english"
 	"warren/internal/progress"
 	"warren/internal/project"
 	"warren/internal/terminal"
@@ -222,7 +223,7 @@ func (o *options) archiveOptions(cmd *cobra.Command, yes bool) backup.Options {
 		Progress: progress.To(cmd.ErrOrStderr()),
 		Confirm:  func(text string) error { return confirm(cmd, yes, text) },
 		Stack: func(ctx context.Context) (map[string][]byte, []string, error) {
-			if root, _ := project.Find("."); o.outputs != "" || project.Read(root).Foreign() {
+			if root, _ := project.Find("."); o.outputs != "" || project.Read(root).HasCustomProgram() {
 				return nil, []string{"The stack's files and Pulumi's state. Only single queues can be restored."}, nil
 			}
 			s, err := deploy.Open(ctx, ".", o.stack, deploy.Options{Stderr: cmd.ErrOrStderr()})
@@ -274,7 +275,7 @@ func (o *options) writeBackup(cmd *cobra.Command, c *cluster.Cluster, name strin
 			return fmt.Errorf("the archive is complete, but older ones cannot be deleted: %w", err)
 		}
 	}
-	if err := backup.Conclude(cmd.Context(), c, m, flags.alertAfter); err != nil {
+	if err := backup.Finalize(cmd.Context(), c, m, flags.alertAfter); err != nil {
 		return fmt.Errorf("the archive is complete, but a later step failed: %w", err)
 	}
 	return printErr
@@ -282,13 +283,13 @@ func (o *options) writeBackup(cmd *cobra.Command, c *cluster.Cluster, name strin
 
 func printManifest(out io.Writer, m backup.Manifest) {
 	fmt.Fprintf(out, "The archive contains %s in %s of stack %s, as of %s: %s from %s.\n",
-		topology.Plural(m.Messages(), "message"), topology.Plural(len(m.Queues), "queue"), m.Stack,
+		english.Plural(m.Messages(), "message"), english.Plural(len(m.Queues), "queue"), m.Stack,
 		m.Began.Format(timeLayout), units.HumanSizeWithPrecision(float64(m.Bytes), 3),
 		strings.Join(m.Nodes, ", "))
-	if len(m.Lacks) > 0 {
+	if len(m.Omissions) > 0 {
 		fmt.Fprintln(out, "It does not include:")
 	}
-	for _, omission := range m.Lacks {
+	for _, omission := range m.Omissions {
 		fmt.Fprintf(out, "  %s\n", terminal.Escape(omission))
 	}
 }
@@ -300,7 +301,7 @@ func (o *options) rehearse(cmd *cobra.Command, a *backup.Archive, image string) 
 		return err
 	}
 	defer docker.Close()
-	report, err := a.Check(cmd.Context(), docker, image, progress.To(cmd.ErrOrStderr()))
+	report, err := a.Rehearse(cmd.Context(), docker, image, progress.To(cmd.ErrOrStderr()))
 	if err != nil {
 		return err
 	}

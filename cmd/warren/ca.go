@@ -18,7 +18,7 @@ Clients that connect over TLS must trust this certificate. It is not a secret.`,
   warren ca --stack staging >ca.pem`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			outputs, err := opts.read(cmd.Context())
+			outputs, err := opts.readOutputs(cmd.Context())
 			if err != nil {
 				return err
 			}

@@ -32,15 +32,15 @@ The dashboard has no login, so anyone who can reach the --listen address can see
 		Args: cobra.NoArgs,
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
 			ctx := cmd.Context()
-			client, err := prometheus.Of(c.Outputs())
+			client, err := prometheus.NewClient(c.Outputs())
 			if err != nil {
 				return err
 			}
 			page := dashboard.Server{
-				Stack: monitoring.WatchedBy(c.Outputs()), Source: client,
-				Look: func(ctx context.Context) (dashboard.Picture, error) {
+				Stack: monitoring.FromOutputs(c.Outputs()), Source: client,
+				Observe: func(ctx context.Context) (dashboard.Picture, error) {
 					status, err := doctor.Observe(ctx, c)
-					return dashboard.Draw(status), err
+					return dashboard.NewPicture(status), err
 				},
 			}
 			listener, err := new(net.ListenConfig).Listen(ctx, "tcp", listen)

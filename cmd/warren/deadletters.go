@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"warren/internal/english"
 	"warren/internal/progress"
 	"warren/internal/rabbitmq"
 	"warren/internal/terminal"
@@ -186,7 +187,8 @@ func (o *options) deadLetterCommand(cmd *cobra.Command, run deadLetterFunc) *cob
 	if removesMessages {
 		flags.BoolVar(&f.all, "all", false, "select all messages")
 	}
-	complete(cmd, "reason", cobra.FixedCompletions(messages.DeathReasons, cobra.ShellCompDirectiveNoFileComp))
+	registerCompletion(cmd, "reason",
+		cobra.FixedCompletions(messages.DeathReasons, cobra.ShellCompDirectiveNoFileComp))
 	return cmd
 }
 
@@ -194,8 +196,8 @@ func (o *options) deadLetterCommand(cmd *cobra.Command, run deadLetterFunc) *cob
 func (f deadLetterFlags) buildSelection() (deadletters.Selection, error) {
 	s := f.selection
 	problems := []error{
-		notNegative("count", s.Count), notNegative("older-than", f.olderThan),
-		notNegative("newer-than", f.newerThan),
+		checkNotNegative("count", s.Count), checkNotNegative("older-than", f.olderThan),
+		checkNotNegative("newer-than", f.newerThan),
 	}
 	if s.Reason != "" && !slices.Contains(messages.DeathReasons, s.Reason) {
 		problems = append(problems,
@@ -313,7 +315,7 @@ func (o *options) listDeadLetters(
 	var failures []error
 	for _, q := range queues {
 		counter := deadLetterCounter{}
-		if err := q.Look(cmd.Context(), selection,
+		if err := q.Inspect(cmd.Context(), selection,
 			func(m messages.Message) { counter.add(q.Name, m) }); err != nil {
 			failures = append(failures, err)
 			continue
@@ -336,7 +338,7 @@ func (o *options) showDeadLetters(
 	// Collect the messages and print them only after they are back in the queue, because a pager could block
 	// the output for hours.
 	matches := []messages.Message{}
-	err := queues[0].Look(cmd.Context(), selection, func(m messages.Message) { matches = append(matches, m) })
+	err := queues[0].Inspect(cmd.Context(), selection, func(m messages.Message) { matches = append(matches, m) })
 	if err != nil {
 		return err
 	}
@@ -370,7 +372,7 @@ func printDeadLetter(out io.Writer, m messages.Message) {
 		value, _ := json.Marshal(headers[name]) // This cannot fail, because the value was decoded from JSON.
 		line("  %s: %s", name, value)
 	}
-	line("  Body, %s:", topology.Plural(len(m.Body), "byte"))
+	line("  Body, %s:", english.Plural(len(m.Body), "byte"))
 	for text := range strings.Lines(string(m.Body)) {
 		line("    %s", strings.TrimSuffix(text, "\n"))
 	}
@@ -394,7 +396,7 @@ func (o *options) resendDeadLetters(
 	problems := []error{err, printErr}
 	for _, reason := range slices.Sorted(maps.Keys(result.Kept)) {
 		problems = append(problems, fmt.Errorf("%s still contains %s: %s", q.Name.Name,
-			topology.Plural(result.Kept[reason], "message"), reason))
+			english.Plural(result.Kept[reason], "message"), reason))
 	}
 	if len(result.Kept) > 0 && to == "" {
 		problems = append(problems, errors.New("to send messages to a queue of your choice, add --to QUEUE"))
@@ -404,7 +406,7 @@ func (o *options) resendDeadLetters(
 
 func (o *options) printTransfer(cmd *cobra.Command, result messages.Result, verb string, count int) error {
 	return o.print(cmd.OutOrStdout(), result, func() error {
-		_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s %s.\n", verb, topology.Plural(count, "message"))
+		_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s %s.\n", verb, english.Plural(count, "message"))
 		return err
 	})
 }
@@ -415,10 +417,10 @@ func (o *options) dropDeadLetters(
 	cmd *cobra.Command, q deadletters.Queue, selection deadletters.Selection, saveFile string, yes bool,
 ) error {
 	counter := deadLetterCounter{}
-	shown := deadletters.Selection{Among: map[deadletters.Digest]bool{}}
-	err := q.Look(cmd.Context(), selection, func(m messages.Message) {
+	shown := deadletters.Selection{Digests: map[deadletters.Digest]bool{}}
+	err := q.Inspect(cmd.Context(), selection, func(m messages.Message) {
 		counter.add(q.Name, m)
-		shown.Among[deadletters.DigestOf(m)] = true
+		shown.Digests[deadletters.DigestOf(m)] = true
 		shown.Count++
 	})
 	if err != nil {

@@ -82,7 +82,7 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 	if err != nil {
 		return err
 	}
-	desired, err := desiredBy(state, files)
+	desired, err := readDesiredDefinitions(state, files)
 	if err != nil {
 		return err
 	}
@@ -100,7 +100,7 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 		cmd.PrintErrln("warning:", warning)
 	}
 	results, err := state.Apply(cmd.Context(), desired, live.Options{
-		Passwords: passwords, Prune: flags.prune, RestoreUsers: flags.restoreUsers, Trial: trialOf(cmd, c),
+		Passwords: passwords, Prune: flags.prune, RestoreUsers: flags.restoreUsers, Trial: newTrial(cmd, c),
 	})
 	// Apply can fail halfway, so its results are printed and checked even after an error.
 	printErr := o.printResults(cmd.OutOrStdout(), results)
@@ -109,15 +109,15 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 }
 
 // newTrial returns a trial that validates definitions on a temporary node of the stack.
-func trialOf(cmd *cobra.Command, c *cluster.Cluster) live.Trial {
-	return live.Trial{Engines: c.Engines(), Stack: c.Stack(), Begins: func() {
+func newTrial(cmd *cobra.Command, c *cluster.Cluster) live.Trial {
+	return live.Trial{Engines: c.Engines(), Stack: c.Stack(), OnStart: func() {
 		cmd.PrintErrln("Validating the definitions on a temporary node.")
 	}}
 }
 
 // readDesiredDefinitions reads definitions files for the cluster with the given state, and expands the
 // environment variables in them.
-func desiredBy(state *live.State, files []string) (*definitions.Application, error) {
+func readDesiredDefinitions(state *live.State, files []string) (*definitions.Application, error) {
 	app, err := readApplication(state, files)
 	if err != nil {
 		return nil, err
@@ -170,11 +170,11 @@ func (o *options) printResults(w io.Writer, results []live.Result) error {
 func printDeclared(w io.Writer, results []live.Result) error {
 	present := 0
 	for _, r := range results {
-		if r.Done == live.Present {
+		if r.Outcome == live.Present {
 			present++
 			continue
 		}
-		if err := printChange(w, string(r.Done), r.ID, r.Reason, r.Differences); err != nil {
+		if err := printChange(w, string(r.Outcome), r.ID, r.Reason, r.Differences); err != nil {
 			return err
 		}
 	}

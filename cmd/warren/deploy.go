@@ -33,7 +33,7 @@ Arguments after "--" are passed to Pulumi.`,
   # Include Pulumi's detailed diff
   warren preview --stack prod -- --diff`,
 	}, func(cmd *cobra.Command, s *deploy.Stack) error {
-		if err := s.Images(cmd.Context()); err != nil {
+		if err := s.EnsureImages(cmd.Context()); err != nil {
 			return err
 		}
 		return s.Preview(cmd.Context())
@@ -64,7 +64,7 @@ Arguments after "--" are passed to Pulumi.`,
   # Upgrade to the images that the stack's tags currently point to
   warren up --stack prod --upgrade`,
 	}, func(cmd *cobra.Command, s *deploy.Stack) error {
-		if err := s.Images(cmd.Context()); err != nil {
+		if err := s.EnsureImages(cmd.Context()); err != nil {
 			return err
 		}
 		if err := s.Up(cmd.Context()); err != nil {
@@ -119,7 +119,7 @@ Arguments after "--" are passed to Pulumi.`,
 			// The number of messages only adds detail to the refusal, so a failure to get it is ignored.
 			if c, openErr := opts.open(cmd.Context()); openErr == nil {
 				defer c.Close()
-				protected.AtStake = c.AtStake(cmd.Context())
+				protected.AtStake = c.DescribeMessages(cmd.Context())
 			}
 		}
 		return err
@@ -144,9 +144,9 @@ automatically, so you only need this command to prepare a deployment or a fault 
 		Args: cobra.NoArgs,
 	}, func(cmd *cobra.Command, s *deploy.Stack) error {
 		if faultTools {
-			return s.FaultTools(cmd.Context())
+			return s.EnsureFaultImages(cmd.Context())
 		}
-		return s.Images(cmd.Context())
+		return s.EnsureImages(cmd.Context())
 	})
 	cmd.Flags().BoolVar(&faultTools, "fault-tools", false,
 		"prepare the images for network, disk and clock faults instead")

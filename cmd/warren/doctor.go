@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"warren/internal/english"
 	"warren/internal/interrupt"
 	"warren/internal/plan"
 	"warren/internal/rabbitmq"
@@ -18,7 +19,6 @@ import (
 	"warren/operate/cluster"
 	"warren/operate/deadletters"
 	"warren/operate/doctor"
-	"warren/topology"
 	"warren/verify/fault"
 	"warren/verify/scenario"
 )
@@ -90,7 +90,7 @@ func printDeadLetterHint(ctx context.Context, out io.Writer, c *cluster.Cluster,
 	for _, q := range queues {
 		if n := q.Messages.Or(0); n > 0 && slices.Contains(deadLetterQueues, rabbitmq.QueueName(q.QueueID)) {
 			fmt.Fprintf(out, "%s contains %s. Run `warren dead-letters list%s` to see the reasons.\n",
-				terminal.Escape(doctor.QueueName(q.QueueID)), topology.Plural(n, "dead-lettered message"),
+				terminal.Escape(doctor.QueueName(q.QueueID)), english.Plural(n, "dead-lettered message"),
 				stackFlag(c.Stack()))
 		}
 	}
@@ -113,7 +113,7 @@ func healLeftoverFaults(ctx context.Context, c *cluster.Cluster, out io.Writer) 
 		return context.Cause(ctx)
 	}
 	waitHealthy := func(ctx context.Context) error { return doctor.WaitHealthy(ctx, c) }
-	if err := wait.AtMost(ctx, recoveryTimeout, waitHealthy); err != nil {
+	if err := wait.WithTimeout(ctx, recoveryTimeout, waitHealthy); err != nil {
 		fmt.Fprintln(out, "Healed the leftover faults, but the cluster has not recovered yet.")
 	}
 	return context.Cause(ctx)

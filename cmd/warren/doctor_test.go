@@ -17,11 +17,11 @@ import (
 // interrupt.
 func TestInterruptDoesNotCutRepairsShort(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
-	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
-		"GET /images/": enginetest.Missing,
+	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
+		"GET /images/": enginetest.NotFound,
 		"GET /containers/json": func(w http.ResponseWriter, r *http.Request) {
 			interrupt()
-			enginetest.Says("[]")(w, r)
+			enginetest.RespondJSON("[]")(w, r)
 		},
 	}}
 	engine.Start(t)

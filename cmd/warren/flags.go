@@ -19,7 +19,7 @@ import (
 type number interface{ ~int | ~int64 | ~float64 }
 
 // checkPositive returns an error unless the value of a flag is greater than 0.
-func positive[T number](flag string, value T) error {
+func checkPositive[T number](flag string, value T) error {
 	if value > 0 {
 		return nil
 	}
@@ -27,7 +27,7 @@ func positive[T number](flag string, value T) error {
 }
 
 // checkNotNegative returns an error if the value of a flag is less than 0.
-func notNegative[T number](flag string, value T) error {
+func checkNotNegative[T number](flag string, value T) error {
 	if value >= 0 {
 		return nil
 	}
@@ -58,7 +58,7 @@ func completeWorkloads(*cobra.Command, []string, string) ([]string, cobra.ShellC
 }
 
 // registerCompletion sets the shell completion for a flag. It panics if the flag does not exist.
-func complete(cmd *cobra.Command, flag string, suggestions cobra.CompletionFunc) {
+func registerCompletion(cmd *cobra.Command, flag string, suggestions cobra.CompletionFunc) {
 	if err := cmd.RegisterFlagCompletionFunc(flag, suggestions); err != nil {
 		panic(err)
 	}
@@ -87,7 +87,7 @@ func (f *endpointFlags) resolve(ctx context.Context, opts *options) ([]string, *
 		}
 		return f.urls, nil, nil
 	}
-	outputs, err := opts.read(ctx)
+	outputs, err := opts.readOutputs(ctx)
 	if err != nil {
 		return nil, nil, err
 	}

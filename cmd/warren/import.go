@@ -16,6 +16,7 @@ import (
 	"warren/definitions"
 	"warren/definitions/live"
 	"warren/infra/deploy"
+	"warren/internal/english"
 	"warren/operate/cluster"
 	"warren/topology"
 )
@@ -137,7 +138,7 @@ func (o *options) importDefinitions(
 	for _, warning := range written.Warnings(target.Series, items) {
 		cmd.PrintErrln("warning:", warning)
 	}
-	if err := trialOf(cmd, c).Judge(cmd.Context(), items, written); err != nil {
+	if err := newTrial(cmd, c).Validate(cmd.Context(), items, written); err != nil {
 		return fmt.Errorf(needsCorrections, flags.to, err)
 	}
 	return nil
@@ -171,7 +172,7 @@ func printNotes(w io.Writer, notes []definitions.Note) {
 // many notes have the same text, the surplus is summarized in one line.
 func printNoteSection(w io.Writer, heading string, needsAction bool, notes []definitions.Note) {
 	notes = slices.DeleteFunc(slices.Clone(notes),
-		func(n definitions.Note) bool { return n.Care != needsAction })
+		func(n definitions.Note) bool { return n.NeedsAction != needsAction })
 	if len(notes) == 0 {
 		return
 	}
@@ -224,7 +225,7 @@ func formatKindCounts(count map[definitions.Kind]int) string {
 	var parts []string
 	for _, kind := range definitions.Kinds {
 		if count[kind] > 0 {
-			parts = append(parts, topology.Plural(count[kind], strings.TrimSuffix(string(kind), "s")))
+			parts = append(parts, english.Plural(count[kind], strings.TrimSuffix(string(kind), "s")))
 		}
 	}
 	return cmp.Or(strings.Join(parts, ", "), "nothing")

@@ -70,7 +70,7 @@ secrets or import a state before the first deployment.`,
 						project.StackFile(stack))
 				}
 			} else {
-				if err := deploy.CheckFolder("."); err != nil {
+				if err := deploy.CheckDirectory("."); err != nil {
 					return err
 				}
 				if !yes && terminal.Is(os.Stdin) {

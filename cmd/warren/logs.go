@@ -30,7 +30,7 @@ Docker keeps the last 30 MB of each container's log. When a container is replace
   warren logs --node rabbit2 --since 2h`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := positive("since", since); err != nil {
+			if err := checkPositive("since", since); err != nil {
 				return err
 			}
 			c, err := opts.open(cmd.Context())

@@ -47,7 +47,7 @@ persistent messages in durable queues are kept.`,
   warren stop --all --yes --silence 8h`,
 		Args: nodeOrAll(&all),
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, args []string) error {
-			if err := notNegative("silence", silence); err != nil {
+			if err := checkNotNegative("silence", silence); err != nil {
 				return err
 			}
 			stopped, err := stopNodes(cmd, c, args, maintenance.StopOptions{
@@ -81,20 +81,20 @@ persistent messages in durable queues are kept.`,
 // stopNodes stops the node named in args, or all nodes if args is empty.
 func stopNodes(
 	cmd *cobra.Command, c *cluster.Cluster, args []string, stopOptions maintenance.StopOptions,
-) (maintenance.Stopped, error) {
+) (maintenance.StopResult, error) {
 	m := maintenance.Maintenance{Cluster: c, Progress: progress.To(cmd.ErrOrStderr())}
 	if len(args) == 0 {
 		err := stopOptions.Confirm(fmt.Sprintf("All queues of stack %s will be unavailable. Classic queues lose "+
 			"their "+
 			"transient messages,\nand queues that are not durable are deleted.", c.Stack()))
 		if err != nil {
-			return maintenance.Stopped{}, err
+			return maintenance.StopResult{}, err
 		}
 		return m.StopAll(cmd.Context(), stopOptions.Silence)
 	}
 	node, err := c.Node(args[0])
 	if err != nil {
-		return maintenance.Stopped{}, err
+		return maintenance.StopResult{}, err
 	}
 	return m.Stop(cmd.Context(), node, stopOptions)
 }

@@ -22,6 +22,7 @@ import (
 
 	"warren/definitions"
 	"warren/definitions/live"
+	"warren/internal/english"
 	"warren/internal/progress"
 	"warren/internal/terminal"
 	"warren/operate/cluster"
@@ -268,7 +269,7 @@ func (c *migrateCommand) connect(cmd *cobra.Command, stack *cluster.Cluster) (*m
 		return nil, err
 	}
 	return &migrate.Migration{
-		Old: old, New: state, Stack: stack, AMQP: amqp, CA: ca, Trial: trialOf(cmd, stack),
+		Old: old, New: state, Stack: stack, AMQP: amqp, CA: ca, Trial: newTrial(cmd, stack),
 		Progress: withTimestamps(progress.To(cmd.ErrOrStderr())), Options: c.options,
 	}, nil
 }
@@ -391,8 +392,8 @@ func printLines(w io.Writer, heading string, lines []string) {
 func printMigrationPlan(w io.Writer, plan migrate.Plan) {
 	printNotes(w, plan.Notes)
 	fmt.Fprintf(w, "The old cluster has %s with %s to move, and %s.\nNew to the stack: %s.\n",
-		topology.Plural(len(plan.Status.Queues), "queue"), topology.Plural(plan.Status.Messages, "message"),
-		topology.Plural(len(plan.Status.Clients), "client"), formatKindCounts(plan.Declares))
+		english.Plural(len(plan.Status.Queues), "queue"), english.Plural(plan.Status.Messages, "message"),
+		english.Plural(len(plan.Status.Clients), "client"), formatKindCounts(plan.Declares))
 }
 
 // maxMigrationRows is the number of queues and clients that the status shows without --json.
@@ -412,7 +413,7 @@ func printMigrationStatus(w io.Writer, status migrate.Status) error {
 		return err
 	}
 	fmt.Fprintf(w, "\nQueues that are empty and unused in the old cluster: %d of %d. It holds %s", len(moved),
-		len(status.Queues), topology.Plural(status.Messages, "message"))
+		len(status.Queues), english.Plural(status.Messages, "message"))
 	if status.Rate >= 1 && status.Messages > 0 {
 		fmt.Fprintf(w, ", decreasing by %.0f per second (about %s remaining)", status.Rate,
 			time.Duration(float64(status.Messages)/status.Rate+1)*time.Second)
@@ -438,7 +439,7 @@ func printMigrationStatus(w io.Writer, status migrate.Status) error {
 	printLines(w, "Clients of the old cluster:", clients[:min(len(clients), maxMigrationRows)])
 	if len(status.Missing) > 0 {
 		fmt.Fprintf(w, "The stack is missing %s, such as the %s: run `warren migrate start`.\n",
-			topology.Plural(len(status.Missing), "definition"), status.Missing[0])
+			english.Plural(len(status.Missing), "definition"), status.Missing[0])
 	}
 	if len(status.Obstacles()) == 0 {
 		fmt.Fprintln(w, "Nothing is left to do: run `warren migrate finish`.")

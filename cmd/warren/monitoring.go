@@ -47,14 +47,14 @@ hosts' addresses.`,
   warren monitoring export --stack prod --dir /etc/prometheus/warren`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			outputs, err := opts.read(cmd.Context())
+			outputs, err := opts.readOutputs(cmd.Context())
 			if err != nil {
 				return err
 			}
 			if err := os.MkdirAll(dir, 0o755); err != nil {
 				return err
 			}
-			files := monitoring.Exported(outputs)
+			files := monitoring.ExportFiles(outputs)
 			for _, name := range slices.Sorted(maps.Keys(files)) {
 				path := filepath.Join(dir, name)
 				if err := os.WriteFile(path, []byte(files[name]), 0o644); err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"warren/definitions/live"
+	"warren/internal/english"
 	"warren/internal/progress"
 	"warren/operate/cluster"
 	"warren/operate/movequeue"
@@ -53,7 +54,7 @@ No message is lost, but some may be delivered twice. You can interrupt the comma
 		"set an argument of the new queue, as `NAME=VALUE` (an empty value omits an argument of the old queue)")
 	command.Flags().BoolVar(&flags.acceptChanges, "accept-changes", false,
 		"move even if messages will expire, be dead-lettered or be routed differently")
-	complete(command, "type", cobra.FixedCompletions(
+	registerCompletion(command, "type", cobra.FixedCompletions(
 		[]string{cluster.Classic, cluster.Quorum, cluster.Stream}, cobra.ShellCompDirectiveNoFileComp))
 	return command
 }
@@ -100,7 +101,7 @@ func printMove(w io.Writer, result movequeue.Result) error {
 	if len(result.NextSteps) == 0 && result.Messages == 0 {
 		return nil
 	}
-	fmt.Fprintf(w, "Moved %s.\n", topology.Plural(result.Messages, "message"))
+	fmt.Fprintf(w, "Moved %s.\n", english.Plural(result.Messages, "message"))
 	if len(result.NextSteps) == 0 {
 		return nil
 	}

@@ -35,7 +35,7 @@ no NAME, print all outputs, including all passwords.`,
   warren output --json >outputs.json`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			outputs, err := opts.read(cmd.Context())
+			outputs, err := opts.readOutputs(cmd.Context())
 			if err != nil {
 				return err
 			}

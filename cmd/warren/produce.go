@@ -182,8 +182,8 @@ func serveInBackground(ctx context.Context, address string, handler http.Handler
 // validate checks the flags and returns the message size in bytes. It also translates --queue into the
 // default exchange and a routing key.
 func (p *produceFlags) validate() (size int, err error) {
-	err = errors.Join(notNegative("count", p.count), notNegative("rate", p.rate),
-		positive("timeout", p.timeout))
+	err = errors.Join(checkNotNegative("count", p.count), checkNotNegative("rate", p.rate),
+		checkPositive("timeout", p.timeout))
 	if err != nil {
 		return 0, err
 	}
@@ -250,7 +250,7 @@ func printProducerSummary(out io.Writer, s *traffic.Summary) error {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	row := func(label string, n int64) { fmt.Fprintf(table, "%s\t%d\t\n", label, n) }
 	fmt.Fprintln(table)
-	row("requested", s.Asked)
+	row("requested", s.Requested)
 	row("= confirmed", s.Confirmed)
 	row("+ returned (unroutable)", s.Returned)
 	row("+ nacked (queue full)", s.Nacked)

@@ -84,7 +84,7 @@ func TestProduceTargetQueue(t *testing.T) {
 
 func TestSummaryIsShownAsASum(t *testing.T) {
 	var out strings.Builder
-	summary := traffic.Summary{Asked: 110, ProducerStats: clients.ProducerStats{Confirmed: 100}}
+	summary := traffic.Summary{Requested: 110, ProducerStats: clients.ProducerStats{Confirmed: 100}}
 	require.NoError(t, printProducerSummary(&out, &summary))
 	require.Contains(t, out.String(), "= confirmed  100")
 }

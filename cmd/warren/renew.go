@@ -102,7 +102,7 @@ func (f renewFlags) prepare(
 	renewal := renew.Renewal{Authority: authority}
 	usesOwnCertificate := authority == nil || authority.Certificate != outputs.CACertificate
 	check := func(pair certificate.Pair) error {
-		own := certificate.Own{Certificate: pair.Chain, Key: pair.Key, Authority: outputs.CACertificate}
+		own := certificate.Custom{Certificate: pair.Chain, Key: pair.Key, Authority: outputs.CACertificate}
 		return own.Check(outputs.TLSNames, time.Now()).Err()
 	}
 	switch {

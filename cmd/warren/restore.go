@@ -242,7 +242,7 @@ func (o *options) restoreDefinitions(cmd *cobra.Command, c *cluster.Cluster, fil
 	if err != nil {
 		return err
 	}
-	desired, err := desiredBy(state, files)
+	desired, err := readDesiredDefinitions(state, files)
 	if err != nil {
 		return err
 	}
@@ -251,7 +251,7 @@ func (o *options) restoreDefinitions(cmd *cobra.Command, c *cluster.Cluster, fil
 			strings.Join(existing, ", "))
 	}
 	results, err := state.Apply(cmd.Context(), desired, live.Options{
-		Passwords: state.WithRandomPasswords(live.Passwords(c.Outputs()), desired), Trial: trialOf(cmd, c),
+		Passwords: state.WithRandomPasswords(live.Passwords(c.Outputs()), desired), Trial: newTrial(cmd, c),
 	})
 	return errors.Join(o.printResults(cmd.OutOrStdout(), results), err)
 }

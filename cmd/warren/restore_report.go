@@ -9,9 +9,9 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"warren/internal/english"
 	"warren/internal/terminal"
 	"warren/operate/backup"
-	"warren/topology"
 )
 
 // printReport prints the result of a restore, and returns an error unless every message is accounted for.
@@ -76,10 +76,10 @@ func printCounts(out io.Writer, counts []backup.Count) error {
 	}
 	if omitted > 0 {
 		fmt.Fprintf(out, "Restored in full and not listed: %s. Use --json to list all queues.\n",
-			topology.Plural(omitted, "queue"))
+			english.Plural(omitted, "queue"))
 	}
 	if empty > 0 {
-		fmt.Fprintf(out, "Saved without messages: %s.\n", topology.Plural(empty, "queue"))
+		fmt.Fprintf(out, "Saved without messages: %s.\n", english.Plural(empty, "queue"))
 	}
 	for _, remark := range remarks {
 		fmt.Fprintln(out, terminal.Escape(remark))

@@ -77,7 +77,7 @@ and select a stack with --stack if the project has several.`,
 	flags.StringVar(&opts.outputs, "outputs", "",
 		"read the stack outputs from `FILE` (- for standard input) instead of from Pulumi")
 	flags.BoolVar(&opts.json, "json", false, "print the output as JSON")
-	complete(root, "stack", completeStacks)
+	registerCompletion(root, "stack", completeStacks)
 
 	for _, group := range commandGroups {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})
@@ -108,7 +108,7 @@ func defaultStack() string {
 }
 
 // readOutputs returns the outputs of the selected stack, from Pulumi or from the --outputs file.
-func (o *options) read(ctx context.Context) (topology.Outputs, error) {
+func (o *options) readOutputs(ctx context.Context) (topology.Outputs, error) {
 	switch o.outputs {
 	case "":
 		return cluster.StackOutputs(ctx, ".", o.stack, o.cluster)
@@ -121,7 +121,7 @@ func (o *options) read(ctx context.Context) (topology.Outputs, error) {
 
 // open returns the cluster of the selected stack. The caller must close it.
 func (o *options) open(ctx context.Context) (*cluster.Cluster, error) {
-	outputs, err := o.read(ctx)
+	outputs, err := o.readOutputs(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -154,7 +154,7 @@ func (o *options) openForFaults(ctx context.Context) (c *cluster.Cluster, done f
 		defer c.Close()
 		return nil, nil, fmt.Errorf("stack %s is protected, so nothing was changed. This command injects "+
 			"faults, which disrupts all clients and puts %s at risk. To allow that, set `warren:protect: false` in "+
-			"Pulumi.%[1]s.yaml and run `warren up --stack %[1]s`", c.Stack(), c.AtStake(ctx))
+			"Pulumi.%[1]s.yaml and run `warren up --stack %[1]s`", c.Stack(), c.DescribeMessages(ctx))
 	}
 	release, err := fault.Claim(ctx, c)
 	if err != nil {

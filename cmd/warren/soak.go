@@ -58,7 +58,7 @@ command heals the cluster before it exits.`,
 		},
 	}
 	flags := cmd.Flags()
-	flags.DurationVar(&cfg.For, "for", time.Hour, "total duration of the run")
+	flags.DurationVar(&cfg.Duration, "for", time.Hour, "total duration of the run")
 	flags.DurationVar(&cfg.Round, "round", 2*time.Minute, "duration of each round")
 	flags.IntVar(&cfg.MaxImpaired, "overlap", 1, "maximum number of nodes that are impaired at the same time")
 	flags.Uint64Var(&v.seed, "seed", 0,

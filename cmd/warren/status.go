@@ -95,7 +95,7 @@ func explainDelay(out io.Writer) (stop func() bool) {
 func watchStatus(
 	ctx context.Context, out io.Writer, c *cluster.Cluster, interval time.Duration, format statusFormat,
 ) error {
-	if err := positive("every", interval); err != nil {
+	if err := checkPositive("every", interval); err != nil {
 		return err
 	}
 	clearScreen := ""

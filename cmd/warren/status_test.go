@@ -17,7 +17,7 @@ func TestStatusAsJSON(t *testing.T) {
 	degraded := doctor.Status{Nodes: []doctor.NodeStatus{
 		{
 			NodeOutput: topology.NodeOutput{Name: "rabbit1", NodeName: both[0], Type: topology.Disc},
-			State:      "running", Runtime: true, AMQP: true, ActualType: topology.Disc,
+			State:      "running", VMListening: true, AMQP: true, ActualType: topology.Disc,
 			Members: both, Running: both[:1], CookieDigest: "do not show this",
 		},
 		{

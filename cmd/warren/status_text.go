@@ -115,7 +115,7 @@ func (t *statusTable) writeNodes(status doctor.Status) {
 	for _, node := range status.Nodes {
 		state, _ := node.Describe()
 		cells := []any{node.Name, node.Type, state, "-", "-", "-", "-", "-", "-", "-"}
-		if node.Answers() {
+		if node.Responds() {
 			uptime, memory, disk := formatResources(node)
 			cells = []any{node.Name, node.ActualType, state, node.Version, uptime, memory, disk,
 				node.Connections, node.Leaders, node.Replicas}
@@ -234,8 +234,8 @@ func formatResources(node doctor.NodeStatus) (uptime, memory, disk string) {
 		return "-", "-", "-"
 	}
 	return node.Uptime.Round(time.Second).String(),
-		fmt.Sprintf("%v of %v", doctor.Bytes(node.MemoryUsed), doctor.Bytes(node.MemoryLimit)),
-		doctor.Bytes(node.DiskFree)
+		fmt.Sprintf("%v of %v", doctor.FormatBytes(node.MemoryUsed), doctor.FormatBytes(node.MemoryLimit)),
+		doctor.FormatBytes(node.DiskFree)
 }
 
 // balancerStates returns the states of a node in the load balancer's proxies, in the order of the HAProxy

@@ -21,8 +21,9 @@ import (
 // runningQueue returns a queue with a target of two replicas. It has a replica on each of the given nodes,
 // and the first node is the leader.
 func runningQueue(name string, queueType plan.QueueType, nodes ...string) plan.Queue {
-	q := plan.Queue{QueueID: plan.QueueID{VHost: "/", Name: name}, Type: queueType, Status: "running", Wanted: 2,
-		Group: plan.Group{Leader: plan.NodeName(nodes[0])}, Consumers: plan.Known(0), Durable: true}
+	q := plan.Queue{QueueID: plan.QueueID{VHost: "/", Name: name}, Type: queueType, Status: "running",
+		RequestedReplicas: 2,
+		Group:             plan.Group{Leader: plan.NodeName(nodes[0])}, Consumers: plan.Known(0), Durable: true}
 	for _, node := range nodes {
 		q.Replicas = append(q.Replicas, plan.Replica{Node: plan.NodeName(node), Online: plan.Known(true)})
 	}
@@ -41,7 +42,7 @@ func degradedStatus() doctor.Status {
 			{
 				NodeOutput: topology.NodeOutput{Name: "rabbit1", NodeName: both[0], Container: "warren-test-rabbit1",
 					Type: topology.Disc},
-				State: "running", Runtime: true, AMQP: true, Version: "4.3.6", ActualType: topology.Disc,
+				State: "running", VMListening: true, AMQP: true, Version: "4.3.6", ActualType: topology.Disc,
 				Members: both, Running: both[:1], CookieDigest: "do not show this",
 				MemoryUsed: 130 << 20, MemoryLimit: 614 << 20, DiskFree: 68 << 30, Uptime: 211500 * time.Millisecond,
 				Connections: 4, Leaders: 1, Replicas: 1,

@@ -78,7 +78,7 @@ func (f timerFlags) selectTimers(outputs topology.Outputs) ([]timers.Timer, erro
 		if err != nil || !series.HasBackups() {
 			return nil, fmt.Errorf("--backups requires RabbitMQ 4.3, but the stack runs %s", outputs.RabbitMQSeries)
 		}
-		if err := positive("keep", f.keep); err != nil {
+		if err := checkPositive("keep", f.keep); err != nil {
 			return nil, err
 		}
 		directory, err := filepath.Abs(f.backups)
@@ -125,7 +125,7 @@ func timerEnvironment(stack string) (e timers.Environment, secrets []string, err
 	if err != nil {
 		return e, nil, err
 	}
-	if project.Read(e.Project).Foreign() {
+	if project.Read(e.Project).HasCustomProgram() {
 		return e, nil, errors.New("timers only work in a project that `warren up` deploys")
 	}
 	e.Program, err = os.Executable()

@@ -96,9 +96,9 @@ command heals the cluster before it exits.`,
 		"reproducible (default: a new seed, which is printed)")
 	flags.IntVar(&v.overlap, "overlap", -1, "inject random overlapping faults that impair at most `N` nodes "+
 		"at a time, for --duration or 2 minutes; -1 disables this")
-	v.addTrafficFlags(cmd, traffic.Usual().Name)
+	v.addTrafficFlags(cmd, traffic.DefaultWorkload().Name)
 	v.addRemoteFlags(cmd)
-	complete(cmd, "fault", completeFaults)
+	registerCompletion(cmd, "fault", completeFaults)
 	cmd.MarkFlagsMutuallyExclusive("fault", "storage", "overlap")
 	cmd.MarkFlagsMutuallyExclusive("random", "overlap")
 	return cmd
@@ -110,7 +110,7 @@ func (v *verifyFlags) addTrafficFlags(cmd *cobra.Command, defaultWorkload string
 	flags := cmd.Flags()
 	flags.StringVar(&v.workload, "workload", defaultWorkload, "`NAME` of the client workload: "+
 		strings.Join(traffic.WorkloadNames(), ", "))
-	complete(cmd, "workload", completeWorkloads)
+	registerCompletion(cmd, "workload", completeWorkloads)
 	flags.Float64Var(&v.rate, "rate", 100,
 		"messages per second on each client path, at least a fifth of --queues")
 	cmd.PreRun = func(*cobra.Command, []string) {
@@ -132,11 +132,11 @@ func (v *verifyFlags) selectWorkload() (traffic.Workload, error) {
 		return traffic.Workload{}, fmt.Errorf(
 			"--rate %g: must be greater than 0 and at most 10000 messages per second", v.rate)
 	}
-	if err := errors.Join(notNegative("size", v.size), notNegative("queues", v.queues)); err != nil {
+	if err := errors.Join(checkNotNegative("size", v.size), checkNotNegative("queues", v.queues)); err != nil {
 		return traffic.Workload{}, err
 	}
 
-	workload, err := traffic.FindWorkload(cmp.Or(v.workload, traffic.Usual().Name))
+	workload, err := traffic.FindWorkload(cmp.Or(v.workload, traffic.DefaultWorkload().Name))
 	if err != nil {
 		return workload, err
 	}
@@ -157,7 +157,7 @@ func (v *verifyFlags) selectWorkload() (traffic.Workload, error) {
 // defaultFaults returns the faults to inject or list if --fault is not given. A random schedule excludes
 // the harmless faults, because the longest of them lasts ten minutes regardless of --duration.
 func (v *verifyFlags) defaultFaults() []fault.Fault {
-	faults := fault.Usual()
+	faults := fault.Standard()
 	switch {
 	case v.storage:
 		faults = fault.Storage()
@@ -180,7 +180,7 @@ func (v *verifyFlags) run(ctx context.Context, out io.Writer) error {
 		}
 	}
 	workload, err := v.selectWorkload()
-	err = errors.Join(err, notNegative("random", v.random), notNegative("duration", v.duration))
+	err = errors.Join(err, checkNotNegative("random", v.random), checkNotNegative("duration", v.duration))
 	switch {
 	case err != nil:
 		return err
@@ -201,19 +201,19 @@ func (v *verifyFlags) run(ctx context.Context, out io.Writer) error {
 	defer done()
 
 	if len(v.faults) == 0 && !v.storage && len(c.Outputs().Hosts) > 0 {
-		faults = append(faults, fault.OfHosts()...)
+		faults = append(faults, fault.HostFaults()...)
 	}
 	rig := v.rig(c, workload)
 	scenarios, err := v.scenarios(ctx, rig, faults)
 	if err != nil {
 		return err
 	}
-	scenarios = scenario.Measured(scenarios, workload.Name)
+	scenarios = scenario.WithCalibration(scenarios, workload.Name)
 	suite, err := v.suite(rig, len(scenarios))
 	if err != nil {
 		return err
 	}
-	run, err := suite.Play(ctx, slices.Values(scenarios))
+	run, err := suite.RunAll(ctx, slices.Values(scenarios))
 	return v.finish(ctx, out, run, err)
 }
 
@@ -267,11 +267,11 @@ func (v *verifyFlags) scenarios(
 		s, err := scenario.Overlapping(ctx, rig, v.overlap, cmp.Or(v.duration, 2*time.Minute), v.seed)
 		return []scenario.Scenario{s}, err
 	}
-	possible, unavailableErr := scenario.Possible(rig.Cluster, faults)
+	possible, unavailableErr := scenario.AvailableFaults(rig.Cluster, faults)
 	harmless := fault.Names(fault.Harmless())
 	isHarmful := func(f fault.Fault) bool { return !slices.Contains(harmless, f.Name) }
 	switch {
-	case errors.Is(unavailableErr, fault.ErrUnknown):
+	case errors.Is(unavailableErr, fault.ErrAvailabilityUnknown):
 		return nil, unavailableErr
 	case unavailableErr != nil && (len(v.faults) > 0 || !slices.ContainsFunc(possible, isHarmful)):
 		return nil, fmt.Errorf("these faults are not available on this cluster:\n%w", unavailableErr)
@@ -279,7 +279,7 @@ func (v *verifyFlags) scenarios(
 	if v.random > 0 {
 		return []scenario.Scenario{scenario.Random(possible, v.random, v.seed, v.duration)}, nil
 	}
-	return scenario.Table(faults, v.duration), nil // The report lists the skipped faults with the reasons.
+	return scenario.OnePerFault(faults, v.duration), nil // The report lists the skipped faults with the reasons.
 }
 
 // newSeed returns a random seed that is short enough to retype.
@@ -288,21 +288,21 @@ func newSeed() uint64 { return rand.Uint64N(1_000_000) + 1 }
 // rig returns a rig that generates the traffic that the flags describe.
 func (v *verifyFlags) rig(c *cluster.Cluster, workload traffic.Workload) scenario.ClusterRig {
 	config := traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: v.rate, Size: v.size}
-	return scenario.ClusterRig{Cluster: c, Traffic: config}.Using(workload)
+	return scenario.ClusterRig{Cluster: c, Traffic: config}.WithWorkload(workload)
 }
 
 // suite returns a suite that runs scenarios and prints its progress. total is the number of scenarios, or 0
 // if it is not known in advance.
 func (v *verifyFlags) suite(rig scenario.ClusterRig, total int) (scenario.Suite, error) {
 	c := rig.Cluster
-	if err := rig.Traffic.Workload.Available(c.Outputs().RabbitMQSeries); err != nil {
+	if err := rig.Traffic.Workload.CheckSupported(c.Outputs().RabbitMQSeries); err != nil {
 		return scenario.Suite{}, err
 	}
 	printer := newScenarioPrinter(total)
 	runner := scenario.Runner{
-		Cluster: c, Rig: rig, Limits: rig.Limits(), Progress: printer.Show, MustAlert: v.alerts,
+		Cluster: c, Rig: rig, Limits: rig.Limits(), Progress: printer.Show, RequireAlerts: v.alerts,
 	}
-	client, err := prometheus.Of(c.Outputs())
+	client, err := prometheus.NewClient(c.Outputs())
 	switch {
 	case err == nil:
 		runner.Alerts = scenario.AlertsFrom(client, c.Stack())
@@ -370,7 +370,8 @@ func listEntries(faults []fault.Fault, workloads []traffic.Workload) []listEntry
 	entries := make([]listEntry, len(faults))
 	defaultGuarantee, _ := checker.GuaranteeOf("")
 	for i, f := range faults {
-		entries[i] = listEntry{Name: f.Name, Description: f.Description, Promise: defaultGuarantee.With(f.Expect)}
+		entries[i] = listEntry{Name: f.Name, Description: f.Description,
+			Promise: defaultGuarantee.Describe(f.Expect)}
 	}
 	for _, w := range workloads {
 		guarantee, _ := checker.GuaranteeOf(w.Name)

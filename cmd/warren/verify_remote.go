@@ -71,14 +71,14 @@ func (v *verifyFlags) verifyRemote(ctx context.Context, out io.Writer, workload 
 	}
 	commandFault := scenario.CommandFault(v.inject, v.heal, os.Stderr)
 	scenarios := []scenario.Scenario{scenario.Single(commandFault, max(v.duration, 10*time.Second))}
-	run, err := suite.Play(ctx, slices.Values(scenarios))
+	run, err := suite.RunAll(ctx, slices.Values(scenarios))
 	return v.finish(ctx, out, run, err)
 }
 
 // nodeURLs returns the nodes' AMQP URLs and the TLS configuration from the stack outputs. It also accepts a
 // hand-written outputs file that contains only URLs.
 func (o *options) nodeURLs(ctx context.Context) ([]string, *tls.Config, error) {
-	outputs, err := o.read(ctx)
+	outputs, err := o.readOutputs(ctx)
 	if err == nil {
 		outputs = outputs.AsAdministrator()
 	} else if !errors.Is(err, cluster.ErrOnlyURLs) {

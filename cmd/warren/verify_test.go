@@ -145,7 +145,7 @@ func TestAFaultAskedForByNameMustBeAvailable(t *testing.T) {
 // Without the image, only the scenarios without a real fault would run: the restart that measures the
 // machine's speed, and the quiet minutes of --alerts. Passing those proves nothing.
 func TestDiskFaultsRequireTheirImage(t *testing.T) {
-	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{"GET /images/": enginetest.Missing}}
+	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{"GET /images/": enginetest.NotFound}}
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
 	for _, alerts := range []bool{false, true} {
@@ -157,7 +157,7 @@ func TestDiskFaultsRequireTheirImage(t *testing.T) {
 
 // If faults were dropped because of an engine error, the same seed would produce a different schedule.
 func TestEngineErrorDoesNotSkipFaults(t *testing.T) {
-	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"GET /images/": func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusInternalServerError)
 		},
@@ -166,7 +166,7 @@ func TestEngineErrorDoesNotSkipFaults(t *testing.T) {
 	c := enginetest.Open(t, topology.Config{})
 	v := verifyFlags{random: 20, seed: 7, overlap: -1}
 	_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.defaultFaults())
-	assert.ErrorIs(t, err, fault.ErrUnknown)
+	assert.ErrorIs(t, err, fault.ErrAvailabilityUnknown)
 }
 
 // saveHistory saves a history with one confirmed and delivered message, and returns its path. If lost is

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"warren/definitions"
+	"warren/internal/english"
 	"warren/topology"
 )
 
@@ -107,7 +108,7 @@ func (s *State) GlobalPrefetch(ctx context.Context) (lines []string, err error) 
 		}
 	}
 	for _, user := range slices.Sorted(maps.Keys(count)) {
-		lines = append(lines, user+" has "+topology.Plural(count[user], "channel"))
+		lines = append(lines, user+" has "+english.Plural(count[user], "channel"))
 	}
 	return lines, nil
 }

@@ -38,7 +38,7 @@ type Options struct {
 type Result struct {
 	definitions.ID
 	// Outcome is the action that was taken.
-	Done Outcome `json:"done"`
+	Outcome Outcome `json:"done"`
 	// Reason explains why the definition was skipped.
 	Reason string `json:"reason,omitempty"`
 	// Differences lists the properties that differed from the files.
@@ -63,7 +63,7 @@ func CheckPasswords(results []Result, passwords map[string]string) error {
 	var users []string
 	for _, r := range results {
 		_, inOutputs := passwords[r.Name]
-		if inOutputs && r.Done == Skipped && r.Kind == definitions.User && len(r.Differences) > 0 {
+		if inOutputs && r.Outcome == Skipped && r.Kind == definitions.User && len(r.Differences) > 0 {
 			users = append(users, r.Name)
 		}
 	}
@@ -124,11 +124,11 @@ func (r *applier) apply(
 		}
 		return nil, fmt.Errorf("nothing was changed:\n%w", err)
 	}
-	if err := r.options.Trial.Judge(ctx, plan.Wanted(), r.desired); err != nil {
+	if err := r.options.Trial.Validate(ctx, plan.Wanted(), r.desired); err != nil {
 		return nil, err
 	}
 	for _, id := range plan.Present {
-		r.results = append(r.results, Result{ID: id, Done: Present})
+		r.results = append(r.results, Result{ID: id, Outcome: Present})
 	}
 	for _,
 	group := range groupInSafeOrder(slices.DeleteFunc(slices.Clone(plan.Changes), isRemoval), desiredItem) {
@@ -148,7 +148,7 @@ func (r *applier) apply(
 			return nil, err
 		}
 	}
-	removals := plan.Of(definitions.Remove)
+	removals := plan.WithVerb(definitions.Remove)
 	if !r.options.Prune {
 		for _, change := range removals {
 			r.skip(change)
@@ -176,7 +176,7 @@ func isRemoval(change definitions.Change) bool { return change.Verb == definitio
 func (s *State) GrantAdministrator(ctx context.Context) error {
 	administrator := s.cluster.Outputs().Username
 	fullAccess := map[string]any{"configure": ".*", "write": ".*", "read": ".*"}
-	for _, vhost := range s.Actual.Of(definitions.VHost) {
+	for _, vhost := range s.Actual.OfKind(definitions.VHost) {
 		id := definitions.ID{Kind: definitions.Permission, VHost: vhost.Name, Name: administrator}
 		existing, _ := s.Actual.Find(id)
 		if maps.Equal(requestBody(existing), fullAccess) {
@@ -195,7 +195,7 @@ func (s *State) GrantAdministrator(ctx context.Context) error {
 // nothing.
 func (s *State) Check(ctx context.Context, plan definitions.Plan, options Options) error {
 	var refusals []error
-	for _, change := range plan.Of(definitions.Refuse) {
+	for _, change := range plan.WithVerb(definitions.Refuse) {
 		refusals = append(refusals, &UnchangeableError{change, s.cluster.Outputs().Stack})
 	}
 	for _, change := range plan.Changes {
@@ -210,7 +210,7 @@ func (s *State) Check(ctx context.Context, plan definitions.Plan, options Option
 		}
 	}
 	if options.Prune {
-		removals := plan.Of(definitions.Remove)
+		removals := plan.WithVerb(definitions.Remove)
 		if len(removals) > 0 {
 			uses, err := s.findInUse(ctx, removals, idsOf(removals))
 			if err != nil {
@@ -232,7 +232,8 @@ type UnchangeableError struct {
 
 func (e *UnchangeableError) Error() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s: %s already exists, and RabbitMQ cannot change these properties:", e.Change.Want.At,
+	fmt.Fprintf(&b, "%s: %s already exists, and RabbitMQ cannot change these properties:",
+		e.Change.Want.Position,
 		e.Change.ID)
 	for _, d := range e.Change.Differences {
 		fmt.Fprintf(&b, "\n    %s is %s, but the file specifies %s", d.Property, d.Found, d.Want)
@@ -289,7 +290,7 @@ func (r *applier) recordResults(ctx context.Context) error {
 	owned := definitions.Owned{}
 	maps.Copy(owned, r.state.Owned)
 	for _, result := range r.results {
-		switch result.Done {
+		switch result.Outcome {
 		case Created, Updated:
 			hash, wasOwned := r.state.Owned[result.ID]
 			owned.Add(result.ID, r.hashes)
@@ -328,7 +329,7 @@ func (r *applier) skip(change definitions.Change) {
 		reason = "its user was deleted: use --restore-users to recreate both"
 	}
 	r.results = append(r.results,
-		Result{ID: change.ID, Done: Skipped, Reason: reason, Differences: change.Differences})
+		Result{ID: change.ID, Outcome: Skipped, Reason: reason, Differences: change.Differences})
 }
 
 // declareAll applies changes that do not depend on each other.
@@ -353,7 +354,7 @@ func (r *applier) declareAll(ctx context.Context, changes []definitions.Change) 
 			cleanupErr := r.state.deleteIncomplete(ctx, change.ID, err)
 			err = errors.Join(err, cleanupErr)
 		}
-		if position := change.Want.At; position.Line > 0 {
+		if position := change.Want.Position; position.Line > 0 {
 			return fmt.Errorf("declaring %s (%s): %w", change.ID, position, err)
 		}
 		return fmt.Errorf("declaring %s: %w", change.ID, err)
@@ -409,7 +410,7 @@ func (r *applier) applyConcurrently(
 	for i, change := range changes {
 		if applied[i] {
 			r.results = append(r.results,
-				Result{ID: change.ID, Done: outcomeOf(change.Verb), Differences: change.Differences})
+				Result{ID: change.ID, Outcome: outcomeOf(change.Verb), Differences: change.Differences})
 		}
 	}
 	return err
@@ -453,8 +454,8 @@ func (r *applier) passwordHash(change definitions.Change) (hash, algorithm strin
 		hash = fileHash
 		algorithm = change.Want.Text(definitions.KeyHashing)
 	case hasPassword:
-		hash = definitions.Hash(password)
-		algorithm = definitions.Hashings[0]
+		hash = definitions.HashPassword(password)
+		algorithm = definitions.HashingAlgorithms[0]
 	}
 	r.hashes[change.Name] = hash
 	return hash, algorithm
@@ -464,12 +465,12 @@ func (r *applier) passwordHash(change definitions.Change) (hash, algorithm strin
 func (s *State) recordPlan(
 	ctx context.Context, plan definitions.Plan, skipped []definitions.Change, hashes map[string]string,
 ) error {
-	for _, user := range s.Actual.Of(definitions.User) {
+	for _, user := range s.Actual.OfKind(definitions.User) {
 		if _, changed := hashes[user.Name]; !changed {
 			hashes[user.Name] = user.Text("password_hash")
 		}
 	}
-	return s.saveOwned(ctx, s.Owned.Remember(plan, skipped, hashes))
+	return s.saveOwned(ctx, s.Owned.AfterPlan(plan, skipped, hashes))
 }
 
 // saveOwned stores the record of owned definitions in the cluster if it has changed. It does so even if ctx
@@ -514,7 +515,7 @@ func (s *State) RestoreQueues(
 	for _, name := range names {
 		add(definitions.ID{Kind: definitions.Queue, VHost: vhost, Name: name})
 	}
-	for _, b := range saved.Of(definitions.Binding) {
+	for _, b := range saved.OfKind(definitions.Binding) {
 		to := definitions.ID{Kind: definitions.Queue, VHost: b.VHost, Name: b.Text("destination")}
 		if _, restored := missing[to]; restored && b.Text("destination_type") == "queue" {
 			add(definitions.ID{Kind: definitions.Exchange, VHost: vhost, Name: b.Text("source")})

@@ -54,7 +54,7 @@ func TestFailureDoesNotCancelRunningRequests(t *testing.T) {
 // A declaration can stop halfway because a change is rejected or the user presses Ctrl-C. The definitions
 // created until then must be recorded as owned, or --prune would never remove them.
 func TestAppliedChangesAreRecordedAfterAFailure(t *testing.T) {
-	hash := definitions.Hash("password")
+	hash := definitions.HashPassword("password")
 	file := "users: [{name: u, password_hash: " + hash + "}]\nqueues: [{name: q}]"
 	user := definitions.ID{Kind: definitions.User, Name: "u"}
 	old := definitions.ID{Kind: definitions.User, Name: "old"}
@@ -74,7 +74,7 @@ func TestAppliedChangesAreRecordedAfterAFailure(t *testing.T) {
 		state.Owned = definitions.Owned{old: "abc"}
 		results, err := state.Apply(ctx, parse(t, file), Options{})
 		require.Error(t, err)
-		assert.Equal(t, []Result{{ID: user, Done: Created}}, results)
+		assert.Equal(t, []Result{{ID: user, Outcome: Created}}, results)
 		assert.Equal(t, definitions.Owned{old: "abc", user: definitions.Fingerprint(hash)}, state.Owned)
 		assert.Equal(t, saveOwnedRequest, b.changes[len(b.changes)-1])
 	}
@@ -178,21 +178,21 @@ permissions: [{user: admin, vhost: mine, configure: .*, write: .*, read: .*}]`)
 // other changes are refused.
 func TestPasswordsChangeEvenIfOtherChangesAreRefused(t *testing.T) {
 	b := &fakeBroker{}
-	state := b.state(t, parse(t, "users: [{name: app, password_hash: "+definitions.Hash("old")+", "+
+	state := b.state(t, parse(t, "users: [{name: app, password_hash: "+definitions.HashPassword("old")+", "+
 		"hashing_algorithm: rabbit_password_hashing_sha512}]\nqueues: [{name: q, arguments: {x-max-length: 1}}]"))
 	desired := parse(t, "users: [{name: app}]\nqueues: [{name: q, arguments: {x-max-length: 2}}]")
 	options := Options{Passwords: map[string]string{"app": "new"}}
 	results, err := state.Apply(t.Context(), desired, options)
 	require.ErrorContains(t, err, "only passwords were changed:")
 	require.Len(t, results, 1)
-	assert.Equal(t, Updated, results[0].Done)
+	assert.Equal(t, Updated, results[0].Outcome)
 	assert.Equal(t, []string{"PUT users/app", saveOwnedRequest}, b.changes)
 
 	id := definitions.ID{Kind: definitions.User, Name: "app"}
 	want, _ := desired.Find(id)
 	hash, algorithm := (&applier{state: state, options: options, hashes: map[string]string{}}).passwordHash(
 		definitions.Change{ID: id, Want: want})
-	assert.True(t, definitions.Verify(hash, algorithm, "new"),
+	assert.True(t, definitions.VerifyPassword(hash, algorithm, "new"),
 		"the algorithm must be explicit, because RabbitMQ's default may differ")
 	assert.NotEmpty(t, state.Owned[id])
 }
@@ -202,7 +202,7 @@ func TestUnchangeableErrorExplainsTheRemedy(t *testing.T) {
 	refusal := func(existingType string) string {
 		const file = "vhosts: [{name: shop}]\nqueues: [{name: orders, vhost: shop, type: "
 		plan := definitions.Diff(parse(t, file+"quorum}]"), parse(t, file+existingType+"}]"), nil, nil)
-		return (&UnchangeableError{plan.Of(definitions.Refuse)[0], "prod"}).Error()
+		return (&UnchangeableError{plan.WithVerb(definitions.Refuse)[0], "prod"}).Error()
 	}
 	assert.Contains(t, refusal("classic"),
 		"or rename it to orders-2 in the file, including in its bindings, and move "+

@@ -142,9 +142,9 @@ func apply(
 	results, err := state.Apply(t.Context(), app, options)
 	count := map[live.Outcome]int{}
 	for _, r := range results {
-		count[r.Done]++
-		if r.Done != live.Present && r.Done != live.Created {
-			t.Logf("%s %s %s", r.Done, r.ID, r.Reason)
+		count[r.Outcome]++
+		if r.Outcome != live.Present && r.Outcome != live.Created {
+			t.Logf("%s %s %s", r.Outcome, r.ID, r.Reason)
 		}
 	}
 	return count, err
@@ -159,7 +159,7 @@ func plan(t *testing.T, c *cluster.Cluster, file string) definitions.Plan {
 
 func callAPI(t *testing.T, c *cluster.Cluster, request func(*rabbithole.Client) (*http.Response, error)) {
 	t.Helper()
-	require.NoError(t, livetest.Ask(t.Context(), c, request))
+	require.NoError(t, livetest.CallAPI(t.Context(), c, request))
 }
 
 // login connects to a virtual host as the given user.
@@ -334,7 +334,7 @@ func testPrune(t *testing.T, c *cluster.Cluster, file string) {
 	require.ErrorContains(t, err, "queue q003 in vhost v0 cannot be removed: it contains 1 message")
 	require.ErrorContains(t, err, "queue q010 in vhost v1 cannot be removed: it has 1 consumer")
 	assert.NotContains(t, err.Error(), "q016")
-	assert.Len(t, plan(t, c, smaller).Of(definitions.Remove), 7, "nothing was removed")
+	assert.Len(t, plan(t, c, smaller).WithVerb(definitions.Remove), 7, "nothing was removed")
 
 	_, err = channel.QueuePurge("q003", false)
 	require.NoError(t, err)
@@ -400,17 +400,17 @@ func deleteTestDefinitions(c *cluster.Cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	for v := range vhosts {
-		_ = livetest.Ask(ctx, c, func(api *rabbithole.Client) (*http.Response, error) {
+		_ = livetest.CallAPI(ctx, c, func(api *rabbithole.Client) (*http.Response, error) {
 			return api.DeleteVhost(fmt.Sprintf("v%d", v))
 		})
 	}
 	for user := range passwords {
-		_ = livetest.Ask(ctx, c, func(api *rabbithole.Client) (*http.Response, error) {
+		_ = livetest.CallAPI(ctx, c, func(api *rabbithole.Client) (*http.Response, error) {
 			return api.DeleteUser(user)
 		})
 	}
 	for _, name := range []string{"region", definitions.OwnersParameter} {
-		_ = livetest.Ask(ctx, c, func(api *rabbithole.Client) (*http.Response, error) {
+		_ = livetest.CallAPI(ctx, c, func(api *rabbithole.Client) (*http.Response, error) {
 			return api.DeleteGlobalParameter(name)
 		})
 	}
@@ -419,7 +419,7 @@ func deleteTestDefinitions(c *cluster.Cluster) {
 // RabbitMQ's well-known default user must not exist.
 func TestGuestUserDoesNotExist(t *testing.T) {
 	state, _ := readAndParse(t, livetest.Open(t), "")
-	for _, user := range state.Actual.Of(definitions.User) {
+	for _, user := range state.Actual.OfKind(definitions.User) {
 		assert.NotEqual(t, "guest", user.Name)
 	}
 }

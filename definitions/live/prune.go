@@ -12,6 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"warren/definitions"
+	"warren/internal/english"
 	"warren/internal/rabbitmq"
 	"warren/internal/terminal"
 	"warren/internal/wait"
@@ -82,7 +83,7 @@ func (s *State) checkStillUnused(
 // Shovels are removed before queues.
 func (s *State) countRemovedShovels(queue definitions.ID, removing map[definitions.ID]bool) int {
 	n := 0
-	for _, parameter := range s.Actual.Of(definitions.Parameter) {
+	for _, parameter := range s.Actual.OfKind(definitions.Parameter) {
 		value, _ := parameter.Properties["value"].(map[string]any)
 		consumes := definitions.Text(value["src-queue"]) == queue.Name &&
 			isLocalSource(value["src-uri"], queue.VHost)
@@ -101,7 +102,7 @@ func isLocalSource(uri any, vhost string) bool {
 		addresses = []any{uri}
 	}
 	return !slices.ContainsFunc(addresses, func(address any) bool {
-		u, _, err := definitions.ParseAddress(definitions.Text(address))
+		u, _, err := definitions.ParseURI(definitions.Text(address))
 		if err != nil || u.Host != "" {
 			return true
 		}
@@ -136,7 +137,7 @@ func (s *State) usesOfQueue(
 		return nil, nil
 	}
 	// A replicated queue without a leader appears to be empty. Deleting it would delete all of its messages.
-	if queue.Type != topology.ClassicQueue && (queue.Messages == unknown || !queue.State.Runs()) {
+	if queue.Type != topology.ClassicQueue && (queue.Messages == unknown || !queue.State.IsRunning()) {
 		return []string{"may contain messages, which RabbitMQ cannot count at the moment: try again in a few " +
 			"seconds, and run `warren doctor` if the problem persists"}, nil
 	}
@@ -147,11 +148,11 @@ func (s *State) usesOfQueue(
 	var reasons []string
 	messages = max(messages, queue.Messages)
 	if messages > 0 {
-		reasons = append(reasons, "contains "+topology.Plural(messages, "message"))
+		reasons = append(reasons, "contains "+english.Plural(messages, "message"))
 	}
 	consumers = max(consumers, queue.Consumers) - shovels
 	if consumers > 0 {
-		reasons = append(reasons, "has "+topology.Plural(consumers, "consumer"))
+		reasons = append(reasons, "has "+english.Plural(consumers, "consumer"))
 	}
 	return reasons, nil
 }
@@ -167,7 +168,7 @@ func (s *State) usesOfExchange(
 		return nil, fmt.Errorf("inspecting %s: %w", id, err)
 	}
 	others := len(outgoing)
-	for _, binding := range s.Actual.Of(definitions.Binding) {
+	for _, binding := range s.Actual.OfKind(definitions.Binding) {
 		isSource := binding.Text("source") == id.Name
 		isDestination := binding.Text("destination_type") == "exchange" &&
 			binding.Text("destination") == id.Name
@@ -182,7 +183,7 @@ func (s *State) usesOfExchange(
 	if others <= 0 {
 		return nil, nil
 	}
-	return []string{"has " + topology.Plural(others, "binding") + " not declared by the definitions files"}, nil
+	return []string{"has " + english.Plural(others, "binding") + " not declared by the definitions files"}, nil
 }
 
 // usesOfVHost reports the contents of a virtual host that were never in the files. Permissions, and
@@ -202,12 +203,12 @@ func (s *State) usesOfVHost(
 	}
 	if exclusive > 0 {
 		reasons = append(reasons,
-			"has "+topology.Plural(exclusive, "exclusive queue")+" owned by connected clients")
+			"has "+english.Plural(exclusive, "exclusive queue")+" owned by connected clients")
 	}
 	actual := s.Actual.Portable(nil, topology.ManagedTag)
 	for _, kind := range definitions.Kinds {
 		others := 0
-		for _, item := range actual.Of(kind) {
+		for _, item := range actual.OfKind(kind) {
 			if item.VHost == id.Name && !removing[item.ID] {
 				others++
 			}
@@ -220,7 +221,7 @@ func (s *State) usesOfVHost(
 		}
 		if others > 0 {
 			reasons = append(reasons,
-				"has "+topology.Plural(others, string(kind))+" not declared by the definitions files")
+				"has "+english.Plural(others, string(kind))+" not declared by the definitions files")
 		}
 	}
 	return reasons, nil
@@ -258,7 +259,7 @@ func (s *State) checkStillEmpty(ctx context.Context, vhost definitions.ID) error
 		return err
 	}
 	if n := exclusive + others; n > 0 {
-		return &inUseError{vhost, []string{"has " + topology.Plural(n, "queue") + " created in the meantime"}}
+		return &inUseError{vhost, []string{"has " + english.Plural(n, "queue") + " created in the meantime"}}
 	}
 	return nil
 }

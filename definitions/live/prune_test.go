@@ -68,7 +68,7 @@ topic_permissions:
   - {user: u, exchange: '', write: a, read: a}`)
 	b := &fakeBroker{}
 	s := b.state(t, actual)
-	for _, permission := range actual.Of(definitions.TopicPermission) {
+	for _, permission := range actual.OfKind(definitions.TopicPermission) {
 		require.NoError(t, s.remove(t.Context(), permission, nil))
 	}
 	assert.Equal(t, []string{"DELETE topic-permissions/%2F/u/amq.default", "DELETE topic-permissions/%2F/u/old"},
@@ -118,8 +118,8 @@ func TestClientQueuesPreventPruning(t *testing.T) {
 		"queues/v":                      `[{"name":"theirs","exclusive":true},{"name":"amq.gen-1","exclusive":false}]`,
 	}}
 	s := b.state(t, actual)
-	exchange := actual.Of(definitions.Exchange)[0]
-	removals := []definitions.Change{{ID: exchange.ID}, {ID: actual.Of(definitions.VHost)[0].ID}}
+	exchange := actual.OfKind(definitions.Exchange)[0]
+	removals := []definitions.Change{{ID: exchange.ID}, {ID: actual.OfKind(definitions.VHost)[0].ID}}
 	refusals, err := s.findInUse(t.Context(), removals, idsOf(removals))
 	require.NoError(t, err)
 	require.Len(t, refusals, 2)
@@ -137,8 +137,8 @@ func TestClientQueuesPreventPruning(t *testing.T) {
 func TestNewQueuePreventsPruningItsVirtualHost(t *testing.T) {
 	actual := parse(t, "vhosts: [{name: v}]\nqueues: [{name: q, vhost: v}]")
 	b := &fakeBroker{responses: map[string]string{"queues/v": `[{"name":"q"}]`}}
-	vhost := actual.Of(definitions.VHost)[0]
-	removing := map[definitions.ID]bool{vhost.ID: true, actual.Of(definitions.Queue)[0].ID: true}
+	vhost := actual.OfKind(definitions.VHost)[0]
+	removing := map[definitions.ID]bool{vhost.ID: true, actual.OfKind(definitions.Queue)[0].ID: true}
 	s := b.state(t, actual)
 	err := s.remove(t.Context(), vhost, removing)
 	require.EqualError(t, err, "vhost v cannot be removed: it has 1 queue created in the meantime")
@@ -175,7 +175,7 @@ parameters:
 	s := &State{Actual: actual}
 	from := definitions.ID{Kind: definitions.Queue, VHost: "v", Name: "from"}
 	to := definitions.ID{Kind: definitions.Queue, VHost: "v", Name: "to"}
-	shovel := actual.Of(definitions.Parameter)[0].ID
+	shovel := actual.OfKind(definitions.Parameter)[0].ID
 	assert.Equal(t, 1, s.countRemovedShovels(from, map[definitions.ID]bool{from: true, shovel: true}))
 	assert.Zero(t, s.countRemovedShovels(to, map[definitions.ID]bool{to: true, shovel: true}))
 	assert.Zero(t, s.countRemovedShovels(from, map[definitions.ID]bool{from: true}),
@@ -197,7 +197,7 @@ parameters:
     vhost: v
     name: s
     value: {src-uri: `+uri+`, src-queue: q, dest-uri: 'amqp://', dest-queue: d}`)
-		queue := actual.Of(definitions.Queue)[0].ID
+		queue := actual.OfKind(definitions.Queue)[0].ID
 		assert.Equal(t, want, (&State{Actual: actual}).countRemovedShovels(queue, idsOf(removalsOf(actual))), uri)
 	}
 	assert.True(t, isLocalSource("amqp://", "/"))

@@ -154,7 +154,7 @@ func hasNoPath(item definitions.Item) bool {
 	isQueueOrBinding := slices.Index(definitions.Kinds, item.Kind) >= slices.Index(definitions.Kinds,
 		definitions.Queue)
 	return (isQueueOrBinding || item.Kind == definitions.Exchange) &&
-		slices.ContainsFunc(strings.Split(itemPath(item), "/"), rabbitmq.HasNoPath)
+		slices.ContainsFunc(strings.Split(itemPath(item), "/"), rabbitmq.IsUnaddressable)
 }
 
 // limitRequests returns the requests that set the desired limits and delete all other limits.
@@ -314,7 +314,7 @@ func policyRequests(policy, existing definitions.Item, hasClassic bool) []reques
 
 // hasClassicQueues reports whether a virtual host has classic queues.
 func hasClassicQueues(actual *definitions.Application, vhost string) bool {
-	return slices.ContainsFunc(actual.Of(definitions.Queue), func(q definitions.Item) bool {
+	return slices.ContainsFunc(actual.OfKind(definitions.Queue), func(q definitions.Item) bool {
 		return q.VHost == vhost && (q.QueueType() == "" || q.QueueType() == topology.ClassicQueue)
 	})
 }

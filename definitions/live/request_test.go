@@ -54,7 +54,7 @@ func TestEveryKindHasItsRequest(t *testing.T) {
 		{"operator_policies: [{name: p, pattern: a, definition: {expires: 5}}]", definitions.OperatorPolicy,
 			[]string{"PUT operator-policies/%2F/p"}},
 	} {
-		items := parse(t, test.file).Of(test.kind)
+		items := parse(t, test.file).OfKind(test.kind)
 		require.Len(t, items, 1, test.file)
 		var paths []string
 		for _, r := range declareRequests(items[0], &definitions.Application{}, "hash", "") {
@@ -75,7 +75,7 @@ func TestVirtualHostKeepsUnspecifiedProperties(t *testing.T) {
 
 func TestLimitsThatAreNotWantedAreDeleted(t *testing.T) {
 	actual := parse(t, "users: [{name: u, limits: {max-channels: 5, max-connections: 6}}]")
-	want := parse(t, "users: [{name: u, limits: {max-channels: 7}}]").Of(definitions.UserLimits)[0]
+	want := parse(t, "users: [{name: u, limits: {max-channels: 7}}]").OfKind(definitions.UserLimits)[0]
 	var paths []string
 	for _, r := range declareRequests(want, actual, "", "") {
 		paths = append(paths, r.method+" "+r.path)

@@ -28,18 +28,20 @@ type Trial struct {
 	Engines engine.Group
 	Stack   string
 	// OnStart is called before the node boots, which takes several seconds. It may be nil.
-	Begins func()
+	OnStart func()
 }
 
 // Validate declares the items on the trial node, together with their dependencies from known. If RabbitMQ
 // rejects any of the items, the error is a [topology.Problems] that lists them all.
-func (t Trial) Judge(ctx context.Context, items []definitions.Item, known ...*definitions.Application) error {
+func (t Trial) Validate(
+	ctx context.Context, items []definitions.Item, known ...*definitions.Application,
+) error {
 	probes := probesFor(items, known)
 	if len(probes) == 0 || len(t.Engines) == 0 || os.Getenv(topology.SkipTrialVariable) == "1" {
 		return nil
 	}
-	if t.Begins != nil {
-		t.Begins()
+	if t.OnStart != nil {
+		t.OnStart()
 	}
 	var requests []rabbitmq.Request
 	for _, p := range probes {
@@ -89,7 +91,7 @@ func probesFor(items []definitions.Item, known []*definitions.Application) (prob
 		case item.Kind == definitions.User: // RabbitMQ accepts any user.
 			continue
 		case item.Kind == definitions.Binding && item.Text("destination_type") == "queue":
-			sent = item.LeadingTo("warren-trial")
+			sent = item.WithDestination("warren-trial")
 			add(definitions.NewItem(definitions.Queue, map[string]any{"vhost": item.VHost, "name": "warren-trial"}))
 		case item.Kind == definitions.Queue:
 			properties := definitions.Canonical([]any{item.VHost, requestBody(item)})

@@ -21,6 +21,7 @@ import (
 	"warren/definitions"
 	"warren/definitions/live"
 	"warren/infra/preflight"
+	"warren/internal/english"
 	"warren/internal/plan"
 	"warren/internal/rabbitmq"
 	"warren/internal/suggest"
@@ -45,7 +46,7 @@ func readApplication(
 		text, err := os.ReadFile(filepath.Join(project, file))
 		if err != nil {
 			return nil, topology.Problems{{
-				Key: "application", Wrong: "names a file that cannot be read (" + err.Error() + ")",
+				Key: "application", Description: "names a file that cannot be read (" + err.Error() + ")",
 				Remedy: "specify a path relative to the project directory, or [] for none",
 			}}
 		}
@@ -83,7 +84,7 @@ func userOutputs(
 	users := map[string]topology.UserOutput{}
 	for _, name := range app.UsersWithoutHash() {
 		users[name] = cluster.UserOutput(name, cmp.Or(passwords[name], secrets.UserPassword(name)),
-			app.VHostOf(name))
+			app.PrimaryVHost(name))
 	}
 	return users
 }
@@ -92,18 +93,18 @@ func userOutputs(
 // the definitions files who has permissions and whose password the stack knows. It returns an empty string
 // if there is no such user.
 func firstUser(cluster *topology.Cluster, app *definitions.Application) string {
-	users := slices.DeleteFunc(app.Of(definitions.User), func(user definitions.Item) bool {
+	users := slices.DeleteFunc(app.OfKind(definitions.User), func(user definitions.Item) bool {
 		_, hashed := user.PasswordHash()
-		return hashed || !slices.ContainsFunc(app.Of(definitions.Permission), func(p definitions.Item) bool {
+		return hashed || !slices.ContainsFunc(app.OfKind(definitions.Permission), func(p definitions.Item) bool {
 			return p.Text("user") == user.Name
 		})
 	})
 	if len(users) == 0 {
 		return ""
 	}
-	fileIndex := func(user definitions.Item) int { return slices.Index(cluster.Application, user.At.File) }
+	fileIndex := func(user definitions.Item) int { return slices.Index(cluster.Application, user.Position.File) }
 	return slices.MinFunc(users, func(a, b definitions.Item) int {
-		return cmp.Or(cmp.Compare(fileIndex(a), fileIndex(b)), cmp.Compare(a.At.Line, b.At.Line))
+		return cmp.Or(cmp.Compare(fileIndex(a), fileIndex(b)), cmp.Compare(a.Position.Line, b.Position.Line))
 	}).Name
 }
 
@@ -147,7 +148,7 @@ func (d *deployment) planApplication(ctx *pulumi.Context) error {
 	}
 
 	diff := definitions.Diff(desired, state.Actual, state.Owned, passwords)
-	unchangeable := definitions.Plan{Changes: diff.Of(definitions.Refuse)}
+	unchangeable := definitions.Plan{Changes: diff.WithVerb(definitions.Refuse)}
 	if err := state.Check(ctx.Context(), unchangeable, live.Options{}); err != nil {
 		return fmt.Errorf("nothing was changed:\n%w", err)
 	}
@@ -160,8 +161,8 @@ func (d *deployment) planApplication(ctx *pulumi.Context) error {
 		return err
 	}
 
-	d.changes = describeChanges(diff.Of(definitions.Create, definitions.Update, definitions.Restore))
-	removals := describeChanges(diff.Of(definitions.Remove))
+	d.changes = describeChanges(diff.WithVerb(definitions.Create, definitions.Update, definitions.Restore))
+	removals := describeChanges(diff.WithVerb(definitions.Remove))
 	d.prune = os.Getenv(topology.PruneVariable) == "1"
 	if d.prune || len(removals) == 0 {
 		d.changes = append(d.changes, removals...)
@@ -183,7 +184,7 @@ func (d *deployment) checkUpgrade(ctx context.Context, state *live.State) error 
 		return nil //nolint:nilerr // There is nothing to check if the previous series is unknown.
 	}
 	var reasons []string
-	for _, problem := range state.Actual.Denied(series) {
+	for _, problem := range state.Actual.Unsupported(series) {
 		reasons = append(reasons, problem.String())
 	}
 	if series.DeniesDeprecatedFeatures() && !previous.DeniesDeprecatedFeatures() {
@@ -229,7 +230,7 @@ func describeChanges(changes []definitions.Change) (lines []string) {
 // change. As a result, the next deployment retries after a failure, and --target skips the definitions.
 func (d *deployment) declareApplication(ctx *pulumi.Context, last pulumi.Resource) (*pulumi.Stash, error) {
 	name := d.name("application")
-	count := topology.Plural(len(d.changes), "change")
+	count := english.Plural(len(d.changes), "change")
 	apply, err := ctx.RegisterResourceHook("declare-"+name, func(*pulumi.ResourceHookArgs) error {
 		if err := d.applyApplication(d.waitCtx); err != nil {
 			return d.fail(ctx, d.cluster, err)
@@ -326,7 +327,7 @@ func (d *deployment) awaitLoadBalancer(host string) error {
 		func(ctx context.Context) error {
 			ctx, cancel := context.WithTimeout(ctx, reportInterval)
 			defer cancel()
-			return rabbitmq.Greet(ctx, dial, topology.LoadBalancerHost)
+			return rabbitmq.CheckAMQP(ctx, dial, topology.LoadBalancerHost)
 		})
 }
 

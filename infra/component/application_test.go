@@ -48,7 +48,7 @@ func TestExampleDefinitionsAreValid(t *testing.T) {
 		// By default, `warren produce` and `warren consume` rely on this binding.
 		bound := map[string]any{"routing_key": topology.DefaultRoutingKey, "destination": topology.DefaultQueue}
 		matches := 0
-		for _, binding := range app.Of(definitions.Binding) {
+		for _, binding := range app.OfKind(definitions.Binding) {
 			if binding.Properties["source"] == topology.DefaultExchange {
 				assert.Subset(t, binding.Properties, bound)
 				matches++
@@ -161,7 +161,7 @@ func TestChangesAreDescribedByName(t *testing.T) {
 	}
 	const policy = "\npolicies: [{name: p, pattern: a, definition: {max-length: %d}}]"
 	actual := read("queues: [{name: old}]" + fmt.Sprintf(policy, 1))
-	owned := definitions.Owned{actual.Of(definitions.Queue)[0].ID: ""}
+	owned := definitions.Owned{actual.OfKind(definitions.Queue)[0].ID: ""}
 	plan := definitions.Diff(read("queues: [{name: new}]"+fmt.Sprintf(policy, 2)), actual, owned, nil)
 	assert.Equal(t, []string{
 		"~ policy p in vhost /\n    max-length: 1 => 2", "+ queue new in vhost /", "- queue old in vhost /",

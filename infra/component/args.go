@@ -33,7 +33,7 @@ type ClusterArgs struct {
 	UserPasswords map[string]string
 	// Certificate is your own server certificate for Settings.TLS. By default, certificates are issued by a CA
 	// that is stored in the stack's state.
-	Certificate certificate.Own
+	Certificate certificate.Custom
 	// AlertReceivers configures who is notified of alerts if Settings.Monitoring is enabled. It contains
 	// receivers and a route in Alertmanager's format.
 	AlertReceivers string
@@ -75,7 +75,7 @@ func ParseArgs(settings map[string]string, encrypted func(key string) bool) *Clu
 		AdminPassword: secret("adminPassword", ""), StatsPassword: secret("statsPassword", ""),
 		ErlangCookie: secret("erlangCookie", ""),
 	}
-	a.Certificate = certificate.Own{
+	a.Certificate = certificate.Custom{
 		Certificate: settings[certificate.CertificateKey], Authority: settings[certificate.AuthorityKey],
 		Key: secret(certificate.KeyKey, "get a new certificate, and set its key with `warren pulumi "+
 			"config set --secret warren:tlsKey <key.pem`"),
@@ -103,7 +103,7 @@ func (a *ClusterArgs) resolve(now time.Time) (*topology.Cluster, error) {
 	if cluster != nil {
 		problems = a.conflicts(cluster, now)
 	}
-	if a.Certificate.Given() {
+	if a.Certificate.IsSet() {
 		var names []string
 		if cluster != nil {
 			names = cluster.ServerNames()
@@ -126,7 +126,7 @@ func (a *ClusterArgs) conflicts(cluster *topology.Cluster, now time.Time) (probl
 		problems.Add(stackconfig.ReceiversKey, "is set, but the stack has no Alertmanager",
 			"set warren:monitoring to true, or remove it")
 	}
-	if a.Certificate.Given() && !cluster.HasTLS() {
+	if a.Certificate.IsSet() && !cluster.HasTLS() {
 		problems.Add(certificate.CertificateKey, "is set, but warren:tls is off",
 			"set warren:tls to optional or required, or remove the certificate")
 	}

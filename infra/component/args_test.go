@@ -38,7 +38,7 @@ func TestClustersKeepTheirNames(t *testing.T) {
 		return pulumi.RunErr(func(ctx *pulumi.Context) error {
 			_, err := newCluster(ctx, "orders", ClusterArgs{Name: name}, docker)
 			return err
-		}, pulumitest.WithRecorder(&pulumitest.Recorder{Kept: map[string]any{"orders-owner": "this state"}}))
+		}, pulumitest.WithRecorder(&pulumitest.Recorder{Stashes: map[string]any{"orders-owner": "this state"}}))
 	}
 	require.NoError(t, deploy(enginetest.Stack))
 	assert.ErrorContains(t, deploy("renamed"), "this cluster was deployed under the name test")
@@ -48,7 +48,7 @@ func TestClustersKeepTheirNames(t *testing.T) {
 func TestAMissingContainerIsRecreated(t *testing.T) {
 	docker := deployedEngine()
 	docker.Containers = docker.Containers[:2]
-	r := &pulumitest.Recorder{Outputs: previousOutputs(), Kept: previousStashes()}
+	r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
 	require.NoError(t, deployWith(t, r, docker, nil))
 	containers := r.Of(pulumitest.Container)
 	assert.Equal(t, "1", containers["rabbit2"].Labels()[topology.LabelGeneration])
@@ -71,7 +71,7 @@ func TestClusterArgsAreOptional(t *testing.T) {
 // engine.
 func TestNothingIsDeclaredOnAnEngineThatWasNotInspected(t *testing.T) {
 	deploy := func(docker *enginetest.Fake) error {
-		r := &pulumitest.Recorder{Outputs: previousOutputs(), Kept: previousStashes()}
+		r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
 		err := deployWith(t, r, docker, nil)
 		assert.Empty(t, r.Of(pulumitest.Volume))
 		assert.Empty(t, r.Of(pulumitest.Container))

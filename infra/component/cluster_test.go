@@ -326,8 +326,8 @@ func TestARAMNodeIsGivenItsType(t *testing.T) {
 // to Prometheus.
 func TestAgentsAreGivenTheLoadBalancersWithCertificates(t *testing.T) {
 	assert.Equal(t, map[string]string{"haproxy-h1": "haproxy", "haproxy-h2": "192.0.2.2"},
-		desiredOf(t, "rabbit1", topology.Config{Hosts: threeHosts(), TLS: topology.TLSOptional}).Balancers)
-	assert.Empty(t, desiredOf(t, "rabbit1", topology.Config{}).Balancers,
+		desiredOf(t, "rabbit1", topology.Config{Hosts: threeHosts(), TLS: topology.TLSOptional}).LoadBalancers)
+	assert.Empty(t, desiredOf(t, "rabbit1", topology.Config{}).LoadBalancers,
 		"there are no certificates without TLS")
 }
 
@@ -345,7 +345,7 @@ func servingEngine() *enginetest.Fake {
 func enginesFor(cluster *topology.Cluster, docker *enginetest.Fake) engine.Group {
 	var hosts engine.Group
 	for _, name := range cluster.HostNames() {
-		hosts = append(hosts, docker.On(name))
+		hosts = append(hosts, docker.ClientFor(name))
 	}
 	return hosts
 }

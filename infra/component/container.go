@@ -89,7 +89,7 @@ func publishAll(
 ) docker.ContainerPortArray {
 	var array docker.ContainerPortArray
 	for _, p := range ports {
-		array = append(array, publish(cluster, host, p.Inside, p.Outside))
+		array = append(array, publish(cluster, host, p.ContainerPort, p.HostPort))
 	}
 	return array
 }
@@ -132,7 +132,7 @@ func sourceFile(path, permissions, source, hash string) docker.ContainerUploadAr
 func pluginFiles(cluster *topology.Cluster) docker.ContainerUploadArray {
 	var files docker.ContainerUploadArray
 	for _, f := range cluster.PluginFiles {
-		for _, dir := range topology.PluginFolders {
+		for _, dir := range topology.PluginDirs {
 			files = append(files, sourceFile(dir+"/"+filepath.Base(f.Path), "0444", f.Path, f.Hash))
 		}
 	}

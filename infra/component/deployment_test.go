@@ -55,7 +55,7 @@ func TestInvalidSecrets(t *testing.T) {
 }
 
 func TestANewerStackIsRefused(t *testing.T) {
-	r := &pulumitest.Recorder{Outputs: previousOutputs(), Kept: previousStashes()}
+	r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
 	r.Outputs["warrenVersion"] = "99.0.0"
 	require.ErrorContains(t, deployWith(t, r, deployedEngine(), nil), "install 99.0.0 or later")
 	assert.Empty(t, r.Resources)
@@ -69,7 +69,7 @@ func TestAStackFromADevelopmentBuildIsRefused(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := &pulumitest.Recorder{Outputs: previousOutputs(), Kept: previousStashes()}
+			r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
 			change(r.Outputs)
 			require.ErrorContains(t, deployWith(t, r, deployedEngine(), nil), "was deployed by a development build")
 			assert.Empty(t, r.Resources)

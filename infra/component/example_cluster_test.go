@@ -61,7 +61,7 @@ func TestClusterInAUsersOwnStack(t *testing.T) {
 
 	t.Log("destroying the stack leaves nothing behind")
 	s.Destroy()
-	s.NothingLeft()
+	s.AssertNothingLeft()
 	_, err = s.Docker.Inspect(t.Context(), service)
 	assert.ErrorContains(t, err, "No such container")
 }

@@ -54,8 +54,8 @@ func TestRelevantLinesOfALog(t *testing.T) {
 func TestFailureWithoutALog(t *testing.T) {
 	message := formatFailure(t.Context(), (&enginetest.Fake{
 		Logs: map[string]string{"warren-test-rabbit1": ""},
-		Answers: map[string]http.HandlerFunc{
-			"GET /containers/warren-test-rabbit1-join/logs": enginetest.Fails(http.StatusBadGateway, "broken"),
+		Handlers: map[string]http.HandlerFunc{
+			"GET /containers/warren-test-rabbit1-join/logs": enginetest.RespondError(http.StatusBadGateway, "broken"),
 		},
 	}).Client(), "", "warren-test-rabbit1", "warren-test-rabbit1-join")
 	assert.Contains(t, message, "The log of warren-test-rabbit1 is empty")

@@ -66,7 +66,7 @@ func newSandbox(t *testing.T) sandbox {
 func (s sandbox) start(script string) *exec.Cmd {
 	s.t.Helper()
 	for from, to := range map[string]string{
-		VolumePath: "var", topology.HAProxyConfFolder: "conf", "/run/warren-seen.cfg": "run/seen.cfg",
+		VolumePath: "var", topology.HAProxyConfDir: "conf", "/run/warren-seen.cfg": "run/seen.cfg",
 		topology.UploadPath: "etc",
 	} {
 		script = strings.ReplaceAll(script, from, filepath.Join(s.dir, to))

@@ -107,7 +107,7 @@ func newProvider(
 // extraHosts returns the /etc/hosts entries with which a container resolves the names of containers on
 // other hosts.
 func extraHosts(cluster *topology.Cluster, host string) docker.ContainerHostArrayInput {
-	names := cluster.ForeignNames(host)
+	names := cluster.RemoteNodeAddresses(host)
 	if len(names) == 0 {
 		return nil
 	}

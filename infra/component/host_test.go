@@ -126,7 +126,7 @@ func TestOneEngineHasNoHosts(t *testing.T) {
 // reachableNode returns an observed node whose host is reachable.
 func reachableNode(name plan.NodeName, state plan.NodeState) plan.Node {
 	return plan.Node{Name: name, State: state, Member: plan.Known(true), Deployed: plan.Known(true),
-		Data: plan.Known(true)}
+		HasData: plan.Known(true)}
 }
 
 // unreachableNode returns an observed node whose host is unreachable.
@@ -143,7 +143,7 @@ func assertUnchanged(t *testing.T, host string, want map[string]bool, nodes ...p
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
 	live := &preflight.LiveState{
-		Observed:    plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true, Nodes: nodes},
+		Observed:    plan.State{ClusterID: "id", QueuesKnown: true, LostReplicasKnown: true, Nodes: nodes},
 		Unreachable: []string{host},
 	}
 	r := declareWithState(t, cluster, enginesFor(cluster, &enginetest.Fake{}), live)

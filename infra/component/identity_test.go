@@ -61,7 +61,7 @@ func cookies(r *pulumitest.Recorder) []any {
 }
 
 func TestSecretsAndOwnerComeFromTheState(t *testing.T) {
-	r := &pulumitest.Recorder{Outputs: previousOutputs(), Kept: previousStashes()}
+	r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
 	require.NoError(t, deployWith(t, r, deployedEngine(), nil))
 	assert.Equal(t, []any{"COOKIE", "COOKIE", "COOKIE"}, cookies(r))
 	assert.Equal(t, "0123", r.Of(pulumitest.Container)["rabbit1"].Labels()[topology.LabelOwner])
@@ -83,7 +83,7 @@ func TestTheSecretsOfANewStackAreRandom(t *testing.T) {
 }
 
 func TestChangingTheCookieIsRefused(t *testing.T) {
-	r := &pulumitest.Recorder{Outputs: previousOutputs(), Kept: previousStashes()}
+	r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
 	err := deployWith(t, r, deployedEngine(), map[string]string{"erlangCookie": "NEW"},
 		"erlangCookie")
 	require.ErrorContains(t, err, "cookie")
@@ -109,7 +109,7 @@ func TestANewStateDoesNotAdoptResourcesWithoutAnOwner(t *testing.T) {
 
 // Either the deployment runs on the wrong machine, or the whole stack was deleted.
 func TestADeployedStackThatIsMissingFromTheEngineIsRefused(t *testing.T) {
-	r := &pulumitest.Recorder{Outputs: previousOutputs(), Kept: previousStashes()}
+	r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
 	require.ErrorContains(t, deployWith(t, r, &enginetest.Fake{Unused: true}, nil), "nothing of stack test")
 	assert.Empty(t, r.Of(pulumitest.Volume))
 	assert.Empty(t, r.Of(pulumitest.Container))
@@ -119,7 +119,7 @@ func TestADeployedStackThatIsMissingFromTheEngineIsRefused(t *testing.T) {
 func TestAKilledFirstDeploymentIsResumed(t *testing.T) {
 	docker := deployedEngine()
 	docker.Containers = docker.Containers[:1]
-	r := &pulumitest.Recorder{Kept: previousStashes()}
+	r := &pulumitest.Recorder{Stashes: previousStashes()}
 	require.NoError(t, deployWith(t, r, docker, nil))
 	assert.Equal(t, []any{"COOKIE", "COOKIE", "COOKIE"}, cookies(r))
 }

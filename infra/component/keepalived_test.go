@@ -24,7 +24,7 @@ func TestKeepalivedCheckScript(t *testing.T) {
 	require.NoError(t, os.WriteFile(script, []byte(CheckScript), 0o600))
 	status := http.StatusOK
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		assert.Equal(t, topology.TakesClientsPath, r.URL.Path)
+		assert.Equal(t, topology.AcceptsClientsPath, r.URL.Path)
 		w.WriteHeader(status)
 	}))
 	serverURL, err := url.Parse(server.URL)

@@ -39,7 +39,7 @@ func TestRemoveContainer(t *testing.T) {
 
 func TestAwaitGoal(t *testing.T) {
 	refused, err := json.Marshal(reconcile.JobStatus{Refusals: []plan.Refusal{{
-		Kind: plan.DurableQueues, Rule: plan.RuleDurable, Nodes: []plan.NodeName{"rabbit@rabbit5"},
+		Kind: plan.DurableQueuesOnRemoval, Rule: plan.RuleDurableQueues, Nodes: []plan.NodeName{"rabbit@rabbit5"},
 		Queues: []plan.QueueID{{VHost: "/", Name: "orders"}},
 	}}})
 	require.NoError(t, err)
@@ -77,9 +77,9 @@ func TestAwaitGoal(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				fake := &enginetest.Fake{
-					States:  test.states,
-					Files:   map[string]string{topology.JobStatusPath: test.status},
-					Answers: exitAfter(test.runtime, 0),
+					States:   test.states,
+					Files:    map[string]string{topology.JobStatusPath: test.status},
+					Handlers: exitAfter(test.runtime, 0),
 				}
 				docker := fake.Client()
 				defer docker.Close() // Otherwise an idle connection would outlive the synctest bubble.
@@ -113,9 +113,9 @@ func exitAfter(runtime time.Duration, exitCode int) map[string]http.HandlerFunc 
 func TestAJobMayTakeLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fake := &enginetest.Fake{
-			States:  []enginetest.State{{Exited: true}},
-			Files:   map[string]string{topology.JobStatusPath: `{"waiting": "orders has caught up"}`},
-			Answers: exitAfter(30*time.Minute, 0),
+			States:   []enginetest.State{{Exited: true}},
+			Files:    map[string]string{topology.JobStatusPath: `{"waiting": "orders has caught up"}`},
+			Handlers: exitAfter(30*time.Minute, 0),
 		}
 		docker := fake.Client()
 		defer docker.Close()
@@ -129,14 +129,14 @@ func TestAJobMayTakeLong(t *testing.T) {
 
 func TestRunToCompletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		docker := &enginetest.Fake{States: []enginetest.State{{Exited: true}}, Answers: exitAfter(time.Minute, 0)}
+		docker := &enginetest.Fake{States: []enginetest.State{{Exited: true}}, Handlers: exitAfter(time.Minute, 0)}
 		require.NoError(t, runToCompletion(t.Context(), docker.Client(), "trial"))
 		assert.Equal(t, []string{"trial"}, docker.Started)
 
 		docker = &enginetest.Fake{
-			States:  []enginetest.State{{Exited: true, ExitCode: 1}},
-			Logs:    map[string]string{"trial": "no such setting"},
-			Answers: exitAfter(time.Minute, 1),
+			States:   []enginetest.State{{Exited: true, ExitCode: 1}},
+			Logs:     map[string]string{"trial": "no such setting"},
+			Handlers: exitAfter(time.Minute, 1),
 		}
 		assert.ErrorContains(t, runToCompletion(t.Context(), docker.Client(), "trial"), "no such setting")
 	})

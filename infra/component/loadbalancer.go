@@ -164,7 +164,7 @@ func balancerPorts(b topology.Balancer) docker.ContainerPortArray {
 	var ports docker.ContainerPortArray
 	for _, p := range b.Ports() {
 		ports = append(ports, docker.ContainerPortArgs{
-			Internal: pulumi.Int(p.Inside), External: pulumi.Int(p.Outside), Ip: pulumi.String(p.Address),
+			Internal: pulumi.Int(p.ContainerPort), External: pulumi.Int(p.HostPort), Ip: pulumi.String(p.Address),
 		})
 	}
 	return ports

@@ -60,7 +60,7 @@ func newMonitoring(
 	if err != nil {
 		return nil, err
 	}
-	stack := monitoring.From(h.Topology.Outputs(topology.Secrets{}), monitor.Host)
+	stack := monitoring.FromHost(h.Topology.Outputs(topology.Secrets{}), monitor.Host)
 	// webFiles returns the files that configure the web server of Prometheus or Alertmanager.
 	webFiles := func(host string) docker.ContainerUploadArray {
 		files := docker.ContainerUploadArray{readableSecretFile(monitoring.WebPath,

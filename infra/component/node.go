@@ -139,7 +139,7 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 	}
 	containerName := cluster.ContainerName(a.node)
 	if _, err := oldEngine.Inspect(ctx, containerName); !cerrdefs.IsNotFound(err) {
-		if err := a.Live.AwaitTurn(ctx, a.Engines, cluster, a.group, a.node); err != nil {
+		if err := a.Live.AwaitSafeToStop(ctx, a.Engines, cluster, a.group, a.node); err != nil {
 			return err
 		}
 	}
@@ -276,12 +276,12 @@ func (a nodeArgs) placeData(ctx *pulumi.Context, n *Node) error {
 // node itself, so that adding or removing other nodes does not replace the node's container.
 func desiredAtStart(cluster *topology.Cluster, node topology.Node, hadData bool) plan.Desired {
 	desired := plan.Desired{
-		Scope: plan.ScopeStart, Self: plan.NodeName(node.NodeName()), Series: cluster.Series, HadData: hadData,
+		Scope: plan.ScopeStart, Self: plan.NodeName(node.NodeName()), Series: cluster.Series, StackHadData: hadData,
 		DrainOnly: cluster.FailureDetection == topology.DetectStock,
 	}
 	desired.VirtualAddress = cluster.VirtualAMQP()
 	if cluster.HasTLS() {
-		desired.Balancers = cluster.BalancersFrom(node.Host)
+		desired.LoadBalancers = cluster.BalancerAddressesFrom(node.Host)
 	}
 	for _, n := range nodesFor(cluster, node) {
 		if n.Seed || n.Name == desired.Self {

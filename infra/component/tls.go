@@ -36,12 +36,12 @@ func (d *deployment) prepareCertificates(ctx *pulumi.Context, now time.Time) err
 		return nil
 	}
 	d.TLS = certificates{Servers: map[string]string{}, InterNode: map[string]string{}}
-	if !own.Given() || cluster.TLSInterNode {
+	if !own.IsSet() || cluster.TLSInterNode {
 		if err := d.issueCertificates(ctx, now); err != nil {
 			return err
 		}
 	}
-	if !own.Given() {
+	if !own.IsSet() {
 		return nil
 	}
 	d.TLS.Authority = own.Authority

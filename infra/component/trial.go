@@ -53,13 +53,13 @@ func (a nodeArgs) runTrial(ctx context.Context, pulumiCtx *pulumi.Context) error
 	c := a.Topology
 	hasCustomSettings := len(c.RabbitMQConf) > 0 || len(c.AdvancedConfig) > 0 || len(c.Plugins) > 0 ||
 		len(c.PluginFiles) > 0 || len(c.Files) > 0
-	isNewCluster := a.group.Action.MayFound.Is(true)
+	isNewCluster := a.group.Action.MayBootstrap.Is(true)
 	if isNewCluster && !hasCustomSettings || os.Getenv(topology.SkipTrialVariable) == "1" {
 		return nil
 	}
 	a.trialOnce.Do(func() {
 		trial, err := a.engine.Inspect(ctx, c.TrialContainerName())
-		if err == nil && !a.Live.HasRun(c, a.host, trial.ID) {
+		if err == nil && !a.Live.SettingsHaveRun(c, a.host, trial.ID) {
 			_ = pulumiCtx.Log.Info("testing the new settings on a trial node before any node is changed",
 				&pulumi.LogArgs{Resource: a.trial, Ephemeral: true})
 			err = runToCompletion(ctx, a.engine, c.TrialContainerName())
@@ -67,11 +67,11 @@ func (a nodeArgs) runTrial(ctx context.Context, pulumiCtx *pulumi.Context) error
 		if err != nil {
 			a.trialErr = a.fail(pulumiCtx, a.trial, fmt.Errorf("no node was changed, because a trial node does not "+
 				"work with these settings.\n%s\nCorrect the settings and deploy again. If a node needs the network to "+
-				"boot with them, set %s=1", stackconfig.Blame(c, err.Error()), topology.SkipTrialVariable))
+				"boot with them, set %s=1", stackconfig.AnnotateConfError(c, err.Error()), topology.SkipTrialVariable))
 			return
 		}
 		validator := live.Trial{Engines: engine.Group{a.engine}, Stack: c.Stack}
-		if err := validator.Judge(ctx, a.trialItems, a.trialContext...); err != nil {
+		if err := validator.Validate(ctx, a.trialItems, a.trialContext...); err != nil {
 			a.trialErr = a.fail(pulumiCtx, a.trial, err)
 		}
 	})

@@ -46,7 +46,7 @@ type Choices struct {
 
 // CheckDirectory returns an error unless dir is empty or contains a project to which [Create] can add a
 // stack.
-func CheckFolder(dir string) error {
+func CheckDirectory(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return err
@@ -70,7 +70,7 @@ func CheckFolder(dir string) error {
 // project. It returns the names of the files that it created. If the choices are invalid, it writes nothing
 // and returns an error that lists all problems. It downloads Pulumi if necessary, and reports that to out.
 func Create(ctx context.Context, dir, stack string, choices Choices, out io.Writer) ([]string, error) {
-	if err := CheckFolder(dir); err != nil {
+	if err := CheckDirectory(dir); err != nil {
 		return nil, err
 	}
 	files, err := choices.render(ctx, dir, stack)

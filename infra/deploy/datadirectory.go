@@ -112,9 +112,9 @@ func (s *Stack) deleteDirectories(ctx context.Context, record directoryRecord) e
 	if len(st.ofType(volumeType)) > 0 {
 		return nil
 	}
-	var deleted []preflight.Place
+	var deleted []preflight.ObjectKey
 	for _, d := range record.Directories {
-		if slices.Contains(deleted, preflight.Place{Host: d.Host.Name, Name: d.Path}) {
+		if slices.Contains(deleted, preflight.ObjectKey{Host: d.Host.Name, Name: d.Path}) {
 			continue
 		}
 		if len(preflight.Unreachable(ctx, []topology.Host{d.Host})) > 0 {
@@ -129,7 +129,7 @@ func (s *Stack) deleteDirectories(ctx context.Context, record directoryRecord) e
 		}
 		for _, path := range paths {
 			s.progress.Printf("Deleted %s%s.", path, preflight.OnHost(d.Host.Name))
-			deleted = append(deleted, preflight.Place{Host: d.Host.Name, Name: path})
+			deleted = append(deleted, preflight.ObjectKey{Host: d.Host.Name, Name: path})
 		}
 		if !slices.Contains(paths, d.Path) {
 			s.progress.Printf("Found no data in %s%s. If its disk is not mounted, delete that directory later.",

@@ -97,7 +97,7 @@ func Open(ctx context.Context, dir, name string, opts Options) (*Stack, error) {
 	}
 	opts.Stdout = cmp.Or[io.Writer](opts.Stdout, os.Stdout)
 	opts.Stderr = cmp.Or[io.Writer](opts.Stderr, os.Stderr)
-	if root, err := project.Find(dir); err == nil && project.Read(root).Foreign() {
+	if root, err := project.Find(dir); err == nil && project.Read(root).HasCustomProgram() {
 		return nil, fmt.Errorf("%s contains a Pulumi program of your own: deploy and destroy it with pulumi", root)
 	}
 	root, _, err := Activate(ctx, dir, opts.Stderr)

@@ -25,7 +25,7 @@ import (
 // EnsureImages provides the images that the stack needs. The script images/build pulls or builds Warren's
 // own images. All images are then copied from this machine's engine to the stack's hosts, which may not
 // have access to a registry.
-func (s *Stack) Images(ctx context.Context) error {
+func (s *Stack) EnsureImages(ctx context.Context) error {
 	if err := s.checkFile(); err != nil {
 		return err
 	}
@@ -33,7 +33,7 @@ func (s *Stack) Images(ctx context.Context) error {
 }
 
 // EnsureFaultImages is like [Stack.EnsureImages] for the images that inject faults.
-func (s *Stack) FaultTools(ctx context.Context) error {
+func (s *Stack) EnsureFaultImages(ctx context.Context) error {
 	return s.ensureImages(ctx, topology.NetworkToolsImage, topology.DiskToolsImage, topology.ClockToolsImage)
 }
 

@@ -14,11 +14,11 @@ import (
 // builtImages returns the images that images/build is asked to build for the stack dev.
 func (p *testProject) builtImages(config ...string) []string {
 	p.t.Helper()
-	(&enginetest.Fake{Answers: map[string]http.HandlerFunc{
-		"GET /images/": enginetest.Fails(http.StatusNotFound, "no such image"),
+	(&enginetest.Fake{Handlers: map[string]http.HandlerFunc{
+		"GET /images/": enginetest.RespondError(http.StatusNotFound, "no such image"),
 	}}).Start(p.t)
 	s, output := p.openWith("dev", Options{Config: config})
-	require.NoError(p.t, s.Images(p.t.Context()))
+	require.NoError(p.t, s.EnsureImages(p.t.Context()))
 	return strings.Fields(output.String())
 }
 
@@ -74,7 +74,7 @@ func TestImagesIncludeTheMonitoringImages(t *testing.T) {
 
 func TestImagesNeedTheStackFile(t *testing.T) {
 	s, _ := newProject(t, emptyState).open("prod")
-	assert.ErrorContains(t, s.Images(t.Context()), "there is no Pulumi.prod.yaml")
+	assert.ErrorContains(t, s.EnsureImages(t.Context()), "there is no Pulumi.prod.yaml")
 }
 
 func TestOpenRejectsAnInvalidStackFile(t *testing.T) {
@@ -87,7 +87,7 @@ func TestOpenRejectsAnInvalidStackFile(t *testing.T) {
 func TestImagesReportAnUnreachableEngine(t *testing.T) {
 	t.Setenv("DOCKER_HOST", "unix:///nosuch.sock")
 	s, _ := newProject(t, emptyState).open("dev")
-	assert.ErrorContains(t, s.Images(t.Context()), "no Docker engine answers at unix:///nosuch.sock")
+	assert.ErrorContains(t, s.EnsureImages(t.Context()), "no Docker engine answers at unix:///nosuch.sock")
 }
 
 func TestImagesSkipAnUnreachableHost(t *testing.T) {
@@ -95,10 +95,10 @@ func TestImagesSkipAnUnreachableHost(t *testing.T) {
 	p := newProject(t, emptyState)
 	p.write("Pulumi.dev.yaml", `config: {warren:hosts: [{name: h1, engine: "unix:///nosuch.sock"}]}`)
 	s, output := p.open("dev")
-	require.NoError(t, s.Images(t.Context()))
+	require.NoError(t, s.EnsureImages(t.Context()))
 	assert.Contains(t, output.String(), "Host h1 does not answer. No images are copied to it.\n")
 
 	p.write("Pulumi.dev.yaml", "config: {warren:hosts: h1}")
 	s, _ = p.open("dev")
-	assert.ErrorContains(t, s.Images(t.Context()), "warren:hosts: ")
+	assert.ErrorContains(t, s.EnsureImages(t.Context()), "warren:hosts: ")
 }

@@ -26,7 +26,7 @@ type pulumiLock struct {
 // removeStaleLocks removes the locks of Pulumi processes that have died, which Pulumi never does by itself.
 // It returns an error if any other lock exists.
 func (s *Stack) removeStaleLocks(ctx context.Context) error {
-	dir, isFile := project.BackendFolder(s.backend)
+	dir, isFile := project.BackendDir(s.backend)
 	if !isFile {
 		return nil // For other backends, exportIfIdle checks the lock when a repair is needed.
 	}
@@ -57,7 +57,7 @@ func (s *Stack) removeStaleLocks(ctx context.Context) error {
 // runs a refresh, which acquires the lock. That refresh targets only the stack resource, and keeps the
 // pending operations.
 func (s *Stack) exportIfIdle(ctx context.Context, st state) (state, error) {
-	if _, isFile := project.BackendFolder(s.backend); isFile {
+	if _, isFile := project.BackendDir(s.backend); isFile {
 		return st, nil
 	}
 	stacks := st.ofType(stackType)

@@ -146,7 +146,7 @@ func TestBackendDirectory(t *testing.T) {
 		"https://api.pulumi.com":            "",
 		"":                                  "",
 	} {
-		dir, ok := project.BackendFolder(backend)
+		dir, ok := project.BackendDir(backend)
 		assert.Equal(t, want != "", ok, backend)
 		if ok {
 			assert.Equal(t, want, filepath.Clean(dir), backend)

@@ -18,7 +18,7 @@ import (
 func (s *Stack) checkDockerContext() error {
 	hosts, _ := s.settings.hosts() // The Pulumi program reports invalid hosts.
 	values := s.settings.values
-	return engine.RefuseContext(values["docker:context"], values[engineKey], len(hosts) > 0)
+	return engine.CheckContext(values["docker:context"], values[engineKey], len(hosts) > 0)
 }
 
 // checkMachine applies to a single-engine stack whose state contains volumes. It returns an error if the

@@ -88,7 +88,7 @@ func (st state) pendingCreates(resourceType string) (names []string) {
 // isOrphan reports whether a Docker object belongs to this state, but its ID is not recorded in the state.
 func (st state) isOrphan(id string, labels map[string]string) bool {
 	known := slices.ContainsFunc(st.resources(), func(r object) bool { return r.text("id") == id })
-	return !known && !preflight.Foreign(labels, st.lastDeployment().Owner)
+	return !known && !preflight.IsForeign(labels, st.lastDeployment().Owner)
 }
 
 // removeOrphans removes the containers and networks that a killed run had started to create. That loses no

@@ -79,7 +79,7 @@ func (e *fakeEngine) client(t *testing.T) *engine.Client {
 			e.removed = append(e.removed, prefix+r.PathValue("name"))
 		}
 	}
-	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+	fake := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"GET /containers/json":         list(e.containers),
 		"GET /networks":                list(e.networks),
 		"POST /containers/{name}/stop": record("stopped "),

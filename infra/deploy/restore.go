@@ -84,7 +84,7 @@ func (t *RestoreTarget) Close() error { return t.lock.Close() }
 // returned.
 func (t *RestoreTarget) Connect(ctx context.Context) (*topology.Cluster, engine.Group, error) {
 	s := t.stack
-	if err := s.Images(ctx); err != nil {
+	if err := s.EnsureImages(ctx); err != nil {
 		return nil, nil, err
 	}
 

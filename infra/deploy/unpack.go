@@ -20,6 +20,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"warren/internal/english"
 	"warren/internal/project"
 	"warren/topology"
 	"warren/topology/stackconfig"
@@ -491,7 +492,7 @@ func withHosts(ctx context.Context, file []byte, hosts []string) ([]byte, error)
 	}
 	list := field(field(document.Content[0], "config"), stackconfig.Namespace+"hosts").Content
 	if len(list) != len(hosts) {
-		return nil, fmt.Errorf("the stack had %s, and --host names %d", topology.Plural(len(list), "host"),
+		return nil, fmt.Errorf("the stack had %s, and --host names %d", english.Plural(len(list), "host"),
 			len(hosts))
 	}
 	for i, spec := range hosts {

@@ -36,10 +36,10 @@ func (s *LiveState) DataRequest(cluster *topology.Cluster, n topology.Node) (dat
 	}
 	// Moving the data starts by removing the node's container, so an existing container always has the current
 	// data.
-	if c, exists := s.Containers[Place{n.Host, cluster.ContainerName(n)}]; exists {
+	if c, exists := s.Containers[ObjectKey{n.Host, cluster.ContainerName(n)}]; exists {
 		return r, c.DataDirectory != ""
 	}
-	return r, s.volumes[Place{n.Host, r.Volume}]
+	return r, s.volumes[ObjectKey{n.Host, r.Volume}]
 }
 
 // DataDirectoryOf describes the data directory that a node will have after this deployment. The result is
@@ -60,7 +60,8 @@ func (s *LiveState) adoptableVolumes(
 	var volumes []volume.Volume
 	for _, n := range cluster.Nodes {
 		r, _ := s.DataRequest(cluster, n)
-		if r.Directory == "" || r.LastToken == "" || s.volumes[Place{n.Host, r.Volume}] || s.IsUnreachable(n.Host) {
+		if r.Directory == "" || r.LastToken == "" || s.volumes[ObjectKey{n.Host, r.Volume}] ||
+			s.IsUnreachable(n.Host) {
 			continue
 		}
 		host := datadir.Host{Docker: docker.On(n.Host), Image: cluster.Image, Owner: s.Last.Owner}
@@ -150,7 +151,7 @@ func (s *LiveState) abandonedDirectories(cluster *topology.Cluster) []string {
 	var warnings []string
 	for _, name := range s.Last.Nodes {
 		host := s.Last.NodeHosts[name]
-		directory := s.Containers[Place{host, cluster.ContainerName(topology.Node{Name: name})}].DataDirectory
+		directory := s.Containers[ObjectKey{host, cluster.ContainerName(topology.Node{Name: name})}].DataDirectory
 		stays := slices.ContainsFunc(cluster.Nodes, func(n topology.Node) bool {
 			return n.Name == name && n.Host == host
 		})

@@ -65,13 +65,13 @@ func TestIdlePortsOfARunningStack(t *testing.T) {
 	}
 	check := func(newHost *enginetest.Fake) ([]string, error) {
 		return firewallProblems(t.Context(), []machine{
-			{Client: engineWith("192.0.2.2:6000", streamPort("192.0.2.1")).On("h1")},
-			{Client: engineWith("192.0.2.1:6000", streamPort("192.0.2.2")).On("h2")},
-			{Client: newHost.On("h3")},
+			{Client: engineWith("192.0.2.2:6000", streamPort("192.0.2.1")).ClientFor("h1")},
+			{Client: engineWith("192.0.2.1:6000", streamPort("192.0.2.2")).ClientFor("h2")},
+			{Client: newHost.ClientFor("h3")},
 		}, cluster)
 	}
-	withoutImage := map[string]http.HandlerFunc{"POST /containers/create": enginetest.Missing}
-	problems, err := check(&enginetest.Fake{Answers: withoutImage})
+	withoutImage := map[string]http.HandlerFunc{"POST /containers/create": enginetest.NotFound}
+	problems, err := check(&enginetest.Fake{Handlers: withoutImage})
 	assert.Empty(t, problems)
 	assert.ErrorContains(t, err, "host h3: ", "the check has not run on the new host")
 	problems, err = check(engineWith(""))

@@ -16,13 +16,13 @@ import (
 // AgentJobGeneration returns the generation of the join or reconcile job with the given host and container
 // name. See jobGeneration for when it changes.
 func (s *LiveState) AgentJobGeneration(host, container string, desired plan.Desired) string {
-	return s.jobGeneration(Place{host, container}, s.hasWork(desired))
+	return s.jobGeneration(ObjectKey{host, container}, s.hasWork(desired))
 }
 
 // ConfigJobGeneration returns the generation of the job that configures a load balancer. See jobGeneration
 // for when it changes.
 func (s *LiveState) ConfigJobGeneration(b topology.Balancer) string {
-	return s.jobGeneration(Place{b.Host, b.ConfigJobName()}, false)
+	return s.jobGeneration(ObjectKey{b.Host, b.ConfigJobName()}, false)
 }
 
 // hasWork reports whether the planner has an action, a wait or a refusal for the desired state. Leader
@@ -30,7 +30,7 @@ func (s *LiveState) ConfigJobGeneration(b topology.Balancer) string {
 func (s *LiveState) hasWork(desired plan.Desired) bool {
 	decision := plan.Plan(s.Observed, desired)
 	decision.Waiting = slices.DeleteFunc(decision.Waiting, func(c plan.Condition) bool {
-		return c.Predicate == plan.QueueElected || c.Predicate == plan.ReplicaCaughtUp
+		return c.Predicate == plan.QueueNotElecting || c.Predicate == plan.ReplicaCaughtUp
 	})
 	return !decision.Done()
 }
@@ -38,7 +38,7 @@ func (s *LiveState) hasWork(desired plan.Desired) bool {
 // jobGeneration returns the generation of a job. The generation increases if the job has work to do, or if
 // its last run did not succeed because it failed, was killed, is still running or was pruned. Pulumi then
 // replaces the job, which runs it again.
-func (s *LiveState) jobGeneration(key Place, hasWork bool) string {
+func (s *LiveState) jobGeneration(key ObjectKey, hasWork bool) string {
 	c := s.Containers[key]
 	if c.ID == "" && len(s.networks) > 0 && !s.IsUnreachable(key.Host) {
 		return s.renewalToken // Even an interrupted first deployment may have recorded the job in the state.
@@ -49,21 +49,21 @@ func (s *LiveState) jobGeneration(key Place, hasWork bool) string {
 // Generation returns the generation of the named container on a host. A lost container gets a new
 // generation, which makes Pulumi replace it.
 func (s *LiveState) Generation(host, container string) string {
-	key := Place{host, container}
+	key := ObjectKey{host, container}
 	return s.generation(key, s.Containers[key].Lost)
 }
 
 // TrialGeneration returns the generation of the trial node on a host. Its container is normally stopped, so
 // being stopped does not change its generation.
 func (s *LiveState) TrialGeneration(cluster *topology.Cluster, host string) string {
-	return s.generation(Place{host, cluster.TrialContainerName()}, false)
+	return s.generation(ObjectKey{host, cluster.TrialContainerName()}, false)
 }
 
 // SettingsHaveRun reports whether the settings of a host's trial node, whose container now has the given
 // ID, had already run before this deployment. They may have run in the trial node itself, or in a node that
 // was created after it.
-func (s *LiveState) HasRun(cluster *topology.Cluster, host, id string) bool {
-	trial := s.Containers[Place{host, cluster.TrialContainerName()}]
+func (s *LiveState) SettingsHaveRun(cluster *topology.Cluster, host, id string) bool {
+	trial := s.Containers[ObjectKey{host, cluster.TrialContainerName()}]
 	ran := trial.Succeeded
 	for _, c := range s.Containers {
 		ran = ran || c.Role == topology.RoleNode && c.Created >= trial.Created && !c.Lost
@@ -73,7 +73,7 @@ func (s *LiveState) HasRun(cluster *topology.Cluster, host, id string) bool {
 
 // generation returns the current generation of a container, or the next one if increment is true. A missing
 // container may still be in the state, so it gets a generation that the state cannot contain.
-func (s *LiveState) generation(key Place, increment bool) string {
+func (s *LiveState) generation(key ObjectKey, increment bool) string {
 	c := s.Containers[key]
 	if c.ID == "" {
 		return cmp.Or(s.renewal(key.Host, false), "1")
@@ -90,11 +90,11 @@ func (s *LiveState) generation(key Place, increment bool) string {
 }
 
 // HadData reports whether a node's container must be marked as unable to form a new cluster. See
-// [plan.Action.MayFound]. A stopped container does not keep its permission to form one, because it will be
-// replaced and data may have been written since it was created.
+// [plan.Action.MayBootstrap]. A stopped container does not keep its permission to form one, because it will
+// be replaced and data may have been written since it was created.
 func (s *LiveState) HadData(cluster *topology.Cluster, n topology.Node, group Group) bool {
-	c, exists := s.Containers[Place{n.Host, cluster.ContainerName(n)}]
-	return !group.Action.MayFound.Or(exists && !c.HadData && !c.Lost)
+	c, exists := s.Containers[ObjectKey{n.Host, cluster.ContainerName(n)}]
+	return !group.Action.MayBootstrap.Or(exists && !c.HadData && !c.Lost)
 }
 
 // OpenFiles returns the open file limit of the running nodes on a host, or 0 if none is running. The limit
@@ -102,7 +102,7 @@ func (s *LiveState) HadData(cluster *topology.Cluster, n topology.Node, group Gr
 // not start.
 func (s *LiveState) OpenFiles(cluster *topology.Cluster, host string) int {
 	for _, n := range cluster.Nodes {
-		if c := s.Containers[Place{host, cluster.ContainerName(n)}]; c.Running && c.OpenFiles > 0 {
+		if c := s.Containers[ObjectKey{host, cluster.ContainerName(n)}]; c.Running && c.OpenFiles > 0 {
 			return c.OpenFiles
 		}
 	}

@@ -36,14 +36,14 @@ func TestCancelReconcileOnlyKillsARunningReconcileJob(t *testing.T) {
 
 func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 	cluster := threeNodeCluster(t)
-	join := Place{"", cluster.JoinJobName(cluster.Nodes[0])}
-	reconcile := Place{"", cluster.ReconcileJobName()}
+	join := ObjectKey{"", cluster.JoinJobName(cluster.Nodes[0])}
+	reconcile := ObjectKey{"", cluster.ReconcileJobName()}
 	healthy := func() *LiveState {
 		done := Container{ID: "id", Generation: "3", Succeeded: true}
 		live := &LiveState{
-			Containers: map[Place]Container{join: done, reconcile: done}, Last: LastDeployment{},
-			inventory: inventory{networks: map[Place]bool{{"", cluster.NetworkName()}: true}, renewalToken: "99"},
-			Observed:  plan.State{ClusterID: "c", QueuesKnown: true, LostKnown: true},
+			Containers: map[ObjectKey]Container{join: done, reconcile: done}, Last: LastDeployment{},
+			inventory: inventory{networks: map[ObjectKey]bool{{"", cluster.NetworkName()}: true}, renewalToken: "99"},
+			Observed:  plan.State{ClusterID: "c", QueuesKnown: true, LostReplicasKnown: true},
 		}
 		yes := plan.Known(true)
 		queue := plan.Queue{QueueID: plan.QueueID{VHost: "/", Name: "q"}, Type: plan.Quorum}

@@ -41,7 +41,7 @@ func TestReachable(t *testing.T) {
 		require.NoError(t, err)
 		var engines engine.Group
 		for i, h := range cluster.Hosts {
-			engines = append(engines, (&enginetest.Fake{Down: c.down[i]}).On(h.Name))
+			engines = append(engines, (&enginetest.Fake{Down: c.down[i]}).ClientFor(h.Name))
 		}
 		reached, unreachable, err := Reachable(t.Context(), engines, cluster, c.last)
 		if c.wantErr != "" {
@@ -64,7 +64,7 @@ func TestAFirstDeploymentNamesTheProblemsOfTheOtherHostsToo(t *testing.T) {
 		if i == 2 {
 			fake.Down = errors.New("no route")
 		}
-		engines = append(engines, fake.On(h.Name))
+		engines = append(engines, fake.ClientFor(h.Name))
 	}
 	_, _, err = Reachable(t.Context(), engines, cluster, LastDeployment{})
 	require.ErrorContains(t, err, "host h3 does not answer")

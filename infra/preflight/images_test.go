@@ -35,7 +35,8 @@ func TestEachImageThatCannotBePulledIsReportedOnce(t *testing.T) {
 	docker := &enginetest.Fake{Missing: map[string]error{
 		"rabbitmq:4.3": errors.New("toomanyrequests: slow down"), topology.DefaultHAProxyImage: nil,
 	}}
-	err = PullImages(t.Context(), engine.Group{docker.On("h1"), docker.On("h2"), docker.On("h3")}, cluster,
+	err = PullImages(t.Context(),
+		engine.Group{docker.ClientFor("h1"), docker.ClientFor("h2"), docker.ClientFor("h3")}, cluster,
 		func(string) {})
 	var problems *Error
 	require.ErrorAs(t, err, &problems)
@@ -53,7 +54,8 @@ func TestOtherEnginesAreRefusedByName(t *testing.T) {
 		"Podman Engine": "is Podman 5.8.0", "rootlesskit": "is rootless Docker",
 	} {
 		version := fmt.Sprintf(`{"Components": [{"Name": %q, "Version": "5.8.0"}]}`, component)
-		docker := &enginetest.Fake{Answers: map[string]http.HandlerFunc{"GET /version": enginetest.Says(version)}}
+		docker := &enginetest.Fake{Handlers: map[string]http.HandlerFunc{"GET " +
+			"/version": enginetest.RespondJSON(version)}}
 		assert.ErrorContains(t, PullImages(t.Context(), docker.Group(), cluster, nil), refusal)
 	}
 }
@@ -72,15 +74,16 @@ type imageTestFixture struct {
 func newImageTest(t *testing.T) *imageTestFixture {
 	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Image: "new:4.3"})
 	require.NoError(t, err)
-	docker := &enginetest.Fake{Answers: map[string]http.HandlerFunc{
+	docker := &enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"GET /images/{name}/json": func(w http.ResponseWriter, r *http.Request) {
 			fmt.Fprintf(w, `{"RootFS": {"Layers": [%q]}}`, r.PathValue("name"))
 		},
 	}}
 	fixture := &imageTestFixture{t: t, otp: map[string]int{"old": 27, "new:4.3": 27}, live: &LiveState{
-		Last:       LastDeployment{Deployed: true, Series: "4.3"},
-		Containers: map[Place]Container{{Name: "rabbit1"}: {Role: topology.RoleNode, Image: "old", HasRun: true}},
-		inventory:  inventory{volumes: map[Place]bool{{Name: "data"}: true}},
+		Last: LastDeployment{Deployed: true, Series: "4.3"},
+		Containers: map[ObjectKey]Container{{Name: "rabbit1"}: {Role: topology.RoleNode, Image: "old",
+			HasRun: true}},
+		inventory: inventory{volumes: map[ObjectKey]bool{{Name: "data"}: true}},
 	}}
 	fixture.ImageTest = ImageTest{Engines: docker.Group(), Cluster: cluster, Test: fixture.selfTest}
 	return fixture

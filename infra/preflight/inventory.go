@@ -16,7 +16,7 @@ import (
 )
 
 // ObjectKey identifies a Docker object by its host and name. Host is empty if the stack has no hosts.
-type Place struct{ Host, Name string }
+type ObjectKey struct{ Host, Name string }
 
 // inventory records which volumes, networks and images exist on the engines.
 //
@@ -25,9 +25,9 @@ type Place struct{ Host, Name string }
 // each missing object a renewal token. The token is a value that cannot be in the state yet, so Pulumi
 // creates the object again.
 type inventory struct {
-	volumes, networks map[Place]bool
+	volumes, networks map[ObjectKey]bool
 	// images maps image references to image IDs.
-	images map[Place]string
+	images map[ObjectKey]string
 	// renewalToken is this deployment's token. It is a number that is higher than that of any earlier
 	// deployment.
 	renewalToken string
@@ -35,7 +35,7 @@ type inventory struct {
 
 func newInventory(now time.Time) inventory {
 	return inventory{
-		volumes: map[Place]bool{}, networks: map[Place]bool{}, images: map[Place]string{},
+		volumes: map[ObjectKey]bool{}, networks: map[ObjectKey]bool{}, images: map[ObjectKey]string{},
 		renewalToken: fmt.Sprint(now.Unix()),
 	}
 }
@@ -78,19 +78,19 @@ func listObjects(
 // addObjects records the objects that were found on a host.
 func (s *LiveState) addObjects(host string, objects stackObjects) {
 	for _, c := range objects.containers {
-		s.Containers[Place{host, containerName(c)}] = parseContainer(c)
+		s.Containers[ObjectKey{host, containerName(c)}] = parseContainer(c)
 		s.resources = append(s.resources, resource{"container " + containerName(c), c.Labels})
 	}
 	for _, v := range objects.volumes {
-		s.volumes[Place{host, v.Name}] = true
+		s.volumes[ObjectKey{host, v.Name}] = true
 		s.resources = append(s.resources, resource{"volume " + v.Name, v.Labels})
 	}
 	for _, n := range objects.networks {
-		s.networks[Place{host, n.Name}] = true
+		s.networks[ObjectKey{host, n.Name}] = true
 		s.resources = append(s.resources, resource{"network " + n.Name, n.Labels})
 	}
 	for reference, id := range objects.images {
-		s.images[Place{host, reference}] = id
+		s.images[ObjectKey{host, reference}] = id
 	}
 }
 
@@ -105,13 +105,13 @@ func OnHost(name string) string {
 
 // Image returns the ID of an image on a host, or an empty string if the host does not have the image.
 func (s *LiveState) Image(host, reference string) string {
-	return s.images[Place{host, reference}]
+	return s.images[ObjectKey{host, reference}]
 }
 
 // ImageOf finds a container with the given role, and returns its host and the ID of its image. It prefers a
 // container on the given host. The ID is empty if no host has such a container.
 func (s *LiveState) ImageOf(role, host string) (imageHost, id string) {
-	byName := func(a, b Place) int { return cmp.Compare(a.Name, b.Name) }
+	byName := func(a, b ObjectKey) int { return cmp.Compare(a.Name, b.Name) }
 	for _, key := range slices.SortedFunc(maps.Keys(s.Containers), byName) {
 		if c := s.Containers[key]; c.Role == role && (id == "" || key.Host == host) {
 			imageHost = key.Host
@@ -124,7 +124,7 @@ func (s *LiveState) ImageOf(role, host string) (imageHost, id string) {
 // InUse reports whether a container from the last deployment uses the named network or volume on a host.
 func (s *LiveState) InUse(host, name string) bool {
 	for key, c := range s.Containers {
-		if key.Host == host && (s.networks[Place{host, name}] || slices.Contains(c.Volumes, name)) {
+		if key.Host == host && (s.networks[ObjectKey{host, name}] || slices.Contains(c.Volumes, name)) {
 			return s.Last.Deployed
 		}
 	}
@@ -134,7 +134,7 @@ func (s *LiveState) InUse(host, name string) bool {
 // VolumeRenewal returns the renewal token for a volume. It is empty if the volume exists or was never
 // created.
 func (s *LiveState) VolumeRenewal(host, name string) string {
-	return s.renewal(host, s.volumes[Place{host, name}])
+	return s.renewal(host, s.volumes[ObjectKey{host, name}])
 }
 
 // NetworkRenewal is like VolumeRenewal for a network. If the engine of a stack without hosts has no objects
@@ -144,12 +144,12 @@ func (s *LiveState) NetworkRenewal(host, name, owner string) string {
 	if host == "" && !s.hasResourcesOf(owner) && !s.lossConfirmed {
 		return ""
 	}
-	return s.renewal(host, s.networks[Place{host, name}])
+	return s.renewal(host, s.networks[ObjectKey{host, name}])
 }
 
 // ImageRenewal is like VolumeRenewal for an image.
 func (s *LiveState) ImageRenewal(host, reference string) string {
-	_, exists := s.images[Place{host, reference}]
+	_, exists := s.images[ObjectKey{host, reference}]
 	return s.renewal(host, exists)
 }
 

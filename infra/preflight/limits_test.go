@@ -27,12 +27,12 @@ type limitedEngine struct {
 
 func newLimitedEngine(t *testing.T, local bool) *limitedEngine {
 	l := &limitedEngine{Fake: &enginetest.Fake{Local: local, Logs: map[string]string{}}}
-	l.Answers = map[string]http.HandlerFunc{
+	l.Handlers = map[string]http.HandlerFunc{
 		"POST /containers/create": func(w http.ResponseWriter, r *http.Request) {
 			var request container.CreateRequest
 			assert.NoError(t, json.NewDecoder(r.Body).Decode(&request))
 			l.created = append(l.created, request.HostConfig)
-			enginetest.Says(`{"Id": "probe"}`)(w, r)
+			enginetest.RespondJSON(`{"Id": "probe"}`)(w, r)
 		},
 		"POST /containers/probe/start": l.start,
 	}
@@ -48,7 +48,7 @@ func (l *limitedEngine) start(w http.ResponseWriter, r *http.Request) {
 	for _, u := range l.created[len(l.created)-1].Ulimits {
 		limit = u.Hard
 		if limit > l.granted {
-			enginetest.Fails(http.StatusInternalServerError,
+			enginetest.RespondError(http.StatusInternalServerError,
 				"OCI runtime create failed: error setting rlimit type 7: operation not permitted")(w, r)
 			return
 		}
@@ -82,8 +82,8 @@ func TestOnlyRunningNodesKeepTheirLimitOnOpenFiles(t *testing.T) {
 	for running, want := range map[bool]int{true: 50_000, false: 20_000} {
 		docker := newLimitedEngine(t, true)
 		docker.granted = 20_000
-		node := Place{Name: cluster.ContainerName(cluster.Nodes[0])}
-		live := &LiveState{Containers: map[Place]Container{node: {OpenFiles: 50_000, Running: running}}}
+		node := ObjectKey{Name: cluster.ContainerName(cluster.Nodes[0])}
+		live := &LiveState{Containers: map[ObjectKey]Container{node: {OpenFiles: 50_000, Running: running}}}
 		limit, problems, err := machine{Client: docker.Client()}.openFiles(t.Context(), cluster, live)
 		require.NoError(t, err)
 		assert.Empty(t, problems)

@@ -260,7 +260,7 @@ func (m machine) openFiles(
 	}
 	return 0, []string{fmt.Sprintf("warren:connectionMax is %d. A node then needs %d open files, and the "+
 		"Docker engine allows %d: set it to at most %d, or raise the engine's limit",
-		cluster.ConnectionMax, need, granted, max(1, topology.MostConnections(granted)))}, nil
+		cluster.ConnectionMax, need, granted, max(1, topology.MaxConnections(granted)))}, nil
 }
 
 const (

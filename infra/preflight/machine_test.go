@@ -31,7 +31,7 @@ func checkHosts(t *testing.T, fakes ...*enginetest.Fake) error {
 	require.NoError(t, err)
 	var group engine.Group
 	for i, h := range cluster.Hosts {
-		group = append(group, fakes[i].On(h.Name))
+		group = append(group, fakes[i].ClientFor(h.Name))
 	}
 	live, err := observeNewStack(t, group, cluster)
 	if err != nil {

@@ -29,7 +29,7 @@ type LiveState struct {
 	// Observed is the state of the cluster. It includes the stack's nodes that do not exist yet.
 	Observed plan.State
 	// Containers contains the stack's containers.
-	Containers map[Place]Container
+	Containers map[ObjectKey]Container
 	// Last is the last deployment, as recorded in the Pulumi state.
 	Last LastDeployment
 	// Unreachable lists the hosts whose engines do not respond. Their objects are missing from the other
@@ -54,7 +54,7 @@ type Container struct {
 	// Lost is true if the container no longer works and will not recover by itself. It was stopped or
 	// disconnected from its network, or it is a sidecar that fails its health check or keeps restarting.
 	Lost bool
-	// HasRun is true if RabbitMQ has run in the node's container.
+	// SettingsHaveRun is true if RabbitMQ has run in the node's container.
 	HasRun bool
 	// HadData is true if the stack already had data when the node's container was created.
 	HadData bool
@@ -112,7 +112,7 @@ func observeFrom(
 	unreachable []string,
 ) (*LiveState, error) {
 	live := &LiveState{
-		Containers: map[Place]Container{}, Last: last, Unreachable: unreachable,
+		Containers: map[ObjectKey]Container{}, Last: last, Unreachable: unreachable,
 		inventory:     newInventory(time.Now()),
 		lossConfirmed: os.Getenv(topology.LostVariable) == "1",
 	}
@@ -314,7 +314,7 @@ func addEngineFactsToNode(
 	c := slices.IndexFunc(containers, func(c container.Summary) bool {
 		return c.Labels[topology.LabelRole] == topology.RoleNode && c.Labels[topology.LabelNode] == host
 	})
-	n.Container = plan.Known(c >= 0)
+	n.HasContainer = plan.Known(c >= 0)
 	switch {
 	case c < 0 || containers[c].State != container.StateRunning:
 		if !n.Running() {
@@ -327,7 +327,7 @@ func addEngineFactsToNode(
 	}
 	if c >= 0 {
 		labels := containers[c].Labels
-		n.HadData = plan.Known(labels[topology.LabelHadData] == "true")
+		n.StackHadData = plan.Known(labels[topology.LabelHadData] == "true")
 		if cookie := labels[topology.LabelCookie]; cookie != "" {
 			n.Cookie = plan.Known(cookie)
 		}
@@ -343,7 +343,7 @@ func addEngineFactsToNode(
 	})
 	// A running node without a volume may be on a host that is being removed from the stack.
 	if v < 0 && !n.Running() {
-		n.Data = plan.Known(false)
+		n.HasData = plan.Known(false)
 		n.ClusterID = plan.Known("")
 	}
 }

@@ -108,11 +108,11 @@ func TestEmptyNodesCannotOutvoteTheOnlyNodeWithData(t *testing.T) {
 }
 
 func TestTheAgentsViewOverridesTheHealthCheck(t *testing.T) {
-	view := plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true}
+	view := plan.State{ClusterID: "id", QueuesKnown: true, LostReplicasKnown: true}
 	for _, name := range []plan.NodeName{"rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"} {
 		view.Nodes = append(view.Nodes, plan.Node{
 			Name: name, State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("id"),
-			Data: plan.Known(true),
+			HasData: plan.Known(true),
 		})
 	}
 	view.Nodes[2].State = plan.AppStopped

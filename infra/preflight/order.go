@@ -57,7 +57,7 @@ func (s *LiveState) plan(cluster *topology.Cluster, changes ...plan.NodeName) (p
 	}
 	desired := Desired(cluster, "", "")
 	s.addHostChanges(cluster, &desired)
-	desired.Changes = slices.Concat(changes, desired.Moves)
+	desired.ChangedNodes = slices.Concat(changes, desired.MovedNodes)
 	decision := plan.Plan(view, desired)
 	if refusals := decisionProblems(decision); len(refusals) > 0 {
 		return decision, errors.New(strings.Join(refusals, "\n"))
@@ -103,7 +103,7 @@ func (s *LiveState) addHostChanges(cluster *topology.Cluster, desired *plan.Desi
 			desired.Unreachable = append(desired.Unreachable, name)
 		}
 		if s.Moves(cluster, n) {
-			desired.Moves = append(desired.Moves, name)
+			desired.MovedNodes = append(desired.MovedNodes, name)
 		}
 	}
 }
@@ -113,8 +113,8 @@ func (s *LiveState) addHostChanges(cluster *topology.Cluster, desired *plan.Desi
 // one.
 func (s *LiveState) Moves(cluster *topology.Cluster, n topology.Node) bool {
 	name := cluster.ContainerName(n)
-	_, onNewHost := s.Containers[Place{n.Host, name}]
-	_, onOldHost := s.Containers[Place{s.Last.NodeHosts[n.Name], name}]
+	_, onNewHost := s.Containers[ObjectKey{n.Host, name}]
+	_, onOldHost := s.Containers[ObjectKey{s.Last.NodeHosts[n.Name], name}]
 	return s.Last.wasOnAnotherHost(n) && (onOldHost || !onNewHost)
 }
 

@@ -32,8 +32,8 @@ func TestMissingObjectsAreRenewed(t *testing.T) {
 	cluster := threeHostCluster(t)
 	nodes := enginetest.Nodes("healthy", "healthy", "healthy")
 	group := engine.Group{
-		(&enginetest.Fake{Containers: nodes[:1]}).On("h1"),
-		(&enginetest.Fake{Containers: nodes[2:]}).On("h2"),
+		(&enginetest.Fake{Containers: nodes[:1]}).ClientFor("h1"),
+		(&enginetest.Fake{Containers: nodes[2:]}).ClientFor("h2"),
 	}
 	deployed := LastDeployment{Deployed: true}
 	live, err := Observe(t.Context(), group, cluster, deployed, "h3")
@@ -66,8 +66,8 @@ func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 	observe := func(onH2 []container.Summary, nodeHosts map[string]string) *LiveState {
 		group := engine.Group{
 			(&enginetest.Fake{Containers: nodes[:1],
-				Run: enginetest.Prints(agentView(t, "rabbit@rabbit3"))}).On("h1"),
-			(&enginetest.Fake{Containers: onH2}).On("h2"),
+				Run: enginetest.Prints(agentView(t, "rabbit@rabbit3"))}).ClientFor("h1"),
+			(&enginetest.Fake{Containers: onH2}).ClientFor("h2"),
 		}
 		live, err := Observe(t.Context(), group, cluster, LastDeployment{Deployed: true,
 			Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}, NodeHosts: nodeHosts}, "h3")
@@ -125,7 +125,7 @@ func TestANodeThatMovesHasItsData(t *testing.T) {
 		Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}, NodeHosts: map[string]string{"rabbit3": "h9"}})
 	require.NoError(t, err)
 	moved := live.node(cluster.Nodes[2])
-	assert.True(t, moved.Data.Is(true))
+	assert.True(t, moved.HasData.Is(true))
 	assert.True(t, moved.ClusterID.Is("id"))
 	assert.True(t, live.Moves(cluster, cluster.Nodes[2]), "the node must wait until it can safely be stopped")
 }

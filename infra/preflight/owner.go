@@ -21,7 +21,7 @@ type resource struct {
 
 // IsForeign reports whether a resource's labels show that it belongs to a different Pulumi state than
 // owner.
-func Foreign(labels map[string]string, owner string) bool {
+func IsForeign(labels map[string]string, owner string) bool {
 	actual := labels[topology.LabelOwner]
 	return actual != "" && actual != owner
 }
@@ -32,7 +32,7 @@ func Foreign(labels map[string]string, owner string) bool {
 func (l LastDeployment) foreignOwnerOf(r resource, owner string) string {
 	actual := r.labels[topology.LabelOwner]
 	switch {
-	case Foreign(r.labels, owner):
+	case IsForeign(r.labels, owner):
 		return actual
 	case actual == "" && !l.Deployed:
 		return "unknown"
@@ -134,7 +134,7 @@ func CheckMachine(ctx context.Context, docker *engine.Client, stack, owner, verb
 	}
 
 	isOwn := func(labels map[string]string) bool { return owner != "" && labels[topology.LabelOwner] == owner }
-	isForeign := func(labels map[string]string) bool { return Foreign(labels, owner) }
+	isForeign := func(labels map[string]string) bool { return IsForeign(labels, owner) }
 	switch {
 	case slices.ContainsFunc(labelSets, isForeign) && !slices.ContainsFunc(labelSets, isOwn):
 		return fmt.Errorf("stack %s on this machine was created from another state, such as that of another "+

@@ -37,7 +37,7 @@ func hostPorts(cluster *topology.Cluster, host string) []hostPort {
 			continue
 		}
 		for _, p := range cluster.ClientPorts(n) {
-			ports = append(ports, hostPort{address, p.Outside, n.Name + ", " + p.Use, true})
+			ports = append(ports, hostPort{address, p.HostPort, n.Name + ", " + p.Purpose, true})
 		}
 		if host != "" {
 			for _, port := range cluster.HostPorts() {
@@ -47,7 +47,7 @@ func hostPorts(cluster *topology.Cluster, host string) []hostPort {
 	}
 	for _, balancer := range balancersOn(cluster, host) {
 		for _, p := range balancer.Ports() {
-			ports = append(ports, hostPort{p.Address, p.Outside, "load balancer, " + p.Use, p.ForHosts})
+			ports = append(ports, hostPort{p.Address, p.HostPort, "load balancer, " + p.Purpose, p.UsedByOtherHosts})
 		}
 	}
 	if monitor, found := cluster.MonitorOn(host); found {

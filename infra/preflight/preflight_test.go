@@ -74,9 +74,9 @@ func TestChecksThatCannotRunAreReported(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: threeHosts()})
 	require.NoError(t, err)
 	docker := &enginetest.Fake{
-		Answers: map[string]http.HandlerFunc{"POST /containers/create": enginetest.Missing},
+		Handlers: map[string]http.HandlerFunc{"POST /containers/create": enginetest.NotFound},
 	}
-	group := engine.Group{docker.On("h1"), docker.On("h2"), docker.On("h3")}
+	group := engine.Group{docker.ClientFor("h1"), docker.ClientFor("h2"), docker.ClientFor("h3")}
 	live, err := observeNewStack(t, group, cluster)
 	require.NoError(t, err)
 	report, err := Check(t.Context(), group, cluster, live, Desired(cluster, "COOKIE", "owner"))
@@ -134,13 +134,15 @@ func TestPreflightPorts(t *testing.T) {
 	for _, state := range []container.ContainerState{container.StateRestarting, container.StateExited} {
 		crashing.State = state
 		err = check(t, &enginetest.Fake{
-			Local: true, Containers: []container.Summary{crashing}, Publishes: map[string][]int{"crashing": {1, port}},
+			Local: true, Containers: []container.Summary{crashing},
+			PublishedPorts: map[string][]int{"crashing": {1, port}},
 		}, config)
 		assert.NoError(t, err, "the stack's own container is %s", state)
 	}
 	crashing.Labels = map[string]string{topology.LabelStack: "other"}
 	err = check(t, &enginetest.Fake{
-		Local: true, Containers: []container.Summary{crashing}, Publishes: map[string][]int{"crashing": {port}},
+		Local: true, Containers: []container.Summary{crashing},
+		PublishedPorts: map[string][]int{"crashing": {port}},
 	}, config)
 	assert.ErrorContains(t, err, "another process listens there")
 

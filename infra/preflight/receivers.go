@@ -45,7 +45,7 @@ func (r *Report) CheckReceivers(
 		return nil
 	}
 	return topology.Problems{{
-		Key: stackconfig.ReceiversKey, Wrong: "is rejected by Alertmanager (" +
+		Key: stackconfig.ReceiversKey, Description: "is rejected by Alertmanager (" +
 			rejectionReason(result.Output(), text) + ")",
 		Remedy: "correct it: https://prometheus.io/docs/alerting/latest/configuration",
 	}}

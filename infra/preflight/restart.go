@@ -25,15 +25,15 @@ func (s *LiveState) CheckReplace(cluster *topology.Cluster, n topology.Node) err
 //
 // It returns an error if the node was down together with the rest of its group and is now serving, because
 // the whole group would be stopped at once.
-func (s *LiveState) AwaitTurn(
+func (s *LiveState) AwaitSafeToStop(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, group Group, n topology.Node,
 ) error {
 	desired := Desired(cluster, "", "")
 	s.addHostChanges(cluster, &desired)
 	cameUp := false
 	err := observe.Turn{
-		Action: group.Action.Of(plan.NodeName(n.NodeName())), Desired: desired,
-		Look: func(ctx context.Context) (plan.State, error) {
+		Action: group.Action.ForNode(plan.NodeName(n.NodeName())), Desired: desired,
+		Observe: func(ctx context.Context) (plan.State, error) {
 			current, err := observeFrom(ctx, docker, cluster, n.Name, s.Last, s.Unreachable)
 			if err != nil {
 				return plan.State{}, err

@@ -29,11 +29,11 @@ func healthyNodes() []container.Summary { return enginetest.Nodes("healthy", "he
 // serving.
 func agentViewWithStates(t *testing.T, states map[plan.NodeName]plan.NodeState) string {
 	t.Helper()
-	view := plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true}
+	view := plan.State{ClusterID: "id", QueuesKnown: true, LostReplicasKnown: true}
 	view.Metadata.Store = plan.Khepri
 	for _, name := range []plan.NodeName{"rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"} {
 		n := plan.Node{Name: name, State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("id"),
-			Data: plan.Known(true), Version: plan.Known("4.3.6")}
+			HasData: plan.Known(true), Version: plan.Known("4.3.6")}
 		if state, differs := states[name]; differs {
 			n.State = state
 		}
@@ -77,14 +77,14 @@ func TestANodeThatIsNeededIsNotChanged(t *testing.T) {
 		require.NoError(t, err)
 		second := order[1]
 		require.Equal(t, "rabbit2", second.Nodes[0].Name)
-		assert.NoError(t, live.AwaitTurn(t.Context(), engines, cluster, second, second.Nodes[0]))
+		assert.NoError(t, live.AwaitSafeToStop(t.Context(), engines, cluster, second, second.Nodes[0]))
 
 		docker.Run = enginetest.Prints(agentView(t, "rabbit@rabbit3"))
-		err = live.AwaitTurn(t.Context(), engines, cluster, second, second.Nodes[0])
+		err = live.AwaitSafeToStop(t.Context(), engines, cluster, second, second.Nodes[0])
 		assert.ErrorContains(t, err, "rabbit2 was not restarted: that is not safe until all other members serve")
 		third := order[2]
 		live.Observed.Nodes[2].State = plan.Down
-		assert.NoError(t, live.AwaitTurn(t.Context(), engines, cluster, third, third.Nodes[0]),
+		assert.NoError(t, live.AwaitSafeToStop(t.Context(), engines, cluster, third, third.Nodes[0]),
 			"a node that is down may be replaced to bring it back")
 	})
 }
@@ -104,10 +104,10 @@ func TestADrainedNodeThatIsNeededIsNotChanged(t *testing.T) {
 		order, err := live.Order(cluster)
 		require.NoError(t, err)
 		require.Equal(t, "rabbit1", order[0].Nodes[0].Name)
-		assert.NoError(t, live.AwaitTurn(t.Context(), engines, cluster, order[0], order[0].Nodes[0]))
+		assert.NoError(t, live.AwaitSafeToStop(t.Context(), engines, cluster, order[0], order[0].Nodes[0]))
 		states["rabbit@rabbit3"] = plan.Down
 		docker.Run = enginetest.Prints(agentViewWithStates(t, states))
-		assert.ErrorContains(t, live.AwaitTurn(t.Context(), engines, cluster, order[0], order[0].Nodes[0]),
+		assert.ErrorContains(t, live.AwaitSafeToStop(t.Context(), engines, cluster, order[0], order[0].Nodes[0]),
 			"rabbit1 was not restarted")
 	})
 }
@@ -121,10 +121,11 @@ func TestNodesThatCameUpAreNotStoppedTogether(t *testing.T) {
 	live, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 	require.NoError(t, err)
 	together := Group{Nodes: cluster.Nodes[:2]}
-	assert.NoError(t, live.AwaitTurn(t.Context(), docker.Group(), cluster, together, cluster.Nodes[1]),
+	assert.NoError(t, live.AwaitSafeToStop(t.Context(), docker.Group(), cluster, together, cluster.Nodes[1]),
 		"they are still down")
 	docker.Run = enginetest.Prints(agentView(t, "rabbit@rabbit1"))
-	assert.ErrorContains(t, live.AwaitTurn(t.Context(), docker.Group(), cluster, together, cluster.Nodes[1]),
+	assert.ErrorContains(t,
+		live.AwaitSafeToStop(t.Context(), docker.Group(), cluster, together, cluster.Nodes[1]),
 		"rabbit2 was down when the deployment began, but is serving now. Run `pulumi up` again")
 }
 

@@ -147,9 +147,9 @@ func (s *LiveState) checkOTP(ctx context.Context, t ImageTest, next int) error {
 	}
 	// The last deployment may have failed before any node ran its image, so the images of the containers are
 	// checked first.
-	var checked []Place
+	var checked []ObjectKey
 	for key, c := range s.Containers {
-		image := Place{key.Host, c.Image}
+		image := ObjectKey{key.Host, c.Image}
 		if c.Role != topology.RoleNode || !c.HasRun || slices.Contains(checked, image) {
 			continue
 		}

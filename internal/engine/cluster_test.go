@@ -43,7 +43,7 @@ func TestProbesOfTheEngine(t *testing.T) {
 	assert.Less(t, maxLimit, 1<<30, "no kernel allows this many open files")
 	assert.GreaterOrEqual(t, maxLimit, 1024)
 	t.Logf("the engine allows %d open files, which is enough for %d connections", maxLimit,
-		topology.MostConnections(maxLimit))
+		topology.MaxConnections(maxLimit))
 
 	free, err := docker.FreeDisk(t.Context(), cluster.Image, "")
 	require.NoError(t, err)

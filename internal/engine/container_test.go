@@ -25,9 +25,9 @@ func TestExec(t *testing.T) {
 }
 
 func TestRunRemovesTheContainer(t *testing.T) {
-	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
-		"POST /containers/{name}/wait": enginetest.Says(`{"StatusCode": 137}`),
-		"GET /containers/{name}/logs": enginetest.Says(
+	fake := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
+		"POST /containers/{name}/wait": enginetest.RespondJSON(`{"StatusCode": 137}`),
+		"GET /containers/{name}/logs": enginetest.RespondJSON(
 			enginetest.Frame(stdcopy.Stdout, "out") + enginetest.Frame(stdcopy.Stderr, "err")),
 	}}
 	result, err := fake.Client().Run(t.Context(), &container.Config{Image: "any"}, nil)
@@ -37,8 +37,8 @@ func TestRunRemovesTheContainer(t *testing.T) {
 }
 
 func TestAContainerThatDoesNotStartIsRemoved(t *testing.T) {
-	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
-		"POST /containers/{name}/start": enginetest.Fails(http.StatusInternalServerError, "no such command"),
+	fake := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
+		"POST /containers/{name}/start": enginetest.RespondError(http.StatusInternalServerError, "no such command"),
 	}}
 	_, err := fake.Client().RunDetached(t.Context(), &container.Config{Image: "any"}, nil)
 	require.ErrorIs(t, err, engine.ErrStart)
@@ -47,14 +47,14 @@ func TestAContainerThatDoesNotStartIsRemoved(t *testing.T) {
 }
 
 func TestAContainerIsRemovedIfCopyingItsFilesFails(t *testing.T) {
-	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+	fake := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"PUT /containers/{name}/archive": func(w http.ResponseWriter, r *http.Request) {
 			archive := tar.NewReader(r.Body)
 			if header, err := archive.Next(); assert.NoError(t, err) {
 				content, _ := io.ReadAll(archive)
 				assert.Equal(t, "/etc/motd: hello", r.FormValue("path")+header.Name+": "+string(content))
 			}
-			enginetest.Fails(http.StatusInternalServerError, "the disk is full")(w, r)
+			enginetest.RespondError(http.StatusInternalServerError, "the disk is full")(w, r)
 		},
 	}}
 	_, err := fake.Client().Create(t.Context(), &container.Config{Image: "any"}, nil,
@@ -65,16 +65,17 @@ func TestAContainerIsRemovedIfCopyingItsFilesFails(t *testing.T) {
 
 func TestRemove(t *testing.T) {
 	var inspections atomic.Int64
-	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
-		"DELETE /containers/none":     enginetest.Missing,
-		"DELETE /containers/broken":   enginetest.Fails(http.StatusInternalServerError, "the disk is full"),
-		"DELETE /containers/removing": enginetest.Fails(http.StatusConflict, "removal is already in progress"),
+	fake := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
+		"DELETE /containers/none":   enginetest.NotFound,
+		"DELETE /containers/broken": enginetest.RespondError(http.StatusInternalServerError, "the disk is full"),
+		"DELETE /containers/removing": enginetest.RespondError(http.StatusConflict,
+			"removal is already in progress"),
 		"GET /containers/removing/json": func(w http.ResponseWriter, r *http.Request) {
 			if inspections.Add(1) == 1 {
-				enginetest.Says("{}")(w, r)
+				enginetest.RespondJSON("{}")(w, r)
 				return
 			}
-			enginetest.Missing(w, r)
+			enginetest.NotFound(w, r)
 		},
 	}}
 	docker := fake.Client()
@@ -85,14 +86,14 @@ func TestRemove(t *testing.T) {
 }
 
 func TestRemoveStack(t *testing.T) {
-	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+	fake := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"GET /containers/json": func(w http.ResponseWriter, r *http.Request) {
 			assert.JSONEq(t, `{"label": {"warren.stack=test": true}}`, r.URL.Query().Get("filters"))
-			enginetest.Says(`[{"Id": "c"}]`)(w, r)
+			enginetest.RespondJSON(`[{"Id": "c"}]`)(w, r)
 		},
-		"GET /volumes":         enginetest.Says(`{"Volumes": [{"Name": "v"}]}`),
-		"GET /networks":        enginetest.Says(`[{"Id": "n"}]`),
-		"DELETE /networks/{n}": enginetest.Fails(http.StatusForbidden, "network n has active endpoints"),
+		"GET /volumes":         enginetest.RespondJSON(`{"Volumes": [{"Name": "v"}]}`),
+		"GET /networks":        enginetest.RespondJSON(`[{"Id": "n"}]`),
+		"DELETE /networks/{n}": enginetest.RespondError(http.StatusForbidden, "network n has active endpoints"),
 	}}
 	docker := fake.Client()
 	assert.ErrorContains(t, docker.RemoveStack(t.Context(), "test"), "active endpoints")

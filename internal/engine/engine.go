@@ -116,7 +116,7 @@ func ConnectHosts(hosts ...topology.Host) (Group, error) {
 // function returns a setting of the provider, or an empty string if it is not set. For example,
 // setting("host") returns docker:host.
 func ConnectAll(cluster *topology.Cluster, setting func(name string) string) (Group, error) {
-	if err := RefuseContext(setting("context"), setting("host"), cluster.HasHosts()); err != nil {
+	if err := CheckContext(setting("context"), setting("host"), cluster.HasHosts()); err != nil {
 		return nil, err
 	}
 	if !cluster.HasHosts() {
@@ -182,7 +182,7 @@ func resolveSocket(address string) string {
 //
 // contextSetting and hostSetting are the values of docker:context and docker:host. Neither applies if the
 // stack has hosts.
-func RefuseContext(contextSetting, hostSetting string, hasHosts bool) error {
+func CheckContext(contextSetting, hostSetting string, hasHosts bool) error {
 	name := os.Getenv("DOCKER_CONTEXT")
 	unsetCommand := "unset DOCKER_CONTEXT"
 	if contextSetting != "" && !hasHosts {

@@ -15,7 +15,7 @@ import (
 
 // image returns a handler that describes an image which was created on the given day of December 2026.
 func image(id, day, architecture string) http.HandlerFunc {
-	return enginetest.Says(fmt.Sprintf(`{"Id": %q, "Created": "2026-12-%sT10:00:00.123Z", "Architecture": %q}`,
+	return enginetest.RespondJSON(fmt.Sprintf(`{"Id": %q, "Created": "2026-12-%sT10:00:00.123Z", "Architecture": %q}`,
 		id, day, architecture))
 }
 
@@ -28,29 +28,29 @@ func TestCopyImages(t *testing.T) {
 		copied, kept        []string
 		wantErr             string
 	}{
-		"missing on the destination": {source: source, destination: enginetest.Missing, copied: names},
+		"missing on the destination": {source: source, destination: enginetest.NotFound, copied: names},
 		"same on the destination":    {source: source, destination: source},
 		"older on the destination":   {source: source, destination: image("b", "09", "amd64"), copied: names},
 		"newer on the destination":   {source: source, destination: image("b", "11", "amd64"), kept: names},
-		"different architecture": {source: image("a", "10", "arm64"), destination: enginetest.Missing,
+		"different architecture": {source: image("a", "10", "arm64"), destination: enginetest.NotFound,
 			wantErr: "image warren/a is for arm64, but the host is amd64"},
-		"destination disk is full": {source: source, destination: enginetest.Missing,
+		"destination disk is full": {source: source, destination: enginetest.NotFound,
 			loadResponse: `{"stream":"x"}{"error":"no space left"}`, wantErr: "no space left"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var saved []string
-			from := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+			from := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 				"GET /images/warren/a/json": c.source,
 				"GET /images/get": func(_ http.ResponseWriter, r *http.Request) {
 					saved = r.URL.Query()["names"]
 				},
 			}}
-			to := enginetest.Fake{Answers: map[string]http.HandlerFunc{
-				"GET /version":              enginetest.Says(`{"Arch": "amd64"}`),
+			to := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
+				"GET /version":              enginetest.RespondJSON(`{"Arch": "amd64"}`),
 				"GET /images/warren/a/json": c.destination,
 				"POST /images/load": func(w http.ResponseWriter, r *http.Request) {
 					_, _ = io.Copy(io.Discard, r.Body)
-					enginetest.Says(c.loadResponse)(w, r)
+					enginetest.RespondJSON(c.loadResponse)(w, r)
 				},
 			}}
 			copied, kept, err := from.Client().CopyImages(t.Context(), to.Client(), "warren/a")
@@ -67,9 +67,9 @@ func TestCopyImages(t *testing.T) {
 }
 
 func TestOfficialImagesAreNotCopiedToAnotherArchitecture(t *testing.T) {
-	from := enginetest.Fake{Answers: map[string]http.HandlerFunc{"GET /images/": image("a", "10", "arm64")}}
-	to := enginetest.Fake{Answers: map[string]http.HandlerFunc{
-		"GET /version": enginetest.Says(`{"Arch": "amd64"}`), "GET /images/": enginetest.Missing,
+	from := enginetest.Fake{Handlers: map[string]http.HandlerFunc{"GET /images/": image("a", "10", "arm64")}}
+	to := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
+		"GET /version": enginetest.RespondJSON(`{"Arch": "amd64"}`), "GET /images/": enginetest.NotFound,
 	}}
 	copied, _, err := from.Client().CopyImages(t.Context(), to.Client(), "rabbitmq:4.3")
 	require.NoError(t, err)
@@ -83,8 +83,8 @@ func TestCopyImagesFailsIfTheSourceImageIsMissing(t *testing.T) {
 }
 
 func TestWarrensOwnImagesAreNeverPulled(t *testing.T) {
-	fake := enginetest.Fake{Answers: map[string]http.HandlerFunc{
-		"GET /images/warren/rabbitmq:4.3/json": enginetest.Missing,
+	fake := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
+		"GET /images/warren/rabbitmq:4.3/json": enginetest.NotFound,
 	}}
 	err := fake.Client().Pull(t.Context(), "warren/rabbitmq:4.3", func(string) {})
 	assert.ErrorContains(t, err, "never pulls it")

@@ -21,12 +21,13 @@ func clusterWithElectingStream() *world {
 	stream.Type = "stream"
 	w.queues = []rabbitmq.Queue{stream}
 	w.streams = map[rabbitmq.QueueName][]rabbitmq.StreamReplica{streamName: {{Node: r1}, {Node: r2},
-		{Node: r3, Leads: true}}}
+		{Node: r3, IsLeader: true}}}
 	return w
 }
 
 func electStreamLeader(w *world) {
-	w.streams[streamName] = []rabbitmq.StreamReplica{{Node: r1, Runs: true, Leads: true}, {Node: r2, Runs: true},
+	w.streams[streamName] = []rabbitmq.StreamReplica{{Node: r1, Running: true, IsLeader: true},
+		{Node: r2, Running: true},
 		{Node: r3}}
 }
 

@@ -86,7 +86,7 @@ type Exporter struct {
 	// Nodes lists the Erlang names of the nodes.
 	Nodes []string
 	// LoadBalancers maps the name of each load balancer to its address. It is empty in a stack without TLS.
-	Balancers map[string]string
+	LoadBalancers map[string]string
 	// VirtualAddress is the AMQP endpoint on the load balancers' virtual IP address, or empty if there is
 	// none.
 	VirtualAddress string
@@ -213,7 +213,8 @@ func (t *problemCounts) add(info rabbitmq.Queue, nodes int) {
 		return
 	case q.Down():
 		t.down++
-	case !q.Replicated(), len(q.Replicas) == 0 && info.State.Runs(): // 3.10 does not list a stream's replicas.
+	// 3.10 does not list a stream's replicas.
+	case !q.Replicated(), len(q.Replicas) == 0 && info.State.IsRunning():
 		return
 	case !q.HasLeader():
 		t.withoutLeader++
@@ -233,7 +234,7 @@ func (e Exporter) summarizeQueues(ctx context.Context, listTimeout time.Duration
 	var best queueSummary
 	for _, node := range e.Nodes {
 		best.nodeUnresponsive = best.nodeUnresponsive || !slices.Contains(responsive, node) &&
-			!probes[node].WithoutQueues()
+			!probes[node].QueuesStopped()
 	}
 
 	for _, node := range responsive {
@@ -272,7 +273,7 @@ func (e Exporter) summarizeQueues(ctx context.Context, listTimeout time.Duration
 // still booting.
 func onlineReplicas(q rabbitmq.Queue, probes map[string]Probe) []string {
 	q.Online = slices.DeleteFunc(slices.Clone(q.Online),
-		func(n string) bool { return probes[n].WithoutQueues() })
+		func(n string) bool { return probes[n].QueuesStopped() })
 	// Without a majority, the listed leader may be out of date.
 	if probes[q.Leader].isBooting() && listedGroup(q).HasMajority() {
 		return append(q.Online, q.Leader)
@@ -293,7 +294,7 @@ func (e Exporter) probe(ctx context.Context) (probes map[string]Probe, responsiv
 			if status, err := e.Agents.Status(ctx, topology.HostOfNode(node)); err == nil {
 				all[i].Agent = &status
 			}
-			if all[i].WithoutQueues() {
+			if all[i].QueuesStopped() {
 				return // A node whose queues have stopped rejects every login.
 			}
 			err := e.RabbitMQ.GrantPermissions(ctx, node)
@@ -315,7 +316,7 @@ func (e Exporter) probe(ctx context.Context) (probes map[string]Probe, responsiv
 // certificates returns the expiry metrics for the certificates of the nodes and load balancers. It returns
 // nothing for a stack without TLS.
 func (e Exporter) certificates(ctx context.Context) (metrics []prometheus.Metric) {
-	if len(e.Balancers) == 0 {
+	if len(e.LoadBalancers) == 0 {
 		return nil
 	}
 	var mu sync.Mutex
@@ -333,7 +334,7 @@ func (e Exporter) certificates(ctx context.Context) (metrics []prometheus.Metric
 	for _, node := range e.Nodes {
 		read(topology.HostOfNode(node), topology.HostOfNode(node), topology.AMQPTLSPort)
 	}
-	for name, host := range e.Balancers {
+	for name, host := range e.LoadBalancers {
 		read(name, host, topology.BalancerMetricsTLSPort) // This port is reachable from other hosts.
 	}
 	wg.Wait()

@@ -96,7 +96,7 @@ func (f *fakeCluster) Status(ctx context.Context, host string) (peer.Status, err
 		return peer.Status{}, ctx.Err()
 	}
 	return peer.Status{Node: &peer.Node{
-		Name: node, WithoutQueues: slices.Contains(f.withoutQueues, node),
+		Name: node, QueuesStopped: slices.Contains(f.withoutQueues, node),
 		Booting: slices.Contains(f.booting, node),
 	}}, nil
 }
@@ -135,7 +135,7 @@ var (
 // exporter returns an exporter for the cluster's three nodes and two load balancers, one of which is on
 // another host.
 func (f *fakeCluster) exporter() Exporter {
-	return Exporter{RabbitMQ: f, Agents: f, Nodes: allNodes, Balancers: map[string]string{
+	return Exporter{RabbitMQ: f, Agents: f, Nodes: allNodes, LoadBalancers: map[string]string{
 		"haproxy-h1": "haproxy", "haproxy-h2": "192.0.2.2",
 	}}
 }
@@ -297,7 +297,7 @@ func TestNoCertificatesAreRequestedWithoutTLS(t *testing.T) {
 	f := &fakeCluster{certificates: map[string][]*x509.Certificate{"rabbit2": {{NotAfter: now}}}}
 	c := f.exporter()
 	assert.NotEmpty(t, c.certificates(t.Context()))
-	c.Balancers = nil
+	c.LoadBalancers = nil
 	assert.Empty(t, c.certificates(t.Context()))
 }
 

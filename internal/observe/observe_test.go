@@ -160,9 +160,9 @@ func (w *world) QuorumStatuses(
 	}
 	groups := map[rabbitmq.QueueName]rabbitmq.Group{}
 	for _, q := range queues {
-		groups[q] = rabbitmq.GroupOf(w.nextStatus())
-		if groups[q].Lags() {
-			groups[q] = groups[q].Again(w.nextStatus())
+		groups[q] = rabbitmq.NewGroup(w.nextStatus())
+		if groups[q].HasLaggingReplica() {
+			groups[q] = groups[q].WithReplicas(w.nextStatus())
 		}
 	}
 	return groups, nil
@@ -247,9 +247,10 @@ func TestObserveHealthyCluster(t *testing.T) {
 	}
 	assert.Equal(t, []string{"disk"}, state.Nodes[1].Alarms)
 	assert.Equal(t, []plan.FeatureFlag{{Name: "a", Enabled: true}, {Name: "b", Stable: true}}, state.Flags)
-	assert.Equal(t, []plan.LostReplicas{{Node: r2, Queues: []plan.QueueID{{VHost: "/", Name: "q"}}}}, state.Lost)
+	assert.Equal(t, []plan.LostReplicas{{Node: r2, Queues: []plan.QueueID{{VHost: "/", Name: "q"}}}},
+		state.LostReplicas)
 	assert.True(t, state.QueuesKnown)
-	assert.True(t, state.LostKnown)
+	assert.True(t, state.LostReplicasKnown)
 	assert.Zero(t, w.commands, "observing must not start an Erlang VM")
 }
 
@@ -322,7 +323,7 @@ func TestBootingNodeIsNotQueriedWithTool(t *testing.T) {
 	w.stop(r3)
 	w.vms[r3] = true
 	w.app = rabbitmq.AppStopped
-	w.agents[r3] = peer.Status{Phase: peer.Running, Node: &peer.Node{Name: r3, Data: true, Booting: true}}
+	w.agents[r3] = peer.Status{Phase: peer.Running, Node: &peer.Node{Name: r3, HasData: true, Booting: true}}
 	o := w.observer()
 	o.Observe(t.Context())
 	w.now = w.now.Add(time.Minute)
@@ -398,7 +399,7 @@ func TestANodeInAClusterOfItsOwn(t *testing.T) {
 	outsider := state.Nodes[2]
 	assert.True(t, outsider.Member.Is(false))
 	assert.True(t, outsider.Alone.Is(true))
-	assert.True(t, outsider.OwnQueues.Is(1))
+	assert.True(t, outsider.QueueCount.Is(1))
 }
 
 // A drained node has closed its listeners, so its members and queues are queried with a command-line tool.
@@ -407,7 +408,7 @@ func TestADrainedNodeInAClusterOfItsOwn(t *testing.T) {
 	w.members = w.members[:2]
 	w.stop(r3)
 	w.vms[r3] = true
-	w.agents[r3] = peer.Status{Node: &peer.Node{Name: r3, Data: true, ClusterID: "id-2"}}
+	w.agents[r3] = peer.Status{Node: &peer.Node{Name: r3, HasData: true, ClusterID: "id-2"}}
 	w.selfReport = rabbitmq.SelfReport{Members: 1, Queues: 2, Drained: true}
 	o := w.observer()
 	assert.Equal(t, plan.Starting, thirdNodeState(o.Observe(t.Context())))
@@ -415,7 +416,7 @@ func TestADrainedNodeInAClusterOfItsOwn(t *testing.T) {
 	outsider := o.Observe(t.Context()).Nodes[2]
 	assert.Equal(t, plan.Maintenance, outsider.State)
 	assert.True(t, outsider.Alone.Is(true))
-	assert.True(t, outsider.OwnQueues.Is(2))
+	assert.True(t, outsider.QueueCount.Is(2))
 	asked := w.commands
 	assert.Equal(t, plan.Maintenance, o.Observe(t.Context()).Nodes[2].State)
 	assert.Equal(t, asked, w.commands, "the result must be cached")
@@ -424,15 +425,15 @@ func TestADrainedNodeInAClusterOfItsOwn(t *testing.T) {
 func TestAgentsReportVolumeContents(t *testing.T) {
 	w := &world{agents: map[string]peer.Status{
 		r1: {Phase: peer.Preparing, Node: &peer.Node{Name: r1}},
-		r2: {Phase: peer.Stopping, Node: &peer.Node{Name: r2, Data: true, ClusterID: "id-1", Version: "4.3.6"}},
+		r2: {Phase: peer.Stopping, Node: &peer.Node{Name: r2, HasData: true, ClusterID: "id-1", Version: "4.3.6"}},
 	}, now: time.Unix(0, 0)}
 	state := w.observer().Observe(t.Context())
-	assert.True(t, state.Nodes[0].Data.Is(false))
+	assert.True(t, state.Nodes[0].HasData.Is(false))
 	assert.True(t, state.Nodes[0].ClusterID.Is(""), "an empty node is in no cluster")
-	assert.True(t, state.Nodes[1].Data.Is(true))
+	assert.True(t, state.Nodes[1].HasData.Is(true))
 	assert.True(t, state.Nodes[1].ClusterID.Is("id-1"))
 	assert.True(t, state.Nodes[1].Stopping)
-	_, known := state.Nodes[2].Data.Get()
+	_, known := state.Nodes[2].HasData.Get()
 	assert.False(t, known, "the third agent does not respond")
 	assert.False(t, state.QueuesKnown)
 }
@@ -509,7 +510,7 @@ func TestReplicaIsLostAfterBeingMissingFromServingNode(t *testing.T) {
 	w.vms[r2], w.listens[r2] = true, true
 	assert.False(t, oneQueue(t, o).Replicas[1].Lost, "its node has just started")
 
-	w.agents[r2] = peer.Status{Node: &peer.Node{Data: true, WithoutQueues: true}}
+	w.agents[r2] = peer.Status{Node: &peer.Node{HasData: true, QueuesStopped: true}}
 	w.now = w.now.Add(lostAfter)
 	assert.False(t, oneQueue(t, o).Replicas[1].Lost,
 		"its node's queues have stopped, and a restart brings them back")
@@ -639,8 +640,8 @@ func TestStreamReplicasUseCounters(t *testing.T) {
 	info.Leader, info.Members = "", nil // 3.10 omits these fields for streams.
 	w.queues = []rabbitmq.Queue{info}
 	w.streams = map[rabbitmq.QueueName][]rabbitmq.StreamReplica{{VHost: "/", Name: "q"}: {
-		{Node: r1, Answers: true, Runs: true, Leads: true, Offset: 50, Committed: 40},
-		{Node: r2, Runs: true, Offset: 41, Committed: 30}, {Node: r3, Runs: true, Offset: 20, Committed: 20},
+		{Node: r1, NodeResponded: true, Running: true, IsLeader: true, Offset: 50, Committed: 40},
+		{Node: r2, Running: true, Offset: 41, Committed: 30}, {Node: r3, Running: true, Offset: 20, Committed: 20},
 	}}
 	q := oneQueue(t, w.observer())
 	assert.EqualValues(t, r1, q.Leader)
@@ -649,7 +650,7 @@ func TestStreamReplicasUseCounters(t *testing.T) {
 
 	t.Log("a busy node did not respond in time, and another node no longer has a replica")
 	w.streams[rabbitmq.QueueName{VHost: "/", Name: "q"}] = []rabbitmq.StreamReplica{
-		{Node: r1, Answers: true, Runs: true, Leads: true}, {Node: r2}, {Node: r3, Answers: true},
+		{Node: r1, NodeResponded: true, Running: true, IsLeader: true}, {Node: r2}, {Node: r3, NodeResponded: true},
 	}
 	q = oneQueue(t, w.observer())
 	_, known := q.Replicas[1].Online.Get()
@@ -678,7 +679,7 @@ func TestRequestedReplicas(t *testing.T) {
 		3: {Arguments: map[string]any{"x-quorum-initial-group-size": 3.0}},
 		7: {Arguments: map[string]any{"x-initial-cluster-size": 7.0}},
 	} {
-		assert.Equal(t, want, info.Asked())
+		assert.Equal(t, want, info.RequestedReplicas())
 	}
 }
 
@@ -743,7 +744,7 @@ func TestFromOutsideMatchesObserver(t *testing.T) {
 		"healthy":            func(*world) {},
 		"a node has stopped": func(w *world) { w.stop(r3) },
 		"a node is drained": func(w *world) {
-			w.agents[r3] = peer.Status{Node: &peer.Node{Data: true, ClusterID: "id-1", Version: "4.3.6"}}
+			w.agents[r3] = peer.Status{Node: &peer.Node{HasData: true, ClusterID: "id-1", Version: "4.3.6"}}
 			w.stop(r3)
 			w.vms[r3], w.members[2].Running, w.members[2].BeingDrained = true, true, &yes
 		},
@@ -760,7 +761,7 @@ func TestFromOutsideMatchesObserver(t *testing.T) {
 		require.NoError(t, err, name)
 		assert.Equal(t, inside.Nodes, outside.Nodes, name)
 		assert.Equal(t, inside.Queues, outside.Queues, name)
-		assert.Equal(t, inside.Lost, outside.Lost, name)
+		assert.Equal(t, inside.LostReplicas, outside.LostReplicas, name)
 	}
 }
 

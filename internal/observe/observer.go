@@ -297,7 +297,7 @@ func (o *Observer) queryOtherCluster(ctx context.Context, p *probedNode) {
 		}
 	}
 	if queues, err := o.listQueues(ctx, name); err == nil {
-		p.node.OwnQueues = plan.Known(len(queues))
+		p.node.QueueCount = plan.Known(len(queues))
 	}
 }
 
@@ -316,7 +316,7 @@ func (o *Observer) querySelfReport(ctx context.Context, p *probedNode) {
 	}
 	if last.known && last.Drained {
 		p.node.State = plan.Maintenance
-		p.node.Alone, p.node.OwnQueues = plan.Known(last.Members == 1), plan.Known(last.Queues)
+		p.node.Alone, p.node.QueueCount = plan.Known(last.Members == 1), plan.Known(last.Queues)
 	}
 }
 
@@ -431,7 +431,7 @@ func (o *Observer) updateTimestamps(p *probedNode) {
 	} else if !known {
 		o.closedSince[p.node.Name] = o.now()
 	}
-	if p.node.State != plan.Serving || p.WithoutQueues() {
+	if p.node.State != plan.Serving || p.QueuesStopped() {
 		delete(o.servingSince, p.node.Name)
 	} else if _, known := o.servingSince[p.node.Name]; !known {
 		o.servingSince[p.node.Name] = o.now()

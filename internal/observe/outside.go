@@ -132,7 +132,7 @@ func quickScan(r RabbitMQ, node string) *scan {
 // BulkQueryThreshold is the number of queues from which their messages and replicas are queried in a single
 // call. That call starts an Erlang VM for a command-line tool, which costs about as much as querying this
 // many queues individually. It is a variable so that tests can change it.
-var ManyCounted = 100
+var BulkQueryThreshold = 100
 
 // queuesWithCounts returns all non-exclusive queues with their message and consumer counts, sorted by
 // virtual host and name. The message count of a queue that is not running is unknown.
@@ -146,7 +146,7 @@ func (s *scan) queuesWithCounts(ctx context.Context) ([]plan.Queue, error) {
 	})
 	requests.Go(func() error {
 		count, err := s.rabbit.CountQueues(ctx, s.source)
-		if count < ManyCounted && !errors.Is(err, context.DeadlineExceeded) {
+		if count < BulkQueryThreshold && !errors.Is(err, context.DeadlineExceeded) {
 			messages, err = s.rabbit.Messages(ctx, s.source)
 			return err
 		}
@@ -174,7 +174,7 @@ func (s *scan) queuesWithCounts(ctx context.Context) ([]plan.Queue, error) {
 
 	for i, info := range listed {
 		// A new queue has not reported any messages yet.
-		if n, reported := messages[info.FullName()]; reported || s.groups != nil && info.State.Runs() {
+		if n, reported := messages[info.FullName()]; reported || s.groups != nil && info.State.IsRunning() {
 			queues[i].Messages = plan.Known(n)
 		}
 		if consumers != nil {

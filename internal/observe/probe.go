@@ -31,8 +31,8 @@ type Probe struct {
 
 // QueuesStopped reports whether, according to the node's agent, all replicas on the node have stopped. They
 // still have their data, and restarting the node brings them back.
-func (p Probe) WithoutQueues() bool {
-	return p.Agent != nil && p.Agent.Node != nil && p.Agent.Node.WithoutQueues
+func (p Probe) QueuesStopped() bool {
+	return p.Agent != nil && p.Agent.Node != nil && p.Agent.Node.QueuesStopped
 }
 
 // isBooting reports whether, according to the node's agent, RabbitMQ has been started but has not finished
@@ -58,16 +58,16 @@ func interpret(p Probe) *probedNode {
 	if p.Agent != nil {
 		n.Stopping = p.Agent.Phase == peer.Stopping
 		if volume := p.Agent.Node; volume != nil {
-			n.Data = plan.Known(volume.Data)
+			n.HasData = plan.Known(volume.HasData)
 			id.Version = volume.Version
-			if !volume.Data || volume.ClusterID != "" {
+			if !volume.HasData || volume.ClusterID != "" {
 				n.ClusterID = plan.Known(volume.ClusterID)
 			}
 		}
 	}
 	if p.isRunning() {
 		id = *p.Identity
-		n.Data = plan.Known(true)
+		n.HasData = plan.Known(true)
 		n.ClusterID = plan.Known(id.ClusterID)
 		n.State = plan.Starting
 		if p.AMQP { // A node opens its listeners at the end of its boot.

@@ -64,13 +64,13 @@ func (s *scan) readAlarms(ctx context.Context) {
 
 func (s *scan) readLost(ctx context.Context) {
 	lost, err := s.rabbit.LostReplicas(ctx, s.source)
-	s.state.LostKnown = err == nil
+	s.state.LostReplicasKnown = err == nil
 	for _, member := range slices.Sorted(maps.Keys(lost)) {
 		r := plan.LostReplicas{Node: plan.NodeName(member)}
 		for _, q := range lost[member] {
 			r.Queues = append(r.Queues, plan.QueueID(q))
 		}
-		s.state.Lost = append(s.state.Lost, r)
+		s.state.LostReplicas = append(s.state.LostReplicas, r)
 	}
 }
 
@@ -179,7 +179,7 @@ func (s *scan) readReplicas(ctx context.Context, listed []rabbitmq.Queue) ([]pla
 			// An agent acts on the result, so it must not fall back to the less precise list of queues.
 			if group, responded := groups[info.FullName()]; responded || !s.outside {
 				q.Group = s.quorumGroup(info, group)
-				q.NewTerm = group.Elects()
+				q.NewTerm = group.HasNewTerm()
 			}
 		case plan.Stream:
 			q.Group = s.streamGroup(info, streams[info.FullName()])
@@ -194,8 +194,9 @@ func listedQueue(info rabbitmq.Queue) plan.Queue {
 	has := func(key string) bool { return info.Arguments["x-"+key] != nil || info.Policy[key] != nil }
 	q := plan.Queue{
 		QueueID: plan.QueueID(info.FullName()), Type: plan.QueueType(info.Type), Status: string(info.State),
-		Durable: info.Durable, Exclusive: info.Exclusive, AutoDelete: info.AutoDelete, Wanted: info.Asked(),
-		Expires: has("expires"), Delays: has("message-ttl") || has("dead-letter-exchange"),
+		Durable: info.Durable, Exclusive: info.Exclusive, AutoDelete: info.AutoDelete,
+		RequestedReplicas: info.RequestedReplicas(),
+		Expires:           has("expires"), HasTTLOrDeadLetter: has("message-ttl") || has("dead-letter-exchange"),
 	}
 	if q.Replicated() {
 		q.Group = listedGroup(info)
@@ -222,7 +223,7 @@ func listedGroup(info rabbitmq.Queue) plan.Group {
 
 // classicGroup returns a classic queue's process and its mirrors as a group.
 func classicGroup(info rabbitmq.Queue) plan.Group {
-	up := info.State.Runs()
+	up := info.State.IsRunning()
 	main := plan.NodeName(info.Node)
 	g := plan.Group{}
 	if main != "" {
@@ -258,15 +259,15 @@ func (s *scan) streamGroup(info rabbitmq.Queue, replicas []rabbitmq.StreamReplic
 		committed = max(committed, r.Committed)
 	}
 	for _, replica := range replicas {
-		r := plan.Replica{Node: plan.NodeName(replica.Node), Voter: plan.Known(true), Stored: replica.Offset}
+		r := plan.Replica{Node: plan.NodeName(replica.Node), Voter: plan.Known(true), LogPosition: replica.Offset}
 		switch {
-		case replica.Runs:
+		case replica.Running:
 			r.Online, r.CaughtUp = plan.Known(true), plan.Known(replica.Offset >= committed)
-		case replica.Answers || s.isStopped(r.Node):
+		case replica.NodeResponded || s.isStopped(r.Node):
 			r.Online, r.CaughtUp = plan.Known(false), plan.Known(false)
 		}
 		r.Lost = s.trackMissing(info.FullName(), r.Node, r.Online.Is(false))
-		if replica.Runs && replica.Leads {
+		if replica.Running && replica.IsLeader {
 			g.Leader = r.Node
 		}
 		g.Replicas = append(g.Replicas, r)

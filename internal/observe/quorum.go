@@ -54,7 +54,7 @@ func (s *scan) groupsByStatus(
 		names[i] = q.FullName()
 	}
 	groups, err := s.rabbit.QuorumStatuses(ctx, s.source, names)
-	complete := len(groups) > 0 && !slices.ContainsFunc(names, rabbitmq.QueueName.HasNoPath)
+	complete := len(groups) > 0 && !slices.ContainsFunc(names, rabbitmq.QueueName.IsUnaddressable)
 	return groups, err == nil && (complete || s.quick)
 }
 
@@ -85,15 +85,15 @@ func (s *scan) groupsByMetrics(
 				m.Membership = "voter"
 				m.LastWritten = g.Stored
 				m.CommitIndex = g.CommitIndex
-				if m.Node == q.Leader && q.State.Runs() {
+				if m.Node == q.Leader && q.State.IsRunning() {
 					m.State = "leader"
 				}
 			}
 			sufficient = sufficient && measured
 			members = append(members, m)
 		}
-		groups[name] = rabbitmq.GroupOf(members)
-		sufficient = sufficient && !groups[name].Lags()
+		groups[name] = rabbitmq.NewGroup(members)
+		sufficient = sufficient && !groups[name].HasLaggingReplica()
 	}
 	return groups, sufficient
 }
@@ -113,13 +113,13 @@ func (s *scan) quorumGroup(info rabbitmq.Queue, group rabbitmq.Group) plan.Group
 		case known:
 			m := group.Replicas[i]
 			r.Online = plan.Known(online)
-			r.CaughtUp = plan.Known(online && m.Lacks(group.Committed) == 0)
-			r.Stored = int64(m.Stored())
+			r.CaughtUp = plan.Known(online && m.MissingEntries(group.Committed) == 0)
+			r.LogPosition = int64(m.Stored())
 			if online {
-				r.Voter = plan.Known(m.Votes())
-				r.Lag = m.Lacks(group.Committed)
+				r.Voter = plan.Known(m.IsVoter())
+				r.Lag = m.MissingEntries(group.Committed)
 			}
-			if m.Leads() {
+			if m.IsLeader() {
 				g.Leader = r.Node
 			}
 		case s.isStopped(r.Node):

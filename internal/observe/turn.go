@@ -20,7 +20,7 @@ type Turn struct {
 	Desired plan.Desired
 	// Observe returns the current state of the cluster. It can end the wait by returning an error wrapped with
 	// [wait.Abort].
-	Look func(context.Context) (plan.State, error)
+	Observe func(context.Context) (plan.State, error)
 	// Ready checks additional conditions once the action's preconditions hold. It may be nil.
 	Ready func(context.Context, plan.State) error
 }
@@ -39,17 +39,18 @@ func (e NotSafeError) Error() string {
 // Await waits until the node can be stopped, for as long as the cluster is making progress. If it gives up
 // while the action's preconditions are unmet, the error wraps a [NotSafeError].
 func (t Turn) Await(ctx context.Context) error {
-	return wait.Progress(ctx, turnStallTimeout, time.Second, "its turn", func(ctx context.Context) error {
-		state, err := t.Look(ctx)
-		if err != nil {
-			return err
-		}
-		if unmet := NotSafeError(t.Action.Unmet(state, t.Desired)); len(unmet) > 0 {
-			return wait.At(unmet.Error(), unmet)
-		}
-		if t.Ready == nil {
-			return nil
-		}
-		return t.Ready(ctx, state)
-	})
+	return wait.WhileProgressing(ctx, turnStallTimeout, time.Second, "its turn",
+		func(ctx context.Context) error {
+			state, err := t.Observe(ctx)
+			if err != nil {
+				return err
+			}
+			if unmet := NotSafeError(t.Action.Unmet(state, t.Desired)); len(unmet) > 0 {
+				return wait.AtStage(unmet.Error(), unmet)
+			}
+			if t.Ready == nil {
+				return nil
+			}
+			return t.Ready(ctx, state)
+		})
 }

@@ -50,7 +50,7 @@ type Status struct {
 type Node struct {
 	Name string `json:"name"`
 	// HasData is true if the node's volume contains RabbitMQ data.
-	Data bool `json:"data"`
+	HasData bool `json:"data"`
 	// ClusterID is the cluster that the data belongs to, and Version is the RabbitMQ version that last wrote
 	// it. Both are empty if there is no data.
 	ClusterID string `json:"clusterId,omitempty"`
@@ -59,7 +59,7 @@ type Node struct {
 	Booting bool `json:"booting,omitempty"`
 	// QueuesStopped is true if RabbitMQ is running but the node's queue replicas have stopped. Only restarting
 	// the node brings them back.
-	WithoutQueues bool `json:"withoutQueues,omitempty"`
+	QueuesStopped bool `json:"withoutQueues,omitempty"`
 }
 
 // timeout limits a status request. It is short, because agents respond from memory.

@@ -15,7 +15,7 @@ const (
 	StartNode Verb = "start"
 	// BootstrapCluster starts RabbitMQ in Node's container when the stack is new, so the node may form a new
 	// cluster.
-	FoundCluster Verb = "found"
+	BootstrapCluster Verb = "found"
 	// SetDataAside moves Node's data to another directory on its volume before the node starts.
 	SetDataAside Verb = "set-data-aside"
 	// StopNode stops RabbitMQ and the Erlang VM on Node. The container then exits.
@@ -40,7 +40,7 @@ const (
 
 	// RecordLostReplicas records in the cluster that Node has lost its replicas of Queues. It replaces any
 	// previous record for Node. If Queues is empty, it deletes the record.
-	RememberReplicas Verb = "remember-replicas"
+	RecordLostReplicas Verb = "remember-replicas"
 	// AddReplica adds a replica of Queue on Node.
 	AddReplica Verb = "add-replica"
 	// RemoveReplica removes the replica of Queue on Node.
@@ -48,7 +48,7 @@ const (
 	// ForgetNode removes Node from the cluster. RabbitMQ must not be running on Node.
 	ForgetNode Verb = "forget"
 	// EnableFeatureFlags enables all stable feature flags.
-	EnableFlags Verb = "enable-flags"
+	EnableFeatureFlags Verb = "enable-flags"
 	// DeleteUser deletes User, which was created for a previous configuration of the stack.
 	DeleteUser Verb = "delete-user"
 
@@ -80,9 +80,9 @@ type Action struct {
 	// MayBootstrap specifies whether the containers of a [ChangeNodes] action may form a new cluster. It is
 	// only set while no node of the stack is known to have data. When it is unknown, existing containers keep
 	// their setting, and new containers may not form a cluster.
-	MayFound Maybe[bool]
+	MayBootstrap Maybe[bool]
 	// Preconditions must all hold in a freshly observed state before the action runs. See [Action.Unmet].
-	Needs []Condition
+	Preconditions []Condition
 	// BestEffort is true if a failure of this action does not invalidate the actions that follow it.
 	BestEffort bool
 }
@@ -90,7 +90,7 @@ type Action struct {
 // RemainingAfterFailure returns the actions that can still run after an action has failed. Queues are
 // independent of each other, so a failure for one queue only cancels the actions for that queue and the
 // actions that are not specific to a queue.
-func AfterFailure(failed Action, remaining []Action) []Action {
+func RemainingAfterFailure(failed Action, remaining []Action) []Action {
 	if failed.BestEffort {
 		return remaining
 	}
@@ -99,7 +99,7 @@ func AfterFailure(failed Action, remaining []Action) []Action {
 
 // RemainingAfterUnmet is like [RemainingAfterFailure], for an action that was skipped because a
 // precondition no longer holds.
-func AfterChange(unmet Condition, remaining []Action) []Action {
+func RemainingAfterUnmet(unmet Condition, remaining []Action) []Action {
 	return actionsForOtherQueues(unmet.Queue, remaining)
 }
 
@@ -114,9 +114,10 @@ func actionsForOtherQueues(queue QueueID, actions []Action) []Action {
 
 // ForNode returns the part of a [ChangeNodes] action that applies to one of its nodes. Each part is checked
 // just before its node is changed, because the nodes changed earlier may be serving by then.
-func (a Action) Of(node NodeName) Action {
+func (a Action) ForNode(node NodeName) Action {
 	a.Nodes = []NodeName{node}
-	a.Needs = slices.DeleteFunc(slices.Clone(a.Needs), func(c Condition) bool { return c.Node != node })
+	a.Preconditions = slices.DeleteFunc(slices.Clone(a.Preconditions),
+		func(c Condition) bool { return c.Node != node })
 	return a
 }
 

@@ -12,7 +12,7 @@ type BackupPlan struct {
 	// node.
 	Nodes []NodeName
 	// Sources maps each durable queue that has a running replica to the node whose replica the backup uses.
-	Homes map[QueueID]NodeName
+	Sources map[QueueID]NodeName
 	// Down lists the durable queues that have no running replica or no leader.
 	Down []QueueID
 	// Interrupted lists the durable queues that are unavailable while one of the nodes is stopped.
@@ -21,7 +21,7 @@ type BackupPlan struct {
 
 // Backup chooses a small set of nodes that together have a replica of every durable queue.
 func Backup(s State) BackupPlan {
-	b := BackupPlan{Homes: map[QueueID]NodeName{}}
+	b := BackupPlan{Sources: map[QueueID]NodeName{}}
 	candidates := map[QueueID][]NodeName{}
 	for _, q := range s.Queues {
 		switch {
@@ -48,10 +48,10 @@ func Backup(s State) BackupPlan {
 		// Prefer the last node, so that most queues are copied at the same moment.
 		for _, node := range b.Nodes {
 			if slices.Contains(replicaNodes, node) {
-				b.Homes[q.QueueID] = node
+				b.Sources[q.QueueID] = node
 			}
 		}
-		_, covered := b.Homes[q.QueueID]
+		_, covered := b.Sources[q.QueueID]
 		switch {
 		case hasLeader && !covered:
 			b.Down = append(b.Down, q.QueueID)
@@ -85,8 +85,8 @@ func (s *State) bestSource(uncovered map[QueueID][]NodeName) (best NodeName) {
 
 // StopForBackup returns the action that stops a node for a backup. It includes the preconditions of a
 // rolling restart.
-func PauseNode(node NodeName) Action {
-	a := TakeOutOfService(node)
-	a.Needs = append(a.Needs, requires(Serves, node), requires(NotStopping, node))
+func StopForBackup(node NodeName) Action {
+	a := StopForMaintenance(node)
+	a.Preconditions = append(a.Preconditions, requires(IsServing, node), requires(NotStopping, node))
 	return a
 }

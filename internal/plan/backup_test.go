@@ -33,13 +33,13 @@ func TestABackupCopiesFewNodes(t *testing.T) {
 			nodes: []int{2}, sources: map[string]int{"a": 2}, interrupted: []string{"a"}, down: []string{"leaderless"},
 		},
 	} {
-		want := plan.BackupPlan{Homes: map[plan.QueueID]plan.NodeName{}}
+		want := plan.BackupPlan{Sources: map[plan.QueueID]plan.NodeName{}}
 		id := func(name string) plan.QueueID { return quorum(name, 1).QueueID }
 		for _, n := range tc.nodes {
 			want.Nodes = append(want.Nodes, rabbit(n))
 		}
 		for queue, n := range tc.sources {
-			want.Homes[id(queue)] = rabbit(n)
+			want.Sources[id(queue)] = rabbit(n)
 		}
 		for _, queue := range tc.down {
 			want.Down = append(want.Down, id(queue))
@@ -53,7 +53,7 @@ func TestABackupCopiesFewNodes(t *testing.T) {
 
 func TestBackupDoesNotStopNodeThatAQueueNeeds(t *testing.T) {
 	state := serving(3, quorum("a", 1, 2, 3))
-	assert.Empty(t, plan.PauseNode(rabbit(1)).Unmet(*state, plan.Desired{}))
+	assert.Empty(t, plan.StopForBackup(rabbit(1)).Unmet(*state, plan.Desired{}))
 	state.Queues[0].Replicas[2].CaughtUp = plan.Known(false)
-	assert.NotEmpty(t, plan.PauseNode(rabbit(1)).Unmet(*state, plan.Desired{}))
+	assert.NotEmpty(t, plan.StopForBackup(rabbit(1)).Unmet(*state, plan.Desired{}))
 }

@@ -53,12 +53,13 @@ func TestNewSeedDoesNotFormASecondCluster(t *testing.T) {
 			state.Nodes[i].Member, state.Nodes[i].Deployed = plan.Maybe[bool]{}, plan.Known(false)
 		}
 		for _, number := range created {
-			nodeOf(state, number).Container, nodeOf(state, number).HadData = plan.Known(true), plan.Known(false)
+			nodeOf(state, number).HasContainer, nodeOf(state, number).StackHadData = plan.Known(true),
+				plan.Known(false)
 		}
-		nodeOf(state, 4).Data = previousSeedData
+		nodeOf(state, 4).HasData = previousSeedData
 		d := plan.Plan(*state, desiredStack(plan.ScopeDeployment, 1, 2, 3, 4))
 		assert.Equal(t, []string{"cancel-reconcile", "change 1 2 3 4", "form"}, verbs(d))
-		return d.Actions[1].MayFound.Is(true)
+		return d.Actions[1].MayBootstrap.Is(true)
 	}
 	silent, empty := plan.Maybe[bool]{}, plan.Known(false)
 	assert.False(t, mayBootstrap(silent, 2, 3, 4), "the previous seed does not respond")
@@ -77,9 +78,9 @@ func TestAContainerThatNeverCameUpIsDeleted(t *testing.T) {
 	n.State = plan.Down
 	n.Deployed = plan.Known(false)
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
-	n.Container = plan.Known(true)
+	n.HasContainer = plan.Known(true)
 	assert.Contains(t, verbs(plan.Plan(*state, desired)), "delete 4")
-	n.Container = plan.Known(false)
+	n.HasContainer = plan.Known(false)
 	assert.NotContains(t, verbs(plan.Plan(*state, desired)), "delete 4", "there is nothing to delete")
 }
 
@@ -91,11 +92,11 @@ func TestANodeWithQueuesOfItsOwnIsNotDeleted(t *testing.T) {
 	n.ClusterID = plan.Known("another")
 	n.Alone = plan.Known(true)
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
-	n.OwnQueues = plan.Known(0)
+	n.QueueCount = plan.Known(0)
 	assert.Empty(t, plan.Plan(*state, desired).Refusals)
-	n.OwnQueues = plan.Known(1)
+	n.QueueCount = plan.Known(1)
 	d := plan.Plan(*state, desired)
 	require.Len(t, d.Refusals, 1)
-	assert.Equal(t, plan.OwnQueues, d.Refusals[0].Kind)
+	assert.Equal(t, plan.StandaloneWithQueues, d.Refusals[0].Kind)
 	assert.Contains(t, d.Refusals[0].Text(), "docker exec warren-dev-rabbit4 rabbitmqctl eval")
 }

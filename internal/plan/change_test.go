@@ -24,7 +24,7 @@ func unmetOf(t *testing.T, state plan.State, desired plan.Desired, node plan.Nod
 func TestChangeDoesNotWaitForUnreachableHosts(t *testing.T) {
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3, 4, 5, 6, 7)
 	first, last := desired.Nodes[0].Name, desired.Nodes[6].Name
-	desired.Changes = []plan.NodeName{first}
+	desired.ChangedNodes = []plan.NodeName{first}
 	state := *withNodeState(serving(7), plan.Down, 7)
 	assert.NotEmpty(t, unmetOf(t, state, desired, first),
 		"a node that is down for an unknown reason blocks the change")

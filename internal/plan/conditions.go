@@ -6,145 +6,150 @@ package plan
 // recordLost replaces the record of a node's lost replicas. Its preconditions protect entries that another
 // job has added since the decision was made.
 func (p *planner) recordLost(node NodeName, queues []QueueID) Action {
-	return Action{Verb: RememberReplicas, Node: node, Queues: queues, Needs: p.enforced(
-		requires(Listed, ""), RuleRemembered.forNode(NothingForgotten, node),
+	return Action{Verb: RecordLostReplicas, Node: node, Queues: queues, Preconditions: p.enforced(
+		requires(QueuesListed, ""), RuleRecordLost.forNode(RecordStaysComplete, node),
 	)}
 }
 
 // forgetLost removes a node that has lost its data from the cluster.
 func (p *planner) forgetLost(node NodeName) Action {
-	return Action{Verb: ForgetNode, Node: node, Needs: p.enforced(
+	return Action{Verb: ForgetNode, Node: node, Preconditions: p.enforced(
 		requires(IsMember, node), requires(Stopped, node), requires(HasNoData, node),
 		RuleMajority.forNode(ClusterKeepsMajority, node),
 		RuleMajority.forNode(QueuesKeepMajority, node),
-		RuleRemembered.forNode(ReplicasRemembered, node),
+		RuleRecordLost.forNode(LostReplicasRecorded, node),
 	)}
 }
 
 // forgetLeaving removes a node that is no longer part of the stack from the cluster.
 func (p *planner) forgetLeaving(node NodeName) Action {
-	return Action{Verb: ForgetNode, Node: node, Needs: p.enforced(
-		requires(IsMember, node), requires(Leaves, node), requires(Stopped, node),
+	return Action{Verb: ForgetNode, Node: node, Preconditions: p.enforced(
+		requires(IsMember, node), requires(IsLeaving, node), requires(Stopped, node),
 		RuleMajority.forNode(ClusterKeepsMajority, node),
 		RuleReplicas.forNode(NoReplicas, node),
-		RuleDurable.forNode(NothingDurable, node),
+		RuleDurableQueues.forNode(NoDurableQueues, node),
 	)}
 }
 
 func (p *planner) addReplica(q *Queue, node NodeName) Action {
-	return Action{Verb: AddReplica, Node: node, Queue: q.QueueID, QueueType: q.Type, Needs: p.enforced(
-		requires(Serves, node), requires(IsMember, node),
+	return Action{Verb: AddReplica, Node: node, Queue: q.QueueID, QueueType: q.Type, Preconditions: p.enforced(
+		requires(IsServing, node), requires(IsMember, node),
 		RuleMajority.forQueue(QueueCanGrow, node, q.QueueID),
-		Condition{Predicate: QueueSettled, Queue: q.QueueID},
+		Condition{Predicate: NoPendingPromotion, Queue: q.QueueID},
 	)}
 }
 
 func (p *planner) removeReplica(q *Queue, node NodeName) Action {
-	return Action{Verb: RemoveReplica, Node: node, Queue: q.QueueID, QueueType: q.Type, Needs: p.enforced(
-		RuleMajority.forQueue(QueueKeepsMajority, node, q.QueueID),
-		RuleReplicas.forQueue(ReplicaUnneeded, node, q.QueueID),
-		RuleReplicas.forQueue(QueueKeepsWanted, node, q.QueueID),
-	)}
+	return Action{Verb: RemoveReplica, Node: node, Queue: q.QueueID, QueueType: q.Type,
+		Preconditions: p.enforced(
+			RuleMajority.forQueue(QueueKeepsMajority, node, q.QueueID),
+			RuleReplicas.forQueue(ReplicaUnneeded, node, q.QueueID),
+			RuleReplicas.forQueue(QueueKeepsReplicaCount, node, q.QueueID),
+		)}
 }
 
 // removeLost is like removeReplica, for a lost replica that will be restored on the same node.
 func (p *planner) removeLost(q *Queue, node NodeName) Action {
 	a := p.removeReplica(q, node)
-	a.Needs = append(a.Needs, p.enforced(RuleRemembered.forQueue(ReplicaRemembered, node, q.QueueID))...)
+	a.Preconditions = append(a.Preconditions,
+		p.enforced(RuleRecordLost.forQueue(LostReplicaRecorded, node, q.QueueID))...)
 	return a
 }
 
 func (p *planner) transfer(q *Queue, from, to NodeName) Action {
 	return Action{Verb: TransferLeadership, Node: from, Target: to, Queue: q.QueueID, QueueType: q.Type,
 		BestEffort: true,
-		Needs:      []Condition{requires(Serves, to), {Predicate: ReplicaCaughtUp, Node: to, Queue: q.QueueID}}}
+		Preconditions: []Condition{requires(IsServing, to),
+			{Predicate: ReplicaCaughtUp, Node: to, Queue: q.QueueID}}}
 }
 
 // drainToStop drains a node that is about to stop.
 func (p *planner) drainToStop(node NodeName) Action {
-	return Action{Verb: DrainNode, Node: node, Needs: p.enforced(RuleMajority.forNode(KeepsMajority, node))}
+	return Action{Verb: DrainNode, Node: node,
+		Preconditions: p.enforced(RuleMajority.forNode(KeepsMajority, node))}
 }
 
 func (p *planner) stopNode(node NodeName) Action {
-	return Action{Verb: StopNode, Node: node, Needs: p.enforced(RuleMajority.forNode(KeepsMajority, node))}
+	return Action{Verb: StopNode, Node: node,
+		Preconditions: p.enforced(RuleMajority.forNode(KeepsMajority, node))}
 }
 
 // drainLeaving drains a node that is leaving the cluster. All of its queues must already have enough
 // replicas on other nodes.
 func (p *planner) drainLeaving(node NodeName) Action {
-	return Action{Verb: DrainNode, Node: node, Needs: p.enforced(
-		requires(Leaves, node), requires(Serves, node),
+	return Action{Verb: DrainNode, Node: node, Preconditions: p.enforced(
+		requires(IsLeaving, node), requires(IsServing, node),
 		RuleMajority.forNode(KeepsMajority, node),
-		RuleReplicas.forNode(QueuesKeepWanted, node),
-		RuleDurable.forNode(NothingDurable, node),
+		RuleReplicas.forNode(QueuesKeepReplicaCount, node),
+		RuleDurableQueues.forNode(NoDurableQueues, node),
 	)}
 }
 
 func (p *planner) stopLeaving(node NodeName) Action {
-	return Action{Verb: StopApp, Node: node, Needs: p.enforced(
-		requires(Leaves, node), requires(Runs, node),
+	return Action{Verb: StopApp, Node: node, Preconditions: p.enforced(
+		requires(IsLeaving, node), requires(IsRunning, node),
 		RuleMajority.forNode(KeepsMajority, node),
 		RuleMajority.forNode(ClusterKeepsMajority, node),
 		RuleReplicas.forNode(NoReplicas, node),
-		RuleDurable.forNode(Drained, node),
-		RuleDurable.forNode(NothingDurable, node),
+		RuleDurableQueues.forNode(Drained, node),
+		RuleDurableQueues.forNode(NoDurableQueues, node),
 	)}
 }
 
 func (p *planner) revive(node NodeName) Action {
 	return Action{Verb: ReviveNode, Node: node,
-		Needs: []Condition{requires(Drained, node), requires(NotStopping, node)}}
+		Preconditions: []Condition{requires(Drained, node), requires(NotStopping, node)}}
 }
 
 func (p *planner) startApp(node NodeName) Action {
-	return Action{Verb: StartApp, Node: node, Needs: []Condition{requires(NotStopping, node)}}
+	return Action{Verb: StartApp, Node: node, Preconditions: []Condition{requires(NotStopping, node)}}
 }
 
 // restartForgotten restarts a node that was removed from the cluster, so that it joins as a new member.
 func (p *planner) restartForgotten(node NodeName) Action {
-	return Action{Verb: RestartNode, Node: node, Needs: p.enforced(
-		requires(IsNoMember, node), requires(NotStopping, node),
-		RuleOnlyCopy.forNode(DataOfCluster, node),
-		RuleOnlyCopy.forNode(ClusterServes, ""),
+	return Action{Verb: RestartNode, Node: node, Preconditions: p.enforced(
+		requires(IsNotMember, node), requires(NotStopping, node),
+		RuleOnlyCopy.forNode(DataFromThisCluster, node),
+		RuleOnlyCopy.forNode(ClusterHasMajority, ""),
 	)}
 }
 
 // restartStopped restarts the container of a node on which RabbitMQ is stopped.
 func (p *planner) restartStopped(node NodeName) Action {
 	return Action{Verb: RestartNode, Node: node,
-		Needs: []Condition{requires(Stopped, node), requires(NotStopping, node)}}
+		Preconditions: []Condition{requires(Stopped, node), requires(NotStopping, node)}}
 }
 
 func (p *planner) resetNode(node NodeName) Action {
-	return Action{Verb: ResetNode, Node: node, Needs: p.enforced(
-		RuleOnlyCopy.forNode(NothingOwn, node),
-		RuleDurable.forNode(Drained, node),
-		RuleOnlyCopy.forNode(ClusterServes, ""),
+	return Action{Verb: ResetNode, Node: node, Preconditions: p.enforced(
+		RuleOnlyCopy.forNode(AloneWithoutQueues, node),
+		RuleDurableQueues.forNode(Drained, node),
+		RuleOnlyCopy.forNode(ClusterHasMajority, ""),
 	)}
 }
 
 func (p *planner) setDataAside(node NodeName) Action {
-	return Action{Verb: SetDataAside, Node: node, Needs: p.enforced(
-		requires(IsNoMember, node),
-		RuleOnlyCopy.forNode(DataOfCluster, node),
-		RuleOnlyCopy.forNode(ClusterServes, ""),
+	return Action{Verb: SetDataAside, Node: node, Preconditions: p.enforced(
+		requires(IsNotMember, node),
+		RuleOnlyCopy.forNode(DataFromThisCluster, node),
+		RuleOnlyCopy.forNode(ClusterHasMajority, ""),
 	)}
 }
 
 func (p *planner) foundCluster(node NodeName) Action {
-	return Action{Verb: FoundCluster, Node: node, Needs: p.enforced(
+	return Action{Verb: BootstrapCluster, Node: node, Preconditions: p.enforced(
 		requires(HasNoData, node),
-		RuleOnlyCopy.forNode(FoundingAllowed, node),
+		RuleOnlyCopy.forNode(BootstrapAllowed, node),
 		RuleOnlyCopy.forNode(NoDataElsewhere, node),
 	)}
 }
 
 // joinAsNew starts a node without data as a new member.
 func (p *planner) joinAsNew(node NodeName) Action {
-	return Action{Verb: StartNode, Node: node, Needs: p.enforced(
-		requires(ClusterServes, ""),
-		RuleMajority.forNode(IsNoMember, node),
-		RuleMajority.forNode(NoVoter, node),
+	return Action{Verb: StartNode, Node: node, Preconditions: p.enforced(
+		requires(ClusterHasMajority, ""),
+		RuleMajority.forNode(IsNotMember, node),
+		RuleMajority.forNode(NoStaleVoter, node),
 		RuleOnlyCopy.forNode(NoStrayCluster, ""),
 	)}
 }
@@ -153,14 +158,14 @@ func (p *planner) joinAsNew(node NodeName) Action {
 // has not started yet could still import that configuration.
 func (p *planner) deleteUser(name string) Action {
 	a := Action{Verb: DeleteUser, User: name}
-	for _, n := range p.Want.Nodes {
-		a.Needs = append(a.Needs, requires(Serves, n.Name))
+	for _, n := range p.Desired.Nodes {
+		a.Preconditions = append(a.Preconditions, requires(IsServing, n.Name))
 	}
 	return a
 }
 
 func (p *planner) enableFlags() Action {
-	return Action{Verb: EnableFlags, Needs: []Condition{requires(OneVersion, "")}}
+	return Action{Verb: EnableFeatureFlags, Preconditions: []Condition{requires(SameVersion, "")}}
 }
 
 // changeNodes changes the containers of the given nodes. If a node is serving when its turn comes, it is
@@ -168,18 +173,18 @@ func (p *planner) enableFlags() Action {
 func (p *planner) changeNodes(nodes ...NodeName) Action {
 	a := Action{Verb: ChangeNodes, Nodes: nodes}
 	for _, n := range nodes {
-		a.Needs = append(a.Needs, p.enforced(
+		a.Preconditions = append(a.Preconditions, p.enforced(
 			RuleOneAtATime.forNode(DownOrOthersServe, n),
 			RuleMajority.forNode(DownOrKeepsMajority, n),
-			RuleOwner.forNode(SeriesFits, n),
+			RuleOwner.forNode(SeriesCompatible, n),
 		)...)
 	}
 	return a
 }
 
 func (p *planner) deleteNode(node NodeName) Action {
-	return Action{Verb: DeleteNode, Node: node, Needs: p.enforced(
-		RuleOwner.forNode(Owned, node),
-		RuleOwner.forNode(LetGo, node),
+	return Action{Verb: DeleteNode, Node: node, Preconditions: p.enforced(
+		RuleOwner.forNode(OwnedByStack, node),
+		RuleOwner.forNode(RemovedFromCluster, node),
 	)}
 }

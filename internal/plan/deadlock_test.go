@@ -46,19 +46,19 @@ func TestAVolumeThatCannotBeReadMayHoldData(t *testing.T) {
 	state := withNodeState(withAllStopped(serving(3)), plan.AppStopped, 2)
 	for _, number := range []int{1, 3} {
 		n := nodeOf(state, number)
-		n.Container, n.Deployed = plan.Known(number == 3), plan.Known(true)
-		n.Data = plan.Maybe[bool]{}
+		n.HasContainer, n.Deployed = plan.Known(number == 3), plan.Known(true)
+		n.HasData = plan.Maybe[bool]{}
 	}
-	nodeOf(state, 3).Data = plan.Known(false)
+	nodeOf(state, 3).HasData = plan.Known(false)
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	checkScenarios(t, []scenario{{
 		name: "nodes that may have data start first", state: state, desired: desired,
 		actions: []string{"cancel-reconcile", "change 1 2", "change 3", "form"},
 	}})
-	nodeOf(state, 1).Data = plan.Known(false)
+	nodeOf(state, 1).HasData = plan.Known(false)
 	checkScenarios(t, []scenario{{
 		name: "refused if most members have lost their data", state: state, desired: desired,
-		refusals: []plan.RefusalKind{plan.FoundingOverData},
+		refusals: []plan.RefusalKind{plan.BootstrapOverData},
 	}})
 }
 
@@ -74,12 +74,12 @@ func TestInterruptedFirstDeploymentResumes(t *testing.T) {
 		actions: []string{"cancel-reconcile", "change 1 2 3", "change 4", "change 5", "form"},
 	}})
 	booting := withoutData(withAllStopped(serving(2)), 1)
-	nodeOf(booting, 1).Container, nodeOf(booting, 2).State = plan.Known(true), plan.Starting
+	nodeOf(booting, 1).HasContainer, nodeOf(booting, 2).State = plan.Known(true), plan.Starting
 	checkScenarios(t, []scenario{{
 		name: "notice for a node that waits for members without data", state: booting,
 		desired: withSelf(desiredStack(plan.ScopeJoin, 1, 2), 2),
 		waiting: []string{"rabbit@rabbit2 serves clients"},
-		notices: []plan.RefusalKind{plan.FoundingOverData},
+		notices: []plan.RefusalKind{plan.BootstrapOverData},
 	}})
 	// An interrupted destroy has deleted the other member.
 	running := withoutData(serving(2), 1)
@@ -88,12 +88,12 @@ func TestInterruptedFirstDeploymentResumes(t *testing.T) {
 		name: "notice for a node that runs without those members", state: running,
 		desired: withSelf(desiredStack(plan.ScopeJoin, 1, 2), 2),
 		waiting: []string{"rabbit@rabbit2 is a member of the cluster"},
-		notices: []plan.RefusalKind{plan.FoundingOverData},
+		notices: []plan.RefusalKind{plan.BootstrapOverData},
 	}, {
 		name: "notice in the join job of the empty node", state: running,
 		desired: withSelf(desiredStack(plan.ScopeJoin, 1, 2), 1),
 		waiting: []string{"rabbit@rabbit1 serves clients"},
-		notices: []plan.RefusalKind{plan.FoundingOverData},
+		notices: []plan.RefusalKind{plan.BootstrapOverData},
 	}})
 }
 
@@ -122,7 +122,7 @@ func TestANodeDoesNotRejoinWithoutAMajority(t *testing.T) {
 		name:     "the missing node is not in the stack, so it would never be started",
 		state:    withNodeState(newState(), plan.AppStopped, 5),
 		desired:  desiredStack(plan.ScopeDeployment, 1, 2, 3, 4),
-		refusals: []plan.RefusalKind{plan.QueueMinorityRejoins},
+		refusals: []plan.RefusalKind{plan.QueueMinorityOnRejoin},
 	}, {
 		name:    "the missing node is in the stack and is started first",
 		state:   withNodeState(newState(), plan.AppStopped, 5),
@@ -165,7 +165,7 @@ func TestRefusalSuggestsShrinkingToSurvivingReplica(t *testing.T) {
 func TestNodeInAnotherClusterIsNotAMember(t *testing.T) {
 	state := serving(4, quorum("orders", 1, 3, 4))
 	withNodeState(state, plan.Down, 3, 4)
-	state.QueuesKnown, state.LostKnown = false, false
+	state.QueuesKnown, state.LostReplicasKnown = false, false
 	state.Queues = nil
 	state.Metadata = plan.Metadata{}
 	for i := range state.Nodes {
@@ -174,13 +174,13 @@ func TestNodeInAnotherClusterIsNotAMember(t *testing.T) {
 	other := nodeOf(state, 2)
 	other.ClusterID = plan.Known("other")
 	other.Alone = plan.Known(true)
-	other.OwnQueues = plan.Known(0)
+	other.QueueCount = plan.Known(0)
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3, 4)
 	for _, nodeState := range []plan.NodeState{plan.Serving, plan.Maintenance} {
 		other.State = nodeState
 		d := plan.Plan(*state, desired)
 		require.Equal(t, []string{"cancel-reconcile", "change 2 3 4", "change 1", "form"}, verbs(d), nodeState)
-		assert.Empty(t, d.Actions[1].Of(rabbit(2)).Unmet(*state, desired), nodeState)
+		assert.Empty(t, d.Actions[1].ForNode(rabbit(2)).Unmet(*state, desired), nodeState)
 		assert.NotEmpty(t, d.Actions[2].Unmet(*state, desired), "the last running node must not be changed")
 	}
 }
@@ -205,13 +205,13 @@ func TestADrainedNodeIsChangedWhenTheOthersAreBack(t *testing.T) {
 func TestLostReplicaRecordIsNotOverwritten(t *testing.T) {
 	q0, q1 := quorum("q0", 1, 2, 5), quorum("q1", 1, 2, 3)
 	state := serving(5, q0, q1)
-	remember := plan.Action{Verb: plan.RememberReplicas, Node: rabbit(1), Queues: []plan.QueueID{q1.QueueID},
-		Needs: []plan.Condition{
-			{Predicate: plan.NothingForgotten, Rule: plan.RuleRemembered, Node: rabbit(1)},
+	remember := plan.Action{Verb: plan.RecordLostReplicas, Node: rabbit(1), Queues: []plan.QueueID{q1.QueueID},
+		Preconditions: []plan.Condition{
+			{Predicate: plan.RecordStaysComplete, Rule: plan.RuleRecordLost, Node: rabbit(1)},
 		}}
 	d := desiredStack(plan.ScopeJoin, 1, 2, 3, 4, 5)
 	assert.Empty(t, remember.Unmet(*state, d))
-	state.Lost = []plan.LostReplicas{{Node: rabbit(1), Queues: []plan.QueueID{q0.QueueID}}}
+	state.LostReplicas = []plan.LostReplicas{{Node: rabbit(1), Queues: []plan.QueueID{q0.QueueID}}}
 	assert.Empty(t, remember.Unmet(*state, d), "the recorded replica is restored")
 	state.Queues[0].Replicas = state.Queues[0].Replicas[1:]
 	assert.Len(t, remember.Unmet(*state, d), 1, "the recorded replica is still missing")
@@ -221,21 +221,21 @@ func TestLostReplicaRecordIsNotOverwritten(t *testing.T) {
 // queried, because their containers are in a restart loop.
 func TestDeploymentIsRetriedIfNoNodeCameUp(t *testing.T) {
 	state := withoutData(withAllStopped(serving(3)), 1, 2)
-	nodeOf(state, 3).Data = plan.Maybe[bool]{}
+	nodeOf(state, 3).HasData = plan.Maybe[bool]{}
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	for _, number := range []int{1, 2, 3} {
-		nodeOf(state, number).Container, nodeOf(state, number).HadData = plan.Known(true), plan.Known(false)
+		nodeOf(state, number).HasContainer, nodeOf(state, number).StackHadData = plan.Known(true), plan.Known(false)
 	}
 	checkScenarios(t, []scenario{{
 		name: "the stack never had data", state: state, desired: desired,
 		actions: []string{"cancel-reconcile", "change 1 2 3", "form"},
 	}})
 	for _, number := range []int{1, 2} {
-		nodeOf(state, number).HadData = plan.Known(true)
+		nodeOf(state, number).StackHadData = plan.Known(true)
 	}
 	checkScenarios(t, []scenario{{
 		name: "two nodes were recreated while the stack had data", state: state, desired: desired,
-		refusals: []plan.RefusalKind{plan.FoundingOverData},
+		refusals: []plan.RefusalKind{plan.BootstrapOverData},
 	}})
 }
 

@@ -10,13 +10,13 @@ import (
 // can recover has recovered. It reports whether it added a refusal.
 func (p *planner) refuseDeparting() bool {
 	before := len(p.Refusals)
-	leaving := p.Leavers()
+	leaving := p.LeavingNodes()
 	if len(leaving) == 0 {
 		return false
 	}
 	p.refuseMinority(leaving)
-	recovered := &planner{Evaluator: NewEvaluator(p.afterRecovery(true), p.Want), rules: p.rules}
-	recovered.refuseUnsafeRemovals(recovered.Leavers())
+	recovered := &planner{Evaluator: NewEvaluator(p.afterRecovery(true), p.Desired), rules: p.rules}
+	recovered.refuseUnsafeRemovals(recovered.LeavingNodes())
 	p.Refusals = append(p.Refusals, recovered.Refusals...)
 	return len(p.Refusals) > before
 }
@@ -27,11 +27,11 @@ func (p *planner) refuseDeparting() bool {
 func (p *planner) refuseMinority(leaving []Node) {
 	// In a cluster of two, the reconcile job may have stopped one member in order to remove it. That cannot be
 	// the case at the start of a deployment.
-	peerCanRemove := p.Want.Scope == ScopeReconcile && slices.ContainsFunc(leaving, func(n Node) bool {
-		return p.ClusterServes(n.Name)
+	peerCanRemove := p.Desired.Scope == ScopeReconcile && slices.ContainsFunc(leaving, func(n Node) bool {
+		return p.ClusterHasMajority(n.Name)
 	})
-	if e := NewEvaluator(p.afterRecovery(false), p.Want); !peerCanRemove && !e.ClusterServes("") {
-		p.refuse(Refusal{Kind: ClusterMinority, Rule: RuleMajority, Nodes: e.NotRunning()})
+	if e := NewEvaluator(p.afterRecovery(false), p.Desired); !peerCanRemove && !e.ClusterHasMajority("") {
+		p.refuse(Refusal{Kind: ClusterMinority, Rule: RuleMajority, Nodes: e.MembersNotRunning()})
 	}
 }
 
@@ -44,8 +44,8 @@ func (p *planner) afterRecovery(includeLeaving bool) State {
 	s.Nodes = slices.Clone(s.Nodes)
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
-		mayHaveData := !n.Data.Is(false)
-		willBeStarted := p.Want.Has(n.Name) && n.State != Serving && mayHaveData
+		mayHaveData := !n.HasData.Is(false)
+		willBeStarted := p.Desired.Contains(n.Name) && n.State != Serving && mayHaveData
 		isBooting := n.State == Starting && mayHaveData
 		if willBeStarted || isBooting || includeLeaving && n.State == AppStopped {
 			n.State = Serving
@@ -65,22 +65,22 @@ func (p *planner) afterRecovery(includeLeaving bool) State {
 // without a majority. The queue's other nodes are not part of the stack, so the deployment would not start
 // them first.
 func (p *planner) refuseRejoining() {
-	e := NewEvaluator(p.afterRecovery(false), p.Want)
-	for _, want := range p.Want.Nodes {
+	e := NewEvaluator(p.afterRecovery(false), p.Desired)
+	for _, want := range p.Desired.Nodes {
 		n := p.Node(want.Name)
-		if n.Running() || !n.Data.Is(false) {
+		if n.Running() || !n.HasData.Is(false) {
 			continue
 		}
 		var minority []QueueID
 		for i := range e.Queues {
-			if q := &e.Queues[i]; q.Replicated() && q.Has(n.Name) && q.Leaderless() && !p.HalfDeleted(q) {
+			if q := &e.Queues[i]; q.Replicated() && q.HasReplicaOn(n.Name) && q.Leaderless() && !p.HalfDeleted(q) {
 				minority = append(minority, q.QueueID)
 			}
 		}
-		others := slices.DeleteFunc(e.Offline(minority), func(other NodeName) bool { return other == n.Name })
+		others := slices.DeleteFunc(e.OfflineNodes(minority), func(other NodeName) bool { return other == n.Name })
 		if len(minority) > 0 {
 			p.refuse(Refusal{
-				Kind: QueueMinorityRejoins, Rule: RuleMajority, Nodes: append([]NodeName{n.Name}, others...),
+				Kind: QueueMinorityOnRejoin, Rule: RuleMajority, Nodes: append([]NodeName{n.Name}, others...),
 				Queues: minority, Survivors: p.survivors(minority),
 			})
 		}
@@ -108,28 +108,28 @@ func (p *planner) survivors(queues []QueueID) []NodeName {
 // refuseUnsafeRemovals refuses to remove nodes whose removal would lose data. It is checked before anything
 // is changed, and again after every observation until the nodes have been removed from the cluster.
 func (p *planner) refuseUnsafeRemovals(leaving []Node) {
-	if p.Metadata.Store == Mnesia && len(p.Want.Nodes) == 1 {
-		p.refuse(Refusal{Kind: LastOfMnesia, Rule: RuleMajority, Nodes: []NodeName{p.Want.Nodes[0].Name}})
+	if p.Metadata.Store == Mnesia && len(p.Desired.Nodes) == 1 {
+		p.refuse(Refusal{Kind: LastMnesiaNode, Rule: RuleMajority, Nodes: []NodeName{p.Desired.Nodes[0].Name}})
 	}
 	for _, node := range leaving {
 		var minority, halfDeleted []QueueID
 		for i := range p.Queues {
 			q := &p.Queues[i]
 			switch {
-			case !q.Replicated() || !q.Has(node.Name):
+			case !q.Replicated() || !q.HasReplicaOn(node.Name):
 			case p.HalfDeleted(q):
 				halfDeleted = append(halfDeleted, q.QueueID)
 			case q.Leaderless():
 				minority = append(minority, q.QueueID)
 			}
 		}
-		p.refuseQueues(HalfDeletedLeaves, RuleReplicas, node.Name, halfDeleted)
-		p.refuseQueues(QueueMinorityLeaves, RuleMajority, node.Name, minority, p.Offline(minority)...)
-		kind := DurableQueues
+		p.refuseQueues(HalfDeletedOnRemoval, RuleReplicas, node.Name, halfDeleted)
+		p.refuseQueues(QueueMinorityOnRemoval, RuleMajority, node.Name, minority, p.OfflineNodes(minority)...)
+		kind := DurableQueuesOnRemoval
 		if node.State == Down {
-			kind = DurableQueuesDown
+			kind = DurableQueuesOnDownNode
 		}
-		p.refuseQueues(kind, RuleDurable, node.Name, p.DurableOn(node.Name))
+		p.refuseQueues(kind, RuleDurableQueues, node.Name, p.DurableQueuesOnlyOn(node.Name))
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 // refusal cancels the whole deployment.
 func (p *planner) deployment() {
 	p.refuseForeign()
-	if p.Want.Destroy {
+	if p.Desired.Destroy {
 		p.destroy()
 	} else {
 		p.refuseCookie()
@@ -54,7 +54,7 @@ func (p *planner) destroy() {
 // They may not if a new seed could form one without querying a node that may have data.
 func (p *planner) orderChanges() {
 	var all, missing, emptied, drained, up, added []NodeName
-	for _, want := range p.Want.Nodes {
+	for _, want := range p.Desired.Nodes {
 		n := p.Node(want.Name)
 		all = append(all, n.Name)
 		switch {
@@ -64,7 +64,7 @@ func (p *planner) orderChanges() {
 			drained = append(drained, n.Name)
 		case n.IsNew():
 			added = append(added, n.Name)
-		case n.Data.Is(false):
+		case n.HasData.Is(false):
 			emptied = append(emptied, n.Name)
 		default:
 			missing = append(missing, n.Name)
@@ -72,9 +72,9 @@ func (p *planner) orderChanges() {
 	}
 	p.add(Action{Verb: CancelReconcile})
 	switch {
-	case len(up)+len(drained) == 0 && !p.AnyData():
+	case len(up)+len(drained) == 0 && !p.AnyNodeHasData():
 		action := p.changeNodes(all...)
-		action.MayFound = Known(!p.mayBootstrapTwice())
+		action.MayBootstrap = Known(!p.mayBootstrapTwice())
 		p.add(action)
 	case !p.rules.has(RuleOneAtATime):
 		p.changeEach(all)
@@ -90,7 +90,7 @@ func (p *planner) orderChanges() {
 	p.add(Action{Verb: ReconcileCluster})
 	for _, n := range p.Nodes {
 		// A container that has never come up is deleted too, because it could still join the cluster.
-		if !p.Want.Has(n.Name) && (!n.IsNew() || n.Container.Is(true)) {
+		if !p.Desired.Contains(n.Name) && (!n.IsNew() || n.HasContainer.Is(true)) {
 			p.add(p.deleteNode(n.Name))
 		}
 	}
@@ -101,11 +101,11 @@ func (p *planner) orderChanges() {
 // have been a seed when it was created, and may have formed a cluster then.
 func (p *planner) mayBootstrapTwice() bool {
 	var hasNewSeed, hasUnqueriedNode bool
-	for _, want := range p.Want.Nodes {
+	for _, want := range p.Desired.Nodes {
 		n := p.Node(want.Name)
-		hasNewSeed = hasNewSeed || want.Seed && !n.Data.Is(true) && n.Container.Is(false)
-		hasUnqueriedNode = hasUnqueriedNode || !want.Seed && !n.Data.Is(false) &&
-			(n.Container.Is(true) || !n.Deployed.Is(false))
+		hasNewSeed = hasNewSeed || want.Seed && !n.HasData.Is(true) && n.HasContainer.Is(false)
+		hasUnqueriedNode = hasUnqueriedNode || !want.Seed && !n.HasData.Is(false) &&
+			(n.HasContainer.Is(true) || !n.Deployed.Is(false))
 	}
 	return hasNewSeed && hasUnqueriedNode
 }
@@ -123,7 +123,7 @@ func (p *planner) refuseForeign() {
 	var order []string
 	for _, n := range p.Nodes {
 		owner, known := n.Owner.Get()
-		if !known || owner == "" || p.Want.Owner == "" || owner == p.Want.Owner {
+		if !known || owner == "" || p.Desired.Owner == "" || owner == p.Desired.Owner {
 			continue
 		}
 		if owners[owner] == nil {
@@ -132,7 +132,8 @@ func (p *planner) refuseForeign() {
 		owners[owner] = append(owners[owner], n.Name)
 	}
 	for _, owner := range order {
-		p.refuse(Refusal{Kind: ForeignStack, Rule: RuleOwner, Nodes: owners[owner], From: owner, To: p.Want.Owner})
+		p.refuse(Refusal{Kind: ForeignStack, Rule: RuleOwner, Nodes: owners[owner], From: owner,
+			To: p.Desired.Owner})
 	}
 }
 
@@ -140,9 +141,9 @@ func (p *planner) refuseForeign() {
 // the stack.
 func (p *planner) refuseDuplicateNodes() {
 	var nodes []NodeName
-	for _, want := range p.Want.Nodes {
-		if n := p.Node(want.Name); n.State == Serving && n.Member.Is(true) && n.Container.Is(false) &&
-			!slices.Contains(p.Want.Moves, n.Name) { // The old host of a moved node is still reachable.
+	for _, want := range p.Desired.Nodes {
+		if n := p.Node(want.Name); n.State == Serving && n.Member.Is(true) && n.HasContainer.Is(false) &&
+			!slices.Contains(p.Desired.MovedNodes, n.Name) { // The old host of a moved node is still reachable.
 			nodes = append(nodes, n.Name)
 		}
 	}
@@ -156,8 +157,8 @@ func (p *planner) refuseDuplicateNodes() {
 func (p *planner) refuseCookie() {
 	var nodes []NodeName
 	for _, n := range p.Nodes {
-		if cookie, known := n.Cookie.Get(); known && p.Want.Cookie != "" && cookie != p.Want.Cookie &&
-			!n.Container.Is(false) {
+		if cookie, known := n.Cookie.Get(); known && p.Desired.Cookie != "" && cookie != p.Desired.Cookie &&
+			!n.HasContainer.Is(false) {
 			nodes = append(nodes, n.Name)
 		}
 	}
@@ -173,13 +174,13 @@ func (p *planner) refuseDistribution() {
 	var nodes []NodeName
 	for _, n := range p.Nodes {
 		distribution, known := n.Distribution.Get()
-		if known && p.Want.Distribution != "" && distribution != p.Want.Distribution && n.Running() {
+		if known && p.Desired.Distribution != "" && distribution != p.Desired.Distribution && n.Running() {
 			nodes = append(nodes, n.Name)
 		}
 	}
-	if len(nodes) > 0 && max(len(p.Nodes), len(p.Want.Nodes)) > 1 {
+	if len(nodes) > 0 && max(len(p.Nodes), len(p.Desired.Nodes)) > 1 {
 		p.refuse(Refusal{Kind: DistributionChange, Rule: RuleOwner, Nodes: nodes,
-			To: p.Want.Distribution})
+			To: p.Desired.Distribution})
 	}
 }
 
@@ -190,7 +191,7 @@ func (p *planner) refuseUpgrade() {
 	var order []topology.Series
 	for _, n := range p.Nodes {
 		series, known := p.SeriesOf(n)
-		if !known || series == p.Want.Series {
+		if !known || series == p.Desired.Series {
 			continue
 		}
 		if nodes[series] == nil {
@@ -200,29 +201,29 @@ func (p *planner) refuseUpgrade() {
 	}
 	slices.SortFunc(order, topology.Series.Compare)
 	for _, from := range order {
-		if !from.SupportsUpgradeTo(p.Want.Series) {
+		if !from.SupportsUpgradeTo(p.Desired.Series) {
 			p.refuseSeries(from, nodes[from])
 		}
 	}
-	if disabled := p.DisabledFlags(); len(order) > 0 && len(disabled) > 0 && p.OneSeries() {
+	if disabled := p.DisabledFlags(); len(order) > 0 && len(disabled) > 0 && p.AllOnSameSeries() {
 		p.refuse(Refusal{Kind: FlagsDisabled, Rule: RuleOwner, Nodes: nodes[order[0]], From: order[0].String(),
-			To: p.Want.Series.String()})
+			To: p.Desired.Series.String()})
 	}
 }
 
 func (p *planner) refuseSeries(from topology.Series, nodes []NodeName) bool {
-	kind := UpgradeSkips
-	if from.Compare(p.Want.Series) > 0 {
+	kind := UpgradeSkipsSeries
+	if from.Compare(p.Desired.Series) > 0 {
 		kind = Downgrade
 	}
 	return p.refuse(Refusal{Kind: kind, Rule: RuleOwner, Nodes: nodes, From: from.String(),
-		To: p.Want.Series.String()})
+		To: p.Desired.Series.String()})
 }
 
 // refuseUnsupportedData refuses to start a node on data that the desired series cannot use. It reports
 // whether it added a refusal.
 func (p *planner) refuseUnsupportedData(self Node) bool {
-	if p.SeriesFits(self) {
+	if p.SeriesCompatible(self) {
 		return false
 	}
 	from, _ := p.SeriesOf(self)
@@ -238,17 +239,17 @@ func (p *planner) refuseBootstrap() {
 	keepsMember := false
 	for _, n := range p.Nodes {
 		// If the members are unknown, every node that may have data counts.
-		if p.Want.Has(n.Name) && (n.Member.Is(true) || len(p.Members) == 0 && !n.Data.Is(false)) {
+		if p.Desired.Contains(n.Name) && (n.Member.Is(true) || len(p.Members) == 0 && !n.HasData.Is(false)) {
 			keepsMember = true
 		}
 		switch {
-		case n.Running() || n.Data.Is(true) || n.Container.Is(true) && !n.Data.Is(false):
+		case n.Running() || n.HasData.Is(true) || n.HasContainer.Is(true) && !n.HasData.Is(false):
 			// A node that has run before and cannot be queried may have data.
 			withData = append(withData, n.Name)
-		case !n.Data.Is(false):
+		case !n.HasData.Is(false):
 			unreadable++ // A volume without a container cannot be read.
-		case n.Container.Is(true) && n.HadData.Is(false): // The node has not come up yet.
-		case n.Deployed.Is(true) || !n.Deployed.Is(false) && !n.Container.Is(true):
+		case n.HasContainer.Is(true) && n.StackHadData.Is(false): // The node has not come up yet.
+		case n.Deployed.Is(true) || !n.Deployed.Is(false) && !n.HasContainer.Is(true):
 			// If it is unknown whether an empty node was deployed, a node with a container is assumed not to have
 			// come up yet. A node without a container may have been deleted.
 			emptied++
@@ -257,9 +258,9 @@ func (p *planner) refuseBootstrap() {
 	switch {
 	case len(withData) == 0:
 	case !keepsMember:
-		p.refuse(Refusal{Kind: NothingKept, Rule: RuleOnlyCopy, Nodes: withData})
-	case !p.ClusterServes("") && emptied >= len(withData)+unreadable:
-		p.refuse(Refusal{Kind: FoundingOverData, Rule: RuleOnlyCopy, Nodes: withData})
+		p.refuse(Refusal{Kind: NoDataNodeKept, Rule: RuleOnlyCopy, Nodes: withData})
+	case !p.ClusterHasMajority("") && emptied >= len(withData)+unreadable:
+		p.refuse(Refusal{Kind: BootstrapOverData, Rule: RuleOnlyCopy, Nodes: withData})
 	}
 }
 
@@ -268,13 +269,13 @@ func (p *planner) refuseBootstrap() {
 // cannot join.
 func (p *planner) refuseTypes() {
 	var changed, ram []NodeName
-	for _, want := range p.Want.Nodes {
+	for _, want := range p.Desired.Nodes {
 		if want.Type == topology.RAM {
 			ram = append(ram, want.Name)
 		}
 		n := p.Node(want.Name)
 		current, known := n.Type.Get()
-		if known && current != want.Type && n.Member.Is(true) && !n.Data.Is(false) {
+		if known && current != want.Type && n.Member.Is(true) && !n.HasData.Is(false) {
 			changed = append(changed, n.Name)
 		}
 	}
@@ -292,7 +293,7 @@ func (p *planner) refuseDepartures() {
 	if p.refuseUnknownMembers() || len(p.Members) == 0 {
 		return
 	}
-	if len(p.Leavers()) > 0 && p.waitUnlessListed() {
+	if len(p.LeavingNodes()) > 0 && p.waitUnlessListed() {
 		return
 	}
 	p.refuseDeparting()
@@ -301,7 +302,7 @@ func (p *planner) refuseDepartures() {
 // refuseStrays refuses to delete nodes that are running in another cluster, where they have data or peers.
 func (p *planner) refuseStrays() {
 	for _, n := range p.Nodes {
-		if p.Want.Has(n.Name) || !n.Running() || !p.InOtherCluster(n) {
+		if p.Desired.Contains(n.Name) || !n.Running() || !p.InOtherCluster(n) {
 			continue
 		}
 		if kind := p.resetRefusal(n); kind != "" {
@@ -317,27 +318,27 @@ func (p *planner) refuseUnknownMembers() bool {
 	var nodes []NodeName
 	for _, n := range p.Nodes {
 		_, known := n.Member.Get()
-		if p.Want.Has(n.Name) || known && len(p.Members) > 0 {
+		if p.Desired.Contains(n.Name) || known && len(p.Members) > 0 {
 			continue
 		}
-		if !n.Data.Is(false) || !n.Container.Is(false) {
+		if !n.HasData.Is(false) || !n.HasContainer.Is(false) {
 			nodes = append(nodes, n.Name)
 		}
 	}
 	if len(nodes) == 0 {
 		return false
 	}
-	return p.refuse(Refusal{Kind: NobodyToAsk, Rule: RuleOnlyCopy, Nodes: nodes})
+	return p.refuse(Refusal{Kind: MembershipUnknown, Rule: RuleOnlyCopy, Nodes: nodes})
 }
 
 // refuseChangesWhileUnreachable refuses to change nodes that the cluster needs for its majority while some
 // hosts are unreachable. Those hosts must come back or be replaced first.
 func (p *planner) refuseChangesWhileUnreachable() {
-	if len(p.Want.Unreachable) == 0 {
+	if len(p.Desired.Unreachable) == 0 {
 		return
 	}
 	var needed []NodeName
-	for _, name := range p.Want.Changes {
+	for _, name := range p.Desired.ChangedNodes {
 		for _, c := range p.enforced(RuleMajority.forNode(DownOrKeepsMajority, name)) {
 			if !p.Holds(c) {
 				needed = append(needed, name)
@@ -352,10 +353,10 @@ func (p *planner) refuseChangesWhileUnreachable() {
 // refuseMoves refuses to move a node to another host if it has the only copy of a durable queue. Replicated
 // queues are copied again from their other replicas.
 func (p *planner) refuseMoves() {
-	if len(p.Want.Moves) > 0 && len(p.Members) > 0 && p.waitUnlessListed() {
+	if len(p.Desired.MovedNodes) > 0 && len(p.Members) > 0 && p.waitUnlessListed() {
 		return
 	}
-	for _, name := range p.Want.Moves {
-		p.refuseQueues(DurableQueuesStay, RuleDurable, name, p.DurableOn(name))
+	for _, name := range p.Desired.MovedNodes {
+		p.refuseQueues(DurableQueuesOnMove, RuleDurableQueues, name, p.DurableQueuesOnlyOn(name))
 	}
 }

@@ -37,25 +37,25 @@ type Desired struct {
 	// planner.
 	Destroy bool `json:"destroy,omitempty"`
 	// HasBooted is true if RabbitMQ has finished booting in the container. It applies to [ScopeStop].
-	CameUp bool `json:"cameUp,omitempty"`
+	HasBooted bool `json:"cameUp,omitempty"`
 	// DrainOnly skips the leadership transfers before a stop. RabbitMQ's drain then stops the leaders, and
 	// their followers elect new ones.
 	DrainOnly bool `json:"drainOnly,omitempty"`
 	// StackHadData is true if the stack had data when the node's container was created. Such a node never
 	// forms a new cluster. It applies to [ScopeStart]. See [Action.MayBootstrap].
-	HadData bool `json:"hadData,omitempty"`
+	StackHadData bool `json:"hadData,omitempty"`
 	// Users lists the users in the stack's configuration. The reconcile job deletes any other users that
 	// Warren has created. If the list is empty, no users are deleted.
 	Users []string `json:"users,omitempty"`
 	// LoadBalancers maps the name of each load balancer to the address at which the node reaches it. It is
 	// used for the node's metrics, and is empty in a stack without TLS.
-	Balancers map[string]string `json:"balancers,omitempty"`
+	LoadBalancers map[string]string `json:"balancers,omitempty"`
 	// VirtualAddress is the AMQP endpoint on the virtual IP address that moves between the load balancers'
 	// hosts. It is used for the node's metrics, and is empty if the stack has no virtual address.
 	VirtualAddress string `json:"virtualAddress,omitempty"`
 	// DeadlinePassed is true if a stopping node cannot wait any longer, because the Docker engine would kill
 	// it.
-	OutOfTime bool `json:"outOfTime,omitempty"`
+	DeadlinePassed bool `json:"outOfTime,omitempty"`
 	// Stack is the name of the stack. It is part of the container names.
 	Stack string `json:"stack,omitempty"`
 	// Address is the address at which other hosts reach the node's host. The join job uses it. It is empty if
@@ -78,9 +78,9 @@ type Desired struct {
 	Unreachable []NodeName `json:"away,omitempty"`
 	// ChangedNodes lists the nodes whose containers would be replaced. It is only needed while some nodes are
 	// unreachable.
-	Changes []NodeName `json:"changes,omitempty"`
+	ChangedNodes []NodeName `json:"changes,omitempty"`
 	// MovedNodes lists the nodes that move to another host. Their data stays on the old host and is deleted.
-	Moves []NodeName `json:"moves,omitempty"`
+	MovedNodes []NodeName `json:"moves,omitempty"`
 }
 
 // DesiredNode is one of the stack's nodes.
@@ -92,7 +92,7 @@ type DesiredNode struct {
 }
 
 // Contains reports whether a node is part of the stack.
-func (d Desired) Has(node NodeName) bool {
+func (d Desired) Contains(node NodeName) bool {
 	return slices.ContainsFunc(d.Nodes, func(n DesiredNode) bool { return n.Name == node })
 }
 

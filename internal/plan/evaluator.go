@@ -14,7 +14,7 @@ const DefaultReplicas = 3
 // Evaluator evaluates predicates against an observed state and a desired state.
 type Evaluator struct {
 	State
-	Want Desired
+	Desired Desired
 	// Members lists the nodes that are known to be members of the cluster.
 	Members []*Node
 	byID    map[QueueID]int
@@ -22,7 +22,7 @@ type Evaluator struct {
 
 // NewEvaluator returns an evaluator for an observed state and a desired state.
 func NewEvaluator(s State, d Desired) *Evaluator {
-	e := &Evaluator{State: s, Want: d, Members: make([]*Node, 0, len(s.Nodes))}
+	e := &Evaluator{State: s, Desired: d, Members: make([]*Node, 0, len(s.Nodes))}
 	for i := range s.Nodes {
 		if n := &s.Nodes[i]; n.Member.Is(true) {
 			e.Members = append(e.Members, n)
@@ -58,7 +58,7 @@ func (e *Evaluator) Queue(id QueueID) (Queue, bool) {
 
 // LeavingNodes returns the members that are no longer part of the stack, in the order in which they are
 // removed. Nodes whose removal is furthest along come first.
-func (e *Evaluator) Leavers() []Node {
+func (e *Evaluator) LeavingNodes() []Node {
 	order := []NodeState{Down, AppStopped, Maintenance}
 	rank := func(n Node) int {
 		if i := slices.Index(order, n.State); i >= 0 {
@@ -68,7 +68,7 @@ func (e *Evaluator) Leavers() []Node {
 	}
 	var leaving []Node
 	for _, n := range e.Members {
-		if !e.Want.Has(n.Name) {
+		if !e.Desired.Contains(n.Name) {
 			leaving = append(leaving, *n)
 		}
 	}
@@ -102,7 +102,7 @@ func (e *Evaluator) metadata() Group {
 			continue
 		}
 		running := Known(n.Running())
-		if n.State == StateUnknown || n.State == Starting && e.Want.CameUp && n.Name == e.Want.Self {
+		if n.State == StateUnknown || n.State == Starting && e.Desired.HasBooted && n.Name == e.Desired.Self {
 			running = Maybe[bool]{}
 		}
 		g.Replicas = append(g.Replicas,
@@ -119,10 +119,10 @@ func (q *Queue) Down() bool { return q.Type == Classic && q.Leader == "" }
 
 // GroupSize returns the number of replicas that a replicated queue requests.
 func (q *Queue) GroupSize() int {
-	if q.Wanted <= 0 {
+	if q.RequestedReplicas <= 0 {
 		return DefaultReplicas
 	}
-	return q.Wanted
+	return q.RequestedReplicas
 }
 
 // MissingReplicas returns how many of its requested replicas the queue is missing. A queue cannot have more
@@ -135,13 +135,13 @@ func (q *Queue) MissingReplicas(nodes int) int {
 }
 
 // DesiredReplicas returns the number of replicas that a queue should have on the stack's nodes.
-func (e *Evaluator) Wanted(q *Queue) int { return min(q.GroupSize(), len(e.Want.Nodes)) }
+func (e *Evaluator) DesiredReplicas(q *Queue) int { return min(q.GroupSize(), len(e.Desired.Nodes)) }
 
 // countPlaced returns the number of a queue's replicas that are on the stack's nodes.
 func (e *Evaluator) countPlaced(q *Queue) int {
 	n := 0
 	for _, r := range q.Replicas {
-		if e.Want.Has(r.Node) {
+		if e.Desired.Contains(r.Node) {
 			n++
 		}
 	}
@@ -152,7 +152,7 @@ func (e *Evaluator) countPlaced(q *Queue) int {
 func (e *Evaluator) countAvailable(q *Queue, except NodeName) int {
 	n := 0
 	for _, r := range q.Replicas {
-		if r.Available() && r.Node != except && e.Want.Has(r.Node) {
+		if r.Available() && r.Node != except && e.Desired.Contains(r.Node) {
 			n++
 		}
 	}
@@ -189,7 +189,7 @@ func (q *Queue) isDurable() bool { return q.Durable && !q.Exclusive }
 // existsOnlyOn reports whether the queue is a classic queue whose only copy is on node. A synchronised
 // mirror counts as another copy if remains returns true for the mirror's node.
 func (q *Queue) existsOnlyOn(node NodeName, remains func(NodeName) bool) bool {
-	if q.Replicated() || !q.Has(node) {
+	if q.Replicated() || !q.HasReplicaOn(node) {
 		return false
 	}
 	for _, r := range q.Replicas {
@@ -201,8 +201,8 @@ func (q *Queue) existsOnlyOn(node NodeName, remains func(NodeName) bool) bool {
 }
 
 // LostReplicasOf returns the queues for which the cluster has recorded that a node has lost its replica.
-func (e *Evaluator) Remembered(node NodeName) []QueueID {
-	for _, l := range e.Lost {
+func (e *Evaluator) LostReplicasOf(node NodeName) []QueueID {
+	for _, l := range e.LostReplicas {
 		if l.Node == node {
 			return l.Queues
 		}
@@ -214,7 +214,7 @@ func (e *Evaluator) Remembered(node NodeName) []QueueID {
 func (e *Evaluator) ReplicasOn(node NodeName) []QueueID {
 	var ids []QueueID
 	for i := range e.Queues {
-		if q := &e.Queues[i]; q.Replicated() && q.Has(node) {
+		if q := &e.Queues[i]; q.Replicated() && q.HasReplicaOn(node) {
 			ids = append(ids, q.QueueID)
 		}
 	}
@@ -224,7 +224,7 @@ func (e *Evaluator) ReplicasOn(node NodeName) []QueueID {
 // mayBootstrap reports whether a node may form a new cluster. RAM nodes never do, because RabbitMQ turns
 // the first node of a cluster into a disc node.
 func (e *Evaluator) mayBootstrap(node NodeName) bool {
-	return slices.ContainsFunc(e.Want.Nodes, func(n DesiredNode) bool {
+	return slices.ContainsFunc(e.Desired.Nodes, func(n DesiredNode) bool {
 		return n.Name == node && n.Seed && n.Type != topology.RAM
 	})
 }
@@ -242,7 +242,7 @@ func union(a, b []QueueID) []QueueID {
 }
 
 // OfflineNodes returns the nodes on which a replica of one of the given queues is not known to be online.
-func (e *Evaluator) Offline(queues []QueueID) []NodeName {
+func (e *Evaluator) OfflineNodes(queues []QueueID) []NodeName {
 	var nodes []NodeName
 	for _, id := range queues {
 		q, _ := e.Queue(id)
@@ -253,7 +253,7 @@ func (e *Evaluator) Offline(queues []QueueID) []NodeName {
 }
 
 // MembersNotRunning returns the members on which RabbitMQ is not running.
-func (e *Evaluator) NotRunning() []NodeName {
+func (e *Evaluator) MembersNotRunning() []NodeName {
 	var down []NodeName
 	for _, n := range e.Members {
 		if !n.Running() {
@@ -264,13 +264,13 @@ func (e *Evaluator) NotRunning() []NodeName {
 }
 
 // AnyNodeHasData reports whether any node is known to have data, whether or not it is part of the stack.
-func (e *Evaluator) AnyData() bool {
-	return slices.ContainsFunc(e.Nodes, func(n Node) bool { return n.Running() || n.Data.Is(true) })
+func (e *Evaluator) AnyNodeHasData() bool {
+	return slices.ContainsFunc(e.Nodes, func(n Node) bool { return n.Running() || n.HasData.Is(true) })
 }
 
 // ServingMember returns a member that is serving, or an empty name if there is none. Refusals use it in the
 // commands that they suggest.
-func (e *Evaluator) Answering() NodeName {
+func (e *Evaluator) ServingMember() NodeName {
 	for _, n := range e.Nodes {
 		if n.State == Serving && n.Member.Is(true) {
 			return n.Name
@@ -280,7 +280,7 @@ func (e *Evaluator) Answering() NodeName {
 }
 
 // Self returns the node being started, stopped or joined.
-func (e *Evaluator) Self() Node { return e.Node(e.Want.Self) }
+func (e *Evaluator) Self() Node { return e.Node(e.Desired.Self) }
 
 // MainCluster returns the ID of the cluster that the stack's nodes should belong to. If the nodes are split
 // across several clusters, it prefers, in this order, a cluster with more than one member, the cluster with
@@ -301,7 +301,7 @@ func MainCluster(nodes []Node) string {
 		if n.Alone.Is(false) {
 			rank.hasPeers = 1
 		}
-		if n.OwnQueues.Or(0) > 0 {
+		if n.QueueCount.Or(0) > 0 {
 			rank.queues = 1
 		}
 		clusters[clusterOf(n)] = rank

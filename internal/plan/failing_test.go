@@ -13,7 +13,8 @@ import (
 func TestFailingQueueDoesNotBlockOthers(t *testing.T) {
 	giveUp := func(plan.Action, []plan.Action) []plan.Action { return nil }
 	for seed := range uint64(4) {
-		r := model.RunWithFailingQueue(randomChooser{rand.New(rand.NewPCG(seed, 0))}, plan.Plan, plan.AfterFailure)
+		r := model.RunWithFailingQueue(randomChooser{rand.New(rand.NewPCG(seed, 0))}, plan.Plan,
+			plan.RemainingAfterFailure)
 		assert.Empty(t, r.Violation, "%s", r)
 		r = model.RunWithFailingQueue(randomChooser{rand.New(rand.NewPCG(seed, 0))}, plan.Plan, giveUp)
 		assert.Contains(t, r.Violation, "has 2 of 3 replicas",
@@ -22,13 +23,13 @@ func TestFailingQueueDoesNotBlockOthers(t *testing.T) {
 }
 
 func TestPendingRemovalDoesNotBlockOtherQueuesFromGrowing(t *testing.T) {
-	state := plan.State{ClusterID: "id", QueuesKnown: true, LostKnown: true}
+	state := plan.State{ClusterID: "id", QueuesKnown: true, LostReplicasKnown: true}
 	desired := plan.Desired{Scope: plan.ScopeReconcile}
 	yes := plan.Known(true)
 	var replicas []plan.Replica
 	for _, name := range []plan.NodeName{"rabbit@a", "rabbit@b", "rabbit@c"} {
 		state.Nodes = append(state.Nodes,
-			plan.Node{Name: name, State: plan.Serving, Member: yes, ClusterID: plan.Known("id"), Data: yes})
+			plan.Node{Name: name, State: plan.Serving, Member: yes, ClusterID: plan.Known("id"), HasData: yes})
 		desired.Nodes = append(desired.Nodes, plan.DesiredNode{Name: name})
 		replicas = append(replicas, plan.Replica{Node: name, Online: yes, Voter: yes, CaughtUp: yes})
 	}

@@ -44,7 +44,7 @@ func anyGroup(t *rapid.T) plan.Group {
 func anyState(t *rapid.T) plan.State {
 	state := plan.State{
 		ClusterID:   rapid.SampledFrom([]string{"cluster", ""}).Draw(t, "cluster"),
-		QueuesKnown: rapid.Bool().Draw(t, "queues known"), LostKnown: rapid.Bool().Draw(t, "lost known"),
+		QueuesKnown: rapid.Bool().Draw(t, "queues known"), LostReplicasKnown: rapid.Bool().Draw(t, "lost known"),
 		Metadata: plan.Metadata{
 			Store: rapid.SampledFrom([]plan.Store{plan.Khepri, plan.Mnesia, ""}).Draw(t, "store"), Group: anyGroup(t)},
 		Flags: []plan.FeatureFlag{{Name: "flag", Stable: true, Enabled: rapid.Bool().Draw(t, "flag")}},
@@ -59,11 +59,11 @@ func anyState(t *rapid.T) plan.State {
 		state.Nodes = append(state.Nodes, plan.Node{
 			Name: rabbit(n), State: rapid.SampledFrom(states).Draw(t, "state"),
 			Member: maybe(t, "member", true, false), ClusterID: maybe(t, "cluster ID", "cluster", "other", ""),
-			Alone: maybe(t, "alone", true, false), OwnQueues: maybe(t, "own queues", 0, 1),
+			Alone: maybe(t, "alone", true, false), QueueCount: maybe(t, "own queues", 0, 1),
 			Type: maybe(t, "type", topology.Disc, topology.RAM), Version: maybe(t, "version", "4.3.6", "4.2.1", "x"),
-			Data: maybe(t, "data", true, false), Stopping: rapid.Bool().Draw(t, "stopping"),
-			Container: maybe(t, "container", true, false), Deployed: maybe(t, "deployed", true, false),
-			HadData: maybe(t, "had data", true, false), Cookie: maybe(t, "cookie", "cookie", "another"),
+			HasData: maybe(t, "data", true, false), Stopping: rapid.Bool().Draw(t, "stopping"),
+			HasContainer: maybe(t, "container", true, false), Deployed: maybe(t, "deployed", true, false),
+			StackHadData: maybe(t, "had data", true, false), Cookie: maybe(t, "cookie", "cookie", "another"),
 			Owner: maybe(t, "owner", "state", "", "another"),
 		})
 	}
@@ -71,11 +71,11 @@ func anyState(t *rapid.T) plan.State {
 	for i := range rapid.IntRange(0, 3).Draw(t, "queues") {
 		state.Queues = append(state.Queues, plan.Queue{QueueID: queueID(fmt.Sprintf("q%d\x1b", i)),
 			Type: rapid.SampledFrom(types).Draw(t, "queue type"), Durable: rapid.Bool().Draw(t, "durable"),
-			Wanted: rapid.IntRange(-1, 5).Draw(t, "wanted"), Group: anyGroup(t)})
+			RequestedReplicas: rapid.IntRange(-1, 5).Draw(t, "wanted"), Group: anyGroup(t)})
 	}
 	for n := 1; n <= 5; n++ {
 		if rapid.IntRange(0, 3).Draw(t, "remembered") == 3 {
-			state.Lost = append(state.Lost,
+			state.LostReplicas = append(state.LostReplicas,
 				plan.LostReplicas{Node: rabbit(n), Queues: []plan.QueueID{queueID("q0\x1b"), queueID("gone")}})
 		}
 	}
@@ -87,12 +87,12 @@ func anyDesired(t *rapid.T) plan.Desired {
 		plan.ScopeReconcile, plan.ScopeDeployment}).Draw(t, "scope"),
 		[][]int{{1, 2, 3}, {1}, {1, 2}, {2, 4, 5}, {1, 2, 3, 4, 5}}[rapid.IntRange(0, 4).Draw(t, "stack")]...)
 	d.Self = d.Nodes[rapid.IntRange(0, len(d.Nodes)-1).Draw(t, "self")].Name
-	d.Destroy, d.HadData = rapid.Bool().Draw(t, "destroy"), rapid.Bool().Draw(t, "had data")
-	d.OutOfTime = rapid.Bool().Draw(t, "out of time")
+	d.Destroy, d.StackHadData = rapid.Bool().Draw(t, "destroy"), rapid.Bool().Draw(t, "had data")
+	d.DeadlinePassed = rapid.Bool().Draw(t, "out of time")
 	d.Users = []string{"boss"}
 	if rapid.Bool().Draw(t, "away") {
-		d.Unreachable, d.Changes = []plan.NodeName{anyNode(t)}, []plan.NodeName{anyNode(t)}
-		d.Moves = []plan.NodeName{anyNode(t)}
+		d.Unreachable, d.ChangedNodes = []plan.NodeName{anyNode(t)}, []plan.NodeName{anyNode(t)}
+		d.MovedNodes = []plan.NodeName{anyNode(t)}
 	}
 	return d
 }

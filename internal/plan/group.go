@@ -6,7 +6,7 @@ import "slices"
 func majority(voters int) int { return voters/2 + 1 }
 
 // ReplicaOn returns the group's replica on a node, and whether there is one.
-func (g Group) On(node NodeName) (Replica, bool) {
+func (g Group) ReplicaOn(node NodeName) (Replica, bool) {
 	for _, r := range g.Replicas {
 		if r.Node == node {
 			return r, true
@@ -16,8 +16,8 @@ func (g Group) On(node NodeName) (Replica, bool) {
 }
 
 // HasReplicaOn reports whether the group has a replica on a node.
-func (g Group) Has(node NodeName) bool {
-	_, found := g.On(node)
+func (g Group) HasReplicaOn(node NodeName) bool {
+	_, found := g.ReplicaOn(node)
 	return found
 }
 

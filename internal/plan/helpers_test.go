@@ -11,14 +11,14 @@ func rabbit(n int) plan.NodeName { return plan.NodeName(fmt.Sprintf("rabbit@rabb
 
 // serving returns the state of a cluster of the given size in which all nodes are serving.
 func serving(size int, queues ...plan.Queue) *plan.State {
-	state := &plan.State{ClusterID: "cluster", Queues: queues, QueuesKnown: true, LostKnown: true}
+	state := &plan.State{ClusterID: "cluster", Queues: queues, QueuesKnown: true, LostReplicasKnown: true}
 	state.Metadata = plan.Metadata{Store: plan.Khepri, Group: plan.Group{Leader: rabbit(1)}}
 	for i := range size {
 		state.Nodes = append(state.Nodes, plan.Node{
 			Name: rabbit(i + 1), State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("cluster"),
-			Data: plan.Known(true), Version: plan.Known("4.3.6"), Alone: plan.Known(size == 1),
-			Type:      plan.Known(topology.Disc),
-			Container: plan.Known(true), Cookie: plan.Known("cookie"), Owner: plan.Known("state"),
+			HasData: plan.Known(true), Version: plan.Known("4.3.6"), Alone: plan.Known(size == 1),
+			Type:         plan.Known(topology.Disc),
+			HasContainer: plan.Known(true), Cookie: plan.Known("cookie"), Owner: plan.Known("state"),
 			Deployed: plan.Known(true),
 		})
 		state.Metadata.Group.Replicas = append(state.Metadata.Group.Replicas, voter(i+1))
@@ -68,7 +68,7 @@ func withoutData(state *plan.State, numbers ...int) *plan.State {
 	withNodeState(state, plan.Down, numbers...)
 	for _, number := range numbers {
 		n := nodeOf(state, number)
-		n.Data, n.Container = plan.Known(false), plan.Known(false)
+		n.HasData, n.HasContainer = plan.Known(false), plan.Known(false)
 		n.ClusterID, n.Version = plan.Maybe[string]{}, plan.Maybe[string]{}
 		n.Cookie, n.Owner = plan.Maybe[string]{}, plan.Maybe[string]{}
 	}

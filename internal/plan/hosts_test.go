@@ -18,7 +18,7 @@ func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 		}
 		d := desiredStack(plan.ScopeDeployment, numbers...)
 		d.Unreachable = []plan.NodeName{d.Nodes[nodes-1].Name}
-		d.Changes = changes
+		d.ChangedNodes = changes
 		return d
 	}
 	first := desiredStack(plan.ScopeDeployment, 1).Nodes[0].Name
@@ -47,12 +47,12 @@ func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 // A node that moves to another host leaves its data behind.
 func TestANodeDoesNotMoveWithADurableClassicQueue(t *testing.T) {
 	moves := desiredStack(plan.ScopeDeployment, 1, 2, 3)
-	moves.Moves = []plan.NodeName{moves.Nodes[1].Name}
+	moves.MovedNodes = []plan.NodeName{moves.Nodes[1].Name}
 	unlisted := serving(3)
 	unlisted.QueuesKnown = false
 	checkScenarios(t, []scenario{
 		{name: "the node has the only copy of a queue", state: serving(3, classic("invoices", 2)), desired: moves,
-			refusals: []plan.RefusalKind{plan.DurableQueuesStay}},
+			refusals: []plan.RefusalKind{plan.DurableQueuesOnMove}},
 		{name: "the queue is on another node", state: serving(3, classic("invoices", 1)), desired: moves,
 			actions: []string{"cancel-reconcile", "change 1", "change 2", "change 3", "form"}},
 		{name: "the queue has replicas on other nodes", state: serving(3, quorum("orders", 1, 2, 3)),
@@ -65,13 +65,13 @@ func TestANodeDoesNotMoveWithADurableClassicQueue(t *testing.T) {
 // A host that was removed from the stack may still be up, and only unreachable from this machine.
 func TestANodeThatServesElsewhereIsNotCreatedAgain(t *testing.T) {
 	state := serving(3)
-	nodeOf(state, 3).Container = plan.Known(false)
+	nodeOf(state, 3).HasContainer = plan.Known(false)
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	checkScenarios(t,
 		[]scenario{{name: "the node is serving on a host outside the stack", state: state, desired: desired,
 			refusals: []plan.RefusalKind{plan.RunsElsewhere}}})
 	assert.Contains(t, plan.Plan(*state, desired).Refusals[0].Text(), "Switch that host off")
-	desired.Moves = []plan.NodeName{desired.Nodes[2].Name}
+	desired.MovedNodes = []plan.NodeName{desired.Nodes[2].Name}
 	assert.Empty(t, plan.Plan(*state, desired).Refusals, "a move from a reachable host is allowed")
 }
 

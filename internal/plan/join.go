@@ -18,11 +18,11 @@ func (p *planner) join() {
 		// still hanging in the Erlang VM, such as a reset that must not take effect once the node is a member.
 		p.try(p.restartStopped(self.Name))
 	case self.State != Serving:
-		if self.Member.Is(false) && self.Data.Is(true) && !p.Holds(requires(DataOfCluster, self.Name)) {
+		if self.Member.Is(false) && self.HasData.Is(true) && !p.Holds(requires(DataFromThisCluster, self.Name)) {
 			p.notice(Refusal{Kind: ForeignData, Rule: RuleOnlyCopy, Nodes: []NodeName{self.Name}})
 		}
 		p.noticeMajorityLost()
-		p.wait(requires(Serves, self.Name))
+		p.wait(requires(IsServing, self.Name))
 	case self.Unreachable:
 		p.wait(requires(Reachable, self.Name))
 	case !self.Member.Is(true):
@@ -37,21 +37,21 @@ func (p *planner) join() {
 // noticeMajorityLost adds a notice if the cluster has no majority and at least as many nodes are empty as
 // have data. The nodes with data may be waiting for members whose data is gone.
 func (p *planner) noticeMajorityLost() {
-	if p.ClusterServes("") {
+	if p.ClusterHasMajority("") {
 		return
 	}
 	var withData []NodeName
 	empty := 0
-	for _, want := range p.Want.Nodes {
+	for _, want := range p.Desired.Nodes {
 		switch n := p.Node(want.Name); {
-		case n.Data.Is(true):
+		case n.HasData.Is(true):
 			withData = append(withData, n.Name)
-		case n.Data.Is(false):
+		case n.HasData.Is(false):
 			empty++
 		}
 	}
 	if len(withData) > 0 && empty >= len(withData) {
-		p.notice(Refusal{Kind: FoundingOverData, Rule: RuleOnlyCopy, Nodes: withData})
+		p.notice(Refusal{Kind: BootstrapOverData, Rule: RuleOnlyCopy, Nodes: withData})
 	}
 }
 
@@ -59,7 +59,7 @@ func (p *planner) noticeMajorityLost() {
 // RabbitMQ was stopped on it. Its data is out of date, and it cannot start with that data. The agent
 // resolves this when the container restarts.
 func (p *planner) wasForgotten(self Node) bool {
-	return self.Member.Is(false) && self.Data.Is(true) && p.Holds(requires(DataOfCluster, self.Name))
+	return self.Member.Is(false) && self.HasData.Is(true) && p.Holds(requires(DataFromThisCluster, self.Name))
 }
 
 // rejoinMainCluster moves a node from a cluster of its own into the main cluster. The node is drained
@@ -77,8 +77,9 @@ func (p *planner) rejoinMainCluster(self Node) {
 		}
 		return
 	}
-	if self.State == Serving && p.rules.has(RuleDurable) {
-		p.try(Action{Verb: DrainNode, Node: self.Name, Needs: []Condition{requires(NotStopping, self.Name)}})
+	if self.State == Serving && p.rules.has(RuleDurableQueues) {
+		p.try(Action{Verb: DrainNode, Node: self.Name,
+			Preconditions: []Condition{requires(NotStopping, self.Name)}})
 		return
 	}
 	p.try(reset)
@@ -89,8 +90,8 @@ func (p *planner) resetRefusal(self Node) RefusalKind {
 	if self.Alone.Is(false) {
 		return OtherCluster
 	}
-	if n, known := self.OwnQueues.Get(); known && n > 0 {
-		return OwnQueues
+	if n, known := self.QueueCount.Get(); known && n > 0 {
+		return StandaloneWithQueues
 	}
 	return ""
 }
@@ -102,7 +103,7 @@ func (p *planner) restoreReplicas(self NodeName) {
 	if p.waitUnlessListed() {
 		return
 	}
-	lost := setOf(p.Remembered(self))
+	lost := setOf(p.LostReplicasOf(self))
 	existing := map[QueueID]bool{}
 	var toReplace []*Queue
 	for i := range p.Queues {
@@ -111,7 +112,7 @@ func (p *planner) restoreReplicas(self NodeName) {
 			continue
 		}
 		existing[q.QueueID] = true
-		r, hasReplica := q.On(self)
+		r, hasReplica := q.ReplicaOn(self)
 		switch {
 		case !hasReplica && !lost[q.QueueID]:
 		case p.skipIfUnhealthy(q):
@@ -121,7 +122,7 @@ func (p *planner) restoreReplicas(self NodeName) {
 		case !hasReplica:
 			p.try(p.addReplica(q, self))
 		case !r.Available():
-			p.wait(RuleRemembered.forQueue(ReplicaCaughtUp, self, q.QueueID))
+			p.wait(RuleRecordLost.forQueue(ReplicaCaughtUp, self, q.QueueID))
 		}
 	}
 	p.replaceLost(self, toReplace)
@@ -135,7 +136,7 @@ func (p *planner) postponeIfUnsafe(q *Queue, self NodeName) bool {
 	if q.countVoters(noNode).allAvailable() || len(p.Unmet(p.addReplica(q, self))) == 0 {
 		return false
 	}
-	p.notice(Refusal{Kind: ReplicaPostponed, Rule: RuleRemembered, Nodes: []NodeName{self},
+	p.notice(Refusal{Kind: ReplicaPostponed, Rule: RuleRecordLost, Nodes: []NodeName{self},
 		Queues: []QueueID{q.QueueID}})
 	return true
 }
@@ -143,8 +144,8 @@ func (p *planner) postponeIfUnsafe(q *Queue, self NodeName) bool {
 // replaceLost removes the replicas whose data a node has lost. It first records them as lost, so that they
 // are added again later.
 func (p *planner) replaceLost(node NodeName, toReplace []*Queue) {
-	recorded := p.Remembered(node)
-	if all := union(recorded, queueIDs(toReplace)); len(all) > len(recorded) && p.rules.has(RuleRemembered) {
+	recorded := p.LostReplicasOf(node)
+	if all := union(recorded, queueIDs(toReplace)); len(all) > len(recorded) && p.rules.has(RuleRecordLost) {
 		p.Actions = nil
 		p.try(p.recordLost(node, all))
 		return
@@ -165,14 +166,14 @@ func queueIDs(queues []*Queue) []QueueID {
 // clearRestored removes restored replicas from the node's record of lost replicas, once everything that can
 // be restored has been. Replicas of unhealthy queues stay in the record.
 func (p *planner) clearRestored(self NodeName, existing map[QueueID]bool) {
-	recorded := p.Remembered(self)
-	if len(recorded) == 0 || p.rules.has(RuleRemembered) && p.hasPendingWork() {
+	recorded := p.LostReplicasOf(self)
+	if len(recorded) == 0 || p.rules.has(RuleRecordLost) && p.hasPendingWork() {
 		return
 	}
 	var remaining []QueueID
 	for _, id := range recorded {
 		restored := p.Holds(Condition{Predicate: ReplicaCaughtUp, Node: self, Queue: id})
-		if existing[id] && p.rules.has(RuleRemembered) && !restored {
+		if existing[id] && p.rules.has(RuleRecordLost) && !restored {
 			remaining = append(remaining, id)
 		}
 	}
@@ -187,7 +188,7 @@ func (p *planner) clearRestored(self NodeName, existing map[QueueID]bool) {
 func (p *planner) skipIfUnhealthy(q *Queue) bool {
 	switch {
 	case q.Electing:
-		p.wait(Condition{Predicate: QueueElected, Queue: q.QueueID})
+		p.wait(Condition{Predicate: QueueNotElecting, Queue: q.QueueID})
 	case p.HalfDeleted(q):
 		p.notice(Refusal{Kind: HalfDeleted, Rule: RuleReplicas, Queues: []QueueID{q.QueueID}})
 	case q.Leaderless():

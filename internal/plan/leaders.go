@@ -4,7 +4,7 @@ package plan
 // grouped by the current leader. Without them, a restarted node would lead no queues, because followers do
 // not call an election while there is a leader. A node that already leads a queue gets no transfers, so
 // that leaders stay where an operator has placed them.
-func TakeLeaders(s State, d Desired) map[NodeName][]Action {
+func ReclaimLeaders(s State, d Desired) map[NodeName][]Action {
 	if s.Leaders()[d.Self] > 0 {
 		return map[NodeName][]Action{}
 	}
@@ -35,7 +35,7 @@ func spreadLeaders(s State, d Desired, targets []NodeName) map[NodeName][]Action
 	for i := range p.Queues {
 		q := &p.Queues[i]
 		for _, to := range targets {
-			if q.Type != Quorum || q.Leader == "" || q.Leader == to || !q.Has(to) {
+			if q.Type != Quorum || q.Leader == "" || q.Leader == to || !q.HasReplicaOn(to) {
 				continue
 			}
 			if a := p.transfer(q, q.Leader, to); len(p.Unmet(a)) == 0 {

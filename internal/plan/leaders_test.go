@@ -42,7 +42,7 @@ func TestANodeThatCameBackTakesItsShareOfLeaders(t *testing.T) {
 		"no queues":                       {serving(3), nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			transfers := plan.TakeLeaders(*test.state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3))
+			transfers := plan.ReclaimLeaders(*test.state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3))
 			assert.Len(t, transfers, len(test.want))
 			for from, count := range test.want {
 				assert.Len(t, transfers[from], count, from)

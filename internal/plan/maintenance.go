@@ -28,7 +28,7 @@ func ImpactOfStop(s State, node NodeName) Impact {
 		switch voters := q.countOnline().voters; {
 		case q.Exclusive:
 		case q.Replicated():
-			if r, found := q.On(node); found && !r.Voter.Is(false) && voters-1 < majority(voters) {
+			if r, found := q.ReplicaOn(node); found && !r.Voter.Is(false) && voters-1 < majority(voters) {
 				impact.LoseMajority = append(impact.LoseMajority, q.QueueID)
 			}
 		case !q.existsOnlyOn(node, anyNode):
@@ -43,24 +43,25 @@ func ImpactOfStop(s State, node NodeName) Impact {
 
 // StopForMaintenance returns the action that stops a node for maintenance. It has the same safety
 // preconditions as a rolling restart.
-func TakeOutOfService(node NodeName) Action {
+func StopForMaintenance(node NodeName) Action {
 	a := (&planner{rules: allRules}).changeNodes(node)
-	a.Needs = slices.DeleteFunc(a.Needs, func(c Condition) bool { return c.Predicate == SeriesFits })
+	a.Preconditions = slices.DeleteFunc(a.Preconditions,
+		func(c Condition) bool { return c.Predicate == SeriesCompatible })
 	return a
 }
 
 // PendingCatchUp returns the conditions that must still be met before the given nodes are serving clients
 // and all their replicas have caught up.
-func CatchingUp(s State, d Desired, nodes []NodeName) []Condition {
+func PendingCatchUp(s State, d Desired, nodes []NodeName) []Condition {
 	e := NewEvaluator(s, d)
 	var needs []Condition
 	for _, node := range nodes {
-		needs = append(needs, requires(Serves, node))
+		needs = append(needs, requires(IsServing, node))
 		for _, id := range e.ReplicasOn(node) {
 			if q, _ := e.Queue(id); !e.HalfDeleted(&q) {
 				needs = append(needs, Condition{Predicate: ReplicaCaughtUp, Node: node, Queue: id})
 			}
 		}
 	}
-	return e.Unmet(Action{Needs: needs})
+	return e.Unmet(Action{Preconditions: needs})
 }

@@ -26,6 +26,6 @@ func TestStartWaitsForReplicasToCatchUp(t *testing.T) {
 	behind := quorum("behind", 1, 2, 3)
 	behind.Replicas[2].CaughtUp = plan.Known(false)
 	state, desired := *serving(3, behind), desiredStack(plan.ScopeJoin, 1, 2, 3)
-	assert.Len(t, plan.CatchingUp(state, desired, []plan.NodeName{rabbit(3)}), 1)
-	assert.Empty(t, plan.CatchingUp(state, desired, []plan.NodeName{rabbit(2)}))
+	assert.Len(t, plan.PendingCatchUp(state, desired, []plan.NodeName{rabbit(3)}), 1)
+	assert.Empty(t, plan.PendingCatchUp(state, desired, []plan.NodeName{rabbit(2)}))
 }

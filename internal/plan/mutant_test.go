@@ -26,8 +26,8 @@ func runSchedule(seed uint64, planner model.Planner) model.Result {
 // mutantSchedules schedules.
 func TestEveryRuleIsNeeded(t *testing.T) {
 	for rule, name := range map[plan.Rule]string{
-		plan.RuleMajority: "majority", plan.RuleReplicas: "replicas", plan.RuleDurable: "durable",
-		plan.RuleOneAtATime: "one at a time", plan.RuleOnlyCopy: "only copy", plan.RuleRemembered: "record lost",
+		plan.RuleMajority: "majority", plan.RuleReplicas: "replicas", plan.RuleDurableQueues: "durable",
+		plan.RuleOneAtATime: "one at a time", plan.RuleOnlyCopy: "only copy", plan.RuleRecordLost: "record lost",
 		plan.RuleRefusal: "refusal", plan.RuleOwner: "owner",
 	} {
 		t.Run(fmt.Sprintf("%d, %s", rule, name), func(t *testing.T) {

@@ -81,7 +81,7 @@ func (p *planner) try(a Action) bool {
 // meet it, so that the operator sees the queues' names.
 func (p *planner) byQueue(c Condition) []Condition {
 	perQueue, ok := map[Predicate]Predicate{QueuesKeepMajority: QueueKeepsMajority,
-		QueuesKeepWanted: QueueKeepsWanted}[c.Predicate]
+		QueuesKeepReplicaCount: QueueKeepsReplicaCount}[c.Predicate]
 	if !ok {
 		return []Condition{c}
 	}
@@ -107,7 +107,7 @@ func (p *planner) wait(conditions ...Condition) {
 
 // waitUnlessListed adds a wait if the cluster's queues could not be listed, and reports whether it did.
 func (p *planner) waitUnlessListed() bool {
-	c := requires(Listed, "")
+	c := requires(QueuesListed, "")
 	if p.Holds(c) {
 		return false
 	}
@@ -123,16 +123,16 @@ func (p *planner) refuse(r Refusal) bool {
 	if !p.rules.has(r.Rule) {
 		return false
 	}
-	r.Ask = p.Answering()
-	r.Stack = p.Want.Stack
+	r.CommandNode = p.ServingMember()
+	r.Stack = p.Desired.Stack
 	p.Refusals = append(p.Refusals, r)
 	return true
 }
 
 // notice adds a notice, unless the decision already contains it.
 func (p *planner) notice(r Refusal) {
-	r.Ask = p.Answering()
-	r.Stack = p.Want.Stack
+	r.CommandNode = p.ServingMember()
+	r.Stack = p.Desired.Stack
 	isDuplicate := slices.ContainsFunc(p.Notices, func(n Refusal) bool {
 		return n.Kind == r.Kind && slices.Equal(n.Nodes, r.Nodes) && slices.Equal(n.Queues, r.Queues)
 	})

@@ -6,12 +6,12 @@ import "slices"
 // [Condition].
 const (
 	// IsServing holds if Node itself reports that it is serving clients.
-	Serves Predicate = "Serves"
+	IsServing Predicate = "Serves"
 	// Reachable holds if other nodes can connect to Node.
 	Reachable Predicate = "Reachable"
 	// IsRunning holds if RabbitMQ is running on Node.
-	Runs Predicate = "Runs"
-	// NotRunning holds if RabbitMQ is not yet running on Node, or is no longer running.
+	IsRunning Predicate = "Runs"
+	// MembersNotRunning holds if RabbitMQ is not yet running on Node, or is no longer running.
 	NotRunning Predicate = "NotRunning"
 	// Stopped holds if RabbitMQ is known to be stopped on Node, so that nothing can reach its queues.
 	Stopped Predicate = "Stopped"
@@ -27,16 +27,16 @@ const (
 	// HasNoData holds if Node is known to have no data.
 	HasNoData Predicate = "HasNoData"
 	// QueuesListed holds if all queues and the record of lost replicas could be read.
-	Listed Predicate = "Listed"
+	QueuesListed Predicate = "Listed"
 	// IsMember holds if Node is a member of the cluster.
 	IsMember Predicate = "IsMember"
 	// IsNotMember holds if Node is known not to be a member of the cluster.
-	IsNoMember Predicate = "IsNoMember"
+	IsNotMember Predicate = "IsNoMember"
 	// IsLeaving holds if Node is not part of the stack.
-	Leaves Predicate = "Leaves"
+	IsLeaving Predicate = "Leaves"
 
 	// ClusterHasMajority holds if a cluster is running with a majority of its members.
-	ClusterServes Predicate = "ClusterServes"
+	ClusterHasMajority Predicate = "ClusterServes"
 	// KeepsMajority holds if every Raft group keeps a majority when Node stops. A bare majority is not enough
 	// if waiting could bring back another voter. Queues that have no majority even though all their nodes are
 	// serving are ignored.
@@ -53,15 +53,15 @@ const (
 	QueueCanGrow Predicate = "QueueCanGrow"
 	// NoStaleVoter holds if no queue still lists a replica on Node. Such a replica would vote as if it still
 	// had the data that it has lost.
-	NoVoter Predicate = "NoVoter"
+	NoStaleVoter Predicate = "NoVoter"
 
 	// QueueNotElecting holds if Queue is not electing a leader.
-	QueueElected Predicate = "QueueElected"
+	QueueNotElecting Predicate = "QueueElected"
 	// NoAlarm holds if at least one node that could take a replica of Queue has no resource alarm.
 	NoAlarm Predicate = "NoAlarm"
 	// NoPendingPromotion holds if no replica of Queue is waiting to be promoted to voter, so that its
 	// membership may be changed.
-	QueueSettled Predicate = "QueueSettled"
+	NoPendingPromotion Predicate = "QueueSettled"
 	// ReplicaCaughtUp holds if the replica of Queue on Node is a voter and has caught up.
 	ReplicaCaughtUp Predicate = "ReplicaCaughtUp"
 	// ReplicaUnneeded holds if the replica of Queue on Node must be removed, because it is lost, or because
@@ -69,16 +69,16 @@ const (
 	ReplicaUnneeded Predicate = "ReplicaUnneeded"
 	// QueueKeepsReplicaCount holds if Queue has the desired number of caught-up voters without its replica on
 	// Node, or if that replica is not online.
-	QueueKeepsWanted Predicate = "QueueKeepsWanted"
+	QueueKeepsReplicaCount Predicate = "QueueKeepsWanted"
 	// QueuesKeepReplicaCount holds if QueueKeepsReplicaCount holds for every queue with a replica on Node.
-	QueuesKeepWanted Predicate = "QueuesKeepWanted"
+	QueuesKeepReplicaCount Predicate = "QueuesKeepWanted"
 
 	// NoDurableQueues holds if no durable queue exists only on Node.
-	NothingDurable Predicate = "NothingDurable"
+	NoDurableQueues Predicate = "NothingDurable"
 	// NoReplicas holds if no queue or stream has a replica on Node.
 	NoReplicas Predicate = "NoReplicas"
 	// AloneWithoutQueues holds if Node is the only member of its cluster and has no queues.
-	NothingOwn Predicate = "NothingOwn"
+	AloneWithoutQueues Predicate = "NothingOwn"
 
 	// DownOrOthersServe holds if Node is known not to be a serving member, or if all other members are
 	// serving. A node that its peers cannot reach does not count as serving.
@@ -96,79 +96,79 @@ const (
 	// manually, and the other cluster may be the real one.
 	NoStrayCluster Predicate = "NoStrayCluster"
 	// BootstrapAllowed holds if the stack had no data when Node's container was created.
-	FoundingAllowed Predicate = "FoundingAllowed"
+	BootstrapAllowed Predicate = "FoundingAllowed"
 	// DataFromThisCluster holds if Node's data comes from this cluster, from the time before the node was
 	// removed from it.
-	DataOfCluster Predicate = "DataOfCluster"
+	DataFromThisCluster Predicate = "DataOfCluster"
 
 	// LostReplicasRecorded holds if every replica on Node is in the cluster's record of lost replicas.
-	ReplicasRemembered Predicate = "ReplicasRemembered"
+	LostReplicasRecorded Predicate = "ReplicasRemembered"
 	// LostReplicaRecorded holds if the replica of Queue on Node is in the cluster's record of lost replicas.
-	ReplicaRemembered Predicate = "ReplicaRemembered"
+	LostReplicaRecorded Predicate = "ReplicaRemembered"
 	// RecordStaysComplete holds if the action only drops entries from Node's record of lost replicas that are
 	// no longer needed. That is the case if the replica is restored, the queue is deleted, or Node is not part
 	// of the stack.
-	NothingForgotten Predicate = "NothingForgotten"
+	RecordStaysComplete Predicate = "NothingForgotten"
 
 	// SameVersion holds if all members are running the same version.
-	OneVersion Predicate = "OneVersion"
+	SameVersion Predicate = "OneVersion"
 	// SeriesCompatible holds if the image can use Node's data, or if the version that wrote the data is
 	// unknown. That version comes from a label on the container. If there is no label, the node's agent checks
 	// the data before it starts RabbitMQ.
-	SeriesFits Predicate = "SeriesFits"
+	SeriesCompatible Predicate = "SeriesFits"
 	// OwnedByStack holds if Node's volume was created from this stack's Pulumi state, or if there is no
 	// volume.
-	Owned Predicate = "Owned"
+	OwnedByStack Predicate = "Owned"
 	// RemovedFromCluster holds if Node is neither part of the stack nor a member of the cluster, or if the
 	// stack is being destroyed.
-	LetGo Predicate = "LetGo"
+	RemovedFromCluster Predicate = "LetGo"
 )
 
 // predicates contains the implementation of each predicate. A predicate is false if it depends on an
 // unknown value.
 var predicates = map[Predicate]func(*Evaluator, Condition) bool{
-	Serves:          func(e *Evaluator, c Condition) bool { return e.Node(c.Node).State == Serving },
+	IsServing:       func(e *Evaluator, c Condition) bool { return e.Node(c.Node).State == Serving },
 	Reachable:       func(e *Evaluator, c Condition) bool { return e.Node(c.Node).inService() },
-	Runs:            func(e *Evaluator, c Condition) bool { return e.Node(c.Node).Running() },
+	IsRunning:       func(e *Evaluator, c Condition) bool { return e.Node(c.Node).Running() },
 	NotRunning:      func(e *Evaluator, c Condition) bool { return !e.Node(c.Node).Running() },
 	Stopped:         isStopped,
 	PeersSeeStopped: isStopped,
 	Drained:         func(e *Evaluator, c Condition) bool { return e.Node(c.Node).State == Maintenance },
 	NotStopping:     func(e *Evaluator, c Condition) bool { return !e.Node(c.Node).Stopping },
 	DataKnown: func(e *Evaluator, c Condition) bool {
-		_, known := e.Node(c.Node).Data.Get()
+		_, known := e.Node(c.Node).HasData.Get()
 		return known
 	},
-	HasNoData:  func(e *Evaluator, c Condition) bool { return e.Node(c.Node).Data.Is(false) },
-	Listed:     func(e *Evaluator, _ Condition) bool { return e.QueuesKnown && e.LostKnown },
-	IsMember:   func(e *Evaluator, c Condition) bool { return e.Node(c.Node).Member.Is(true) },
-	IsNoMember: func(e *Evaluator, c Condition) bool { return e.Node(c.Node).Member.Is(false) },
-	Leaves:     func(e *Evaluator, c Condition) bool { return !e.Want.Has(c.Node) },
+	HasNoData:    func(e *Evaluator, c Condition) bool { return e.Node(c.Node).HasData.Is(false) },
+	QueuesListed: func(e *Evaluator, _ Condition) bool { return e.QueuesKnown && e.LostReplicasKnown },
+	IsMember:     func(e *Evaluator, c Condition) bool { return e.Node(c.Node).Member.Is(true) },
+	IsNotMember:  func(e *Evaluator, c Condition) bool { return e.Node(c.Node).Member.Is(false) },
+	IsLeaving:    func(e *Evaluator, c Condition) bool { return !e.Desired.Contains(c.Node) },
 
-	ClusterServes:        func(e *Evaluator, _ Condition) bool { return e.ClusterServes("") },
+	ClusterHasMajority:   func(e *Evaluator, _ Condition) bool { return e.ClusterHasMajority("") },
 	KeepsMajority:        keepsMajority,
-	ClusterKeepsMajority: func(e *Evaluator, c Condition) bool { return e.ClusterServes(c.Node) },
+	ClusterKeepsMajority: func(e *Evaluator, c Condition) bool { return e.ClusterHasMajority(c.Node) },
 	QueueKeepsMajority:   queuePredicate((*Evaluator).queueKeepsMajority),
 	QueuesKeepMajority:   allQueuesPredicate((*Evaluator).queueKeepsMajority),
 	QueueCanGrow:         queuePredicate(queueCanGrow),
-	NoVoter: allQueuesPredicate(func(e *Evaluator, q *Queue,
+	NoStaleVoter: allQueuesPredicate(func(e *Evaluator, q *Queue,
 		_ NodeName) bool {
 		return e.HalfDeleted(q)
 	}),
 
-	QueueElected:     queuePredicate(func(_ *Evaluator, q *Queue, _ NodeName) bool { return !q.Electing }),
-	NoAlarm:          queuePredicate(noAlarm),
-	QueueSettled:     queuePredicate(noPendingPromotion),
-	ReplicaCaughtUp:  queuePredicate(replicaCaughtUp),
-	ReplicaUnneeded:  queuePredicate(replicaUnneeded),
-	QueueKeepsWanted: queuePredicate((*Evaluator).queueKeepsReplicaCount),
-	QueuesKeepWanted: allQueuesPredicate((*Evaluator).queueKeepsReplicaCount),
+	QueueNotElecting:       queuePredicate(func(_ *Evaluator, q *Queue, _ NodeName) bool { return !q.Electing }),
+	NoAlarm:                queuePredicate(noAlarm),
+	NoPendingPromotion:     queuePredicate(noPendingPromotion),
+	ReplicaCaughtUp:        queuePredicate(replicaCaughtUp),
+	ReplicaUnneeded:        queuePredicate(replicaUnneeded),
+	QueueKeepsReplicaCount: queuePredicate((*Evaluator).queueKeepsReplicaCount),
+	QueuesKeepReplicaCount: allQueuesPredicate((*Evaluator).queueKeepsReplicaCount),
 
-	NothingDurable: func(e *Evaluator, c Condition) bool {
-		return e.QueuesKnown && len(e.DurableOn(c.Node)) == 0
+	NoDurableQueues: func(e *Evaluator, c Condition) bool {
+		return e.QueuesKnown && len(e.DurableQueuesOnlyOn(c.Node)) == 0
 	},
-	NoReplicas: allQueuesPredicate(func(*Evaluator, *Queue, NodeName) bool { return false }),
-	NothingOwn: aloneWithoutQueues,
+	NoReplicas:         allQueuesPredicate(func(*Evaluator, *Queue, NodeName) bool { return false }),
+	AloneWithoutQueues: aloneWithoutQueues,
 
 	DownOrOthersServe: func(e *Evaluator, c Condition) bool {
 		n := e.Node(c.Node)
@@ -179,21 +179,21 @@ var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 		return !n.Running() && n.State != StateUnknown || !e.MayBeMember(n) || keepsMajority(e, c)
 	},
 
-	NoDataElsewhere: noDataElsewhere,
-	NoStrayCluster:  noStrayCluster,
-	FoundingAllowed: func(e *Evaluator, _ Condition) bool { return !e.Want.HadData },
-	DataOfCluster:   dataFromThisCluster,
+	NoDataElsewhere:     noDataElsewhere,
+	NoStrayCluster:      noStrayCluster,
+	BootstrapAllowed:    func(e *Evaluator, _ Condition) bool { return !e.Desired.StackHadData },
+	DataFromThisCluster: dataFromThisCluster,
 
-	ReplicasRemembered: lostReplicasRecorded,
-	ReplicaRemembered: func(e *Evaluator, c Condition) bool {
-		return slices.Contains(e.Remembered(c.Node), c.Queue)
+	LostReplicasRecorded: lostReplicasRecorded,
+	LostReplicaRecorded: func(e *Evaluator, c Condition) bool {
+		return slices.Contains(e.LostReplicasOf(c.Node), c.Queue)
 	},
 
-	OneVersion: sameVersion,
-	SeriesFits: func(e *Evaluator, c Condition) bool { return e.SeriesFits(e.Node(c.Node)) },
-	Owned:      ownedByStack,
-	LetGo: func(e *Evaluator, c Condition) bool {
-		return e.Want.Destroy || !e.Want.Has(c.Node) && e.Node(c.Node).Member.Is(false)
+	SameVersion:      sameVersion,
+	SeriesCompatible: func(e *Evaluator, c Condition) bool { return e.SeriesCompatible(e.Node(c.Node)) },
+	OwnedByStack:     ownedByStack,
+	RemovedFromCluster: func(e *Evaluator, c Condition) bool {
+		return e.Desired.Destroy || !e.Desired.Contains(c.Node) && e.Node(c.Node).Member.Is(false)
 	},
 }
 
@@ -209,7 +209,7 @@ func (a Action) Unmet(s State, d Desired) []Condition {
 // Unmet returns the preconditions of an action that do not hold.
 func (e *Evaluator) Unmet(a Action) []Condition {
 	var unmet []Condition
-	for _, c := range a.Needs {
+	for _, c := range a.Preconditions {
 		if !e.holdsFor(a, c) {
 			unmet = append(unmet, c)
 		}
@@ -234,7 +234,7 @@ func allQueuesPredicate(f func(*Evaluator, *Queue, NodeName) bool) func(*Evaluat
 			return false
 		}
 		for i := range e.Queues {
-			if q := &e.Queues[i]; q.Replicated() && q.Has(c.Node) && !f(e, q, c.Node) {
+			if q := &e.Queues[i]; q.Replicated() && q.HasReplicaOn(c.Node) && !f(e, q, c.Node) {
 				return false
 			}
 		}
@@ -249,7 +249,7 @@ func isStopped(e *Evaluator, c Condition) bool {
 
 // ClusterHasMajority reports whether a majority of the members is running and the metadata store accepts
 // changes. If without is not empty, that node is left out of the cluster.
-func (e *Evaluator) ClusterServes(without NodeName) bool {
+func (e *Evaluator) ClusterHasMajority(without NodeName) bool {
 	running, members := 0, 0
 	for i := range e.Nodes {
 		n := &e.Nodes[i]
@@ -298,7 +298,7 @@ func (e *Evaluator) isStuck(q *Queue) bool {
 // groupSurvives reports whether a group's replica on a node may be stopped temporarily. Replicas on other
 // nodes that are about to stop do not count as available.
 func (e *Evaluator) groupSurvives(g Group, node NodeName) bool {
-	r, found := g.On(node)
+	r, found := g.ReplicaOn(node)
 	if !found || r.Online.Is(false) || r.Voter.Is(false) {
 		return true
 	}
@@ -312,7 +312,7 @@ func (e *Evaluator) groupSurvives(g Group, node NodeName) bool {
 }
 
 func (e *Evaluator) queueKeepsMajority(q *Queue, node NodeName) bool {
-	r, found := q.On(node)
+	r, found := q.ReplicaOn(node)
 	if !found {
 		return true
 	}
@@ -331,8 +331,8 @@ func queueCanGrow(_ *Evaluator, q *Queue, _ NodeName) bool {
 }
 
 func noAlarm(e *Evaluator, q *Queue, _ NodeName) bool {
-	return slices.ContainsFunc(e.Want.Nodes, func(n DesiredNode) bool {
-		return !q.Has(n.Name) && len(e.Node(n.Name).Alarms) == 0
+	return slices.ContainsFunc(e.Desired.Nodes, func(n DesiredNode) bool {
+		return !q.HasReplicaOn(n.Name) && len(e.Node(n.Name).Alarms) == 0
 	})
 }
 
@@ -343,24 +343,25 @@ func noPendingPromotion(_ *Evaluator, q *Queue, _ NodeName) bool {
 }
 
 func replicaCaughtUp(_ *Evaluator, q *Queue, node NodeName) bool {
-	r, found := q.On(node)
+	r, found := q.ReplicaOn(node)
 	return found && r.Available()
 }
 
 func replicaUnneeded(e *Evaluator, q *Queue, node NodeName) bool {
-	r, found := q.On(node)
-	return found && (r.Lost || !e.Want.Has(node) || e.Node(node).Member.Is(false) || e.Node(node).Data.Is(false))
+	r, found := q.ReplicaOn(node)
+	return found &&
+		(r.Lost || !e.Desired.Contains(node) || e.Node(node).Member.Is(false) || e.Node(node).HasData.Is(false))
 }
 
 func (e *Evaluator) queueKeepsReplicaCount(q *Queue, node NodeName) bool {
-	r, found := q.On(node)
-	return !found || !r.Online.Is(true) || e.countAvailable(q, node) >= e.Wanted(q)
+	r, found := q.ReplicaOn(node)
+	return !found || !r.Online.Is(true) || e.countAvailable(q, node) >= e.DesiredReplicas(q)
 }
 
 // DurableQueuesOnlyOn returns the durable queues that exist only on the given node.
-func (e *Evaluator) DurableOn(node NodeName) []QueueID {
+func (e *Evaluator) DurableQueuesOnlyOn(node NodeName) []QueueID {
 	var ids []QueueID
-	remains := func(n NodeName) bool { return e.Want.Has(n) }
+	remains := func(n NodeName) bool { return e.Desired.Contains(n) }
 	for i := range e.Queues {
 		if q := &e.Queues[i]; q.isDurable() && q.existsOnlyOn(node, remains) {
 			ids = append(ids, q.QueueID)
@@ -371,14 +372,14 @@ func (e *Evaluator) DurableOn(node NodeName) []QueueID {
 
 func aloneWithoutQueues(e *Evaluator, c Condition) bool {
 	n := e.Node(c.Node)
-	return n.Alone.Is(true) && n.OwnQueues.Is(0)
+	return n.Alone.Is(true) && n.QueueCount.Is(0)
 }
 
 // othersServe reports whether all the members that remain in the stack are serving. It ignores the
 // condition's own node and nodes on unreachable hosts.
 func othersServe(e *Evaluator, c Condition) bool {
-	return !slices.ContainsFunc(e.Want.Nodes, func(n DesiredNode) bool {
-		return n.Name != c.Node && !slices.Contains(e.Want.Unreachable, n.Name) && e.Node(n.Name).isMissing()
+	return !slices.ContainsFunc(e.Desired.Nodes, func(n DesiredNode) bool {
+		return n.Name != c.Node && !slices.Contains(e.Desired.Unreachable, n.Name) && e.Node(n.Name).isMissing()
 	})
 }
 
@@ -389,15 +390,15 @@ func (n Node) isMissing() bool { return !n.inService() && !n.Member.Is(false) &&
 func (n Node) inService() bool { return n.State == Serving && !n.Unreachable }
 
 // IsNew reports whether a node has never run, which means that it is not a known member and has no data.
-func (n Node) IsNew() bool { return !n.Member.Is(true) && n.Data.Is(false) && !n.Running() }
+func (n Node) IsNew() bool { return !n.Member.Is(true) && n.HasData.Is(false) && !n.Running() }
 
 func noDataElsewhere(e *Evaluator, c Condition) bool {
-	for _, n := range e.Want.Nodes {
-		if n.Seed && n.Name != c.Node && !e.Node(n.Name).Data.Is(false) {
+	for _, n := range e.Desired.Nodes {
+		if n.Seed && n.Name != c.Node && !e.Node(n.Name).HasData.Is(false) {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(e.Nodes, func(n Node) bool { return n.Name != c.Node && n.Data.Is(true) })
+	return !slices.ContainsFunc(e.Nodes, func(n Node) bool { return n.Name != c.Node && n.HasData.Is(true) })
 }
 
 // noStrayCluster ignores nodes that do not respond, because they cannot be distinguished from nodes that
@@ -405,7 +406,7 @@ func noDataElsewhere(e *Evaluator, c Condition) bool {
 // between their clusters.
 func noStrayCluster(e *Evaluator, _ Condition) bool {
 	return len(e.Members) > 1 || !slices.ContainsFunc(e.Nodes, func(n Node) bool {
-		return !n.Running() && n.Data.Is(true) && n.ClusterID.Or("") != "" && e.InOtherCluster(n)
+		return !n.Running() && n.HasData.Is(true) && n.ClusterID.Or("") != "" && e.InOtherCluster(n)
 	})
 }
 
@@ -415,12 +416,12 @@ func dataFromThisCluster(e *Evaluator, c Condition) bool {
 }
 
 func lostReplicasRecorded(e *Evaluator, c Condition) bool {
-	if !e.QueuesKnown || !e.LostKnown {
+	if !e.QueuesKnown || !e.LostReplicasKnown {
 		return false
 	}
-	recorded := setOf(e.Remembered(c.Node))
+	recorded := setOf(e.LostReplicasOf(c.Node))
 	for i := range e.Queues {
-		if q := &e.Queues[i]; q.Replicated() && q.Has(c.Node) && !recorded[q.QueueID] {
+		if q := &e.Queues[i]; q.Replicated() && q.HasReplicaOn(c.Node) && !recorded[q.QueueID] {
 			return false
 		}
 	}
@@ -430,7 +431,7 @@ func lostReplicasRecorded(e *Evaluator, c Condition) bool {
 // holdsFor reports whether a precondition of an action holds. RecordStaysComplete depends on the action's
 // list of queues, so it cannot be evaluated from the condition alone.
 func (e *Evaluator) holdsFor(a Action, c Condition) bool {
-	if c.Predicate == NothingForgotten {
+	if c.Predicate == RecordStaysComplete {
 		return e.recordStaysComplete(a)
 	}
 	return e.Holds(c)
@@ -439,13 +440,13 @@ func (e *Evaluator) holdsFor(a Action, c Condition) bool {
 // recordStaysComplete reports whether every replica that an action drops from the record of lost replicas
 // has been restored or is no longer needed.
 func (e *Evaluator) recordStaysComplete(a Action) bool {
-	if !e.QueuesKnown || !e.LostKnown {
+	if !e.QueuesKnown || !e.LostReplicasKnown {
 		return false
 	}
 	kept := setOf(a.Queues)
-	for _, id := range e.Remembered(a.Node) {
+	for _, id := range e.LostReplicasOf(a.Node) {
 		q, found := e.Queue(id)
-		if e.Want.Has(a.Node) && !kept[id] && found && !replicaCaughtUp(e, &q, a.Node) {
+		if e.Desired.Contains(a.Node) && !kept[id] && found && !replicaCaughtUp(e, &q, a.Node) {
 			return false
 		}
 	}
@@ -465,7 +466,7 @@ func sameVersion(e *Evaluator, _ Condition) bool {
 func ownedByStack(e *Evaluator, c Condition) bool {
 	n := e.Node(c.Node)
 	owner, known := n.Owner.Get()
-	return known && (owner == e.Want.Owner || owner == "") || !known && n.Data.Is(false)
+	return known && (owner == e.Desired.Owner || owner == "") || !known && n.HasData.Is(false)
 }
 
 // setOf returns the elements of a list as a set.

@@ -12,7 +12,7 @@ import (
 // been observed to be complete.
 func (p *planner) reconcile() {
 	allServing := p.awaitMembers()
-	leaving := p.Leavers()
+	leaving := p.LeavingNodes()
 	if allServing && len(leaving) > 0 {
 		electing := p.awaitElections()
 		if electing {
@@ -59,7 +59,7 @@ func (p *planner) reconcile() {
 // reach the other seeds in time has formed its own cluster. Its join job may have finished before the main
 // cluster existed, so the seed is moved to the main cluster here.
 func (p *planner) awaitMembers() bool {
-	for _, n := range p.Want.Nodes {
+	for _, n := range p.Desired.Nodes {
 		node := p.Node(n.Name)
 		switch {
 		case node.Running() && p.InOtherCluster(node) && !node.Stopping:
@@ -69,7 +69,7 @@ func (p *planner) awaitMembers() bool {
 		case node.State == Maintenance && node.Member.Is(true) && !node.Stopping:
 			p.try(p.revive(n.Name))
 		case node.State != Serving:
-			p.wait(requires(Serves, n.Name))
+			p.wait(requires(IsServing, n.Name))
 		case !node.Member.Is(true):
 			p.wait(requires(IsMember, n.Name))
 		}
@@ -82,7 +82,7 @@ func (p *planner) awaitMembers() bool {
 func (p *planner) awaitElections() bool {
 	for i := range p.Queues {
 		if q := &p.Queues[i]; q.Electing {
-			p.wait(Condition{Predicate: QueueElected, Queue: q.QueueID})
+			p.wait(Condition{Predicate: QueueNotElecting, Queue: q.QueueID})
 		}
 	}
 	return p.Electing()
@@ -136,11 +136,11 @@ func (p *planner) grow() {
 			continue
 		}
 		for _, r := range q.Replicas {
-			if p.Want.Has(r.Node) && !r.Available() {
+			if p.Desired.Contains(r.Node) && !r.Available() {
 				p.wait(p.enforced(RuleReplicas.forQueue(ReplicaCaughtUp, r.Node, q.QueueID))...)
 			}
 		}
-		if p.countPlaced(q) < p.Wanted(q) {
+		if p.countPlaced(q) < p.DesiredReplicas(q) {
 			p.growQueue(q, load)
 		}
 	}
@@ -148,8 +148,8 @@ func (p *planner) grow() {
 
 func (p *planner) growQueue(q *Queue, load map[NodeName]int) {
 	var candidates []NodeName
-	for _, n := range p.Want.Nodes {
-		if !q.Has(n.Name) && len(p.Node(n.Name).Alarms) == 0 {
+	for _, n := range p.Desired.Nodes {
+		if !q.HasReplicaOn(n.Name) && len(p.Node(n.Name).Alarms) == 0 {
 			candidates = append(candidates, n.Name)
 		}
 	}
@@ -159,7 +159,7 @@ func (p *planner) growQueue(q *Queue, load map[NodeName]int) {
 	}
 	// A node that has lost a replica of this queue comes first, because it gets that replica back in any case.
 	priority := func(n NodeName) int {
-		if slices.Contains(p.Remembered(n), q.QueueID) {
+		if slices.Contains(p.LostReplicasOf(n), q.QueueID) {
 			return 0
 		}
 		return 1
@@ -203,14 +203,14 @@ func (p *planner) removeFirst(leaving []Node, matches func(Node) bool) {
 			p.try(p.forgetLeaving(node.Name))
 		}
 	default:
-		p.wait(requires(Serves, node.Name))
+		p.wait(requires(IsServing, node.Name))
 	}
 }
 
 // removeReplicas removes the replicas on a node, and reports whether there are any.
 func (p *planner) removeReplicas(node NodeName) (found bool) {
 	for i := range p.Queues {
-		if q := &p.Queues[i]; q.Replicated() && q.Has(node) {
+		if q := &p.Queues[i]; q.Replicated() && q.HasReplicaOn(node) {
 			found = true
 			p.try(p.removeReplica(q, node))
 		}
@@ -242,7 +242,7 @@ func (p *planner) removeOrphanedReplicas() {
 		}
 	}
 	for _, node := range order {
-		if p.Want.Has(node) {
+		if p.Desired.Contains(node) {
 			p.replaceLost(node, byNode[node])
 			continue
 		}
@@ -255,9 +255,9 @@ func (p *planner) removeOrphanedReplicas() {
 // settleLostReplicas restores the replicas that the join jobs had to postpone. It also deletes the records
 // of nodes that have left, because their queues have replicas on other nodes by now.
 func (p *planner) settleLostReplicas() {
-	for _, l := range p.Lost {
+	for _, l := range p.LostReplicas {
 		switch {
-		case p.Want.Has(l.Node):
+		case p.Desired.Contains(l.Node):
 			p.restoreReplicas(l.Node)
 		case !p.Node(l.Node).Member.Is(true) && len(l.Queues) > 0:
 			p.try(p.recordLost(l.Node, nil))
@@ -276,14 +276,14 @@ func (p *planner) enableStableFlags() {
 // deleteStaleUsers deletes the users from a previous configuration of the stack, such as an administrator
 // that has been renamed.
 func (p *planner) deleteStaleUsers() {
-	if len(p.Want.Users) == 0 {
+	if len(p.Desired.Users) == 0 {
 		return
 	}
 	tags := make(map[string][]string, len(p.Users))
 	for _, u := range p.Users {
 		tags[u.Name] = u.Tags
 	}
-	for _, name := range topology.StaleUsers(p.Want.Users, tags) {
+	for _, name := range topology.StaleUsers(p.Desired.Users, tags) {
 		p.try(p.deleteUser(name))
 	}
 }

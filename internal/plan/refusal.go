@@ -28,7 +28,7 @@ type Refusal struct {
 	Stack string `json:"stack,omitempty"`
 	// CommandNode is a serving node on which the suggested commands can be run. It is empty if no node is
 	// serving.
-	Ask NodeName `json:"ask,omitempty"`
+	CommandNode NodeName `json:"ask,omitempty"`
 }
 
 // RefusalKind identifies the reason for a refusal or a notice.
@@ -40,29 +40,29 @@ const (
 	ClusterMinority RefusalKind = "cluster-minority"
 	// MembershipUnknown means that nodes would be removed while no cluster with a majority is running to
 	// report its members.
-	NobodyToAsk RefusalKind = "nobody-to-ask"
+	MembershipUnknown RefusalKind = "nobody-to-ask"
 	// LastMnesiaNode means that a cluster that uses Mnesia would shrink to a single node.
-	LastOfMnesia RefusalKind = "last-of-mnesia"
+	LastMnesiaNode RefusalKind = "last-of-mnesia"
 	// QueueMinorityOnRemoval means that a leaving node has a replica of a queue that has no majority.
-	QueueMinorityLeaves RefusalKind = "queue-minority-leaves"
+	QueueMinorityOnRemoval RefusalKind = "queue-minority-leaves"
 	// QueueMinorityOnRejoin means that a node that has lost its data is a voter in a queue that has no
 	// majority.
-	QueueMinorityRejoins RefusalKind = "queue-minority-rejoins"
+	QueueMinorityOnRejoin RefusalKind = "queue-minority-rejoins"
 	// HalfDeletedOnRemoval means that a leaving node is a member of a half-deleted queue.
-	HalfDeletedLeaves RefusalKind = "half-deleted-leaves"
+	HalfDeletedOnRemoval RefusalKind = "half-deleted-leaves"
 	// DurableQueuesOnRemoval means that a leaving node has the only copy of some durable queues.
-	DurableQueues RefusalKind = "durable-queues"
+	DurableQueuesOnRemoval RefusalKind = "durable-queues"
 	// DurableQueuesOnDownNode is like DurableQueuesOnRemoval, for a node that is down.
-	DurableQueuesDown RefusalKind = "durable-queues-down"
+	DurableQueuesOnDownNode RefusalKind = "durable-queues-down"
 	// OtherCluster means that a node is in another cluster that has further members.
 	OtherCluster RefusalKind = "other-cluster"
 	// StandaloneWithQueues means that a node is in a cluster of its own and has queues.
-	OwnQueues RefusalKind = "own-queues"
+	StandaloneWithQueues RefusalKind = "own-queues"
 	// BootstrapOverData means that most nodes have lost their data, and the nodes that still have data are not
 	// running.
-	FoundingOverData RefusalKind = "founding-over-data"
+	BootstrapOverData RefusalKind = "founding-over-data"
 	// NoDataNodeKept means that every node with the cluster's data would be removed.
-	NothingKept RefusalKind = "nothing-kept"
+	NoDataNodeKept RefusalKind = "nothing-kept"
 	// TypeChange means that a disc node would become a RAM node, or the reverse.
 	TypeChange RefusalKind = "type-change"
 	// RAMWithKhepri means that RAM nodes are configured for a cluster whose metadata store is Khepri.
@@ -76,7 +76,7 @@ const (
 	// Downgrade means that the image is from an older series than the data.
 	Downgrade RefusalKind = "downgrade"
 	// UpgradeSkipsSeries means that RabbitMQ does not support the upgrade in a single step.
-	UpgradeSkips RefusalKind = "upgrade-skips"
+	UpgradeSkipsSeries RefusalKind = "upgrade-skips"
 	// FlagsDisabled means that an upgrade requires feature flags that are not enabled.
 	FlagsDisabled RefusalKind = "flags-disabled"
 	// ChangeWhileUnreachable means that nodes would be restarted that the cluster needs while other nodes are
@@ -84,7 +84,7 @@ const (
 	ChangeWhileUnreachable RefusalKind = "change-while-away"
 	// DurableQueuesOnMove means that a node that is moving to another host has the only copy of some durable
 	// queues.
-	DurableQueuesStay RefusalKind = "durable-queues-stay"
+	DurableQueuesOnMove RefusalKind = "durable-queues-stay"
 	// RunsElsewhere means that a node is serving, but its container is not on any of the stack's hosts.
 	RunsElsewhere RefusalKind = "runs-elsewhere"
 
@@ -132,25 +132,25 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 			"%s %s not running. Start %s first.",
 			joinWithAnd(r.Nodes), plural(len(r.Nodes), "is", "are"), plural(len(r.Nodes), "it", "them"))
 	},
-	NobodyToAsk: func(r Refusal) string {
+	MembershipUnknown: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot leave the cluster: no majority is running, so Warren cannot check which "+
 			"data exists only on %s. Put %[3]s back into warren:nodes and run `pulumi up`. Remove %[3]s again when "+
 			"the cluster is running.",
 			joinWithAnd(r.Nodes), plural(len(r.Nodes), "this node", "these nodes"), plural(len(r.Nodes), "it", "them"))
 	},
-	LastOfMnesia: func(r Refusal) string {
+	LastMnesiaNode: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot be the last node of this cluster. With the Mnesia metadata store, a node "+
 			"pauses when its only peer stops, and then cannot remove that peer from the cluster. Keep at least two "+
 			"nodes, or upgrade to a series with Khepri first.",
 			joinWithAnd(r.Nodes))
 	},
-	QueueMinorityLeaves: func(r Refusal) string {
+	QueueMinorityOnRemoval: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot leave the cluster: it has a replica of %s, and most of the other replicas "+
 			"are offline, so the messages cannot be copied. Start the missing nodes (%s), or put this node back "+
 			"into warren:nodes.",
 			r.first(), queueList(r.Queues), joinWithAnd(r.Nodes[1:]))
 	},
-	QueueMinorityRejoins: func(r Refusal) string {
+	QueueMinorityOnRejoin: func(r Refusal) string {
 		advice := "Only its old volume can restore the majority. If that volume is"
 		if len(r.Nodes) > 1 {
 			advice = fmt.Sprintf("Start RabbitMQ on the missing nodes (%s). If their data is",
@@ -160,20 +160,20 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 			"currently has no majority. %s permanently lost, %s",
 			r.first(), queueList(r.Queues), advice, r.salvageAdvice())
 	},
-	HalfDeletedLeaves: func(r Refusal) string {
+	HalfDeletedOnRemoval: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot leave the cluster: %s %s half deleted and %s no leader. If you meant to "+
 			"delete %s, finish the deletion:%s",
 			joinWithAnd(r.Nodes), queueList(r.Queues), plural(len(r.Queues), "is", "are"),
 			plural(len(r.Queues), "has", "have"), plural(len(r.Queues), "it", "them"), r.deleteCommands())
 	},
-	DurableQueues: func(r Refusal) string {
+	DurableQueuesOnRemoval: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot leave the cluster: it has the only copy of %s. Warren does not move or "+
 			"delete durable queues. Move %s, or delete the queues that you do not need. These commands delete a "+
 			"queue only if it is empty and unused:%s",
 			joinWithAnd(r.Nodes), queueList(r.Queues), plural(len(r.Queues), "it", "them"),
 			r.deleteCommands("--if-empty", "--if-unused"))
 	},
-	DurableQueuesDown: func(r Refusal) string {
+	DurableQueuesOnDownNode: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot leave the cluster: it has the only copy of %s, and it is down, so Warren "+
 			"cannot check for messages. Start the node, or put it back into warren:nodes. Only if its data is "+
 			"permanently lost, remove it from the cluster together with %s: %s",
@@ -192,20 +192,20 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 			"because that would delete its data. List the members of its cluster with %s, and decide which "+
 			"cluster to keep.", joinWithAnd(r.Nodes), r.commandOn(r.first(), "cluster_status"))
 	},
-	OwnQueues: func(r Refusal) string {
+	StandaloneWithQueues: func(r Refusal) string {
 		return fmt.Sprintf("%s is in a cluster of its own and has queues. They would be lost if it joined the "+
 			"other nodes or was removed. List them with %s, and move or delete them first.",
 			joinWithAnd(r.Nodes),
 			r.commandOn(r.first(), "eval", "rabbit_amqqueue:list_names()."))
 	},
-	FoundingOverData: func(r Refusal) string {
+	BootstrapOverData: func(r Refusal) string {
 		return fmt.Sprintf("Only %s %s data, and %s not serving. Without %s, the other nodes would form a new, "+
 			"empty cluster. Bring the missing volumes back. If they are permanently lost, run `warren recover "+
 			"--stack %s`.",
 			joinWithAnd(r.Nodes), plural(len(r.Nodes), "has", "have"), plural(len(r.Nodes), "it is", "they are"),
 			plural(len(r.Nodes), "it", "them"), r.Stack)
 	},
-	NothingKept: func(r Refusal) string {
+	NoDataNodeKept: func(r Refusal) string {
 		return fmt.Sprintf("The stack would keep none of the nodes that have its data: %s. Keep at least one of "+
 			"them in warren:nodes until the new nodes are members, and remove it in a later step. To delete "+
 			"everything, run `%s`.", joinWithAnd(r.Nodes), r.destroyCommand())
@@ -255,7 +255,7 @@ so a rolling restart cannot apply this change. Either
 			"%s. Set warren:image to series %s or newer. To start again without the data, run `%s` first.",
 			joinWithAnd(r.Nodes), r.From, r.To, r.From, r.destroyCommand())
 	},
-	UpgradeSkips: func(r Refusal) string {
+	UpgradeSkipsSeries: func(r Refusal) string {
 		return fmt.Sprintf("RabbitMQ cannot be upgraded from %s to %s in one step. The data of %s is from %s: %s.",
 			r.From, r.To, joinWithAnd(r.Nodes), r.From, r.upgradeSteps())
 	},
@@ -271,7 +271,7 @@ so a rolling restart cannot apply this change. Either
 			"it in warren:hosts, or undo the change. Nothing was changed.",
 			joinWithAnd(r.Nodes), plural(len(r.Nodes), "it", "any of them"))
 	},
-	DurableQueuesStay: func(r Refusal) string {
+	DurableQueuesOnMove: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot move to another host: it has the only copy of %s, whose messages would be "+
 			"deleted with the old container. Move %s, or delete the queues that you do not need. These commands "+
 			"delete a queue only if it is empty and unused:%s",
@@ -348,7 +348,7 @@ func commandLines(commands []string) string {
 }
 
 // command returns a rabbitmqctl command line that runs on a serving node.
-func (r Refusal) command(args ...string) string { return r.commandOn(r.Ask, args...) }
+func (r Refusal) command(args ...string) string { return r.commandOn(r.CommandNode, args...) }
 
 func (r Refusal) commandOn(node NodeName, args ...string) string {
 	words := []string{"rabbitmqctl"}
@@ -360,7 +360,7 @@ func (r Refusal) commandOn(node NodeName, args ...string) string {
 
 // salvageAdvice explains how to recover queues that have permanently lost most of their replicas.
 func (r Refusal) salvageAdvice() string {
-	unsalvageable := Refusal{Ask: r.Ask, Stack: r.Stack}
+	unsalvageable := Refusal{CommandNode: r.CommandNode, Stack: r.Stack}
 	var shrinkCommands []string
 	for i, q := range r.Queues {
 		if i >= len(r.Survivors) || r.Survivors[i] == "" {

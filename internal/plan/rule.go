@@ -17,7 +17,7 @@ const (
 	RuleReplicas
 	// RuleDurableQueues allows a node to leave only if no durable queue exists only on that node. This is
 	// checked at a point where no new queue can be placed on the node.
-	RuleDurable
+	RuleDurableQueues
 	// RuleOneAtATime forbids changing a node that is up while another member is missing, except to bring that
 	// member back. A node is up if it is serving clients.
 	RuleOneAtATime
@@ -27,7 +27,7 @@ const (
 	RuleOnlyCopy
 	// RuleRecordLost requires lost replicas to stay recorded in the cluster until they have been observed to
 	// be restored.
-	RuleRemembered
+	RuleRecordLost
 	// RuleRefusal requires that a refused deployment changes nothing.
 	RuleRefusal
 	// RuleOwner requires that a change that a rolling restart cannot apply is refused before anything is

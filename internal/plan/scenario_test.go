@@ -48,22 +48,24 @@ func TestNoNodeLeavesWithADurableClassicQueue(t *testing.T) {
 	checkScenarios(t, []scenario{
 		{
 			name: "refused before any change, even if the queue is empty", state: serving(5, classic("orders", 5)),
-			desired: desiredStack(plan.ScopeDeployment, 1, 2, 3), refusals: []plan.RefusalKind{plan.DurableQueues},
+			desired:  desiredStack(plan.ScopeDeployment, 1, 2, 3),
+			refusals: []plan.RefusalKind{plan.DurableQueuesOnRemoval},
 		},
 		{
 			name:    "a queue declared during the drain revives the node",
 			state:   withNodeState(serving(5, classic("orders", 5)), plan.Maintenance, 5),
-			desired: desired, actions: []string{"revive 5"}, refusals: []plan.RefusalKind{plan.DurableQueues},
+			desired: desired, actions: []string{"revive 5"}, refusals: []plan.RefusalKind{plan.DurableQueuesOnRemoval},
 		},
 		{
 			name:    "a queue found in the final check restarts the node",
 			state:   withNodeState(serving(5, classic("orders", 5)), plan.AppStopped, 5),
-			desired: desired, actions: []string{"start-app 5"}, refusals: []plan.RefusalKind{plan.DurableQueues},
+			desired: desired, actions: []string{"start-app 5"},
+			refusals: []plan.RefusalKind{plan.DurableQueuesOnRemoval},
 		},
 		{
 			name:    "a queue on a node that is down cannot be checked",
 			state:   withNodeState(serving(5, classic("orders", 5)), plan.Down, 5),
-			desired: desired, refusals: []plan.RefusalKind{plan.DurableQueuesDown},
+			desired: desired, refusals: []plan.RefusalKind{plan.DurableQueuesOnDownNode},
 		},
 		{
 			name: "exclusive and transient queues do not block the removal", state: serving(5, exclusive, transient),
@@ -157,7 +159,7 @@ func withAllStopped(state *plan.State) *plan.State {
 		n.Alone = plan.Maybe[bool]{}
 	}
 	state.ClusterID = ""
-	state.QueuesKnown, state.LostKnown = false, false
+	state.QueuesKnown, state.LostReplicasKnown = false, false
 	state.Queues = nil
 	state.Metadata = plan.Metadata{}
 	return state
@@ -187,7 +189,7 @@ func TestHalfDeletedQueueDoesNotAffectOthers(t *testing.T) {
 			actions: []string{"remember-replicas 2"},
 		},
 	})
-	lost.Lost = []plan.LostReplicas{{Node: rabbit(2), Queues: []plan.QueueID{queueID("orders")}}}
+	lost.LostReplicas = []plan.LostReplicas{{Node: rabbit(2), Queues: []plan.QueueID{queueID("orders")}}}
 	checkScenarios(t, []scenario{{
 		name: "then the lost replica is removed", state: lost, desired: join, notices: noticed,
 		actions: []string{"remove-replica 2 orders"},
@@ -199,7 +201,7 @@ func TestHalfDeletedQueueDoesNotAffectOthers(t *testing.T) {
 	checkScenarios(t, []scenario{{
 		name: "it blocks the removal of one of its own nodes", state: withLeavingNode,
 		desired:  desiredStack(plan.ScopeDeployment, 1, 2, 3),
-		refusals: []plan.RefusalKind{plan.HalfDeletedLeaves},
+		refusals: []plan.RefusalKind{plan.HalfDeletedOnRemoval},
 	}})
 }
 
@@ -242,9 +244,9 @@ func TestOnlyAnExplicitDestroyStopsANodeAtOnce(t *testing.T) {
 	drainOnly := stop
 	drainOnly.DrainOnly = true
 	pastDeadline := stop
-	pastDeadline.OutOfTime = true
+	pastDeadline.DeadlinePassed = true
 	booted, bootedPastDeadline := stop, pastDeadline
-	booted.CameUp, bootedPastDeadline.CameUp = true, true
+	booted.HasBooted, bootedPastDeadline.HasBooted = true, true
 	queue := func() plan.Queue { return quorum("orders", 1, 2, 3) }
 	checkScenarios(t, []scenario{
 		{
@@ -296,7 +298,7 @@ func TestOnlyAnExplicitDestroyStopsANodeAtOnce(t *testing.T) {
 
 // isolatedState returns the state observed by a node that cannot reach any other node.
 func isolatedState() *plan.State {
-	return &plan.State{Nodes: []plan.Node{{Name: rabbit(1), State: plan.Serving, Data: plan.Known(true)}}}
+	return &plan.State{Nodes: []plan.Node{{Name: rabbit(1), State: plan.Serving, HasData: plan.Known(true)}}}
 }
 
 // Regression: a new cookie was applied with a rolling restart, and the first node could never rejoin.
@@ -306,7 +308,7 @@ func TestCookieChangeIsRefused(t *testing.T) {
 	noContainers := serving(3)
 	for i := range noContainers.Nodes {
 		n := &noContainers.Nodes[i]
-		n.Container, n.Cookie = plan.Known(false), plan.Maybe[string]{}
+		n.HasContainer, n.Cookie = plan.Known(false), plan.Maybe[string]{}
 	}
 	checkScenarios(t, []scenario{
 		{name: "refused", state: serving(3), desired: d, refusals: []plan.RefusalKind{plan.CookieChange}},
@@ -376,15 +378,15 @@ func TestInterNodeTLSChangeIsRefused(t *testing.T) {
 func TestEmptyNodesDoNotFormClusterWhileDataExists(t *testing.T) {
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	onlyCopy := withoutData(withAllStopped(serving(3)), 1, 2)
-	seedSilent := &plan.State{Nodes: []plan.Node{{Name: rabbit(1), Data: plan.Known(false)},
-		{Name: rabbit(2), Data: plan.Known(false)}}}
+	seedSilent := &plan.State{Nodes: []plan.Node{{Name: rabbit(1), HasData: plan.Known(false)},
+		{Name: rabbit(2), HasData: plan.Known(false)}}}
 	fresh := &plan.State{Nodes: append(seedSilent.Nodes[:2:2],
-		plan.Node{Name: rabbit(3), Data: plan.Known(false)})}
+		plan.Node{Name: rabbit(3), HasData: plan.Known(false)})}
 	oneHasData := &plan.State{Nodes: append(seedSilent.Nodes[:2:2],
-		plan.Node{Name: rabbit(3), Data: plan.Known(true)})}
+		plan.Node{Name: rabbit(3), HasData: plan.Known(true)})}
 	foreign := serving(2)
 	foreign.Nodes = append(foreign.Nodes, plan.Node{
-		Name: rabbit(3), State: plan.Down, Member: plan.Known(false), Data: plan.Known(true),
+		Name: rabbit(3), State: plan.Down, Member: plan.Known(false), HasData: plan.Known(true),
 		ClusterID: plan.Known("older"),
 	})
 	removed := serving(2)
@@ -393,10 +395,10 @@ func TestEmptyNodesDoNotFormClusterWhileDataExists(t *testing.T) {
 	waiting := []string{"all other seeds report that they are empty, and no other node has data"}
 	start := desiredStack(plan.ScopeStart, 1, 2, 3)
 	later := desiredStack(plan.ScopeStart, 1, 2, 3)
-	later.HadData = true
+	later.StackHadData = true
 	checkScenarios(t, []scenario{
 		{name: "refused before any change", state: onlyCopy, desired: desired,
-			refusals: []plan.RefusalKind{plan.FoundingOverData}},
+			refusals: []plan.RefusalKind{plan.BootstrapOverData}},
 		{name: "waits while another node has data", state: oneHasData, desired: withSelf(start, 1),
 			waiting: waiting},
 		{name: "waits while a seed does not respond", state: seedSilent, desired: withSelf(start, 1),
@@ -423,13 +425,13 @@ func TestAnEmptyNodeDoesNotJoinOneThatWasReset(t *testing.T) {
 		state := serving(1)
 		second.Name, second.Member = rabbit(2), plan.Known(false)
 		state.Nodes = append(state.Nodes, second, plan.Node{
-			Name: rabbit(3), State: plan.Down, Member: plan.Known(false), Data: plan.Known(false),
+			Name: rabbit(3), State: plan.Down, Member: plan.Known(false), HasData: plan.Known(false),
 			ClusterID: plan.Known(""),
 		})
 		return state
 	}
 	data := func(state plan.NodeState, cluster string) plan.Node {
-		return plan.Node{State: state, Data: plan.Known(true), ClusterID: plan.Known(cluster)}
+		return plan.Node{State: state, HasData: plan.Known(true), ClusterID: plan.Known(cluster)}
 	}
 	several := withSecondNode(data(plan.AppStopped, "the stack's"))
 	several.Nodes = append(several.Nodes, serving(4).Nodes[3])
@@ -447,7 +449,8 @@ func TestAnEmptyNodeDoesNotJoinOneThatWasReset(t *testing.T) {
 		{name: "that node is running and will rejoin by itself",
 			state: withSecondNode(data(plan.Serving, "its own")), desired: start,
 			actions: joins},
-		{name: "that node has no data", state: withSecondNode(plan.Node{State: plan.Down, Data: plan.Known(false)}),
+		{name: "that node has no data",
+			state:   withSecondNode(plan.Node{State: plan.Down, HasData: plan.Known(false)}),
 			desired: start, actions: joins},
 		{name: "that node has not been created yet", state: withSecondNode(plan.Node{State: plan.Down}),
 			desired: start,
@@ -459,10 +462,10 @@ func TestAnEmptyNodeDoesNotJoinOneThatWasReset(t *testing.T) {
 // Regression: replicas that could not be restored immediately were never restored.
 func TestLostReplicasStayRecordedUntilRestored(t *testing.T) {
 	withLostRecord := func(state *plan.State, more ...string) *plan.State {
-		state.Lost = []plan.LostReplicas{{Node: rabbit(2),
+		state.LostReplicas = []plan.LostReplicas{{Node: rabbit(2),
 			Queues: []plan.QueueID{queueID("orders"), queueID("gone")}}}
 		for _, name := range more {
-			state.Lost[0].Queues = append(state.Lost[0].Queues, queueID(name))
+			state.LostReplicas[0].Queues = append(state.LostReplicas[0].Queues, queueID(name))
 		}
 		return state
 	}
@@ -471,7 +474,7 @@ func TestLostReplicasStayRecordedUntilRestored(t *testing.T) {
 	unhealthy.Leader = ""
 	fiveReplicas := func(numbers ...int) plan.Queue {
 		q := quorum("orders", numbers...)
-		q.Wanted = 5
+		q.RequestedReplicas = 5
 		return q
 	}
 	join := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3, 4, 5), 2)
@@ -537,9 +540,9 @@ func TestEachQueueGetsItsOwnAction(t *testing.T) {
 		state.Queues[i].Replicas = []plan.Replica{voter(1), voter(3)}
 	}
 	withNodeState(state, plan.Serving, 2)
-	nodeOf(state, 2).Data = plan.Known(true)
+	nodeOf(state, 2).HasData = plan.Known(true)
 	nodeOf(state, 2).ClusterID = plan.Known("cluster")
-	state.Lost = []plan.LostReplicas{{Node: rabbit(2), Queues: d.Actions[0].Queues}}
+	state.LostReplicas = []plan.LostReplicas{{Node: rabbit(2), Queues: d.Actions[0].Queues}}
 	d = plan.Plan(*state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 2))
 	require.Len(t, d.Actions, 3001)
 	for i, a := range d.Actions {
@@ -556,19 +559,19 @@ func TestSuggestedCommandsAreSafe(t *testing.T) {
 	n.ClusterID = plan.Known("other")
 	n.Member = plan.Known(false)
 	n.Alone = plan.Known(true)
-	n.OwnQueues = plan.Known(2)
+	n.QueueCount = plan.Known(2)
 	d := plan.Plan(*state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3))
-	require.Equal(t, []plan.RefusalKind{plan.OwnQueues}, refusalKinds(d.Refusals))
+	require.Equal(t, []plan.RefusalKind{plan.StandaloneWithQueues}, refusalKinds(d.Refusals))
 	assert.NotContains(t, d.Refusals[0].Text(), "rabbitmqctl reset")
 
-	n.OwnQueues = plan.Known(0)
+	n.QueueCount = plan.Known(0)
 	d = plan.Plan(*state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3))
 	assert.Equal(t, []string{"drain 3"}, verbs(d),
 		"the node must be drained first, so that no queue is declared between the check and the reset")
 	n.State = plan.Maintenance
 	d = plan.Plan(*state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3))
 	assert.Equal(t, []string{"reset 3"}, verbs(d))
-	n.OwnQueues = plan.Known(1)
+	n.QueueCount = plan.Known(1)
 	assert.NotEmpty(t, d.Actions[0].Unmet(*state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3)))
 
 	q := classic("it's; rm -rf /\x1b[2J\n", 4)
@@ -604,7 +607,7 @@ func TestElectionsAreWaitedFor(t *testing.T) {
 		},
 		{
 			name: "refused if no leader is elected for a long time", state: serving(4, events), desired: reconcile,
-			refusals: []plan.RefusalKind{plan.HalfDeletedLeaves},
+			refusals: []plan.RefusalKind{plan.HalfDeletedOnRemoval},
 		},
 	})
 }
@@ -634,7 +637,7 @@ func TestDeploymentRefusals(t *testing.T) {
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	checkScenarios(t, []scenario{
 		{name: "an upgrade that skips a series", state: older, desired: desired,
-			refusals: []plan.RefusalKind{plan.UpgradeSkips}},
+			refusals: []plan.RefusalKind{plan.UpgradeSkipsSeries}},
 		{name: "a downgrade", state: newer, desired: desired, refusals: []plan.RefusalKind{plan.Downgrade}},
 		{name: "an upgrade with disabled feature flags", state: flags, desired: desired,
 			refusals: []plan.RefusalKind{plan.FlagsDisabled}},
@@ -649,18 +652,18 @@ func TestDeploymentRefusals(t *testing.T) {
 			actions: []string{"delete 1", "delete 2", "delete 3"}},
 		{
 			name: "keeping no node with data", state: serving(3), desired: desiredStack(plan.ScopeDeployment, 4, 5, 6),
-			refusals: []plan.RefusalKind{plan.NothingKept},
+			refusals: []plan.RefusalKind{plan.NoDataNodeKept},
 		},
 		{
 			name: "removing nodes while no node is running", state: withAllStopped(serving(3)),
 			desired:  desiredStack(plan.ScopeDeployment, 1, 2),
-			refusals: []plan.RefusalKind{plan.NobodyToAsk},
+			refusals: []plan.RefusalKind{plan.MembershipUnknown},
 		},
 		{
 			name:     "removing nodes without a majority",
 			state:    withNodeState(serving(5, quorum("orders", 4, 5)), plan.Down, 4, 5),
 			desired:  desiredStack(plan.ScopeDeployment, 1, 2, 3),
-			refusals: []plan.RefusalKind{plan.QueueMinorityLeaves, plan.QueueMinorityLeaves},
+			refusals: []plan.RefusalKind{plan.QueueMinorityOnRemoval, plan.QueueMinorityOnRemoval},
 		},
 	})
 	text := plan.Plan(*older, desired).Refusals[0].Text()

@@ -30,10 +30,10 @@ func (s State) HasQuorumQueueAPI() bool {
 
 // SeriesCompatible reports whether the image can use a node's data. It returns true if the version that
 // wrote the data is unknown.
-func (e *Evaluator) SeriesFits(n Node) bool {
+func (e *Evaluator) SeriesCompatible(n Node) bool {
 	from, known := e.SeriesOf(n)
-	return !known || e.Want.Series == topology.Series{} || n.Data.Is(false) ||
-		from.SupportsUpgradeTo(e.Want.Series)
+	return !known || e.Desired.Series == topology.Series{} || n.HasData.Is(false) ||
+		from.SupportsUpgradeTo(e.Desired.Series)
 }
 
 // SeriesOf returns the series that a node is running or that last wrote its data, and whether it is known.
@@ -47,7 +47,7 @@ func (e *Evaluator) SeriesOf(n Node) (topology.Series, bool) {
 
 // AllOnSameSeries reports whether all nodes with a known version are on the same series. If they are not,
 // an upgrade was interrupted. It is allowed to continue, and enables its feature flags at the end.
-func (e *Evaluator) OneSeries() bool {
+func (e *Evaluator) AllOnSameSeries() bool {
 	first := topology.Series{}
 	for _, n := range e.Nodes {
 		series, known := e.SeriesOf(n)

@@ -10,7 +10,7 @@ func (p *planner) start() {
 	if p.refuseUnsupportedData(self) {
 		return
 	}
-	hasData, known := self.Data.Get()
+	hasData, known := self.HasData.Get()
 	switch {
 	case !known:
 		p.wait(requires(DataKnown, self.Name))
@@ -21,7 +21,7 @@ func (p *planner) start() {
 	case p.mayBootstrap(self.Name):
 		p.try(p.foundCluster(self.Name))
 	default:
-		p.wait(requires(ClusterServes, ""))
+		p.wait(requires(ClusterHasMajority, ""))
 	}
 }
 
@@ -39,7 +39,7 @@ func (p *planner) startWithData(self Node) {
 		p.wait(requires(PeersSeeStopped, self.Name))
 	case p.ClusterID == "" || !self.Member.Is(false):
 		p.add(Action{Verb: StartNode, Node: self.Name})
-	case slices.ContainsFunc(unmet, func(c Condition) bool { return c.Predicate == DataOfCluster }):
+	case slices.ContainsFunc(unmet, func(c Condition) bool { return c.Predicate == DataFromThisCluster }):
 		p.add(Action{Verb: StartNode, Node: self.Name})
 	default:
 		p.try(setAside)
@@ -51,8 +51,8 @@ func (p *planner) startWithData(self Node) {
 // had its log.
 func (p *planner) joinEmpty(self Node) {
 	lost := p.ReplicasOn(self.Name)
-	recorded := p.Remembered(self.Name)
-	if all := union(recorded, lost); len(all) > len(recorded) && p.rules.has(RuleRemembered) {
+	recorded := p.LostReplicasOf(self.Name)
+	if all := union(recorded, lost); len(all) > len(recorded) && p.rules.has(RuleRecordLost) {
 		p.try(p.recordLost(self.Name, all))
 		return
 	}

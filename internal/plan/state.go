@@ -28,9 +28,9 @@ type State struct {
 	// Users lists the cluster's users. It is empty if they could not be listed.
 	Users []User `json:"users"`
 	// LostReplicas is the cluster's record of the replicas that nodes have lost and that must be restored.
-	Lost []LostReplicas `json:"lost"`
+	LostReplicas []LostReplicas `json:"lost"`
 	// LostReplicasKnown is false if the record of lost replicas could not be read.
-	LostKnown bool `json:"lostKnown"`
+	LostReplicasKnown bool `json:"lostKnown"`
 }
 
 // Node returns the observed state of a node. If the node is not in the state, only its name is set and
@@ -51,7 +51,7 @@ func (s *State) Electing() bool {
 
 // CopyProgress returns the sum of the log positions of the replicas that are catching up, for the queues in
 // the given conditions. The sum keeps changing as long as the replicas make progress.
-func (s *State) Copied(waiting []Condition) int64 {
+func (s *State) CopyProgress(waiting []Condition) int64 {
 	awaited := map[QueueID]bool{}
 	for _, c := range waiting {
 		awaited[c.Queue] = true
@@ -63,7 +63,7 @@ func (s *State) Copied(waiting []Condition) int64 {
 		}
 		for _, r := range s.Queues[i].Replicas {
 			if r.Online.Is(true) && r.CaughtUp.Is(false) {
-				copied += r.Stored
+				copied += r.LogPosition
 			}
 		}
 	}
@@ -105,14 +105,14 @@ type Node struct {
 	Alone Maybe[bool] `json:"alone"`
 	// QueueCount is the number of queues that a running node reports for its own cluster. It is only needed
 	// for a node that is alone.
-	OwnQueues Maybe[int] `json:"ownQueues"`
+	QueueCount Maybe[int] `json:"ownQueues"`
 	// Type is the node's type as recorded in the cluster.
 	Type Maybe[topology.NodeType] `json:"type"`
 	// Version is the RabbitMQ version that the node is running or that last wrote its data, such as "4.3.6".
 	Version Maybe[string] `json:"version"`
 	// HasData reports whether the node's volume contains RabbitMQ data. It is false if the volume does not
 	// exist.
-	Data Maybe[bool] `json:"data"`
+	HasData Maybe[bool] `json:"data"`
 	// Stopping is true if the node has been asked to stop. Its own agent drains it, and no other agent may
 	// revive it.
 	Stopping bool `json:"stopping"`
@@ -126,12 +126,12 @@ type Node struct {
 	// The remaining fields are only known to a deployment.
 
 	// HasContainer reports whether the node has a container, whether or not it is running.
-	Container Maybe[bool] `json:"container"`
+	HasContainer Maybe[bool] `json:"container"`
 	// Deployed reports whether the node was part of the stack after the last successful deployment.
 	Deployed Maybe[bool] `json:"deployed"`
 	// StackHadData reports whether the stack had data when the node's container was created. If it did not,
 	// and the node is empty, the node has not come up yet.
-	HadData Maybe[bool] `json:"hadData"`
+	StackHadData Maybe[bool] `json:"hadData"`
 	// Cookie is the fingerprint of the Erlang cookie in the node's container.
 	Cookie Maybe[string] `json:"cookie"`
 	// Distribution specifies how the node in the container communicates with other nodes, as a value of
@@ -182,7 +182,7 @@ type Replica struct {
 	// entries still in flight.
 	CaughtUp Maybe[bool] `json:"caughtUp"`
 	// LogPosition is the index or offset up to which the replica has stored the log on disk.
-	Stored int64 `json:"stored,omitempty"`
+	LogPosition int64 `json:"stored,omitempty"`
 	// Lag is the number of committed log entries that an online replica of a quorum queue is missing.
 	Lag int64 `json:"lag,omitempty"`
 	// Lost is true if the replica's data is gone: the replica is missing even though its node is serving and
@@ -223,7 +223,7 @@ type Queue struct {
 	Expires bool `json:"expires,omitempty"`
 	// HasTTLOrDeadLetter is true if the queue has a message TTL or a dead-letter exchange, as a delay queue
 	// does.
-	Delays bool `json:"delays,omitempty"`
+	HasTTLOrDeadLetter bool `json:"delays,omitempty"`
 	// Status is the state reported by the management API, such as "running" or "minority". It is only for
 	// display.
 	Status string `json:"status,omitempty"`
@@ -232,7 +232,7 @@ type Queue struct {
 	Consumers Maybe[int] `json:"consumers,omitzero"`
 	// RequestedReplicas is the number of replicas requested by a policy or an argument, or 0 if there is no
 	// such request.
-	Wanted int `json:"wanted"`
+	RequestedReplicas int `json:"wanted"`
 	// Electing is true if the queue has no leader but is about to elect one. Until then, the state of its
 	// replicas is temporary and should not be relied on.
 	Electing bool `json:"electing,omitempty"`

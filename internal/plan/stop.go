@@ -12,24 +12,24 @@ func (p *planner) stop() {
 	self := p.Self()
 	stopAction := Action{Verb: StopNode, Node: self.Name}
 	switch {
-	case p.Want.Destroy:
+	case p.Desired.Destroy:
 		p.add(stopAction)
-	case p.Want.CameUp && (self.State == StateUnknown || self.State == Starting):
+	case p.Desired.HasBooted && (self.State == StateUnknown || self.State == Starting):
 		// The node may be serving. It may also be drained, which takes a while to detect before RabbitMQ 3.11.
-		if p.Want.OutOfTime {
+		if p.Desired.DeadlinePassed {
 			p.stopAnyway(stopAction)
 		} else {
-			p.wait(requires(Runs, self.Name))
+			p.wait(requires(IsRunning, self.Name))
 		}
 	case !self.Running():
-		stopAction.Needs = []Condition{requires(NotRunning, self.Name)}
+		stopAction.Preconditions = []Condition{requires(NotRunning, self.Name)}
 		p.add(stopAction)
 	case self.State == Serving:
 		p.stopServing(self, stopAction)
-	case p.Want.OutOfTime || len(p.Unmet(p.stopNode(self.Name))) == 0:
+	case p.Desired.DeadlinePassed || len(p.Unmet(p.stopNode(self.Name))) == 0:
 		p.add(p.uncheckedAfterDeadline(p.stopNode(self.Name)))
 	case p.mustYield(self):
-		p.add(Action{Verb: ReviveNode, Node: self.Name, Needs: []Condition{requires(Drained, self.Name)}})
+		p.add(Action{Verb: ReviveNode, Node: self.Name, Preconditions: []Condition{requires(Drained, self.Name)}})
 		p.try(p.stopNode(self.Name))
 	default:
 		p.try(p.stopNode(self.Name))
@@ -44,7 +44,7 @@ func (p *planner) stopAnyway(stopAction Action) {
 
 func (p *planner) stopServing(self Node, stopAction Action) {
 	drain := p.drainToStop(self.Name)
-	if p.Want.OutOfTime {
+	if p.Desired.DeadlinePassed {
 		p.stopAnyway(stopAction)
 		return
 	}
@@ -64,8 +64,8 @@ func (p *planner) stopServing(self Node, stopAction Action) {
 
 // uncheckedAfterDeadline removes the preconditions of an action if the stop deadline has passed.
 func (p *planner) uncheckedAfterDeadline(a Action) Action {
-	if p.Want.OutOfTime {
-		a.Needs = nil
+	if p.Desired.DeadlinePassed {
+		a.Preconditions = nil
 	}
 	return a
 }
@@ -85,13 +85,13 @@ func (p *planner) mustYield(self Node) bool {
 			n.State = Serving
 		}
 	}
-	return len(NewEvaluator(othersRevived, p.Want).Unmet(p.stopNode(self.Name))) > 0
+	return len(NewEvaluator(othersRevived, p.Desired).Unmet(p.stopNode(self.Name))) > 0
 }
 
 // leadershipTarget returns the node to transfer a queue's leadership to, or an empty name if there is none.
 // The target's replica must be able to take over immediately.
 func (p *planner) leadershipTarget(q *Queue, from NodeName) NodeName {
-	if q.Type != Quorum || p.Want.DrainOnly {
+	if q.Type != Quorum || p.Desired.DrainOnly {
 		return ""
 	}
 	for _, r := range q.Replicas {

@@ -30,41 +30,41 @@ func (c Condition) String() string {
 }
 
 var conditionTexts = map[Predicate]string{
-	Serves:     "{node} serves clients",
+	IsServing:  "{node} serves clients",
 	Reachable:  "other nodes can connect to the distribution port of {node}",
-	Runs:       "RabbitMQ is running on {node}",
+	IsRunning:  "RabbitMQ is running on {node}",
 	NotRunning: "RabbitMQ is not running on {node}",
 	Stopped:    "RabbitMQ is not running on {node}",
 	PeersSeeStopped: "the other nodes see that {node} has stopped. " +
 		"If they never do, that node is running on another host",
-	Drained:     "{node} is in maintenance mode",
-	NotStopping: "{node} is not being stopped",
-	DataKnown:   "it is known whether {node} has data",
-	HasNoData:   "{node} has no data",
-	Listed:      "all queues and the record of lost replicas can be read",
-	IsMember:    "{node} is a member of the cluster",
-	IsNoMember:  "{node} is not a member of the cluster",
-	Leaves:      "{node} is not part of the stack",
+	Drained:      "{node} is in maintenance mode",
+	NotStopping:  "{node} is not being stopped",
+	DataKnown:    "it is known whether {node} has data",
+	HasNoData:    "{node} has no data",
+	QueuesListed: "all queues and the record of lost replicas can be read",
+	IsMember:     "{node} is a member of the cluster",
+	IsNotMember:  "{node} is not a member of the cluster",
+	IsLeaving:    "{node} is not part of the stack",
 
-	ClusterServes:        "a cluster is running with a majority of its members",
+	ClusterHasMajority:   "a cluster is running with a majority of its members",
 	KeepsMajority:        "every queue and the metadata store have a majority without {node}",
 	ClusterKeepsMajority: "a majority of the members is running without {node}",
 	QueueKeepsMajority:   "{queue} has a majority without its replica on {node}",
 	QueuesKeepMajority:   "all queues have a majority without their replicas on {node}",
 	QueueCanGrow:         "{queue} keeps its majority when a new replica is added",
-	NoVoter:              "no queue still lists a replica on {node}, which has lost its data",
+	NoStaleVoter:         "no queue still lists a replica on {node}, which has lost its data",
 
-	QueueElected:     "{queue} has elected a leader",
-	NoAlarm:          "a node that could take a replica of {queue} has no resource alarm",
-	QueueSettled:     "{queue} has a leader, and all its replicas are voters",
-	ReplicaCaughtUp:  "the replica of {queue} on {node} has caught up and is a voter",
-	ReplicaUnneeded:  "the replica of {queue} on {node} is lost, or its node is leaving",
-	QueueKeepsWanted: "{queue} has enough caught-up replicas without the one on {node}",
-	QueuesKeepWanted: "all queues have enough caught-up replicas without those on {node}",
+	QueueNotElecting:       "{queue} has elected a leader",
+	NoAlarm:                "a node that could take a replica of {queue} has no resource alarm",
+	NoPendingPromotion:     "{queue} has a leader, and all its replicas are voters",
+	ReplicaCaughtUp:        "the replica of {queue} on {node} has caught up and is a voter",
+	ReplicaUnneeded:        "the replica of {queue} on {node} is lost, or its node is leaving",
+	QueueKeepsReplicaCount: "{queue} has enough caught-up replicas without the one on {node}",
+	QueuesKeepReplicaCount: "all queues have enough caught-up replicas without those on {node}",
 
-	NothingDurable: "no durable queue exists only on {node}",
-	NoReplicas:     "no queue has a replica on {node}",
-	NothingOwn:     "{node} is alone in a cluster without queues",
+	NoDurableQueues:    "no durable queue exists only on {node}",
+	NoReplicas:         "no queue has a replica on {node}",
+	AloneWithoutQueues: "{node} is alone in a cluster without queues",
 
 	DownOrOthersServe:   "all other members are serving, and their distribution ports are reachable",
 	DownOrKeepsMajority: "every queue and the metadata store have a majority without {node}",
@@ -72,18 +72,18 @@ var conditionTexts = map[Predicate]string{
 	NoDataElsewhere: "all other seeds report that they are empty, and no other node has data",
 	NoStrayCluster: "the running cluster has more than one member, " +
 		"or all nodes with data from another cluster are running",
-	FoundingAllowed: "the stack had no data when the container of {node} was created",
-	DataOfCluster:   "the data of {node} comes from the running cluster",
+	BootstrapAllowed:    "the stack had no data when the container of {node} was created",
+	DataFromThisCluster: "the data of {node} comes from the running cluster",
 
-	ReplicasRemembered: "the cluster has recorded which replicas {node} must get back",
-	ReplicaRemembered:  "the cluster has recorded that {node} must get its replica of {queue} back",
-	NothingForgotten: "{node} has restored every replica that is being cleared from the record of lost " +
+	LostReplicasRecorded: "the cluster has recorded which replicas {node} must get back",
+	LostReplicaRecorded:  "the cluster has recorded that {node} must get its replica of {queue} back",
+	RecordStaysComplete: "{node} has restored every replica that is being cleared from the record of lost " +
 		"replicas",
 
-	OneVersion: "all members run the same version",
-	SeriesFits: "the image can use the data of {node}",
-	Owned:      "the volume of {node} was created from this stack's state",
-	LetGo:      "the cluster has removed {node}, or the stack is being destroyed",
+	SameVersion:        "all members run the same version",
+	SeriesCompatible:   "the image can use the data of {node}",
+	OwnedByStack:       "the volume of {node} was created from this stack's state",
+	RemovedFromCluster: "the cluster has removed {node}, or the stack is being destroyed",
 }
 
 // String describes the action.
@@ -92,7 +92,7 @@ func (a Action) String() string {
 	switch a.Verb {
 	case StartNode:
 		return "start " + node
-	case FoundCluster:
+	case BootstrapCluster:
 		return "start " + node + ", which may form a new cluster"
 	case SetDataAside:
 		return "set the data of " + node +
@@ -113,7 +113,7 @@ func (a Action) String() string {
 		return "stop RabbitMQ on " + node
 	case ResetNode:
 		return "reset " + node
-	case RememberReplicas:
+	case RecordLostReplicas:
 		if len(a.Queues) == 0 {
 			return "clear the record of " + node + "'s lost replicas"
 		}
@@ -125,7 +125,7 @@ func (a Action) String() string {
 		return fmt.Sprintf("remove the replica of %s on %s", a.Queue, node)
 	case ForgetNode:
 		return "remove " + node + " from the cluster"
-	case EnableFlags:
+	case EnableFeatureFlags:
 		return "enable the stable feature flags"
 	case DeleteUser:
 		return "delete user " + quoteIfNeeded(a.User) + ", which is no longer in the configuration"

@@ -46,7 +46,7 @@ func Backend(root string) string {
 }
 
 // BackendDir returns the directory of a file:// backend. It returns false for any other backend.
-func BackendFolder(backend string) (dir string, ok bool) {
+func BackendDir(backend string) (dir string, ok bool) {
 	address, err := url.Parse(backend)
 	if err != nil || address.Scheme != "file" {
 		return "", false
@@ -92,7 +92,7 @@ func Env(ctx context.Context, root string) map[string]string {
 			env["PULUMI_BACKEND_URL"] = "file://" + filepath.Join(data, "state")
 		}
 	}
-	if dir, isFile := BackendFolder(Backend(root)); isFile && !filepath.IsAbs(dir) {
+	if dir, isFile := BackendDir(Backend(root)); isFile && !filepath.IsAbs(dir) {
 		// The path must be absolute, because Pulumi also runs in other directories.
 		env["PULUMI_BACKEND_URL"] = "file://" + filepath.Join(root, dir)
 	}
@@ -109,7 +109,7 @@ func Activate(ctx context.Context, root string) (map[string]string, error) {
 	data := dataDir(ctx, root)
 	// Pulumi does not create the state directory. It is created here only if it is inside Warren's data
 	// directory or the project, because any other path may be on a disk that is not mounted.
-	state, _ := BackendFolder(cmp.Or(env["PULUMI_BACKEND_URL"], Backend(root)))
+	state, _ := BackendDir(cmp.Or(env["PULUMI_BACKEND_URL"], Backend(root)))
 	if !strings.HasPrefix(state, data) && !strings.HasPrefix(state, root) {
 		state = data
 	}

@@ -59,7 +59,7 @@ func (f File) Installed() bool { return f.Runtime == Runtime }
 
 // HasCustomProgram reports whether the project contains the user's own Pulumi program, which Warren does
 // not deploy.
-func (f File) Foreign() bool { return !f.Installed() && f.Main != "infra" && f.Runtime != nil }
+func (f File) HasCustomProgram() bool { return !f.Installed() && f.Main != "infra" && f.Runtime != nil }
 
 const (
 	filePrefix = "Pulumi."

@@ -216,7 +216,7 @@ func (c *Client) GrantPermissions(ctx context.Context, node string) error {
 		switch {
 		case isGranted:
 			continue
-		case HasNoPath(vhost.Name):
+		case IsUnaddressable(vhost.Name):
 			_, err = c.config.Tools.Run(ctx, Command{Tool: CTL, Node: node, Args: []string{
 				"set_permissions", "--vhost", vhost.Name, topology.AgentUsername, matchAll, matchAll, matchAll,
 			}})

@@ -54,7 +54,7 @@ func (c *Client) QuorumGroups(
 			second = append(second, Replica{Node: a.Node, State: a.State[i], Membership: a.Membership[i],
 				LastWritten: a.Written[i], SnapshotIndex: a.Snapshot[i], CommitIndex: a.Commit[i], Term: a.Term[i]})
 		}
-		groups[queue] = GroupOf(first).Again(second)
+		groups[queue] = NewGroup(first).WithReplicas(second)
 	}
 	for _, count := range all.Counts { // A previous leader may still report a count.
 		messages[count.QueueName] = max(messages[count.QueueName], count.Messages)
@@ -66,11 +66,11 @@ func (c *Client) QuorumGroups(
 type StreamReplica struct {
 	Node string `json:"node"`
 	// IsLeader is true if the replica is the stream's current or most recent leader.
-	Leads bool `json:"leads"`
+	IsLeader bool `json:"leads"`
 	// NodeResponded is true if the node reported which replicas are running on it. Running is true if this
 	// replica is one of them.
-	Answers bool `json:"answers"`
-	Runs    bool `json:"runs"`
+	NodeResponded bool `json:"answers"`
+	Running       bool `json:"runs"`
 	// Offset is the offset of the replica's last message. Committed is the last offset that the replica knows
 	// to be committed. Each is -1 if there is no such message.
 	Offset    int64 `json:"offset"`

@@ -30,7 +30,7 @@ func TestQuorumGroups(t *testing.T) {
 		{Node: "r2", State: "follower", Membership: "promotable", LastWritten: 6, SnapshotIndex: 4, CommitIndex: 6,
 			Term: 1},
 	}}, groups[a])
-	assert.True(t, groups[b].Elects())
+	assert.True(t, groups[b].HasNewTerm())
 	assert.EqualValues(t, -1, groups[b].Replicas[1].Stored())
 
 	_, _, err = clientReturning("[]").QuorumGroups(t.Context(), node)
@@ -44,8 +44,8 @@ func TestStreams(t *testing.T) {
 	).Streams(t.Context(), node)
 	require.NoError(t, err)
 	assert.Equal(t, map[rabbitmq.QueueName][]rabbitmq.StreamReplica{{VHost: "/", Name: "s3"}: {
-		{Node: "rabbit@r3", Answers: true, Offset: -1, Committed: -1},
-		{Node: "rabbit@r2", Leads: true, Answers: true, Runs: true, Offset: 7, Committed: 5},
+		{Node: "rabbit@r3", NodeResponded: true, Offset: -1, Committed: -1},
+		{Node: "rabbit@r2", IsLeader: true, NodeResponded: true, Running: true, Offset: 7, Committed: 5},
 	}}, streams)
 	_, err = clientReturning("no JSON").Streams(t.Context(), node)
 	assert.Error(t, err)

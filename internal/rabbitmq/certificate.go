@@ -17,7 +17,7 @@ import (
 // wraps fs.ErrNotExist if the file does not exist.
 //
 // The inter-node port requires a client certificate, so the same certificate is offered as the client's.
-func (c *Client) Presents(ctx context.Context, node string, port int, file string) (bool, error) {
+func (c *Client) PresentsCertificate(ctx context.Context, node string, port int, file string) (bool, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return false, err
@@ -66,7 +66,7 @@ func (c *Client) fetchCertificates(
 
 // ReloadCertificates makes a node read its certificate files again for the next connection. Otherwise the
 // node only notices new files after some minutes. Open connections are not affected.
-func (c *Client) ForgetCertificates(ctx context.Context, node string) error {
+func (c *Client) ReloadCertificates(ctx context.Context, node string) error {
 	return c.call(ctx, node, "forget_certificates", nil, nil)
 }
 

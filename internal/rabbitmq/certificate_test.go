@@ -43,7 +43,7 @@ func TestTheCertificateThatANodePresents(t *testing.T) {
 	presents := func(text string) (bool, error) {
 		file := filepath.Join(t.TempDir(), "certificate.pem")
 		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
-		return c.Presents(t.Context(), node, topology.AMQPTLSPort, file)
+		return c.PresentsCertificate(t.Context(), node, topology.AMQPTLSPort, file)
 	}
 	shown, err := presents(own.PEM())
 	require.NoError(t, err)
@@ -53,7 +53,7 @@ func TestTheCertificateThatANodePresents(t *testing.T) {
 	assert.False(t, shown, "the node presents a different certificate")
 	_, err = presents("none")
 	require.Error(t, err)
-	_, err = c.Presents(t.Context(), node, topology.AMQPTLSPort, filepath.Join(t.TempDir(), "none"))
+	_, err = c.PresentsCertificate(t.Context(), node, topology.AMQPTLSPort, filepath.Join(t.TempDir(), "none"))
 	assert.ErrorIs(t, err, fs.ErrNotExist, "the stack has no TLS")
 }
 
@@ -91,7 +91,7 @@ func TestInterNodeCertificate(t *testing.T) {
 	presents := func(text string) (bool, error) {
 		file := filepath.Join(t.TempDir(), "inter-node.pem")
 		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
-		return c.Presents(t.Context(), node, topology.DistributionPort, file)
+		return c.PresentsCertificate(t.Context(), node, topology.DistributionPort, file)
 	}
 	presented, err := presents(own.PEM())
 	require.NoError(t, err)
@@ -138,7 +138,7 @@ func TestCertificateFromAnotherCAIsNotOffered(t *testing.T) {
 	})
 	file := filepath.Join(t.TempDir(), "certificate.pem")
 	require.NoError(t, os.WriteFile(file, []byte(own.PEM()), 0o600))
-	presented, err := c.Presents(t.Context(), node, topology.AMQPTLSPort, file)
+	presented, err := c.PresentsCertificate(t.Context(), node, topology.AMQPTLSPort, file)
 	require.NoError(t, err)
 	assert.True(t, presented)
 	assert.NoError(t, <-handshakes)

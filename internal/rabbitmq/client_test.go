@@ -261,7 +261,7 @@ func TestSpeaksAMQP(t *testing.T) {
 				return ours, nil
 			}
 			client := rabbitmq.ForAgent(cookie, &fakeTools{}, dial)
-			assert.Equal(t, test.want, client.Greets(t.Context(), node, topology.AMQPPort))
+			assert.Equal(t, test.want, client.SpeaksAMQP(t.Context(), node, topology.AMQPPort))
 		})
 	}
 }

@@ -37,11 +37,11 @@ func (c *Client) Listens(ctx context.Context, node string, port int) bool {
 
 // SpeaksAMQP reports whether a port of a node passes [CheckAMQP]. The node must be on the same host as the
 // client.
-func (c *Client) Greets(ctx context.Context, node string, port int) bool {
+func (c *Client) SpeaksAMQP(ctx context.Context, node string, port int) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	address := net.JoinHostPort(topology.HostOfNode(node), strconv.Itoa(port))
-	return Greet(ctx, c.config.Transport.DialContext, address) == nil
+	return CheckAMQP(ctx, c.config.Transport.DialContext, address) == nil
 }
 
 // A client starts by sending the protocol header, and the server responds with Connection.Start in a method
@@ -57,7 +57,7 @@ const (
 //
 // A successful TCP connection would not be enough. A port published by Docker and a load balancer both
 // accept connections with no broker behind them, and so does a node whose settings break every connection.
-func Greet(ctx context.Context, dial Dialer, address string) error {
+func CheckAMQP(ctx context.Context, dial Dialer, address string) error {
 	conn, err := dial(ctx, "tcp", address)
 	if err != nil {
 		return err

@@ -26,11 +26,11 @@ func TestCheckAMQP(t *testing.T) {
 	dial := new(net.Dialer).DialContext
 
 	answers <- "\x01\x00\x00"
-	require.NoError(t, Greet(t.Context(), dial, address))
+	require.NoError(t, CheckAMQP(t.Context(), dial, address))
 	answers <- protocolHeader // This is how a server rejects the protocol version.
-	require.ErrorContains(t, Greet(t.Context(), dial, address), "does not speak AMQP")
+	require.ErrorContains(t, CheckAMQP(t.Context(), dial, address), "does not speak AMQP")
 	answers <- "" // This is a published port with no broker behind it.
-	require.ErrorContains(t, Greet(t.Context(), dial, address), "does not answer an AMQP client")
+	require.ErrorContains(t, CheckAMQP(t.Context(), dial, address), "does not answer an AMQP client")
 	require.NoError(t, listener.Close())
-	require.ErrorContains(t, Greet(t.Context(), dial, address), "refused")
+	require.ErrorContains(t, CheckAMQP(t.Context(), dial, address), "refused")
 }

@@ -17,11 +17,11 @@ type QueueName struct {
 }
 
 // IsUnaddressable reports whether the queue cannot be addressed by a URL of the management API.
-func (q QueueName) HasNoPath() bool { return HasNoPath(q.VHost) || HasNoPath(q.Name) }
+func (q QueueName) IsUnaddressable() bool { return IsUnaddressable(q.VHost) || IsUnaddressable(q.Name) }
 
 // IsUnaddressable reports whether a name cannot be used in a URL path of the management API. The server
 // treats these names as path navigation, however they are escaped.
-func HasNoPath(name string) bool { return name == "" || name == "." || name == ".." }
+func IsUnaddressable(name string) bool { return name == "" || name == "." || name == ".." }
 
 // Queue is a queue as the management API lists it.
 type Queue struct {
@@ -74,11 +74,13 @@ func (s *State) UnmarshalText(text []byte) error {
 }
 
 // IsRunning reports whether a classic queue in this state can be used.
-func (s State) Runs() bool { return slices.Contains([]State{running, "idle", "flow", "syncing"}, s) }
+func (s State) IsRunning() bool {
+	return slices.Contains([]State{running, "idle", "flow", "syncing"}, s)
+}
 
 // RequestedReplicas returns the number of replicas requested by a policy or an argument, or 0 if there is
 // no such request.
-func (q Queue) Asked() int {
+func (q Queue) RequestedReplicas() int {
 	for _, candidate := range []any{
 		q.Policy["target-group-size"], q.Arguments["x-quorum-target-group-size"],
 		q.Arguments["x-quorum-initial-group-size"], q.Arguments["x-initial-cluster-size"],
@@ -120,7 +122,7 @@ func (c *Client) QueueWithStats(ctx context.Context, node string, name QueueName
 }
 
 func (c *Client) getQueue(ctx context.Context, node string, name QueueName, options string) (Queue, error) {
-	if name.HasNoPath() {
+	if name.IsUnaddressable() {
 		all, err := c.Queues(ctx, node)
 		if err != nil {
 			return Queue{}, err
@@ -161,7 +163,7 @@ func (c *Client) Messages(ctx context.Context, node string) (map[QueueName]int, 
 		switch {
 		case queue.Type != topology.StreamQueue:
 			messages[name] = queue.Messages
-		case statsAvailable && !name.HasNoPath():
+		case statsAvailable && !name.IsUnaddressable():
 			stream, err := c.QueueWithStats(ctx, node, name)
 			if err != nil {
 				statsAvailable = IsNotFound(err)

@@ -39,7 +39,7 @@ func (i *Index) UnmarshalJSON(text []byte) error {
 }
 
 // IsLeader reports whether the replica is the leader of its queue.
-func (r Replica) Leads() bool { return r.State == "leader" }
+func (r Replica) IsLeader() bool { return r.State == "leader" }
 
 // Online reports whether the replica is participating in its group, and whether that is known. The result
 // is unknown while the replica is reading its log after a start, which can take minutes. It is also unknown
@@ -58,7 +58,7 @@ func (r Replica) Online() (online, known bool) {
 
 // IsVoter reports whether the replica counts towards a majority. A new replica does not until it has caught
 // up.
-func (r Replica) Votes() bool { return r.Membership == "voter" }
+func (r Replica) IsVoter() bool { return r.Membership == "voter" }
 
 // Stored returns the index up to which the replica has the log on disk, either as entries or in a snapshot.
 // After a snapshot is installed, the last written index lags behind it until the next entry arrives.
@@ -66,7 +66,7 @@ func (r Replica) Stored() Index { return max(r.LastWritten, r.SnapshotIndex) }
 
 // MissingEntries returns the number of log entries up to the committed index that the replica does not
 // have.
-func (r Replica) Lacks(committed Index) int64 {
+func (r Replica) MissingEntries(committed Index) int64 {
 	missing := committed - r.Stored()
 	if r.State == "receive_snapshot" {
 		missing = max(missing, 1)
@@ -86,7 +86,7 @@ type Group struct {
 }
 
 // NewGroup returns the group for the result of a first query of the replicas.
-func GroupOf(replicas []Replica) Group {
+func NewGroup(replicas []Replica) Group {
 	g := Group{Replicas: replicas, Committed: -1}
 	for _, r := range replicas {
 		g.Committed, g.Term = max(g.Committed, r.CommitIndex), max(g.Term, r.Term)
@@ -95,21 +95,21 @@ func GroupOf(replicas []Replica) Group {
 }
 
 // HasLaggingReplica reports whether an online replica is missing committed entries.
-func (g Group) Lags() bool {
+func (g Group) HasLaggingReplica() bool {
 	return slices.ContainsFunc(g.Replicas, func(r Replica) bool {
 		online, _ := r.Online()
-		return online && r.Lacks(g.Committed) > 0
+		return online && r.MissingEntries(g.Committed) > 0
 	})
 }
 
 // HasNewTerm reports whether an election has started since the replicas were first queried.
-func (g Group) Elects() bool {
+func (g Group) HasNewTerm() bool {
 	return g.Term > 0 && slices.ContainsFunc(g.Replicas, func(r Replica) bool { return r.Term > g.Term })
 }
 
 // WithReplicas returns the group updated with the result of a second query. It keeps the commit index and
 // the term from the first query.
-func (g Group) Again(replicas []Replica) Group { return Group{replicas, g.Committed, g.Term} }
+func (g Group) WithReplicas(replicas []Replica) Group { return Group{replicas, g.Committed, g.Term} }
 
 // Concurrency is the number of concurrent requests to a node during a bulk operation. On two cores, 1,000
 // requests take two seconds, and more concurrency does not help.
@@ -137,11 +137,11 @@ func (c *Client) QuorumStatuses(
 			if err != nil {
 				return err
 			}
-			group := GroupOf(first)
-			if group.Lags() {
+			group := NewGroup(first)
+			if group.HasLaggingReplica() {
 				// If the second query fails, the result of the first is used.
 				if err := c.Get(ctx, node, quorumPath(queue)+"/status", &second); err == nil {
-					group = group.Again(second)
+					group = group.WithReplicas(second)
 				}
 			}
 			mu.Lock()

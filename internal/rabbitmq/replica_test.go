@@ -17,7 +17,7 @@ func TestStatesOfListsWithoutStatistics(t *testing.T) {
 	} {
 		var q rabbitmq.Queue
 		require.NoError(t, json.Unmarshal([]byte(text), &q))
-		assert.Equal(t, runs, q.State.Runs(), text)
+		assert.Equal(t, runs, q.State.IsRunning(), text)
 	}
 }
 
@@ -47,15 +47,17 @@ func TestReplicaLag(t *testing.T) {
 			CommitIndex: written}
 	}
 	leader := rabbitmq.Replica{State: "leader", LastWritten: 9, CommitIndex: 9}
-	first := rabbitmq.GroupOf([]rabbitmq.Replica{leader, follower(5, 0)})
-	assert.True(t, first.Lags())
-	assert.EqualValues(t, 4, first.Replicas[1].Lacks(first.Committed))
-	assert.False(t, first.Again([]rabbitmq.Replica{
+	first := rabbitmq.NewGroup([]rabbitmq.Replica{leader, follower(5, 0)})
+	assert.True(t, first.HasLaggingReplica())
+	assert.EqualValues(t, 4, first.Replicas[1].MissingEntries(first.Committed))
+	assert.False(t, first.WithReplicas([]rabbitmq.Replica{
 		{State: "leader", LastWritten: 90, CommitIndex: 90}, follower(9, 0),
-	}).Lags())
-	assert.False(t, first.Again([]rabbitmq.Replica{follower(5, 9)}).Lags(),
+	}).HasLaggingReplica())
+	assert.False(t, first.WithReplicas([]rabbitmq.Replica{follower(5, 9)}).HasLaggingReplica(),
 		"a replica with an up-to-date snapshot is not lagging")
-	assert.True(t, first.Again([]rabbitmq.Replica{{State: "receive_snapshot", LastWritten: 9}}).Lags())
-	assert.False(t, first.Again([]rabbitmq.Replica{{State: "noproc", LastWritten: -1}}).Lags(),
+	assert.True(t,
+		first.WithReplicas([]rabbitmq.Replica{{State: "receive_snapshot", LastWritten: 9}}).HasLaggingReplica())
+	assert.False(t,
+		first.WithReplicas([]rabbitmq.Replica{{State: "noproc", LastWritten: -1}}).HasLaggingReplica(),
 		"a stopped replica is not lagging")
 }

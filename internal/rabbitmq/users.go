@@ -25,7 +25,7 @@ func (c *Client) Users(ctx context.Context, node string) ([]User, error) {
 // DeleteUser deletes a user, which closes the user's connections. It is not an error if the user does not
 // exist.
 func (c *Client) DeleteUser(ctx context.Context, node, name string) error {
-	if HasNoPath(name) {
+	if IsUnaddressable(name) {
 		_, err := c.config.Tools.Run(ctx, Command{Tool: CTL, Node: node, Args: []string{"delete_user", name}})
 		if err != nil && strings.Contains(err.Error(), "does not exist") {
 			return nil

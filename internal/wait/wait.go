@@ -53,7 +53,7 @@ func Until(
 
 // WithTimeout calls do with a context that expires after limit. The cause of that context includes the
 // limit, so that errors show it.
-func AtMost(ctx context.Context, limit time.Duration, do func(context.Context) error) error {
+func WithTimeout(ctx context.Context, limit time.Duration, do func(context.Context) error) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, timeoutError(limit))
 	defer cancel()
 	return do(ctx)
@@ -63,7 +63,7 @@ func AtMost(ctx context.Context, limit time.Duration, do func(context.Context) e
 func Within(
 	ctx context.Context, limit, interval time.Duration, goal string, check func(context.Context) error,
 ) error {
-	return AtMost(ctx, limit, func(ctx context.Context) error { return Until(ctx, interval, goal, check) })
+	return WithTimeout(ctx, limit, func(ctx context.Context) error { return Until(ctx, interval, goal, check) })
 }
 
 // WhileProgressing is like [Until], but gives up when check has not reached a new stage for stallTimeout;
@@ -71,7 +71,7 @@ func Within(
 //
 // Returning to an earlier stage does not count as progress, because on a busy machine a check can time out
 // again and again. All errors without a stage count as the same stage.
-func Progress(
+func WhileProgressing(
 	ctx context.Context, stallTimeout, interval time.Duration, goal string, check func(context.Context) error,
 ) error {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -93,7 +93,7 @@ func Progress(
 
 // AtStage annotates an error from a check with the stage that has been reached, such as the number of
 // remaining messages. It returns nil if err is nil.
-func At[Stage comparable](stage Stage, err error) error {
+func AtStage[Stage comparable](stage Stage, err error) error {
 	if err == nil {
 		return nil
 	}

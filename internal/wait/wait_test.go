@@ -142,8 +142,8 @@ func TestWaitContinuesWhileNewStagesAreReached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		check, _ := succeedOnCall(100)
-		require.NoError(t, wait.Progress(t.Context(), 3*time.Second, 2*time.Second, "it",
-			func(ctx context.Context) error { return wait.At(time.Since(start), check(ctx)) }))
+		require.NoError(t, wait.WhileProgressing(t.Context(), 3*time.Second, 2*time.Second, "it",
+			func(ctx context.Context) error { return wait.AtStage(time.Since(start), check(ctx)) }))
 		assert.Equal(t, 198*time.Second, time.Since(start))
 	})
 }
@@ -151,7 +151,7 @@ func TestWaitContinuesWhileNewStagesAreReached(t *testing.T) {
 func TestWaitGivesUpWithoutProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
-		err := wait.Progress(t.Context(), 10*time.Second, time.Second, "every node to run",
+		err := wait.WhileProgressing(t.Context(), 10*time.Second, time.Second, "every node to run",
 			func(context.Context) error { return errNotReady })
 		require.EqualError(t, err, "wait for every node to run: two of three (nothing changed for 10s)")
 		require.ErrorIs(t, err, context.DeadlineExceeded)
@@ -164,7 +164,7 @@ func TestDifferentErrorMessageIsNotProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		calls := 0
-		err := wait.Progress(t.Context(), 10*time.Second, time.Second, "it", func(context.Context) error {
+		err := wait.WhileProgressing(t.Context(), 10*time.Second, time.Second, "it", func(context.Context) error {
 			calls++
 			return fmt.Errorf("read tcp 127.0.0.1:%d->127.0.0.1:5672: silent for %s", 40000+calls, time.Since(start))
 		})
@@ -177,12 +177,12 @@ func TestRepeatedStageIsNotProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		calls := 0
-		err := wait.Progress(t.Context(), 10*time.Second, time.Second, "it", func(context.Context) error {
+		err := wait.WhileProgressing(t.Context(), 10*time.Second, time.Second, "it", func(context.Context) error {
 			calls++
 			if calls > 100 {
 				return nil
 			}
-			return wait.At(calls%3, errNotReady)
+			return wait.AtStage(calls%3, errNotReady)
 		})
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		assert.Equal(t, 12*time.Second, time.Since(start))
@@ -190,11 +190,11 @@ func TestRepeatedStageIsNotProgress(t *testing.T) {
 }
 
 func TestTimeoutCancelsASlowCall(t *testing.T) {
-	err := wait.AtMost(t.Context(), time.Millisecond, func(ctx context.Context) error {
+	err := wait.WithTimeout(t.Context(), time.Millisecond, func(ctx context.Context) error {
 		<-ctx.Done()
 		return context.Cause(ctx)
 	})
 	assert.EqualError(t, err, "timed out after 1ms")
 	assert.ErrorIs(t, err, context.DeadlineExceeded)
-	assert.NoError(t, wait.AtMost(t.Context(), time.Minute, context.Context.Err))
+	assert.NoError(t, wait.WithTimeout(t.Context(), time.Minute, context.Context.Err))
 }

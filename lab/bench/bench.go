@@ -157,7 +157,7 @@ func (b *Bench) logf(format string, args ...any) {
 // cleanUp calls remove even if ctx has been cancelled, and logs any error.
 func (b *Bench) cleanUp(ctx context.Context, remove func(context.Context) error) {
 	const timeout = 3 * time.Minute
-	if err := wait.AtMost(context.WithoutCancel(ctx), timeout, remove); err != nil {
+	if err := wait.WithTimeout(context.WithoutCancel(ctx), timeout, remove); err != nil {
 		b.logf("cleanup failed: %v", err)
 	}
 }

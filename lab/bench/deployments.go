@@ -88,7 +88,7 @@ func measureUnderTraffic(
 		return nil, err
 	}
 	var took time.Duration
-	h, _, err := traffic.Around{
+	h, _, err := traffic.Background{
 		Config: traffic.Config{
 			Queue: queue.Name, Paths: traffic.Paths(c.Outputs()), Rate: deploymentRate, Size: 256,
 		},

@@ -259,7 +259,7 @@ func connectionName(queue string) string { return "warren bench " + queue }
 func connectedNode(ctx context.Context, c *cluster.Cluster, queue string) (node string, err error) {
 	err = retry(ctx, func(ctx context.Context) error {
 		nodes := map[string]bool{}
-		err := c.AskAny(ctx, func(api *rabbithole.Client) error {
+		err := c.QueryAnyNode(ctx, func(api *rabbithole.Client) error {
 			connections, err := api.ListConnections()
 			for _, connection := range connections {
 				if connection.ClientProperties["connection_name"] == connectionName(queue) {

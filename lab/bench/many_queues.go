@@ -145,7 +145,7 @@ func (r *failoverRun) record(m Metric, value float64) {
 func (r *failoverRun) measure(ctx context.Context) error {
 	queue := r.workload.Queue
 	var faultErr error
-	h, missing, err := traffic.Around{
+	h, missing, err := traffic.Background{
 		// Each queue receives a message at least every five seconds, and more often if there are few queues.
 		Config: traffic.Config{
 			Queue: queue.Name, Workload: r.workload, Paths: traffic.Paths(r.stack.cluster.Outputs())[:1],

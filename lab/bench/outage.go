@@ -147,7 +147,7 @@ func (b *Bench) measureOutage(ctx context.Context, c *cluster.Cluster, name stri
 		return err
 	}
 	// If it is unknown whether the fault is available, try it anyway.
-	if err := f.Available(c); err != nil && !errors.Is(err, fault.ErrUnknown) {
+	if err := f.Available(c); err != nil && !errors.Is(err, fault.ErrAvailabilityUnknown) {
 		return skipError(fmt.Sprintf("the cluster does not support the fault %s: %v", name, err))
 	}
 	if rows[0].client.peer && c.TLS() != nil {
@@ -166,7 +166,7 @@ func (b *Bench) measureOutage(ctx context.Context, c *cluster.Cluster, name stri
 		f.Inject = rig.watchBalancer(f.Inject)
 	}
 	runner := scenario.Runner{Cluster: c, Rig: rig, Limits: rows[0].client.limits()}
-	result, h := runner.Play(ctx, scenario.Single(f, hold))
+	result, h := runner.Run(ctx, scenario.Single(f, hold))
 	if result.Error != "" {
 		return errors.New(result.Error)
 	}

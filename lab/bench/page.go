@@ -44,8 +44,8 @@ func (r Run) write(dir string) error {
 	}
 
 	// Try to write both files, so that the results survive if only one write fails.
-	htmlErr := report.Replace(filepath.Join(dir, HTMLFile), html.Bytes())
-	jsonErr := report.Replace(filepath.Join(dir, jsonFile), data.Bytes())
+	htmlErr := report.WriteFileAtomic(filepath.Join(dir, HTMLFile), html.Bytes())
+	jsonErr := report.WriteFileAtomic(filepath.Join(dir, jsonFile), data.Bytes())
 	if err := errors.Join(htmlErr, jsonErr); err != nil {
 		return fmt.Errorf("saving the results: %w", err)
 	}

@@ -151,7 +151,7 @@ func (t queueType) recordDuring(
 	if err := declareQueues(ctx, c, queue.Family()...); err != nil {
 		return history.History{}, err
 	}
-	h, _, err := traffic.Around{
+	h, _, err := traffic.Background{
 		Config: traffic.Config{
 			Queue: queue.Name, Workload: workload, Paths: traffic.Paths(c.Outputs()), Rate: deploymentRate,
 			Size: 256, Stored: traffic.Stored{Queue: queue.Stored().Name, Endpoints: c.Outputs().AMQPURLs},
@@ -173,7 +173,7 @@ const killedDowntime = 6 * time.Second
 
 // enableMirroring sets a policy that mirrors every classic benchmark queue to all nodes.
 func enableMirroring(ctx context.Context, c *cluster.Cluster) error {
-	return c.AskAny(ctx, func(api *rabbithole.Client) error {
+	return c.QueryAnyNode(ctx, func(api *rabbithole.Client) error {
 		response, err := api.PutPolicy(traffic.VHost, queuePrefix+"mirrored", rabbithole.Policy{
 			Pattern: "^" + queuePrefix, ApplyTo: "queues",
 			Definition: rabbithole.PolicyDefinition{"ha-mode": "all", "ha-sync-mode": "automatic"},

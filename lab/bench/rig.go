@@ -39,7 +39,7 @@ func newRig(c *cluster.Cluster, clients ...client) *rig {
 func (r *rig) Paths() []string {
 	var names []string
 	for _, c := range r.clients {
-		names = append(names, traffic.Names(c.paths(r.Cluster.Outputs(), r.leader))...)
+		names = append(names, traffic.PathNames(c.paths(r.Cluster.Outputs(), r.leader))...)
 	}
 	return names
 }
@@ -118,7 +118,7 @@ type runningClients struct {
 // Ready implements scenario.RunningTraffic.
 func (rc *runningClients) Ready(ctx context.Context) error {
 	return wait.Until(ctx, 50*time.Millisecond, "traffic", func(context.Context) error {
-		if silent := rc.recorder.Silent(); len(silent) > 0 {
+		if silent := rc.recorder.SilentPaths(); len(silent) > 0 {
 			return fmt.Errorf("there is no traffic on the paths %q", silent)
 		}
 		return nil

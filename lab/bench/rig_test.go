@@ -43,7 +43,7 @@ func handshakeWith(l net.Listener) func(context.Context) error {
 	return func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		return rabbitmq.Greet(ctx, new(net.Dialer).DialContext, l.Addr().String())
+		return rabbitmq.CheckAMQP(ctx, new(net.Dialer).DialContext, l.Addr().String())
 	}
 }
 

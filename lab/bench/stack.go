@@ -173,7 +173,7 @@ func (b *Bench) newScratch(ctx context.Context, settings ...string) (*scratchSta
 	s := &scratchStack{root: root, settings: settings, log: filepath.Join(b.Report, deployLog)}
 	b.scratch = s
 	// Start with Down, because a killed run may have left the stack behind.
-	err = s.runSteps(ctx, (*deploy.Stack).Down, (*deploy.Stack).Images, (*deploy.Stack).Init)
+	err = s.runSteps(ctx, (*deploy.Stack).Down, (*deploy.Stack).EnsureImages, (*deploy.Stack).Init)
 	if err != nil {
 		return nil, err
 	}

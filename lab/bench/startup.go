@@ -161,7 +161,7 @@ func copyContainers(ctx context.Context, docker *engine.Client) (copies []contai
 			continue
 		}
 		if role == topology.RoleNode {
-			dirs = append(dirs, topology.RabbitMQConfFolder)
+			dirs = append(dirs, topology.RabbitMQConfDir)
 		}
 		var snapshot containerCopy
 		if snapshot.InspectResponse, err = docker.Inspect(ctx, c.ID); err != nil {

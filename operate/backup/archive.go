@@ -89,7 +89,7 @@ type Manifest struct {
 	// a partial backup.
 	Missing []plan.QueueID `json:"missing,omitempty"`
 	// Omissions describes everything that is not in the archive, with one sentence for each omission.
-	Lacks []string `json:"lacks"`
+	Omissions []string `json:"lacks"`
 	// Bytes is the total size of all files. Checksums contains the CRC-32C of each volume, and of each file
 	// outside the volumes.
 	Bytes     int64             `json:"bytes"`

@@ -79,7 +79,7 @@ func newDraft(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 	var stack map[string][]byte
 	var group errgroup.Group
 	group.Go(func() (err error) {
-		stack, d.Lacks, err = o.Stack(ctx)
+		stack, d.Omissions, err = o.Stack(ctx)
 		return err
 	})
 	group.Go(func() error {
@@ -342,7 +342,7 @@ func (d *draft) awaitTurn(
 			state = plan.State{}
 			return recent, nil
 		}
-		return c.Look(ctx, node)
+		return c.ObserveFromNode(ctx, node)
 	}
 	hasMessages := func(ctx context.Context, state plan.State) error {
 		var nodeSurvey survey
@@ -350,7 +350,7 @@ func (d *draft) awaitTurn(
 			return err
 		}
 		var queues []Queue
-		missing := maps.Clone(p.Homes)
+		missing := maps.Clone(p.Sources)
 		maps.DeleteFunc(missing, func(_ plan.QueueID, home plan.NodeName) bool { return home != self })
 		for _, r := range nodeSurvey.Queues {
 			r.Node = node.NodeName
@@ -367,13 +367,13 @@ func (d *draft) awaitTurn(
 			}
 		}
 		if len(behind) > 0 {
-			return wait.At(len(behind),
+			return wait.AtStage(len(behind),
 				fmt.Errorf("the node is missing messages of %s", formatQueues(behind, maxListedQueues)))
 		}
 		d.Queues = append(d.Queues, queues...)
 		return nil
 	}
-	turn := observe.Turn{Action: plan.PauseNode(self), Desired: c.Desired(), Look: observeCluster,
+	turn := observe.Turn{Action: plan.StopForBackup(self), Desired: c.Desired(), Observe: observeCluster,
 		Ready: hasMessages}
 	return turn.Await(ctx)
 }
@@ -398,7 +398,7 @@ func awaitReturn(ctx context.Context, c *cluster.Cluster, name string) error {
 // Finalize waits until the last node of a completed backup serves clients again, and records the backup in
 // the cluster for its metrics. If alertAfter is not 0, an alert fires when no newer backup is recorded
 // within that time.
-func Conclude(ctx context.Context, c *cluster.Cluster, m Manifest, alertAfter time.Duration) error {
+func Finalize(ctx context.Context, c *cluster.Cluster, m Manifest, alertAfter time.Duration) error {
 	if err := awaitReturn(ctx, c, m.Base); err != nil {
 		return err
 	}

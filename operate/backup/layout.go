@@ -108,7 +108,7 @@ func isKnownFile(name string) bool {
 
 // isPluginFile reports whether a path in a container belongs to a third-party plugin.
 func isPluginFile(file string) bool {
-	return slices.Contains(topology.PluginFolders, path.Dir(file)) && topology.PluginName(file) != ""
+	return slices.Contains(topology.PluginDirs, path.Dir(file)) && topology.PluginName(file) != ""
 }
 
 func (l *layout) acceptVolumeEntry(h *tar.Header) error {

@@ -59,7 +59,7 @@ func takeSnapshot(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 	if err != nil {
 		return snapshot{}, err
 	}
-	s.state, err = c.Look(ctx, node)
+	s.state, err = c.ObserveFromNode(ctx, node)
 	if err != nil {
 		return snapshot{}, err
 	}
@@ -86,7 +86,7 @@ func (d *draft) applyPlan(s snapshot, p plan.BackupPlan, o Options) error {
 	}
 	d.Missing = p.Down
 	enabledPlugins := d.files[strings.TrimSuffix(rabbitmqDir, "/")+topology.EnabledPluginsPath]
-	d.Lacks = append(d.Lacks, s.omissions(p, mqttPlugin.Match(enabledPlugins))...)
+	d.Omissions = append(d.Omissions, s.omissions(p, mqttPlugin.Match(enabledPlugins))...)
 	o.Progress.Printf("The backup will restart %s.", strings.Join(d.Nodes, ", then "))
 	effects, mustConfirm := s.restartEffects(p)
 	if mustConfirm {
@@ -155,7 +155,7 @@ func (s snapshot) restartEffects(p plan.BackupPlan) (effects []string, mustConfi
 	var durable, transient, autoDelete, deadLetterTargets []plan.QueueID
 	targets := s.atMostOnceTargets()
 	for _, q := range s.state.Queues {
-		restarts := slices.ContainsFunc(p.Nodes, q.Has)
+		restarts := slices.ContainsFunc(p.Nodes, q.HasReplicaOn)
 		if q.Type != plan.Classic || q.Exclusive || !restarts {
 			continue
 		}

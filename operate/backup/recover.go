@@ -270,7 +270,7 @@ func (d *draft) saveSurvivors(
 
 	var omissions []string
 	d.Base, d.Queues, omissions = chooseReplicas(surveys)
-	d.Lacks = append(omissions, d.Lacks...)
+	d.Omissions = append(omissions, d.Omissions...)
 	d.files[definitionsFile] = definitions[d.Base]
 	d.Missing = missingQueues(surveys[d.Base], d.Queues)
 

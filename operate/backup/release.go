@@ -13,6 +13,7 @@ import (
 
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 
+	"warren/internal/english"
 	"warren/internal/plan"
 	"warren/internal/progress"
 	"warren/internal/rabbitmq"
@@ -150,7 +151,7 @@ func (r *checkpoint) release(
 	if err != nil {
 		return "", err
 	}
-	progress.Printf("Putting back %s of %q.", topology.Plural(waiting, "message"), h.Name)
+	progress.Printf("Putting back %s of %q.", english.Plural(waiting, "message"), h.Name)
 	result, err := transferSaved(ctx, broker, h.Holding, broker, queue, progress)
 	count.add(result)
 	if err != nil {
@@ -205,7 +206,7 @@ func transferSaved(
 // the number of messages in the queue.
 func awaitReady(ctx context.Context, broker *messages.Broker, name rabbitmq.QueueName) (int, error) {
 	var q messages.Queue
-	err := wait.Progress(ctx, stallTimeout, 100*time.Millisecond, "the holding queue",
+	err := wait.WhileProgressing(ctx, stallTimeout, 100*time.Millisecond, "the holding queue",
 		func(ctx context.Context) error {
 			var err error
 			q, err = broker.Describe(ctx, name)
@@ -215,7 +216,7 @@ func awaitReady(ctx context.Context, broker *messages.Broker, name rabbitmq.Queu
 			case err != nil:
 				return err
 			case q.Unacknowledged > 0:
-				return wait.At(q.Unacknowledged, fmt.Errorf("%d messages are unacknowledged", q.Unacknowledged))
+				return wait.AtStage(q.Unacknowledged, fmt.Errorf("%d messages are unacknowledged", q.Unacknowledged))
 			}
 			return nil
 		})
@@ -246,7 +247,7 @@ func keepQueuesAlive(
 }
 
 func deleteVHost(ctx context.Context, c *cluster.Cluster, name string) error {
-	err := c.AskAny(ctx, func(client *rabbithole.Client) error {
+	err := c.QueryAnyNode(ctx, func(client *rabbithole.Client) error {
 		response, err := client.DeleteVhost(name) // This succeeds if the virtual host does not exist.
 		if err != nil {
 			return err

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"warren/internal/english"
 	"warren/internal/plan"
 	"warren/operate/messages"
 	"warren/topology"
@@ -97,7 +98,7 @@ func (r *Report) addNode(node string, nodeSurvey survey) {
 	if nodeSurvey.Dropped > 0 {
 		r.Problems = append(r.Problems, fmt.Sprintf("when the copy of %s booted, RabbitMQ dropped %s that had "+
 			"reached a delivery limit in a queue without a dead-letter exchange", node,
-			topology.Plural(nodeSurvey.Dropped, "message")))
+			english.Plural(nodeSurvey.Dropped, "message")))
 	}
 }
 
@@ -112,7 +113,7 @@ func (r *Report) recordDeleted(knownToBase []replica) {
 	for i := range r.Counts {
 		if c := &r.Counts[i]; c.Restored > 0 && !known[c.QueueID] {
 			c.addProblem("it was deleted during the backup, so its %s are only in the archive: --queue restores them",
-				topology.Plural(c.Restored, "message"))
+				english.Plural(c.Restored, "message"))
 			c.Saved -= c.Restored
 			c.Restored = 0
 		}
@@ -130,11 +131,11 @@ func compareWithManifest(listed Queue, actual replica) Count {
 		c.addNote("it was empty, and was deleted during the backup")
 	case !actual.Held:
 		c.addProblem("the manifest lists it with %s, but the archive does not contain it",
-			topology.Plural(listed.Messages, "message"))
+			english.Plural(listed.Messages, "message"))
 	case actual.Index < listed.Index:
 		c.addProblem("its replica is behind: the log ends at index %d, not at %d", actual.Index, listed.Index)
 	case actual.CountAtShutdown != nil && actual.Messages < *actual.CountAtShutdown:
-		c.addProblem("it had %s when its node stopped", topology.Plural(*actual.CountAtShutdown, "message"))
+		c.addProblem("it had %s when its node stopped", english.Plural(*actual.CountAtShutdown, "message"))
 	case fewer <= 0:
 	case actual.CountAtShutdown != nil:
 		c.addNote("the manifest counted %d, and exactly %d were left when the node stopped", listed.Messages,
@@ -147,7 +148,7 @@ func compareWithManifest(listed Queue, actual replica) Count {
 			listed.Messages, actual.Index-int64(actual.Messages))
 	default:
 		c.addProblem("the manifest lists %s, and %d of them are missing from the archive",
-			topology.Plural(listed.Messages, "message"), fewer)
+			english.Plural(listed.Messages, "message"), fewer)
 	}
 	return c
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"warren/internal/english"
 	"warren/internal/plan"
 	"warren/internal/progress"
 	"warren/internal/rabbitmq"
@@ -177,7 +178,7 @@ func checkCapacity(ctx context.Context, live *messages.Broker, sources []sourceQ
 			return err
 		}
 		if q.Messages > 0 {
-			problems = append(problems, target.CheckRoom(q.Messages, q.Bytes))
+			problems = append(problems, target.CheckCapacity(q.Messages, q.Bytes))
 		}
 	}
 	return errors.Join(append(problems, live.CheckResources(ctx, bytes))...)
@@ -251,13 +252,13 @@ func (q sourceQueue) restore(
 	if err != nil {
 		return err
 	}
-	progress.Printf("Restoring %s of %q.", topology.Plural(q.Messages, "message"), q.Name)
+	progress.Printf("Restoring %s of %q.", english.Plural(q.Messages, "message"), q.Name)
 	result, err := transferSaved(ctx, q.broker, name, live, target, progress)
 	count.Saved -= q.TrackingEntries
 	count.add(result)
 	if err != nil {
 		return fmt.Errorf("the restore of %q stopped after %d of %s, and the queues before it were restored: %w",
-			q.Name, count.Restored+count.DeadLettered+count.Discarded, topology.Plural(count.Saved, "message"), err)
+			q.Name, count.Restored+count.DeadLettered+count.Discarded, english.Plural(count.Saved, "message"), err)
 	}
 	for _, n := range result.Kept {
 		count.Waiting += n

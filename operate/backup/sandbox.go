@@ -261,7 +261,7 @@ func bootFiles(
 	// The label lists the container's files, including any third-party plugins.
 	for input := range strings.FieldsSeq(node.Config.Labels[topology.LabelInputs]) {
 		name, _, _ := strings.Cut(input, "=")
-		if !slices.Contains(topology.PluginFolders, path.Dir(name)) {
+		if !slices.Contains(topology.PluginDirs, path.Dir(name)) {
 			continue
 		}
 		files[prefix+name], err = docker.ReadFile(ctx, node.ID, name)

@@ -252,7 +252,7 @@ func (a *Archive) unpackTemporary(
 // Rehearse performs a test restore on an engine. It does not affect anything that runs there, and leaves
 // nothing behind. The report counts the saved messages, none of which expires during a rehearsal. If image
 // is empty, the image that the nodes ran is used.
-func (a *Archive) Check(
+func (a *Archive) Rehearse(
 	ctx context.Context, docker *engine.Client, image string, progress progress.Func,
 ) (report Report, err error) {
 	var all sandboxes

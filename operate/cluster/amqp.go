@@ -38,7 +38,7 @@ func (c *Cluster) DialAMQP(
 // greetTimeout is how long a broker may take to respond to the AMQP protocol header.
 const greetTimeout = time.Second
 
-// Greet returns nil if a node accepts AMQP clients. See [rabbitmq.Greet].
+// Greet returns nil if a node accepts AMQP clients. See [rabbitmq.CheckAMQP].
 func (c *Cluster) Greet(ctx context.Context, node topology.NodeOutput) error {
 	return c.greet(ctx, c.amqpAddress(node))
 }
@@ -55,7 +55,7 @@ func (c *Cluster) greet(ctx context.Context, address string) error {
 	if c.tls != nil {
 		dial = (&tls.Dialer{Config: c.TLS()}).DialContext
 	}
-	return rabbitmq.Greet(ctx, dial, address)
+	return rabbitmq.CheckAMQP(ctx, dial, address)
 }
 
 // Serves reports whether a node accepts AMQP clients.

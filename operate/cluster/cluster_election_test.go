@@ -94,7 +94,7 @@ func TestConsumersOfADeadNodeAreReplaced(t *testing.T) {
 	require.NoError(t, c.Kill(t.Context(), c.Nodes()[2].Container))
 	assert.ElementsMatch(t, []string{"warren-test-competing", "warren-test-single"}, []string{next(), next()})
 	require.NoError(t, c.Start(t.Context(), c.Nodes()[2].Container))
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 }
 
 // electionLogLine matches the line that a node logs when its followers start elections, and captures the
@@ -113,7 +113,7 @@ func killLeader(t *testing.T, c *cluster.Cluster, victim topology.NodeOutput, qu
 		require.NoError(t, q.Declare(t.Context(), c))
 		defer func() { assert.NoError(t, q.Delete(context.Background(), c)) }()
 	}
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 	require.NoError(t, c.Kill(t.Context(), victim.Container))
 	require.NoError(t, wait.Within(t.Context(), time.Minute, 200*time.Millisecond, "new leaders",
 		func(ctx context.Context) error {
@@ -140,6 +140,6 @@ func killLeader(t *testing.T, c *cluster.Cluster, victim topology.NodeOutput, qu
 		}
 	}
 	require.NoError(t, c.Start(t.Context(), victim.Container))
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 	return elections
 }

@@ -155,7 +155,7 @@ type Condition struct {
 	// Health is "starting", "healthy" or "unhealthy". It is empty if the container has no health check.
 	Health container.HealthStatus
 	// HealthOutput is the output of the most recent health check.
-	Said string
+	HealthOutput string
 	// ExitCode is the exit status of a container that has exited or is about to be restarted.
 	ExitCode int
 	// Restarts is the number of times that the engine has restarted the container.
@@ -182,7 +182,7 @@ func (c *Cluster) Condition(ctx context.Context, containerName string) (Conditio
 	if health := inspected.State.Health; health != nil {
 		condition.Health = health.Status
 		if n := len(health.Log); n > 0 {
-			condition.Said = strings.TrimSpace(health.Log[n-1].Output)
+			condition.HealthOutput = strings.TrimSpace(health.Log[n-1].Output)
 		}
 	}
 	return condition, nil

@@ -43,7 +43,7 @@ func (s Server) Up() bool { return s.Status == "UP" || strings.HasPrefix(s.Statu
 
 // StatusReason returns the reason for the server's status. That is the agent's response if the agent
 // determined the status, and the result of the last health check otherwise.
-func (s Server) Why() string {
+func (s Server) StatusReason() string {
 	if strings.Contains(s.Status, "agent") && s.Agent != "" {
 		return s.Agent
 	}

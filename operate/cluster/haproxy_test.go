@@ -33,8 +33,8 @@ func TestServersAreReadFromStatistics(t *testing.T) {
 	assert.True(t, servers[0].Up())
 	assert.False(t, servers[1].Up())
 	assert.False(t, servers[2].Up())
-	assert.Equal(t, "L4CON", servers[1].Why())
-	assert.Equal(t, "via agent : down (no majority)", servers[2].Why())
+	assert.Equal(t, "L4CON", servers[1].StatusReason())
+	assert.Equal(t, "via agent : down (no majority)", servers[2].StatusReason())
 	assert.True(t, servers[4].Up(), "a server whose checks begin to fail still gets connections")
 }
 

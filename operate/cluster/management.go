@@ -112,7 +112,7 @@ func FirstAnswer[T any](
 
 // QueryAnyNode calls query with the management client of each node in turn, until one call succeeds. See
 // [FirstAnswer].
-func (c *Cluster) AskAny(ctx context.Context, query func(*rabbithole.Client) error) error {
+func (c *Cluster) QueryAnyNode(ctx context.Context, query func(*rabbithole.Client) error) error {
 	_, err := FirstAnswer(ctx, c.outputs.Nodes, func(node topology.NodeOutput) (struct{}, error) {
 		return struct{}{}, query(c.Management(ctx, node))
 	})

@@ -23,7 +23,7 @@ func (c *Cluster) Desired() plan.Desired {
 
 // ObserveFromNode returns the cluster state as observed by a node's agent. It fails if the agent cannot
 // list all queues.
-func (c *Cluster) Look(ctx context.Context, node topology.NodeOutput) (plan.State, error) {
+func (c *Cluster) ObserveFromNode(ctx context.Context, node topology.NodeOutput) (plan.State, error) {
 	desired, err := json.Marshal(c.Desired())
 	if err != nil {
 		return plan.State{}, err

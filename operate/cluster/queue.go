@@ -94,7 +94,7 @@ func (c *Cluster) getQueue(
 	case q.Type == Classic && q.Node != "":
 		q.Leader = q.Node
 		q.Members = []string{q.Node}
-		if q.State.Runs() {
+		if q.State.IsRunning() {
 			q.Online = q.Members
 		}
 	case q.Type == Stream && q.Leader == "":
@@ -127,7 +127,7 @@ const countTimeout = 15 * time.Second
 
 // DescribeMessages returns a phrase such as "its 120 messages", for warnings about commands that would put
 // the cluster's messages at risk.
-func (c *Cluster) AtStake(ctx context.Context) string {
+func (c *Cluster) DescribeMessages(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 	queues, err := FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) ([]plan.Queue, error) {

@@ -48,7 +48,7 @@ func TestQuorumQueueFromTheManagementAPI(t *testing.T) {
 		"arguments":{"x-quorum-initial-group-size":5}}`)
 	assert.Equal(t, []string{"rabbit@a", "rabbit@b", "rabbit@c"}, queue.Members)
 	assert.Equal(t, []string{"rabbit@b", "rabbit@c"}, queue.Online)
-	assert.Equal(t, 5, queue.Asked())
+	assert.Equal(t, 5, queue.RequestedReplicas())
 	assert.Equal(t, 7, queue.Messages)
 }
 

@@ -23,9 +23,9 @@ func TestBulkAndIndividualQueriesAgree(t *testing.T) {
 	}
 	single, err := c.Queues(t.Context(), c.Nodes()[0])
 	require.NoError(t, err)
-	original := observe.ManyCounted
-	observe.ManyCounted = 1
-	t.Cleanup(func() { observe.ManyCounted = original })
+	original := observe.BulkQueryThreshold
+	observe.BulkQueryThreshold = 1
+	t.Cleanup(func() { observe.BulkQueryThreshold = original })
 	together, err := c.Queues(t.Context(), c.Nodes()[0])
 	require.NoError(t, err)
 	assert.Equal(t, single, together)

@@ -29,18 +29,18 @@ func TestThePageShowsAKilledLeader(t *testing.T) {
 	s := livestack.New(t, map[string]any{"warren:monitoring": true})
 	out := s.MustUp()
 	c := livetest.Connect(t, out)
-	client, err := prometheus.Of(out)
+	client, err := prometheus.NewClient(out)
 	require.NoError(t, err)
 	output, err := s.Warren("declare").CombinedOutput()
 	require.NoErrorf(t, err, "%s", output)
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 	require.NoError(t, s.Warren("consume").Start()) // Both clients are stopped when the test ends.
 	require.NoError(t, s.Warren("produce", "--count", "0", "--rate", "100").Start())
 	page := Server{
-		Stack: monitoring.WatchedBy(out), Source: client,
-		Look: func(ctx context.Context) (Picture, error) {
+		Stack: monitoring.FromOutputs(out), Source: client,
+		Observe: func(ctx context.Context) (Picture, error) {
 			status, err := doctor.Observe(ctx, c)
-			return Draw(status), err
+			return NewPicture(status), err
 		},
 	}
 	require.NoError(t, wait.Sleep(t.Context(), 2*time.Minute)) // Collect some data for the plots.

@@ -68,7 +68,7 @@ var degradedServer = Server{
 			Summary: "Node <b>rabbit2</b> does not answer.", Means: "The node does not run.",
 		},
 	}},
-	Look: func(context.Context) (Picture, error) {
+	Observe: func(context.Context) (Picture, error) {
 		return Picture{
 			Nodes: []Node{
 				{Name: "rabbit1", State: "serving", Good: true, Leaders: 5, Connections: 12, Memory: 0.31,
@@ -115,7 +115,7 @@ func fiveNodePicture(hosts ...string) Picture {
 // withPicture returns a copy of degradedServer that serves the given picture.
 func withPicture(p Picture) Server {
 	s := degradedServer
-	s.Look = func(context.Context) (Picture, error) { return p, nil }
+	s.Observe = func(context.Context) (Picture, error) { return p, nil }
 	return s
 }
 
@@ -267,7 +267,7 @@ func TestUnresponsiveHostDoesNotDelayAlerts(t *testing.T) {
 	requested := make(chan struct{}, 100)
 	s := degradedServer
 	s.Source = notifyingSource{requested: requested}
-	s.Look = func(ctx context.Context) (Picture, error) {
+	s.Observe = func(ctx context.Context) (Picture, error) {
 		<-ctx.Done()
 		return Picture{}, ctx.Err()
 	}

@@ -46,7 +46,7 @@ type Balancer struct {
 }
 
 // NewPicture converts a status into a Picture.
-func Draw(status doctor.Status) Picture {
+func NewPicture(status doctor.Status) Picture {
 	p := Picture{Nodes: []Node{}, Balancers: []Balancer{}, Problems: []string{}}
 	for _, n := range status.Nodes {
 		node := Node{
@@ -57,7 +57,7 @@ func Draw(status doctor.Status) Picture {
 			node.Memory = float64(n.MemoryUsed) / float64(n.MemoryLimit)
 		}
 		for _, other := range status.Nodes {
-			if other.Name != n.Name && n.Answers() && n.Sees(other) {
+			if other.Name != n.Name && n.Responds() && n.Sees(other) {
 				node.Peers = append(node.Peers, other.Name)
 			}
 		}

@@ -25,7 +25,7 @@ func TestPictureShowsConnections(t *testing.T) {
 		NodeOutput: topology.NodeOutput{Name: "rabbit3", NodeName: "rabbit@rabbit3"}, State: "exited",
 		Error: "exited",
 	}
-	picture := Draw(doctor.Status{
+	picture := NewPicture(doctor.Status{
 		Nodes: []doctor.NodeStatus{node("rabbit1", "rabbit1", "rabbit2"),
 			node("rabbit2", "rabbit1", "rabbit2"), exited},
 		LoadBalancers: []doctor.LoadBalancerStatus{{

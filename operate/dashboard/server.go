@@ -36,7 +36,7 @@ type Server struct {
 	Stack  monitoring.Stack
 	Source Source
 	// Observe returns the current picture of the cluster.
-	Look func(context.Context) (Picture, error)
+	Observe func(context.Context) (Picture, error)
 }
 
 // Handler returns the dashboard's HTTP handler. It only accepts requests that are addressed to localhost or
@@ -58,7 +58,7 @@ func (s Server) Handler() http.Handler {
 		reply(w, append([]prometheus.Alert{}, alerts...), err)
 	})
 	mux.HandleFunc("GET /api/picture", func(w http.ResponseWriter, r *http.Request) {
-		picture, err, _ := observations.Do("", func() (any, error) { return s.Look(r.Context()) })
+		picture, err, _ := observations.Do("", func() (any, error) { return s.Observe(r.Context()) })
 		reply(w, picture, err)
 	})
 	mux.HandleFunc("GET /api/series", s.serveSeries)

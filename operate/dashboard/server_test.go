@@ -52,7 +52,7 @@ func get(t *testing.T, s Server, host, path string) *httptest.ResponseRecorder {
 
 var testServer = Server{
 	Stack: monitoring.Stack{Name: "dev"}, Source: fakeSource{},
-	Look: func(context.Context) (Picture, error) { return Picture{Nodes: []Node{{Name: "rabbit1"}}}, nil },
+	Observe: func(context.Context) (Picture, error) { return Picture{Nodes: []Node{{Name: "rabbit1"}}}, nil },
 }
 
 func TestThePageIsSelfContained(t *testing.T) {

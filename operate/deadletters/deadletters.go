@@ -24,7 +24,7 @@ type Selection struct {
 	// Before and After bound the time at which the message was dead-lettered.
 	Before, After time.Time
 	// Digests restricts the selection to the messages with these digests.
-	Among map[Digest]bool
+	Digests map[Digest]bool
 	// Count is the maximum number of messages to select, starting at the head of the queue.
 	Count int
 }
@@ -43,7 +43,7 @@ func (s Selection) matches(m messages.Message) bool {
 	case !s.After.IsZero() && !death.Time.After(s.After):
 		return false
 	}
-	return s.Among == nil || s.Among[DigestOf(m)]
+	return s.Digests == nil || s.Digests[DigestOf(m)]
 }
 
 // DeathOf returns the most recent x-death entry of a message. It returns the zero value if the message was
@@ -81,7 +81,7 @@ type Queue struct {
 
 // Inspect calls visit for each selected message. All messages stay in the queue, but their order may
 // change.
-func (q Queue) Look(ctx context.Context, s Selection, visit func(messages.Message)) error {
+func (q Queue) Inspect(ctx context.Context, s Selection, visit func(messages.Message)) error {
 	if err := q.checkNotStream(ctx); err != nil {
 		return err
 	}

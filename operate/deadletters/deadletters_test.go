@@ -23,7 +23,7 @@ func TestSelectionsMatchEveryFieldThatIsSet(t *testing.T) {
 	assert.True(t, all.matches(m))
 	for _, s := range []Selection{
 		{Queue: "retry"}, {Reason: "expired"}, {IDs: []string{"6"}}, {Before: deadLetteredAt}, {After: later},
-		{Among: map[Digest]bool{DigestOf(messages.Message{}): true}},
+		{Digests: map[Digest]bool{DigestOf(messages.Message{}): true}},
 	} {
 		assert.False(t, s.matches(m), "%+v", s)
 	}

@@ -35,17 +35,18 @@ func amqpServer(ctx context.Context, c *cluster.Cluster, node string) (cluster.S
 func waitForServerState(t *testing.T, c *cluster.Cluster, node, state, reason string) {
 	t.Helper()
 	start := time.Now()
-	require.NoError(t, wait.Within(t.Context(), livetest.Patience, 20*time.Millisecond, node+" to be "+state,
-		func(ctx context.Context) error {
-			s, err := amqpServer(ctx, c, node)
-			switch {
-			case err != nil:
-				return err
-			case !strings.HasPrefix(s.Status, state) || !strings.Contains(s.Why(), reason):
-				return fmt.Errorf("the server is %s (check %s, agent %s)", s.Status, s.Check, s.Agent)
-			}
-			return nil
-		}))
+	require.NoError(t,
+		wait.Within(t.Context(), livetest.RecoveryTimeout, 20*time.Millisecond, node+" to be "+state,
+			func(ctx context.Context) error {
+				s, err := amqpServer(ctx, c, node)
+				switch {
+				case err != nil:
+					return err
+				case !strings.HasPrefix(s.Status, state) || !strings.Contains(s.StatusReason(), reason):
+					return fmt.Errorf("the server is %s (check %s, agent %s)", s.Status, s.Check, s.Agent)
+				}
+				return nil
+			}))
 	t.Logf("%s is %s (%s) after %s", node, state, reason, time.Since(start).Round(10*time.Millisecond))
 }
 
@@ -66,45 +67,46 @@ func TestTheLoadBalancerFollowsReadiness(t *testing.T) {
 		require.NoError(t, err)
 	}
 	waitForServerState(t, c, node.Name, "UP", "")
-	require.NoError(t, wait.Within(ctx, livetest.Patience, 100*time.Millisecond, "HAProxy to query the agent",
-		func(ctx context.Context) error { // HAProxy may have only just started.
-			s, err := amqpServer(ctx, c, node.Name)
-			if err != nil {
-				return err
-			}
-			if !strings.Contains(s.Agent, "via agent : up") {
-				return fmt.Errorf("the agent's response is %q", s.Agent)
-			}
-			return nil
-		}))
+	require.NoError(t,
+		wait.Within(ctx, livetest.RecoveryTimeout, 100*time.Millisecond, "HAProxy to query the agent",
+			func(ctx context.Context) error { // HAProxy may have only just started.
+				s, err := amqpServer(ctx, c, node.Name)
+				if err != nil {
+					return err
+				}
+				if !strings.Contains(s.Agent, "via agent : up") {
+					return fmt.Errorf("the agent's response is %q", s.Agent)
+				}
+				return nil
+			}))
 
 	t.Log("killing the node")
 	require.NoError(t, c.Kill(ctx, node.Container))
 	waitForServerState(t, c, node.Name, "DOWN", "")
 	require.NoError(t, c.Start(ctx, node.Container))
 	waitForServerState(t, c, node.Name, "UP", "")
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 
 	t.Log("pausing the container")
 	require.NoError(t, c.Pause(ctx, node.Container))
 	waitForServerState(t, c, node.Name, "DOWN", "")
 	require.NoError(t, c.Unpause(ctx, node.Container))
 	waitForServerState(t, c, node.Name, "UP", "")
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 
 	t.Log("freezing the Erlang VM while the agent keeps running")
 	run("bash", "-c", signalVM, "signal", "STOP")
 	waitForServerState(t, c, node.Name, "DOWN (agent)", "has not answered")
 	run("bash", "-c", signalVM, "signal", "CONT")
 	waitForServerState(t, c, node.Name, "UP", "")
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 
 	t.Log("draining the node by hand")
 	run("rabbitmq-upgrade", "drain")
 	waitForServerState(t, c, node.Name, "DOWN", "")
 	run("rabbitmq-upgrade", "revive")
 	waitForServerState(t, c, node.Name, "UP", "")
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 
 	t.Log("crashing the node's queues")
 	// Kill the write-ahead log process repeatedly, until its supervisor stops restarting it.
@@ -114,7 +116,7 @@ func TestTheLoadBalancerFollowsReadiness(t *testing.T) {
 	waitForServerState(t, c, node.Name, "DOWN (agent)", "without its queues")
 	require.NoError(t, c.Restart(ctx, node.Container, time.Minute))
 	waitForServerState(t, c, node.Name, "UP", "")
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 
 	t.Log("stopping the node gracefully")
 	stopped := make(chan error, 1)

@@ -18,11 +18,11 @@ type CertificateStatus struct {
 	// Subject is the name of the node, or the container name of the load balancer.
 	Subject string `json:"subject"`
 	// Expires is the earliest expiry time in the presented chain. It is zero if the chain could not be read.
-	Ends time.Time `json:"ends,omitzero"`
+	Expires time.Time `json:"ends,omitzero"`
 	// WarnAfter is the time after which the certificate counts as expiring soon.
-	Warning time.Time `json:"-"`
+	WarnAfter time.Time `json:"-"`
 	// VerifyError is the reason why clients reject the certificate. It is empty if they accept it.
-	Refused string `json:"refused,omitempty"`
+	VerifyError string `json:"refused,omitempty"`
 }
 
 // observeCertificates fetches the certificates of all nodes and load balancers. It skips servers that
@@ -34,12 +34,12 @@ func observeCertificates(ctx context.Context, c *cluster.Cluster) []CertificateS
 	var statuses []CertificateStatus
 	add := func(subject string, presented []*x509.Certificate, err error) {
 		status := CertificateStatus{
-			Subject: subject, Ends: rabbitmq.Expiry(presented), Warning: certificate.WarningTime(presented),
+			Subject: subject, Expires: rabbitmq.Expiry(presented), WarnAfter: certificate.WarningTime(presented),
 		}
 		var verifyErr *tls.CertificateVerificationError
 		switch {
 		case errors.As(err, &verifyErr):
-			status.Refused = verifyErr.Err.Error()
+			status.VerifyError = verifyErr.Err.Error()
 		case err != nil || len(presented) == 0:
 			return
 		}
@@ -61,17 +61,17 @@ var certificateRules = []rule[CertificateStatus]{
 	{
 		kind: "certificate-refused", final: true,
 		check: func(_ *Status, c CertificateStatus) string {
-			return reportIf(c.Refused != "", "clients reject its certificate: %s", c.Refused)
+			return reportIf(c.VerifyError != "", "clients reject its certificate: %s", c.VerifyError)
 		},
 		explain: explainCertificate,
 	},
 	{
 		kind: "certificate-ends", warning: true,
 		check: func(s *Status, c CertificateStatus) string {
-			remaining := c.Ends.Sub(s.Time)
-			return reportIf(s.Time.After(c.Warning),
+			remaining := c.Expires.Sub(s.Time)
+			return reportIf(s.Time.After(c.WarnAfter),
 				"its certificate expires on %s, in %d days",
-				c.Ends.UTC().Format(time.DateOnly), int(remaining.Hours()/24))
+				c.Expires.UTC().Format(time.DateOnly), int(remaining.Hours()/24))
 		},
 		explain: explainCertificate,
 	},

@@ -58,19 +58,19 @@ func TestFaultsAreDiagnosed(t *testing.T) {
 		{"disk-alarm", []string{"disk-alarm"}},
 		{"load-balancer-killed", []string{"load-balancer-down"}},
 		{"cut-from-load-balancer", []string{"server-down"}},
-		{"node-reset", []string{doctor.Inconsistent, "replica-offline"}},
+		{"node-reset", []string{doctor.InconsistentMembership, "replica-offline"}},
 	} {
 		t.Run(test.fault, func(t *testing.T) {
 			f, err := fault.Find(test.fault)
 			require.NoError(t, err)
-			livetest.Healthy(t, c)
+			livetest.WaitHealthy(t, c)
 			injection, err := f.Inject(t.Context(), c, target)
 			require.NoError(t, err)
 			for _, name := range test.diagnoses {
 				waitForDiagnosis(t, c, name)
 			}
 			require.NoError(t, injection.Heal(t.Context()))
-			livetest.Healthy(t, c)
+			livetest.WaitHealthy(t, c)
 		})
 	}
 }
@@ -89,17 +89,17 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 	t.Run("node-drained", func(t *testing.T) {
 		run(t, "rabbitmq-upgrade", "drain")
 		runDockerFixes(t, waitForDiagnosis(t, c, "node-drained"))
-		livetest.Healthy(t, c)
+		livetest.WaitHealthy(t, c)
 	})
 	t.Run("node-down", func(t *testing.T) {
 		require.NoError(t, c.Stop(t.Context(), node.Container, time.Minute))
 		runStartFix(t, c, waitForDiagnosis(t, c, "node-down"), node.Name, node)
-		livetest.Healthy(t, c)
+		livetest.WaitHealthy(t, c)
 	})
 	t.Run("app-stopped", func(t *testing.T) {
 		run(t, "rabbitmqctl", "stop_app")
 		runDockerFixes(t, waitForDiagnosis(t, c, "app-stopped"))
-		livetest.Healthy(t, c)
+		livetest.WaitHealthy(t, c)
 	})
 	t.Run("not-replicated", func(t *testing.T) {
 		livetest.Queue(t, c, "warren-test-classic", map[string]any{"x-queue-type": "classic"})
@@ -114,11 +114,11 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		target := livetest.QuorumQueue(t, c)
 		run(t, "rabbitmq-queues", "delete_member", "--vhost", "/", target.Queue, node.NodeName)
 		runDockerFixes(t, waitForDiagnosis(t, c, "too-few-replicas"))
-		livetest.Healthy(t, c)
+		livetest.WaitHealthy(t, c)
 	})
 	t.Run("queue-half-deleted", func(t *testing.T) {
 		const name = "warren test; $(half)"
-		require.NoError(t, livetest.Ask(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
+		require.NoError(t, livetest.CallAPI(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
 			return api.DeclareQueue("/", name,
 				rabbithole.QueueSettings{Durable: true, Arguments: map[string]any{"x-queue-type": "quorum"}})
 		}))
@@ -129,7 +129,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		diagnosis := waitForDiagnosis(t, c, "queue-half-deleted")
 		assert.Contains(t, diagnosis.Found, name)
 		runDockerFixes(t, diagnosis)
-		livetest.Healthy(t, c)
+		livetest.WaitHealthy(t, c)
 	})
 	t.Run("stream with too few replicas", func(t *testing.T) {
 		const name = "--warren-test-stream"
@@ -138,7 +138,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		diagnosis := waitForDiagnosis(t, c, "too-few-replicas")
 		assert.Contains(t, diagnosis.Found, name)
 		runDockerFixes(t, diagnosis)
-		livetest.Healthy(t, c)
+		livetest.WaitHealthy(t, c)
 	})
 	t.Run("replica-not-voting", func(t *testing.T) {
 		target := livetest.QuorumQueue(t, c)
@@ -153,19 +153,19 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		diagnosis := waitForDiagnosis(t, c, "management-refuses")
 		run(t, "rabbitmqctl", "change_password", outputs.Username, outputs.Password)
 		assert.Contains(t, strings.Join(diagnosis.Fix, "\n"), "list_users")
-		livetest.Healthy(t, c)
+		livetest.WaitHealthy(t, c)
 	})
 	t.Run("leaders-not-spread", func(t *testing.T) {
 		for i := range 6 {
 			name := fmt.Sprintf("warren-test-%d", i)
-			require.NoError(t, livetest.Ask(t.Context(), c, func(*rabbithole.Client) (*http.Response, error) {
+			require.NoError(t, livetest.CallAPI(t.Context(), c, func(*rabbithole.Client) (*http.Response, error) {
 				return c.Management(t.Context(), other).DeclareQueue("/", name, rabbithole.QueueSettings{
 					Durable:   true,
 					Arguments: map[string]any{"x-queue-type": "quorum", "x-queue-leader-locator": "client-local"},
 				})
 			}))
 			t.Cleanup(func() {
-				assert.NoError(t, livetest.Ask(context.Background(), c,
+				assert.NoError(t, livetest.CallAPI(context.Background(), c,
 					func(api *rabbithole.Client) (*http.Response, error) {
 						return api.DeleteQueue("/", name)
 					}))
@@ -192,7 +192,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		require.NoError(t, err)
 		_, err = c.Run(t.Context(), peer.Container, "rabbitmqctl", "forget_cluster_node", follower.NodeName)
 		require.NoError(t, err)
-		diagnosis := waitForDiagnosis(t, c, doctor.Inconsistent)
+		diagnosis := waitForDiagnosis(t, c, doctor.InconsistentMembership)
 		assert.Contains(t, diagnosis.Found, follower.Name)
 		runDockerFixes(t, diagnosis)
 		assert.NotContains(t, strings.Join(diagnosis.Fix, "\n"), "reset")
@@ -217,12 +217,12 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 			}
 		}
 		require.NoError(t, fault.HealAll(t.Context(), c)) // Resume anything that is still paused.
-		livetest.Healthy(t, c)
+		livetest.WaitHealthy(t, c)
 	})
 }
 
 func contextWithTimeout(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), livetest.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), livetest.RecoveryTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }

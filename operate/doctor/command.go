@@ -141,7 +141,7 @@ func (e *Examination) anyNode() NodeStatus { return e.peerOf("") }
 func (e *Examination) peerOf(nodeName string) NodeStatus {
 	var peer NodeStatus
 	for _, node := range e.Status.Nodes {
-		if node.NodeName != nodeName && (peer.Name == "" || node.Answers() && !peer.Answers()) {
+		if node.NodeName != nodeName && (peer.Name == "" || node.Responds() && !peer.Responds()) {
 			peer = node
 		}
 	}

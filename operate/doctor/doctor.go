@@ -37,7 +37,7 @@ type Diagnosis struct {
 // The names of the diagnoses that are not produced by a single rule.
 const (
 	// InconsistentMembership means that the nodes disagree about which nodes are members of the cluster.
-	Inconsistent = "inconsistent-membership"
+	InconsistentMembership = "inconsistent-membership"
 	// LeftByFault means that a fault was injected and never healed.
 	LeftByFault = "left-by-fault"
 )

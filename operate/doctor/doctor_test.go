@@ -31,7 +31,7 @@ func healthyExamination() examinationFixture {
 		e.Status.Nodes = append(e.Status.Nodes, NodeStatus{
 			NodeOutput: topology.NodeOutput{Name: name, NodeName: nodeName, Container: "warren-test-" + name,
 				Type: topology.Disc},
-			State: "running", Runtime: true, AMQP: true, ActualType: topology.Disc,
+			State: "running", VMListening: true, AMQP: true, ActualType: topology.Disc,
 			Members: nodeNames, Running: nodeNames, CookieDigest: "a digest", ClusterID: "home", Version: "4.3.6",
 			FeatureFlags: []string{"khepri_db"},
 		})
@@ -55,7 +55,7 @@ func healthyExamination() examinationFixture {
 func takeDownRabbit2(e *examinationFixture, state string, runtime bool) {
 	const i = 1
 	n := &e.Status.Nodes[i]
-	*n = NodeStatus{NodeOutput: n.NodeOutput, State: state, Runtime: runtime, Error: "no answer"}
+	*n = NodeStatus{NodeOutput: n.NodeOutput, State: state, VMListening: runtime, Error: "no answer"}
 	for j := range e.Status.Nodes {
 		if j != i {
 			e.Status.Nodes[j].Running = except(e.Status.Nodes[j].Running, n.NodeName)
@@ -181,12 +181,12 @@ func diagnosisTests() []diagnosisTest {
 			func(e *examinationFixture) {
 				takeDownRabbit2(e, "running", true)
 				e.Status.Nodes[1].AMQP = true
-				e.Status.Nodes[1].Refuses = true
+				e.Status.Nodes[1].LoginRejected = true
 			}},
 		{"node-without-queues", "rabbit2", "docker restart warren-test-rabbit2", func(e *examinationFixture) {
 			takeDownRabbit2(e, "running", true)
 			e.Status.Nodes[1].AMQP = true
-			e.Status.Nodes[1].Refuses = true
+			e.Status.Nodes[1].LoginRejected = true
 			e.Status.Nodes[1].WithoutQueues = true
 		}},
 		{"management-silent", "rabbit2", "rabbitmq-diagnostics check_running", func(e *examinationFixture) {
@@ -262,11 +262,11 @@ func diagnosisTests() []diagnosisTest {
 			func(e *examinationFixture) { e.Status.Sidecars[0].Health = "unhealthy" }},
 		{"certificate-ends", "certificate expires on", "warren renew --stack test", func(e *examinationFixture) {
 			e.Status.Certificates = []CertificateStatus{
-				{Subject: "rabbit1", Ends: e.Status.Time.Add(time.Hour), Warning: e.Status.Time.Add(-time.Hour)},
+				{Subject: "rabbit1", Expires: e.Status.Time.Add(time.Hour), WarnAfter: e.Status.Time.Add(-time.Hour)},
 			}
 		}},
 		{"certificate-refused", "clients reject", "warren up --stack test", func(e *examinationFixture) {
-			e.Status.Certificates = []CertificateStatus{{Subject: "rabbit1", Refused: "it has expired"}}
+			e.Status.Certificates = []CertificateStatus{{Subject: "rabbit1", VerifyError: "it has expired"}}
 		}},
 		{"queue-without-leader", "ha_queue", "rabbitmq-queues quorum_status --vhost / -- ha_queue",
 			func(e *examinationFixture) { e.Status.Queues[0].Leader = "" }},
@@ -421,7 +421,7 @@ func TestEveryKindOfProblemIsTested(t *testing.T) {
 	}
 	for _, kind := range allKinds() {
 		if kind == "membership-differs" {
-			kind = Inconsistent // Diagnose reports the problem under this name.
+			kind = InconsistentMembership // Diagnose reports the problem under this name.
 		}
 		assert.True(t, tested[string(kind)], kind)
 	}
@@ -463,7 +463,7 @@ func TestStoppedLoadBalancerIsNotBlamedOnItsCertificate(t *testing.T) {
 		balancer := &e.Status.LoadBalancers[0]
 		balancer.State = state
 		balancer.Error = "does not answer"
-		e.Status.Certificates = []CertificateStatus{{Subject: balancer.Container, Refused: "it has expired"}}
+		e.Status.Certificates = []CertificateStatus{{Subject: balancer.Container, VerifyError: "it has expired"}}
 		assert.Equal(t, isConsequence,
 			findDiagnosis(t, e.diagnose(), "load-balancer-down", balancer.Container).Consequence, state)
 	}
@@ -490,5 +490,5 @@ func TestNodeInASeparateClusterIsReportedOnce(t *testing.T) {
 	for _, d := range e.diagnose() {
 		names = append(names, d.Name)
 	}
-	assert.Equal(t, []string{Inconsistent}, names)
+	assert.Equal(t, []string{InconsistentMembership}, names)
 }

@@ -36,8 +36,8 @@ func (f fixture) observed() Status {
 	s.Nodes = slices.Clone(s.Nodes)
 	var probes []observe.Probe
 	for _, n := range s.Nodes {
-		p := observe.Probe{Name: plan.NodeName(n.NodeName), VM: n.Runtime, AMQP: n.AMQP}
-		if n.Answers() {
+		p := observe.Probe{Name: plan.NodeName(n.NodeName), VM: n.VMListening, AMQP: n.AMQP}
+		if n.Responds() {
 			p.Identity = &rabbitmq.Identity{ClusterID: n.ClusterID, Version: n.Version}
 			p.Members, _ = fakeBroker{fixture: f}.Nodes(context.Background(), n.NodeName)
 		}
@@ -49,7 +49,7 @@ func (f fixture) observed() Status {
 
 func (f fixture) Problems() []Problem { return f.observed().Problems() }
 func (f fixture) Healthy() bool       { return f.observed().Healthy() }
-func (f fixture) Serves() bool        { return f.observed().Serves() }
+func (f fixture) Serves() bool        { return f.observed().ClusterHealthy() }
 
 // examinationFixture describes an Examination for a test.
 type examinationFixture struct {

@@ -28,7 +28,7 @@ func difference(a, b []string) []string {
 }
 
 // FormatBytes formats a size in binary units, such as "1.5 KiB".
-func Bytes(n int64) string {
+func FormatBytes(n int64) string {
 	const unit = 1024
 	if n < unit {
 		return strconv.FormatInt(n, 10) + " B"

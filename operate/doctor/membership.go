@@ -77,11 +77,11 @@ func disputedNode(status Status, subject string) string {
 func membershipVotes(status Status, node NodeStatus) int {
 	n := 0
 	for _, other := range status.Nodes {
-		if other.Name != node.Name && (!other.Answers() || slices.Contains(other.Members, node.NodeName)) {
+		if other.Name != node.Name && (!other.Responds() || slices.Contains(other.Members, node.NodeName)) {
 			n++
 		}
 	}
-	if !node.Answers() || len(node.Members) > 1 {
+	if !node.Responds() || len(node.Members) > 1 {
 		n++
 	}
 	return n
@@ -92,7 +92,7 @@ func membershipVotes(status Status, node NodeStatus) int {
 func (e *Examination) diagnoseDisputedNode(node NodeStatus, findings []string) Diagnosis {
 	means, fix := e.explainRejoin(node)
 	return Diagnosis{
-		Name: Inconsistent, Severity: Failure, Found: strings.Join(findings, "; "), Fix: fix,
+		Name: InconsistentMembership, Severity: Failure, Found: strings.Join(findings, "; "), Fix: fix,
 		Means: fmt.Sprintf("%s and its peers disagree about which nodes are in the cluster. A node was reset or "+
 			"removed without the other side noticing. Until this is resolved, %s either cannot start or forms a "+
 			"separate cluster, which clients may mistake for the real one. %s",
@@ -103,7 +103,7 @@ func (e *Examination) diagnoseDisputedNode(node NodeStatus, findings []string) D
 // predicateHolds reports whether the planner knows a predicate to be true for a node.
 func (e *Examination) predicateHolds(predicate plan.Predicate, node NodeStatus) bool {
 	name := plan.NodeName(node.NodeName)
-	action := plan.Action{Node: name, Needs: []plan.Condition{{Predicate: predicate, Node: name}}}
+	action := plan.Action{Node: name, Preconditions: []plan.Condition{{Predicate: predicate, Node: name}}}
 	return len(action.Unmet(e.Status.state, e.desired(plan.ScopeJoin, node.NodeName))) == 0
 }
 
@@ -119,7 +119,7 @@ func (e *Examination) explainRejoin(node NodeStatus) (means string, fix []string
 		}
 	}
 	switch {
-	case !node.Answers() && e.deployed():
+	case !node.Responds() && e.deployed():
 		return "The node's data is kept.", []string{
 			"# Restart the node. If its previous cluster is running and has removed it, it joins as a new member,",
 			"# and its old data is set aside on its volume. Otherwise its log explains why it does not start.",
@@ -130,7 +130,7 @@ func (e *Examination) explainRejoin(node NodeStatus) (means string, fix []string
 			"# When the node is back, check its replicas:",
 			e.doctorCommand(),
 		}
-	case !node.Answers():
+	case !node.Responds():
 		means = "The node's data cannot be inspected while it is down, so no command that would delete it is " +
 			"suggested."
 		return means, []string{
@@ -147,7 +147,7 @@ func (e *Examination) explainRejoin(node NodeStatus) (means string, fix []string
 			"# Queues may now be missing their replica on this node. Check again:",
 			e.doctorCommand(),
 		}
-	case e.predicateHolds(plan.NothingOwn, node) && e.predicateHolds(plan.ClusterServes, node) &&
+	case e.predicateHolds(plan.AloneWithoutQueues, node) && e.predicateHolds(plan.ClusterHasMajority, node) &&
 		len(decision.Actions) > 0:
 		join := []string{"rabbitmqctl", "join_cluster", e.peerOf(node.NodeName).NodeName}
 		if node.Type == topology.RAM {

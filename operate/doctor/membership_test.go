@@ -87,7 +87,7 @@ func TestNodeWithQueuesOfItsOwnIsNeverReset(t *testing.T) {
 		if !deployed {
 			markNotDeployed(&e)
 		}
-		d := findDiagnosis(t, e.diagnose(), Inconsistent, "rabbit2")
+		d := findDiagnosis(t, e.diagnose(), InconsistentMembership, "rabbit2")
 		assert.NotContains(t, strings.Join(d.Fix, "\n"), "reset")
 		assert.Contains(t, d.Means,
 			"Warren leaves the node unchanged: rabbit@rabbit2 is a cluster of its own and has queues")
@@ -103,7 +103,7 @@ func TestNodeThatDoesNotRunIsNeverReset(t *testing.T) {
 		if !deployed {
 			markNotDeployed(&e)
 		}
-		d := findDiagnosis(t, e.diagnose(), Inconsistent, "rabbit2")
+		d := findDiagnosis(t, e.diagnose(), InconsistentMembership, "rabbit2")
 		for _, line := range d.Fix {
 			assert.False(t, destructiveCommand.MatchString(line) && !strings.HasPrefix(line, "#"), line)
 		}
@@ -115,7 +115,7 @@ func TestNodeWithUnknownQueuesIsNeverReset(t *testing.T) {
 	markNotDeployed(&e)
 	splitOffRabbit2(&e, nil)
 	delete(e.Status.separateQueues, "rabbit2")
-	d := findDiagnosis(t, e.diagnose(), Inconsistent, "rabbit2")
+	d := findDiagnosis(t, e.diagnose(), InconsistentMembership, "rabbit2")
 	assert.NotContains(t, strings.Join(d.Fix, "\n"), " reset")
 	assert.Contains(t, d.Means, "The node may have the only copy of some data")
 }
@@ -124,7 +124,7 @@ func TestEmptyNodeOfAnUnmanagedClusterMayBeReset(t *testing.T) {
 	e := healthyExamination()
 	markNotDeployed(&e)
 	splitOffRabbit2(&e, []queue{})
-	d := findDiagnosis(t, e.diagnose(), Inconsistent, "rabbit2")
+	d := findDiagnosis(t, e.diagnose(), InconsistentMembership, "rabbit2")
 	fix := strings.Join(d.Fix, "\n")
 	assert.Contains(t, fix, "docker exec warren-test-rabbit2 rabbitmqctl reset")
 	warning := strings.Index(fix, "that exist only on rabbit2")
@@ -172,7 +172,7 @@ func TestMemberCannotLeaveAMinority(t *testing.T) {
 		n.State = "exited"
 		n.Error = "container exited"
 		n.AMQP = false
-		n.Runtime = false
+		n.VMListening = false
 		n.Members = nil
 		n.Running = nil
 		n.ClusterID = ""
@@ -203,6 +203,6 @@ func TestStateDescribesTheMajorityCluster(t *testing.T) {
 	assert.Equal(t, "home", view.ClusterID)
 	assert.True(t, view.Nodes[0].Alone.Is(false))
 	assert.True(t, view.Nodes[1].Alone.Is(true))
-	assert.True(t, view.Nodes[1].OwnQueues.Is(0))
+	assert.True(t, view.Nodes[1].QueueCount.Is(0))
 	assert.True(t, view.QueuesKnown)
 }

@@ -23,7 +23,7 @@ func TestDescribeNode(t *testing.T) {
 		"disk alarm":    func(n *NodeStatus) { n.DiskAlarm = true },
 		"not listening": func(n *NodeStatus) { n.AMQP = false },
 		"login rejected": func(n *NodeStatus) {
-			n.Refuses = true
+			n.LoginRejected = true
 			n.Error = "status 401"
 		},
 		"not responding": func(n *NodeStatus) { n.Error = "timeout" },
@@ -32,12 +32,12 @@ func TestDescribeNode(t *testing.T) {
 			n.Error = "timeout"
 		},
 		"starting": func(n *NodeStatus) {
-			n.Runtime = false
+			n.VMListening = false
 			n.AMQP = false
 			n.Error = "timeout"
 		},
 	} {
-		n := NodeStatus{State: "running", Runtime: true, AMQP: true}
+		n := NodeStatus{State: "running", VMListening: true, AMQP: true}
 		change(&n)
 		state, serves := n.Describe()
 		assert.Equal(t, want, state)

@@ -148,12 +148,12 @@ func observeNode(
 	})
 	overview, err := c.RabbitMQ().Overview(ctx, node.NodeName)
 	wg.Wait()
-	status.Runtime = probe.VM
+	status.VMListening = probe.VM
 	status.AMQP = probe.AMQP
-	status.WithoutQueues = probe.AMQP && probe.WithoutQueues()
+	status.WithoutQueues = probe.AMQP && probe.QueuesStopped()
 	if err != nil {
 		status.Error = err.Error()
-		status.Refuses = rabbitmq.IsUnauthorized(err)
+		status.LoginRejected = rabbitmq.IsUnauthorized(err)
 		return status, probe, nil
 	}
 	probe.Identity = &overview.Identity
@@ -207,7 +207,7 @@ func (s *Status) setState(state plan.State, queuesError error) {
 	}
 	for i := range s.Nodes {
 		n, observed := &s.Nodes[i], &s.state.Nodes[i]
-		observed.Container = plan.Known(n.State != cluster.StateMissing)
+		observed.HasContainer = plan.Known(n.State != cluster.StateMissing)
 		n.Drained = observed.State == plan.Maintenance
 		for _, q := range s.Queues {
 			hostsQueue := slices.Contains(hostingNodes(&q), observed.Name)
@@ -228,7 +228,7 @@ func (s *Status) respondingNodes() []topology.NodeOutput {
 	slices.SortStableFunc(nodes, func(a, b NodeStatus) int { return len(b.Running) - len(a.Running) })
 	var responding []topology.NodeOutput
 	for _, n := range nodes {
-		if n.Answers() {
+		if n.Responds() {
 			responding = append(responding, n.NodeOutput)
 		}
 	}

@@ -79,5 +79,5 @@ func TestProbeQueriesTheAgent(t *testing.T) {
 	parseProbe(string(output), &result)
 	assert.True(t, result.VM)
 	assert.False(t, result.AMQP)
-	assert.True(t, result.WithoutQueues())
+	assert.True(t, result.QueuesStopped())
 }

@@ -165,7 +165,7 @@ func (s Status) Healthy() bool { return !anyFailure(s.Problems()) }
 
 // ClusterHealthy is like Healthy, but ignores sidecars. A sidecar that a fault has stopped only comes back
 // with the next deployment.
-func (s Status) Serves() bool { return !anyFailure(s.clusterProblems()) }
+func (s Status) ClusterHealthy() bool { return !anyFailure(s.clusterProblems()) }
 
 func anyFailure(problems []Problem) bool {
 	return slices.ContainsFunc(problems, func(p Problem) bool { return p.Severity == Failure })

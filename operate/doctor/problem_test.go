@@ -30,7 +30,7 @@ func healthyStatus() fixture {
 		status.Nodes = append(status.Nodes, NodeStatus{
 			NodeOutput: topology.NodeOutput{Name: name, NodeName: nodeNames[i], Container: "warren-test-" + name,
 				Type: topology.Disc},
-			State: "running", Runtime: true, AMQP: true,
+			State: "running", VMListening: true, AMQP: true,
 			Version: "4.3.6", ErlangVersion: "29.1", ActualType: topology.Disc,
 			Members: nodeNames, Running: nodeNames,
 			FeatureFlags: []string{"khepri_db", "quorum_queue"}, CookieDigest: "a digest",
@@ -65,7 +65,7 @@ func TestHealthyClusterHasNoProblems(t *testing.T) {
 
 // setUnresponsive resets a node to what is known when its management API does not respond.
 func setUnresponsive(n *NodeStatus, state string, runtime, amqp bool) {
-	*n = NodeStatus{NodeOutput: n.NodeOutput, State: state, Runtime: runtime, AMQP: amqp,
+	*n = NodeStatus{NodeOutput: n.NodeOutput, State: state, VMListening: runtime, AMQP: amqp,
 		CookieDigest: n.CookieDigest,
 		Error:        "GET /api/nodes: context deadline exceeded"}
 	if state != "running" {
@@ -107,11 +107,11 @@ func problemTests() []problemTest {
 		{"management-refuses", node, Failure, `rejects user "admin"`,
 			func(s *fixture) {
 				setUnresponsive(&s.Nodes[1], "running", true, true)
-				s.Nodes[1].Refuses = true
+				s.Nodes[1].LoginRejected = true
 			}},
 		{NodeWithoutQueues, node, Failure, "is running without its queues", func(s *fixture) {
 			setUnresponsive(&s.Nodes[1], "running", true, true)
-			s.Nodes[1].Refuses = true
+			s.Nodes[1].LoginRejected = true
 			s.Nodes[1].WithoutQueues = true
 		}},
 		{"amqp-silent", node, Failure, "does not listen", func(s *fixture) { s.Nodes[1].AMQP = false }},
@@ -279,12 +279,12 @@ func problemTests() []problemTest {
 			}},
 		{"certificate-refused", "rabbit1", Failure, "unknown authority", func(s *fixture) {
 			s.Certificates = []CertificateStatus{{Subject: "rabbit1",
-				Refused: "x509: certificate signed by unknown authority"}}
+				VerifyError: "x509: certificate signed by unknown authority"}}
 		}},
 		{"certificate-ends", "rabbit1", Warning, "in 29 days", func(s *fixture) {
 			s.Certificates = []CertificateStatus{
-				{Subject: "rabbit1", Ends: s.Time.Add(29*24*time.Hour + time.Minute)},
-				{Subject: "rabbit2", Ends: s.Time.Add(31 * 24 * time.Hour)},
+				{Subject: "rabbit1", Expires: s.Time.Add(29*24*time.Hour + time.Minute)},
+				{Subject: "rabbit2", Expires: s.Time.Add(31 * 24 * time.Hour)},
 			}
 		}},
 		{"connections-not-spread", node, Failure, "none of 6 test connections, but sent 3 to rabbit1, 3 to rabbit3",
@@ -474,10 +474,10 @@ func TestUnhealthyErrorListsOnlyFailures(t *testing.T) {
 }
 
 func TestFormatBytes(t *testing.T) {
-	assert.Equal(t, "512 B", Bytes(512))
-	assert.Equal(t, "1.5 KiB", Bytes(1536))
-	assert.Equal(t, "14.1 GiB", Bytes(15165901209))
-	assert.Equal(t, "909.5 TiB", Bytes(1e15))
+	assert.Equal(t, "512 B", FormatBytes(512))
+	assert.Equal(t, "1.5 KiB", FormatBytes(1536))
+	assert.Equal(t, "14.1 GiB", FormatBytes(15165901209))
+	assert.Equal(t, "909.5 TiB", FormatBytes(1e15))
 }
 
 func TestSlightlyUnevenLeadersAreTolerated(t *testing.T) {

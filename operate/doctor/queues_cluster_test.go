@@ -28,7 +28,7 @@ func TestStoppedQueuesAreReported(t *testing.T) {
 	classic := traffic.Queue{Name: "warren-test-classic", Type: cluster.Classic, Node: dead[0].NodeName}
 	require.NoError(t, classic.Declare(t.Context(), c))
 	t.Cleanup(func() { assert.NoError(t, classic.Delete(context.Background(), c)) })
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 	syncRaDirectory(t, c)
 
 	for _, node := range dead {
@@ -36,7 +36,8 @@ func TestStoppedQueuesAreReported(t *testing.T) {
 	}
 	wantProblems := map[string]doctor.Kind{quorum: "queue-without-leader", classic.Name: "queue-down"}
 	require.NoError(t,
-		wait.Progress(t.Context(), livetest.Patience, time.Second, "the queue problems to be reported",
+		wait.WhileProgressing(t.Context(), livetest.RecoveryTimeout, time.Second,
+			"the queue problems to be reported",
 			func(ctx context.Context) error {
 				status, err := doctor.Observe(ctx, c)
 				if err != nil {
@@ -55,7 +56,7 @@ func TestStoppedQueuesAreReported(t *testing.T) {
 	for _, node := range dead {
 		require.NoError(t, c.Start(t.Context(), node.Container))
 	}
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 }
 
 // syncRaDirectory makes every node flush its list of queue replicas to disk. RabbitMQ does this half a

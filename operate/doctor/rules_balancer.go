@@ -18,7 +18,7 @@ var balancerRules = []rule[LoadBalancerStatus]{
 		causes: []Kind{"certificate-refused"},
 		check: func(s *Status, b LoadBalancerStatus) string {
 			certificateRejected := slices.ContainsFunc(s.Certificates, func(c CertificateStatus) bool {
-				return c.Subject == b.Container && c.Refused != ""
+				return c.Subject == b.Container && c.VerifyError != ""
 			})
 			return reportIf(b.State == stateRunning && certificateRejected, "%s", b.Error)
 		},
@@ -107,7 +107,7 @@ var serverRules = []rule[server]{
 			eligible := entry.node.AMQP && !entry.node.WithoutQueues && len(entry.node.Running) > len(s.Nodes)/2
 			return reportIf(eligible && !entry.Up(),
 				"accepts clients, but the load balancer's %s proxy lists it as %s (%s)", entry.Proxy, entry.Status,
-				entry.Why())
+				entry.StatusReason())
 		},
 		explain: func(_ *Examination, entry server) (string, []string) {
 			return monitoring.RunbookServerDown, restartBalancerIfPersistent(entry.balancer)
@@ -119,7 +119,7 @@ var serverRules = []rule[server]{
 		check: func(_ *Status, entry server) string {
 			return reportIf(!entry.node.AMQP && entry.Up(),
 				"does not accept clients, but the load balancer's %s proxy lists it as %s (%s)",
-				entry.Proxy, entry.Status, entry.Why())
+				entry.Proxy, entry.Status, entry.StatusReason())
 		},
 		explain: func(_ *Examination, entry server) (string, []string) {
 			means := "The load balancer is sending clients to a node that does not accept them. Its health check " +

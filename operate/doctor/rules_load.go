@@ -38,7 +38,8 @@ var nodeWarnings = []rule[NodeStatus]{
 		kind: "memory-low", warning: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(!n.MemoryAlarm && Usage{n.MemoryUsed, n.MemoryLimit}.nearLimit(),
-				"uses %s of memory, and will block publishers at %s", Bytes(n.MemoryUsed), Bytes(n.MemoryLimit))
+				"uses %s of memory, and will block publishers at %s", FormatBytes(n.MemoryUsed),
+				FormatBytes(n.MemoryLimit))
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			means := "When a node reaches its memory high watermark, it blocks publishers in the whole cluster. " +
@@ -55,7 +56,7 @@ var nodeWarnings = []rule[NodeStatus]{
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(!n.DiskAlarm && n.DiskFree > 0 && n.DiskFree < 2*n.DiskFreeLimit,
 				"has %s of free disk space, and will block publishers at %s",
-				Bytes(n.DiskFree), Bytes(n.DiskFreeLimit))
+				FormatBytes(n.DiskFree), FormatBytes(n.DiskFreeLimit))
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			means := "When free disk space falls below the limit, the node blocks publishers in the whole cluster."

@@ -153,14 +153,14 @@ var nodeRules = []rule[NodeStatus]{
 	{
 		kind: "management-refuses",
 		check: func(s *Status, n NodeStatus) string {
-			return reportIf(n.Refuses,
+			return reportIf(n.LoginRejected,
 				"the management API rejects user %q with the password from the stack outputs", s.Username)
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			// Users are shared by the whole cluster. Using the first affected node gives every node the same
 			// commands.
 			for _, node := range e.Status.Nodes {
-				if node.Refuses {
+				if node.LoginRejected {
 					n = node
 					break
 				}
@@ -189,7 +189,7 @@ var nodeRules = []rule[NodeStatus]{
 	{
 		kind: "node-not-up", final: true,
 		check: func(_ *Status, n NodeStatus) string {
-			return reportIf(n.unresponsive() && !n.Runtime,
+			return reportIf(n.unresponsive() && !n.VMListening,
 				"the container is running, but the Erlang VM does not accept connections: it is starting or cannot start")
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
@@ -257,7 +257,7 @@ var nodeRules = []rule[NodeStatus]{
 	{
 		kind: "wrong-type",
 		check: func(_ *Status, n NodeStatus) string {
-			return reportIf(n.Answers() && n.ActualType != n.Type,
+			return reportIf(n.Responds() && n.ActualType != n.Type,
 				"is a %s node but should be a %s node", n.ActualType, n.Type)
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
@@ -275,7 +275,7 @@ var nodeRules = []rule[NodeStatus]{
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.MemoryAlarm,
 				"uses %s of memory and the limit is %s, so publishers are blocked in the whole cluster",
-				Bytes(n.MemoryUsed), Bytes(n.MemoryLimit))
+				FormatBytes(n.MemoryUsed), FormatBytes(n.MemoryLimit))
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
 			return monitoring.RunbookMemoryAlarm,
@@ -292,7 +292,7 @@ var nodeRules = []rule[NodeStatus]{
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(n.DiskAlarm,
 				"has %s of free disk space and the minimum is %s, so publishers are blocked in the whole cluster",
-				Bytes(n.DiskFree), Bytes(n.DiskFreeLimit))
+				FormatBytes(n.DiskFree), FormatBytes(n.DiskFreeLimit))
 		},
 		explain: func(_ *Examination, n NodeStatus) (string, []string) {
 			return monitoring.RunbookDiskAlarm,
@@ -311,7 +311,7 @@ var nodeRules = []rule[NodeStatus]{
 		kind: membershipDiffers,
 		check: func(s *Status, n NodeStatus) string {
 			unknown := s.nodeNames(func(peer NodeStatus) bool { return !slices.Contains(n.Members, peer.NodeName) })
-			return reportIf(n.Answers() && len(unknown) > 0,
+			return reportIf(n.Responds() && len(unknown) > 0,
 				"does not count %s as a member of its cluster", joinNodeNames(unknown))
 		},
 	},
@@ -320,7 +320,7 @@ var nodeRules = []rule[NodeStatus]{
 		causes: []Kind{"cookie-mismatch", membershipDiffers, LeftByFault},
 		check: func(s *Status, n NodeStatus) string {
 			unseen := s.nodeNames(func(peer NodeStatus) bool {
-				return slices.Contains(n.Members, peer.NodeName) && !n.Sees(peer) && peer.Answers()
+				return slices.Contains(n.Members, peer.NodeName) && !n.Sees(peer) && peer.Responds()
 			})
 			return reportIf(len(unseen) > 0, "has no connection to %s", joinNodeNames(unseen))
 		},

@@ -102,7 +102,7 @@ var replicaRules = []rule[*plan.Queue]{
 			fix := []string{"# Start the nodes that host its replicas. If they are already running, inspect the " +
 				"replicas:", e.replicaStatusCommand(q)}
 			for _, node := range e.Status.Nodes {
-				if slices.Contains(q.Offline(), plan.NodeName(node.NodeName)) && node.Answers() {
+				if slices.Contains(q.Offline(), plan.NodeName(node.NodeName)) && node.Responds() {
 					fix = append(fix,
 						"# If "+node.Name+" has been running for minutes without its replica, restart it and deploy:",
 						shellCommand("docker", "restart", node.Container), e.upCommand())
@@ -156,7 +156,7 @@ var replicaRules = []rule[*plan.Queue]{
 			fix := []string{e.replicaStatusCommand(q)}
 			missing := q.MissingReplicas(len(e.Status.Nodes))
 			for _, node := range e.Status.Nodes {
-				if missing > 0 && !q.Has(plan.NodeName(node.NodeName)) {
+				if missing > 0 && !q.HasReplicaOn(plan.NodeName(node.NodeName)) {
 					fix = append(fix, e.addReplicaCommand(q.QueueID, q.Type, node.NodeName))
 					missing--
 				}
@@ -169,7 +169,7 @@ var replicaRules = []rule[*plan.Queue]{
 	{
 		kind: "delay-queue-expires", warning: true,
 		check: func(_ *Status, q *plan.Queue) string {
-			return reportIf(q.Type == plan.Quorum && q.Expires && q.Delays,
+			return reportIf(q.Type == plan.Quorum && q.Expires && q.HasTTLOrDeadLetter,
 				"is a quorum queue that can expire while it contains delayed messages")
 		},
 		explain: func(e *Examination, _ *plan.Queue) (string, []string) {

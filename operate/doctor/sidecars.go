@@ -56,7 +56,7 @@ func observeSidecars(ctx context.Context, c *cluster.Cluster) ([]SidecarStatus, 
 			sidecar.State = string(condition.State)
 			sidecar.Health = string(condition.Health)
 			if !sidecar.OK() {
-				sidecar.Reason = condition.Said
+				sidecar.Reason = condition.HealthOutput
 			}
 			return err
 		})

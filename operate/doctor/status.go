@@ -61,7 +61,7 @@ type NodeStatus struct {
 	DataMissing bool `json:"dataMissing,omitempty"`
 	// VMListening is true if the Erlang VM accepts connections from other nodes. The VM does so even while the
 	// RabbitMQ application is stopped.
-	Runtime bool `json:"runtime"`
+	VMListening bool `json:"runtime"`
 	// AMQP is true if the node listens for AMQP clients.
 	AMQP bool `json:"amqp"`
 	// Error is the reason why the request to the node's management API failed. If it is set, the fields that
@@ -71,7 +71,7 @@ type NodeStatus struct {
 	// have stopped.
 	WithoutQueues bool `json:"withoutQueues,omitempty"`
 	// LoginRejected is true if the management API rejected the credentials from the stack outputs.
-	Refuses bool `json:"refuses,omitempty"`
+	LoginRejected bool `json:"refuses,omitempty"`
 
 	Version       string `json:"version,omitempty"`
 	ErlangVersion string `json:"erlangVersion,omitempty"`
@@ -116,10 +116,10 @@ type NodeStatus struct {
 }
 
 // Responds reports whether the request to the node's management API succeeded.
-func (n NodeStatus) Answers() bool { return n.Error == "" }
+func (n NodeStatus) Responds() bool { return n.Error == "" }
 
 // unresponsive reports whether the management API did not respond at all, not even by rejecting the login.
-func (n NodeStatus) unresponsive() bool { return !n.Answers() && !n.Refuses }
+func (n NodeStatus) unresponsive() bool { return !n.Responds() && !n.LoginRejected }
 
 // Sees reports whether the node sees other as running.
 func (n NodeStatus) Sees(other NodeStatus) bool { return slices.Contains(n.Running, other.NodeName) }
@@ -155,15 +155,15 @@ func (n NodeStatus) Describe() (state string, serves bool) {
 		return "memory alarm", false
 	case n.DiskAlarm:
 		return "disk alarm", false
-	case n.Answers() && n.AMQP:
+	case n.Responds() && n.AMQP:
 		return "serving", true
-	case n.Answers():
+	case n.Responds():
 		return "not listening", false
-	case n.Refuses:
+	case n.LoginRejected:
 		return "login rejected", false
 	case n.AMQP:
 		return "not responding", false
-	case n.Runtime:
+	case n.VMListening:
 		return "app down", false
 	}
 	return "starting", false

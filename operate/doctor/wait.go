@@ -42,7 +42,8 @@ func WaitHealthy(ctx context.Context, c *cluster.Cluster) error {
 func WaitRecovered(
 	ctx context.Context, c *cluster.Cluster, stallTimeout time.Duration, fatalKinds ...Kind,
 ) error {
-	return wait.Progress(ctx, stallTimeout, observeInterval, healthyCluster, checkHealth(c, fatalKinds...))
+	return wait.WhileProgressing(ctx, stallTimeout, observeInterval, healthyCluster,
+		checkHealth(c, fatalKinds...))
 }
 
 const healthyCluster = "a healthy cluster"
@@ -62,7 +63,7 @@ func checkHealth(c *cluster.Cluster, fatalKinds ...Kind) func(context.Context) e
 		if queues >= manyQueues {
 			pause = 2 * time.Since(start)
 		}
-		if err != nil || status.Serves() {
+		if err != nil || status.ClusterHealthy() {
 			return err
 		}
 		return newCheckError(status.clusterProblems(), fatalKinds)
@@ -83,5 +84,5 @@ func newCheckError(problems []Problem, fatalKinds []Kind) error {
 			failures[p.Kind]++
 		}
 	}
-	return wait.At(fmt.Sprint(failures), err)
+	return wait.AtStage(fmt.Sprint(failures), err)
 }

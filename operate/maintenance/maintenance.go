@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"golang.org/x/sync/errgroup"
 
+	"warren/internal/english"
 	"warren/internal/observe"
 	"warren/internal/parallel"
 	"warren/internal/plan"
@@ -34,7 +35,7 @@ type Maintenance struct {
 }
 
 // StopResult is the result of a stop.
-type Stopped struct {
+type StopResult struct {
 	// Nodes contains the names of the stopped nodes.
 	Nodes []string `json:"nodes"`
 	// When a single node is stopped, Unavailable lists its durable classic queues, which come back with the
@@ -55,17 +56,17 @@ type StopOptions struct {
 
 // Stop waits until the cluster can spare a node, silences the node's alerts, and stops it. The node's agent
 // first transfers leadership of its queues. Docker does not restart the node, not even after a reboot.
-func (m Maintenance) Stop(ctx context.Context, node topology.NodeOutput, o StopOptions) (Stopped, error) {
+func (m Maintenance) Stop(ctx context.Context, node topology.NodeOutput, o StopOptions) (StopResult, error) {
 	c := m.Cluster
 	state, err := m.containerState(ctx, node)
 	if err != nil {
-		return Stopped{}, err
+		return StopResult{}, err
 	}
-	result := Stopped{Nodes: []string{node.Name}}
+	result := StopResult{Nodes: []string{node.Name}}
 	if state == container.StateRunning {
 		impact, err := m.awaitTurn(ctx, node, o.Confirm)
 		if err != nil {
-			return Stopped{}, fmt.Errorf("%s was not stopped: %w", node.Name, err)
+			return StopResult{}, fmt.Errorf("%s was not stopped: %w", node.Name, err)
 		}
 		result.Unavailable = impact.Unavailable
 		result.Deleted = impact.Deleted
@@ -73,7 +74,7 @@ func (m Maintenance) Stop(ctx context.Context, node topology.NodeOutput, o StopO
 	matchers := alertsOfNode(c.Outputs(), node, len(result.Unavailable) > 0)
 	result.SilencedUntil = m.silence(ctx, nodeSilenceComment(node.Name), o.Silence, matchers)
 	if ctx.Err() != nil {
-		return Stopped{}, m.abandonStop(ctx, nodeSilenceComment(node.Name))
+		return StopResult{}, m.abandonStop(ctx, nodeSilenceComment(node.Name))
 	}
 	m.Progress.Printf("Stopping %s.", node.Name)
 	return result, m.stopContainer(ctx, node)
@@ -100,7 +101,8 @@ func (m Maintenance) awaitTurn(
 		}
 		return state, nil
 	}
-	turn := observe.Turn{Action: plan.TakeOutOfService(self), Desired: m.Cluster.Desired(), Look: observeImpact}
+	turn := observe.Turn{Action: plan.StopForMaintenance(self), Desired: m.Cluster.Desired(),
+		Observe: observeImpact}
 	m.Progress.Printf("Waiting until the cluster can spare %s.", node.Name)
 	err := turn.Await(ctx)
 	if unsafeErr, ok := errors.AsType[unsafeStopError](err); ok {
@@ -161,9 +163,9 @@ func formatQueues(queues []plan.QueueID) string {
 }
 
 // StopAll stops all nodes at the same time. Load balancers and monitoring keep running.
-func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (Stopped, error) {
+func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (StopResult, error) {
 	c := m.Cluster
-	result := Stopped{SilencedUntil: m.silence(ctx, clusterSilenceComment, silence, allAlerts())}
+	result := StopResult{SilencedUntil: m.silence(ctx, clusterSilenceComment, silence, allAlerts())}
 	m.Progress.Printf("Stopping all nodes.")
 	// The marker file informs each agent that the whole cluster is stopping. Without it, a node would wait for
 	// any node that is already down to return. The stop still works without it, so errors are ignored.
@@ -174,7 +176,7 @@ func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (Stoppe
 		return err
 	})
 	if ctx.Err() != nil {
-		return Stopped{}, m.abandonStop(ctx, clusterSilenceComment)
+		return StopResult{}, m.abandonStop(ctx, clusterSilenceComment)
 	}
 	for _, node := range c.Nodes() {
 		result.Nodes = append(result.Nodes, node.Name)
@@ -228,12 +230,12 @@ func (m Maintenance) observeCluster(ctx context.Context, first topology.NodeOutp
 	isFirst := func(n topology.NodeOutput) bool { return n.Name == first.Name }
 	nodes := append([]topology.NodeOutput{first}, slices.DeleteFunc(slices.Clone(m.Cluster.Nodes()), isFirst)...)
 	return cluster.FirstAnswer(ctx, nodes, func(node topology.NodeOutput) (plan.State, error) {
-		return m.Cluster.Look(ctx, node)
+		return m.Cluster.ObserveFromNode(ctx, node)
 	})
 }
 
 // StartResult is the result of a start.
-type Started struct {
+type StartResult struct {
 	Nodes []string `json:"nodes"`
 	// Leaders maps each node of the cluster to the number of quorum queues that it leads after the start.
 	Leaders map[string]int `json:"leaders"`
@@ -241,9 +243,9 @@ type Started struct {
 
 // Start starts nodes, waits until their replicas have caught up, balances the leaders of all quorum queues,
 // and ends the silences of the stop.
-func (m Maintenance) Start(ctx context.Context, nodes []topology.NodeOutput) (Started, error) {
+func (m Maintenance) Start(ctx context.Context, nodes []topology.NodeOutput) (StartResult, error) {
 	c := m.Cluster
-	var result Started
+	var result StartResult
 	for _, node := range nodes {
 		result.Nodes = append(result.Nodes, node.Name)
 	}
@@ -315,18 +317,19 @@ func (m Maintenance) awaitReplicas(ctx context.Context, nodes []topology.NodeOut
 	for i, node := range nodes {
 		names[i] = plan.NodeName(node.NodeName)
 	}
-	return wait.Progress(ctx, stallTimeout, time.Second, "the replicas", func(ctx context.Context) error {
-		state, err := m.observeCluster(ctx, nodes[0])
-		if err != nil {
-			return err
-		}
-		missing := plan.CatchingUp(state, m.Cluster.Desired(), names)
-		if len(missing) == 0 {
-			return nil
-		}
-		stage := [2]int64{int64(len(missing)), state.Copied(missing)}
-		return wait.At(stage, fmt.Errorf("the start is not complete until %s", missing[0]))
-	})
+	return wait.WhileProgressing(ctx, stallTimeout, time.Second, "the replicas",
+		func(ctx context.Context) error {
+			state, err := m.observeCluster(ctx, nodes[0])
+			if err != nil {
+				return err
+			}
+			missing := plan.PendingCatchUp(state, m.Cluster.Desired(), names)
+			if len(missing) == 0 {
+				return nil
+			}
+			stage := [2]int64{int64(len(missing)), state.CopyProgress(missing)}
+			return wait.AtStage(stage, fmt.Errorf("the start is not complete until %s", missing[0]))
+		})
 }
 
 // balanceLeaders transfers leadership of queues until the planner proposes no more transfers, and returns
@@ -334,29 +337,30 @@ func (m Maintenance) awaitReplicas(ctx context.Context, nodes []topology.NodeOut
 func (m Maintenance) balanceLeaders(ctx context.Context, first topology.NodeOutput) (map[string]int, error) {
 	const batch = 100 // A call must finish within the timeout of the command-line tools.
 	leaders := map[string]int{}
-	err := wait.Progress(ctx, stallTimeout, time.Second, "balanced leaders", func(ctx context.Context) error {
-		state, err := m.observeCluster(ctx, first)
-		if err != nil {
-			return err
-		}
-		pending := 0
-		var failures []error
-		for from, actions := range plan.BalanceLeaders(state, m.Cluster.Desired()) {
-			pending += len(actions)
-			m.Progress.Printf("Transferring %s from %s.", topology.Plural(len(actions), "leader"), from.Host())
-			for chunk := range slices.Chunk(actions, batch) {
-				failures = append(failures, m.Cluster.RabbitMQ().TransferLeadership(ctx, string(from), transfers(chunk)))
+	err := wait.WhileProgressing(ctx, stallTimeout, time.Second, "balanced leaders",
+		func(ctx context.Context) error {
+			state, err := m.observeCluster(ctx, first)
+			if err != nil {
+				return err
 			}
-		}
-		if pending > 0 {
-			return wait.At(pending,
-				errors.Join(append(failures, fmt.Errorf("%d leaders still have to be transferred", pending))...))
-		}
-		for _, node := range m.Cluster.Nodes() {
-			leaders[node.Name] = state.Leaders()[plan.NodeName(node.NodeName)]
-		}
-		return nil
-	})
+			pending := 0
+			var failures []error
+			for from, actions := range plan.BalanceLeaders(state, m.Cluster.Desired()) {
+				pending += len(actions)
+				m.Progress.Printf("Transferring %s from %s.", english.Plural(len(actions), "leader"), from.Host())
+				for chunk := range slices.Chunk(actions, batch) {
+					failures = append(failures, m.Cluster.RabbitMQ().TransferLeadership(ctx, string(from), transfers(chunk)))
+				}
+			}
+			if pending > 0 {
+				return wait.AtStage(pending,
+					errors.Join(append(failures, fmt.Errorf("%d leaders still have to be transferred", pending))...))
+			}
+			for _, node := range m.Cluster.Nodes() {
+				leaders[node.Name] = state.Leaders()[plan.NodeName(node.NodeName)]
+			}
+			return nil
+		})
 	return leaders, err
 }
 

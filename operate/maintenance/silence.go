@@ -87,7 +87,7 @@ const resolveTimeout = 90 * time.Second
 // after resolveTimeout indicates a real problem, so the silences end then in any case.
 func (m Maintenance) unsilence(ctx context.Context, comments []string) error {
 	alertmanagers, err := prometheus.AlertmanagersOf(m.Cluster.Outputs())
-	if errors.Is(err, prometheus.ErrOff) {
+	if errors.Is(err, prometheus.ErrNoMonitoring) {
 		return nil
 	}
 	if err != nil {

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
+	"warren/internal/english"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
-	"warren/topology"
 )
 
 // batchItem is a message in a batch, together with the decision about it.
@@ -48,7 +48,7 @@ func (r *transferRun) processBatch(ctx context.Context) error {
 	if len(r.pending) > 0 {
 		// Reconnect, because a new connection looks up the current queue leaders.
 		closeErr := r.To.Close()
-		err := fmt.Errorf("the destination has not confirmed %s", topology.Plural(len(r.pending), "message"))
+		err := fmt.Errorf("the destination has not confirmed %s", english.Plural(len(r.pending), "message"))
 		return errors.Join(err, closeErr)
 	}
 	return nil
@@ -179,7 +179,7 @@ func reserveCapacity(batch []*batchItem, queues queueSet) {
 			q := queues[name]
 			if q == nil {
 				it.keep("%s does not exist", describeName(name))
-			} else if q.CheckRoom(1, q.sizeOf(it.Message)) != nil {
+			} else if q.CheckCapacity(1, q.sizeOf(it.Message)) != nil {
 				it.keep("%s is full", q)
 			}
 		}

@@ -61,7 +61,7 @@ func (b *Broker) raiseDeliveryLimit(ctx context.Context, q Queue) (restore func(
 	name := policyName(time.Now())
 	restore = func() error { return deletePolicies(context.WithoutCancel(ctx), c, q.VHost, name) }
 	// An operator policy is used because it leaves the queue's regular policy in effect.
-	err = c.AskAny(ctx, func(api *rabbithole.Client) error {
+	err = c.QueryAnyNode(ctx, func(api *rabbithole.Client) error {
 		_, err := api.PutOperatorPolicy(q.VHost, name, rabbithole.OperatorPolicy{
 			Pattern: "^" + regexp.QuoteMeta(q.Name) + "$", ApplyTo: "queues",
 			Definition: rabbithole.PolicyDefinition{"delivery-limit": raisedLimit},
@@ -118,7 +118,7 @@ func policyName(created time.Time) string {
 // deletePolicies deletes this command's policy, and any old policies that killed commands have left behind.
 func deletePolicies(ctx context.Context, c *cluster.Cluster, vhost, ownName string) error {
 	oldest := policyName(time.Now().Add(-policyLifetime))
-	return c.AskAny(ctx, func(api *rabbithole.Client) error {
+	return c.QueryAnyNode(ctx, func(api *rabbithole.Client) error {
 		policies, err := api.ListOperatorPoliciesIn(vhost)
 		if err != nil {
 			return err

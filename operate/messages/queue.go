@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"warren/internal/english"
 	"warren/internal/rabbitmq"
 	"warren/topology"
 )
@@ -78,13 +79,13 @@ func (q Queue) Messages() int { return q.Ready + q.Unacknowledged }
 // CheckCapacity returns an error if adding the given number of messages and bytes would exceed a length
 // limit of the queue. The overflow mode does not matter, because the queue would either drop its oldest
 // messages or reject the new ones.
-func (q Queue) CheckRoom(messages int, bytes int64) error {
+func (q Queue) CheckCapacity(messages int, bytes int64) error {
 	if messages == 0 {
 		return nil
 	}
 	if q.MaxLength != nil && q.Type != topology.StreamQueue && int64(q.Messages()+messages) > *q.MaxLength {
 		return fmt.Errorf("%s is limited to %s (max-length) and contains %d, so %d more do not fit", q,
-			topology.Plural(int(*q.MaxLength), "message"), q.Messages(), messages)
+			english.Plural(int(*q.MaxLength), "message"), q.Messages(), messages)
 	}
 	if q.MaxBytes != nil && q.Bytes+bytes > *q.MaxBytes {
 		return fmt.Errorf("%s is limited to %d bytes (max-length-bytes) and contains %d, so %d more do not fit",

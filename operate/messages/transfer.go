@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"warren/internal/english"
 	"warren/internal/progress"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
@@ -213,7 +214,7 @@ func (r *transferRun) step(ctx context.Context) error {
 	} else if r.Done != nil {
 		r.finished = r.Done()
 	}
-	r.report("Read %d of %s.", r.taken, topology.Plural(r.total, "message"))
+	r.report("Read %d of %s.", r.taken, english.Plural(r.total, "message"))
 	return nil
 }
 

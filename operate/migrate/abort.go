@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"warren/definitions"
+	"warren/internal/english"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/operate/messages"
-	"warren/topology"
 )
 
 // Abort moves the messages in the stack's queues back to the old cluster. It then removes the definitions
@@ -261,7 +261,7 @@ func (m *Migration) drain(ctx context.Context) (snapshot, error) {
 		}
 		if remaining, waitingFor := undrained(snap, queues); waitingFor != "" {
 			emptySince = time.Now()
-			return wait.At(remaining, errors.New(waitingFor))
+			return wait.AtStage(remaining, errors.New(waitingFor))
 		}
 		if !m.AcceptChanges {
 			err := refuse("new messages have arrived that cannot be moved back. To leave them in the stack, use "+
@@ -356,14 +356,14 @@ func (m *Migration) removeDefinitions(ctx context.Context, snap snapshot) (lefto
 		_, inFiles := m.New.Owned[id]
 		return inFiles
 	})
-	for _, policy := range m.New.Actual.Of(definitions.OperatorPolicy) {
+	for _, policy := range m.New.Actual.OfKind(definitions.OperatorPolicy) {
 		// A run that was killed while it examined messages may have left such a policy.
 		vhost := definitions.ID{Kind: definitions.VHost, Name: policy.VHost}
 		if messages.IsTemporaryPolicy(policy.Name) && slices.Contains(ids, vhost) {
 			ids = append(ids, policy.ID)
 		}
 	}
-	m.Progress.Printf("removing %s", topology.Plural(len(ids), "definition"))
+	m.Progress.Printf("removing %s", english.Plural(len(ids), "definition"))
 	// The statistics keep counting the shovels as consumers for a few seconds.
 	var inUseErrs []error
 	unlinkedAt := time.Now()

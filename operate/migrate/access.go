@@ -75,10 +75,10 @@ func (m *Migration) oldURIs(vhost string) []any {
 func (m *Migration) grantAccess(ctx context.Context) error {
 	items := []definitions.Item{definitions.NewItem(definitions.User, map[string]any{
 		"name": definitions.MigrationName, "tags": []any{"impersonator"},
-		definitions.KeyPasswordHash: definitions.Hash(m.password()),
-		definitions.KeyHashing:      definitions.Hashings[0],
+		definitions.KeyPasswordHash: definitions.HashPassword(m.password()),
+		definitions.KeyHashing:      definitions.HashingAlgorithms[0],
 	})}
-	for _, vhost := range m.Old.Actual.Of(definitions.VHost) {
+	for _, vhost := range m.Old.Actual.OfKind(definitions.VHost) {
 		items = append(items, definitions.NewItem(definitions.Permission, map[string]any{
 			"user": definitions.MigrationName, "vhost": vhost.Name, "configure": ".*", "write": ".*", "read": ".*",
 		}))
@@ -174,5 +174,5 @@ func (m *Migration) probeAMQP(ctx context.Context, address *url.URL) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	return rabbitmq.Greet(ctx, dial, address.Host)
+	return rabbitmq.CheckAMQP(ctx, dial, address.Host)
 }

@@ -3,8 +3,8 @@ package migrate
 import (
 	"fmt"
 
+	"warren/internal/english"
 	"warren/internal/terminal"
-	"warren/topology"
 )
 
 // situation contains the facts that determine whether an old queue should be linked.
@@ -183,5 +183,5 @@ func describeContents(q queue) string {
 	if q.Messages == unknown {
 		return q.id().String() + " contains an unknown number of messages"
 	}
-	return q.id().String() + " contains " + topology.Plural(q.Messages, "message")
+	return q.id().String() + " contains " + english.Plural(q.Messages, "message")
 }

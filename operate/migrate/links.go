@@ -113,7 +113,7 @@ func (s snapshot) reroute(
 // in the catch-all queue.
 func (s clusterView) linkTargets(catchAllQueue queue, prefix string) (targets []queue, ready bool) {
 	exchanges := map[string]bool{}
-	for _, exchange := range s.definitions.Of(definitions.Exchange) {
+	for _, exchange := range s.definitions.OfKind(definitions.Exchange) {
 		if exchange.VHost == catchAllQueue.VHost && strings.HasPrefix(exchange.Name, prefix) {
 			exchanges[exchange.Name] = true
 		}
@@ -180,8 +180,8 @@ func catchAll(destination clusterView, vhost string) []definitions.Item {
 		definitions.Policy: "all", definitions.OperatorPolicy: "queues",
 	} {
 		var priorities []int64
-		for _, policy := range destination.definitions.Of(kind) {
-			if policy.VHost == vhost && !policy.OfMigration() {
+		for _, policy := range destination.definitions.OfKind(kind) {
+			if policy.VHost == vhost && !policy.BelongsToMigration() {
 				priorities = append(priorities, policy.Priority())
 			}
 		}
@@ -198,8 +198,8 @@ func catchAll(destination clusterView, vhost string) []definitions.Item {
 
 // migrationShovels returns the shovels that a migration has created.
 func migrationShovels(all *definitions.Application) []definitions.Item {
-	return slices.DeleteFunc(all.Of(definitions.Parameter), func(item definitions.Item) bool {
-		return !item.OfMigration() || item.Text("component") != "shovel"
+	return slices.DeleteFunc(all.OfKind(definitions.Parameter), func(item definitions.Item) bool {
+		return !item.BelongsToMigration() || item.Text("component") != "shovel"
 	})
 }
 
@@ -215,7 +215,7 @@ func (m *Migration) setLinks(
 	}
 	changes := definitions.Diff(definitions.New(slices.Values(shovels)), m.New.Actual, existing, nil)
 	var obsolete []definitions.ID
-	for _, change := range changes.Of(definitions.Remove) {
+	for _, change := range changes.WithVerb(definitions.Remove) {
 		obsolete = append(obsolete, change.ID)
 	}
 	if err := m.New.Remove(ctx, obsolete); err != nil {
@@ -246,7 +246,7 @@ func removeRoutes(ctx context.Context, state *live.State) (kept []string, err er
 	if err := state.Refresh(ctx); err != nil {
 		return nil, err
 	}
-	for _, q := range state.Actual.Of(definitions.Queue) {
+	for _, q := range state.Actual.OfKind(definitions.Queue) {
 		if q.Name != catchAllName {
 			continue
 		}
@@ -272,7 +272,7 @@ func removeRoutes(ctx context.Context, state *live.State) (kept []string, err er
 	}
 	var ids []definitions.ID
 	for _, item := range state.Actual.Items {
-		if item.OfMigration() && slices.Contains(kinds, item.Kind) && !slices.Contains(kept, item.VHost) {
+		if item.BelongsToMigration() && slices.Contains(kinds, item.Kind) && !slices.Contains(kept, item.VHost) {
 			ids = append(ids, item.ID)
 		}
 	}

@@ -114,7 +114,7 @@ func (m *Migration) updateRecord(ctx context.Context, change func(*record)) erro
 func (m *Migration) waitUntil(
 	ctx context.Context, stall time.Duration, goal string, step func(snapshot) error,
 ) error {
-	err := wait.Progress(ctx, stall, pollInterval, goal, m.poll(step))
+	err := wait.WhileProgressing(ctx, stall, pollInterval, goal, m.poll(step))
 	if refusal, refused := errors.AsType[*refusalError](err); refused {
 		return refusal
 	}

@@ -135,7 +135,7 @@ func TestVHostLimits(t *testing.T) {
 	snap := testSnapshot(t, 1, 0)
 	assert.Empty(t, exceededVHostLimits(snap, nil))
 	snap.old.definitions = parse(t, `vhosts: [{name: /, limits: {max-connections: 0, max-queues: 1}}]`)
-	assert.Len(t, exceededVHostLimits(snap, snap.old.definitions.Of(definitions.VHostLimits)), 3)
+	assert.Len(t, exceededVHostLimits(snap, snap.old.definitions.OfKind(definitions.VHostLimits)), 3)
 }
 
 func TestALinkKeepsRoutingKeysAndDropsNothing(t *testing.T) {
@@ -155,13 +155,13 @@ policies: [{name: all, pattern: ".*", priority: 7, definition: {expires: 1}}]`)
 
 	items := append(routes(snap.stack, forwardPrefix, []queue{from}), shovel)
 	for _, item := range items {
-		assert.True(t, item.OfMigration(), item.String())
+		assert.True(t, item.BelongsToMigration(), item.String())
 	}
 	all := definitions.New(slices.Values(items))
 	exchange, _ := all.Find(definitions.ID{Kind: definitions.Exchange, VHost: "/", Name: name})
 	assert.Equal(t, catchAllName, exchange.Object("arguments")["alternate-exchange"])
-	require.Len(t, all.Of(definitions.Policy), 1)
-	assert.EqualValues(t, 8, all.Of(definitions.Policy)[0].Priority())
+	require.Len(t, all.OfKind(definitions.Policy), 1)
+	assert.EqualValues(t, 8, all.OfKind(definitions.Policy)[0].Priority())
 }
 
 func TestSummarize(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 
 	"warren/definitions"
 	"warren/definitions/live"
+	"warren/internal/english"
 	"warren/internal/rabbitmq"
 	"warren/topology"
 )
@@ -62,7 +63,7 @@ func DescribeClients(clients []Client) []string {
 	}
 	var lines []string
 	for _, client := range slices.Sorted(maps.Keys(connections)) {
-		lines = append(lines, client+" has "+topology.Plural(connections[client], "connection"))
+		lines = append(lines, client+" has "+english.Plural(connections[client], "connection"))
 	}
 	return lines
 }
@@ -175,7 +176,7 @@ func (s *clusterView) readQueues(ctx context.Context, state *live.State) error {
 	for _, q := range queues {
 		q.exists = true
 		q.series = s.series
-		if !q.State.Runs() {
+		if !q.State.IsRunning() {
 			q.Messages = unknown
 		}
 		if q.Name == catchAllName {
@@ -266,7 +267,7 @@ func (m *Migration) observeLinks(ctx context.Context) (map[definitions.ID]link, 
 		name := shovel.Text("name")
 		value := shovel.Object("value")
 		l := link{back: strings.HasPrefix(name, backPrefix), problem: "it has not started yet"}
-		l.prefetch, _ = definitions.NormalNumber(value["src-prefetch-count"]).(int64)
+		l.prefetch, _ = definitions.NormalizeNumber(value["src-prefetch-count"]).(int64)
 		if problem, listed := problems[[2]string{shovel.VHost, name}]; listed {
 			l.problem = problem
 		}

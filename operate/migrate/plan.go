@@ -43,7 +43,7 @@ type Plan struct {
 }
 
 func (p *Plan) warn(subject any, text string) {
-	p.Notes = append(p.Notes, definitions.Note{Thing: fmt.Sprint(subject), Text: text, Care: true})
+	p.Notes = append(p.Notes, definitions.Note{Subject: fmt.Sprint(subject), Text: text, NeedsAction: true})
 }
 
 // Plan computes and validates the migration plan without changing anything. The error explains why the
@@ -78,11 +78,11 @@ func (m *Migration) Plan(ctx context.Context) (Plan, error) {
 	if err != nil {
 		return plan, err
 	}
-	return plan, m.Trial.Judge(ctx, plan.Items, plan.Application, m.New.Actual)
+	return plan, m.Trial.Validate(ctx, plan.Items, plan.Application, m.New.Actual)
 }
 
 func (m *Migration) checkPlugins(target definitions.Target, needed []string) error {
-	missing := slices.DeleteFunc(append([]string{linkPlugin}, needed...), target.Enables)
+	missing := slices.DeleteFunc(append([]string{linkPlugin}, needed...), target.HasPlugin)
 	if len(missing) == 0 {
 		return nil
 	}
@@ -119,8 +119,8 @@ func exceededVHostLimits(snap snapshot, declared []definitions.Item) []string {
 	for _, client := range snap.old.clients {
 		oldClients[client.VHost]++
 	}
-	for _, q := range planned.Of(definitions.Queue) {
-		if !q.OfMigration() {
+	for _, q := range planned.OfKind(definitions.Queue) {
+		if !q.BelongsToMigration() {
 			stackQueues[q.VHost]++
 		}
 	}
@@ -149,12 +149,12 @@ func makePlan(snap snapshot, options Options) Plan {
 		Status: makeStatus(snap, options), maxMessageSize: snap.record.MaxMessageSize,
 	}
 	for i, item := range plan.Items {
-		plan.Items[i].At.File = "the old cluster"
+		plan.Items[i].Position.File = "the old cluster"
 		plan.Declares[item.Kind]++
 	}
 	planned := definitions.New(slices.Values(slices.Concat(snap.stack.definitions.Items, plan.Items)))
-	for _, problem := range planned.Regrets(snap.target.Series, plan.Items) {
-		plan.warn(problem.Key, problem.Wrong+": "+problem.Remedy)
+	for _, problem := range planned.Lint(snap.target.Series, plan.Items) {
+		plan.warn(problem.Key, problem.Description+": "+problem.Remedy)
 	}
 	plan.warnAboutQueues(snap)
 	plan.warnAboutClients(snap)
@@ -186,7 +186,7 @@ func (p *Plan) warnAboutClients(snap snapshot) {
 		protocol, _, _ := strings.Cut(strings.ReplaceAll(strings.ToLower(client.Protocol), "web ", "web_"), " ")
 		plugin := "rabbitmq_" + protocol
 		_, shipped := topology.ShippedPlugins[plugin]
-		if shipped && !snap.target.Enables(plugin) && !warned[client] {
+		if shipped && !snap.target.HasPlugin(plugin) && !warned[client] {
 			p.warn(client, "uses "+client.Protocol+": add "+plugin+" to warren:plugins")
 			warned[client] = true
 		}
@@ -197,7 +197,7 @@ func (p *Plan) warnAboutClients(snap snapshot) {
 // the operator has already accepted.
 func unacceptedChanges(snap snapshot) []string {
 	var lines []string
-	for _, exchange := range snap.old.definitions.Of(definitions.Exchange) {
+	for _, exchange := range snap.old.definitions.OfKind(definitions.Exchange) {
 		if loss, stateful := statefulExchanges[exchange.Text("type")]; stateful {
 			lines = append(lines, fmt.Sprintf("%s (%s) %s", exchange.ID, exchange.Text("type"), loss))
 		}
@@ -253,7 +253,7 @@ func importDefinitions(snap snapshot) definitions.Imported {
 		defined, _ := snap.old.definitions.Find(queueOf(item))
 		temporary := defined.Properties["auto_delete"] == true || snap.old.queues[queueOf(item)].belongsToClient()
 		switch {
-		case item.OfMigration(), temporary:
+		case item.BelongsToMigration(), temporary:
 			continue
 		case item.Kind == definitions.Parameter:
 			notes.warn(item.ID, "is not declared, because it would then run in both clusters. Move it as you would "+

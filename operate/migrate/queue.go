@@ -109,7 +109,7 @@ func (q queue) isIdle() bool {
 // it, RabbitMQ applies the lower value. A negative number means no limit.
 func (q queue) limit(name string) (limit int64, limited bool) {
 	for _, value := range []any{q.Arguments["x-"+name], q.Policy[name]} {
-		n, isNumber := definitions.NormalNumber(value).(int64)
+		n, isNumber := definitions.NormalizeNumber(value).(int64)
 		if isNumber && n >= 0 && (!limited || n < limit) {
 			limit = n
 			limited = true

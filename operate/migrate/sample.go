@@ -44,7 +44,8 @@ type sample struct {
 // canSample reports whether messages can be fetched with basic.get and requeued without harm.
 func (q queue) canSample() bool {
 	refusesGet := q.Type == topology.QuorumQueue && q.Arguments["x-single-active-consumer"] == true
-	return !q.dropsRequeued() && !refusesGet && !rabbitmq.HasNoPath(q.VHost) && !rabbitmq.HasNoPath(q.Name)
+	return !q.dropsRequeued() && !refusesGet && !rabbitmq.IsUnaddressable(q.VHost) &&
+		!rabbitmq.IsUnaddressable(q.Name)
 }
 
 // sampleSize returns the number of messages to fetch for a sample.

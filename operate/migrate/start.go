@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"warren/definitions"
+	"warren/internal/english"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/operate/messages"
-	"warren/topology"
 )
 
 // newQueueDelay is how long a new queue is left unused. RabbitMQ can lose the messages of a quorum queue
@@ -108,7 +108,7 @@ func (m *Migration) declare(ctx context.Context, plan Plan) error {
 		return err
 	}
 	if len(plan.Items) > 0 {
-		m.Progress.Printf("declaring %s", topology.Plural(len(plan.Items), "definition"))
+		m.Progress.Printf("declaring %s", english.Plural(len(plan.Items), "definition"))
 	}
 	if err := m.New.GrantAdministrator(ctx); err != nil {
 		return err
@@ -119,7 +119,7 @@ func (m *Migration) declare(ctx context.Context, plan Plan) error {
 	if m.declaredAt == nil {
 		m.declaredAt = map[definitions.ID]time.Time{}
 	}
-	for _, q := range plan.Of(definitions.Queue) {
+	for _, q := range plan.OfKind(definitions.Queue) {
 		m.declaredAt[q.ID] = time.Now()
 	}
 	return m.grantAccess(ctx)
@@ -139,7 +139,7 @@ func (m *Migration) checkStatisticsCurrent(snap snapshot, startedAt time.Time) e
 		}
 	}
 	if starting > 0 {
-		return wait.At(starting, errors.New("waiting for the stack's queues to start"))
+		return wait.AtStage(starting, errors.New("waiting for the stack's queues to start"))
 	}
 	if time.Since(startedAt) < statisticsDelay {
 		return errors.New("waiting for current statistics")
@@ -167,8 +167,8 @@ func (m *Migration) checkLinksRunning(ctx context.Context, snap snapshot) error 
 			return err
 		}
 	}
-	return wait.At(len(stopped), fmt.Errorf("waiting for %s to run, such as the link of %s: %s",
-		topology.Plural(len(stopped), "link"), stopped[0], snap.links[stopped[0]].problem))
+	return wait.AtStage(len(stopped), fmt.Errorf("waiting for %s to run, such as the link of %s: %s",
+		english.Plural(len(stopped), "link"), stopped[0], snap.links[stopped[0]].problem))
 }
 
 // reconcile links the queues that should be linked, and unlinks all others.
@@ -200,7 +200,7 @@ func (m *Migration) reconcile(ctx context.Context, snap snapshot) error {
 			if err != nil {
 				return err
 			}
-			next.link = current.CheckRoom(from.Messages, from.Bytes) == nil
+			next.link = current.CheckCapacity(from.Messages, from.Bytes) == nil
 		}
 		switch {
 		case s.linked && !next.link:
@@ -305,6 +305,6 @@ func summary(status Status) string {
 			active++
 		}
 	}
-	return fmt.Sprintf("the old cluster has %s in use and %s", topology.Plural(active, "queue"),
-		topology.Plural(len(status.Clients), "client"))
+	return fmt.Sprintf("the old cluster has %s in use and %s", english.Plural(active, "queue"),
+		english.Plural(len(status.Clients), "client"))
 }

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"warren/definitions"
+	"warren/internal/english"
 	"warren/internal/terminal"
-	"warren/topology"
 )
 
 // These are the values of [QueueStatus.Link].
@@ -102,7 +102,7 @@ func makeStatus(snap snapshot, options Options) Status {
 				Immovable{from.id(), describeContents(from) + ". It " + from.immovableReason()})
 		}
 	}
-	for _, exchange := range snap.old.definitions.Of(definitions.Exchange) {
+	for _, exchange := range snap.old.definitions.OfKind(definitions.Exchange) {
 		if exchange.Text("type") == delayedExchange {
 			status.Immovable = append(status.Immovable, Immovable{exchange.ID,
 				exchange.String() + " delays messages, which cannot be moved or counted"})
@@ -191,7 +191,7 @@ func unrouted(snap snapshot) []string {
 	lines := []string{}
 	for _, vhost := range slices.Sorted(maps.Keys(snap.stack.catchAll)) {
 		if q := snap.stack.catchAll[vhost]; q.Messages > 0 {
-			lines = append(lines, describeUnrouted(vhost, topology.Plural(q.Messages, "message")))
+			lines = append(lines, describeUnrouted(vhost, english.Plural(q.Messages, "message")))
 		}
 	}
 	return lines

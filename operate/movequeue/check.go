@@ -42,7 +42,7 @@ func (m Move) check(from, to messages.Queue, actual *definitions.Application) er
 }
 
 func checkCapacity(from, to messages.Queue) error {
-	if err := to.CheckRoom(from.Ready, from.Bytes); err != nil {
+	if err := to.CheckCapacity(from.Ready, from.Bytes); err != nil {
 		return fmt.Errorf("%w. Raise the limit, or let consumers make room first", err)
 	}
 	return nil

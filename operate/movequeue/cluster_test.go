@@ -64,7 +64,7 @@ func setUpMove(t *testing.T, c *cluster.Cluster) movequeue.Move {
 	livetest.Queue(t, c, move.From, map[string]any{
 		topology.QueueTypeArgument: topology.ClassicQueue, "x-max-priority": 5, "x-max-length": 10_000_000,
 		"x-overflow": "reject-publish"})
-	require.NoError(t, livetest.Ask(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
+	require.NoError(t, livetest.CallAPI(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
 		return api.DeclareBinding("/", rabbithole.BindingInfo{Source: "amq.topic", Destination: move.From,
 			DestinationType: "queue", RoutingKey: "moving.#"})
 	}))
@@ -73,7 +73,7 @@ func setUpMove(t *testing.T, c *cluster.Cluster) movequeue.Move {
 	assert.Equal(t, []string{"x-max-priority"}, dropped)
 	move.New = &queue
 	t.Cleanup(func() {
-		_ = livetest.Ask(context.WithoutCancel(t.Context()), c,
+		_ = livetest.CallAPI(context.WithoutCancel(t.Context()), c,
 			func(api *rabbithole.Client) (*http.Response, error) { return api.DeleteQueue("/", move.To) })
 	})
 	return move
@@ -144,14 +144,15 @@ func receive(t *testing.T, c *cluster.Cluster, queue string, ids []string) (dupl
 	ctx, cancel := context.WithCancel(t.Context())
 	var consuming sync.WaitGroup
 	consuming.Go(func() { assert.NoError(t, consumer.Run(ctx)) })
-	err = wait.Progress(t.Context(), time.Minute, time.Second, "all messages", func(context.Context) error {
-		mutex.Lock()
-		defer mutex.Unlock()
-		if len(missing) > 0 {
-			return wait.At(len(missing), fmt.Errorf("%d of %d are missing", len(missing), len(ids)))
-		}
-		return nil
-	})
+	err = wait.WhileProgressing(t.Context(), time.Minute, time.Second, "all messages",
+		func(context.Context) error {
+			mutex.Lock()
+			defer mutex.Unlock()
+			if len(missing) > 0 {
+				return wait.AtStage(len(missing), fmt.Errorf("%d of %d are missing", len(missing), len(ids)))
+			}
+			return nil
+		})
 	cancel()
 	consuming.Wait()
 	require.NoError(t, err)

@@ -12,12 +12,12 @@ import (
 
 	"warren/definitions"
 	"warren/definitions/live"
+	"warren/internal/english"
 	"warren/internal/progress"
 	"warren/internal/rabbitmq"
 	"warren/internal/wait"
 	"warren/operate/cluster"
 	"warren/operate/messages"
-	"warren/topology"
 )
 
 const (
@@ -152,7 +152,7 @@ func (r *moveRun) declare(ctx context.Context) (bool, error) {
 	if err := r.state.Declare(ctx, []definitions.Item{*r.New}); err != nil {
 		return false, err
 	}
-	r.result.Changes = append(r.result.Changes, live.Result{ID: r.New.ID, Done: live.Created})
+	r.result.Changes = append(r.result.Changes, live.Result{ID: r.New.ID, Outcome: live.Created})
 	return true, r.state.Refresh(ctx)
 }
 
@@ -178,7 +178,7 @@ func (r *moveRun) moveBindings(ctx context.Context) error {
 	var old []definitions.ID
 	for _, binding := range bindingsOf(r.state.Actual, r.ID(r.From)) {
 		old = append(old, binding.ID)
-		moved := binding.LeadingTo(r.To)
+		moved := binding.WithDestination(r.To)
 		if _, exists := r.state.Actual.Find(moved.ID); !exists {
 			missing = append(missing, moved)
 		}
@@ -187,20 +187,20 @@ func (r *moveRun) moveBindings(ctx context.Context) error {
 		return err
 	}
 	for _, binding := range missing {
-		r.result.Changes = append(r.result.Changes, live.Result{ID: binding.ID, Done: live.Created})
+		r.result.Changes = append(r.result.Changes, live.Result{ID: binding.ID, Outcome: live.Created})
 	}
 	if err := r.state.Remove(ctx, old); err != nil {
 		return err
 	}
 	for _, id := range old {
-		r.result.Changes = append(r.result.Changes, live.Result{ID: id, Done: live.Removed})
+		r.result.Changes = append(r.result.Changes, live.Result{ID: id, Outcome: live.Removed})
 	}
 	return nil
 }
 
 func bindingsOf(actual *definitions.Application, queue definitions.ID) []definitions.Item {
 	var bindings []definitions.Item
-	for _, b := range actual.Of(definitions.Binding) {
+	for _, b := range actual.OfKind(definitions.Binding) {
 		if b.VHost == queue.VHost && b.Text("destination_type") == "queue" && b.Text("destination") == queue.Name {
 			bindings = append(bindings, b)
 		}
@@ -247,8 +247,9 @@ func (r *moveRun) awaitMessages(ctx context.Context) (from messages.Queue, done 
 			return nil
 		case from.Unacknowledged > 0:
 			emptySince = time.Now()
-			return wait.At(from.Unacknowledged, fmt.Errorf("it has %s that consumers have not acknowledged, or that "+
-				"wait for a delayed retry", topology.Plural(from.Unacknowledged, "message")))
+			return wait.AtStage(from.Unacknowledged,
+				fmt.Errorf("it has %s that consumers have not acknowledged, or that "+
+					"wait for a delayed retry", english.Plural(from.Unacknowledged, "message")))
 		case time.Since(emptySince) < quietPeriod:
 			return errors.New("it is empty, but more messages could arrive")
 		}
@@ -256,7 +257,7 @@ func (r *moveRun) awaitMessages(ctx context.Context) (from messages.Queue, done 
 		return nil
 	}
 	goal := r.From + " to stay empty"
-	err = wait.Progress(ctx, stallTimeout, time.Second, goal, func(ctx context.Context) error {
+	err = wait.WhileProgressing(ctx, stallTimeout, time.Second, goal, func(ctx context.Context) error {
 		err := check(ctx)
 		if err != nil && err.Error() != lastReport {
 			lastReport = err.Error()

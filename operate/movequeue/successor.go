@@ -25,7 +25,7 @@ func Successor(
 		_, overridden := overrides[key]
 		switch {
 		case overridden:
-		case key == "x-expires" || definitions.OfOtherQueues(queueType, key):
+		case key == "x-expires" || definitions.IsForOtherQueueTypes(queueType, key):
 			dropped = append(dropped, key)
 		case queueType == topology.QuorumQueue && inherited[key] == "reject-publish-dlx":
 			arguments[key] = "reject-publish" // This is the closest mode that quorum queues have.
@@ -35,7 +35,7 @@ func Successor(
 	}
 	for key, value := range overrides {
 		if value != "" {
-			arguments[key] = definitions.Scalar(value)
+			arguments[key] = definitions.ParseScalar(value)
 		}
 	}
 	const limit = "x-delivery-limit"

@@ -20,7 +20,8 @@ import (
 )
 
 // ErrNoMonitoring means that the stack has no Prometheus.
-var ErrOff = errors.New("the stack has no Prometheus: set warren:monitoring to true, and run `warren up`")
+var ErrNoMonitoring = errors.New("the stack has no Prometheus: set warren:monitoring to true, and run " +
+	"`warren up`")
 
 const (
 	// requestTimeout limits a request. Prometheus itself aborts a query after 20 s.
@@ -48,7 +49,7 @@ type server struct {
 
 // NewClient returns a client for the Prometheus servers that monitor a stack, or [ErrNoMonitoring] if there
 // are none.
-func Of(outputs topology.Outputs) (*Client, error) {
+func NewClient(outputs topology.Outputs) (*Client, error) {
 	if m := outputs.Monitoring; m != nil && m.Remote != "" {
 		// An external Prometheus uses neither the stack's password nor its CA.
 		remote, err := api.NewClient(api.Config{Address: m.Remote, Client: &http.Client{Timeout: requestTimeout}})
@@ -91,7 +92,7 @@ func ownServers(
 		servers = append(servers, server{client, program + " at " + addressOf(monitor)})
 	}
 	if len(servers) == 0 {
-		return nil, ErrOff
+		return nil, ErrNoMonitoring
 	}
 	return servers, nil
 }

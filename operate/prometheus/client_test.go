@@ -26,7 +26,7 @@ func clientWithResponse(t *testing.T, status int, text string) (*Client, *[]http
 		_, _ = w.Write([]byte(text))
 	}))
 	t.Cleanup(server.Close)
-	client, err := Of(topology.Outputs{
+	client, err := NewClient(topology.Outputs{
 		Username: "admin", StatsPassword: "secret",
 		Monitoring: monitorsAt(server.URL),
 	})
@@ -35,8 +35,8 @@ func clientWithResponse(t *testing.T, status int, text string) (*Client, *[]http
 }
 
 func TestStackWithoutPrometheusExplainsHowToEnableIt(t *testing.T) {
-	_, err := Of(topology.Outputs{})
-	require.ErrorIs(t, err, ErrOff)
+	_, err := NewClient(topology.Outputs{})
+	require.ErrorIs(t, err, ErrNoMonitoring)
 	assert.ErrorContains(t, err, "warren:monitoring")
 }
 
@@ -46,7 +46,7 @@ func TestPrometheusIsQueriedOverTLS(t *testing.T) {
 	}))
 	defer server.Close()
 	queryAlerts := func(authority string) error {
-		client, err := Of(topology.Outputs{
+		client, err := NewClient(topology.Outputs{
 			CACertificate: authority, Monitoring: monitorsAt(server.URL),
 		})
 		require.NoError(t, err)
@@ -111,7 +111,7 @@ func TestErrorsIncludeTheResponseButNotThePassword(t *testing.T) {
 	_, err = client.Alerts(t.Context())
 	assert.ErrorContains(t, err, "401")
 
-	client, err = Of(topology.Outputs{
+	client, err = NewClient(topology.Outputs{
 		StatsPassword: "secret", Monitoring: monitorsAt("http://127.0.0.1:1"),
 	})
 	require.NoError(t, err)
@@ -137,7 +137,7 @@ func externalClient(t *testing.T, groups string) *Client {
 		_, _ = w.Write([]byte(`{"status":"success","data":` + data + `}`))
 	}))
 	t.Cleanup(server.Close)
-	client, err := Of(topology.Outputs{
+	client, err := NewClient(topology.Outputs{
 		Stack: "dev", Username: "admin", StatsPassword: "secret",
 		Monitoring: &topology.MonitoringOutput{Remote: server.URL},
 	})
@@ -181,7 +181,7 @@ func startPrometheus(t *testing.T, data string) string {
 }
 
 func TestAlertsOfAllServersAreListedOnceWithoutTheWatchdog(t *testing.T) {
-	client, err := Of(topology.Outputs{Monitoring: monitorsAt(
+	client, err := NewClient(topology.Outputs{Monitoring: monitorsAt(
 		"http://127.0.0.1:1",
 		startPrometheus(t, `{"alerts":[{"labels":{"alertname":"Watchdog"},"state":"firing"},
 			{"labels":{"alertname":"NodeDown"},"state":"pending","activeAt":"2026-01-02T03:05:00Z"}]}`),
@@ -199,7 +199,7 @@ func TestAGapOfOneServerIsFilledByTheOther(t *testing.T) {
 	withValues := func(values string) string {
 		return startPrometheus(t, `{"resultType":"matrix","result":[{"metric":{"node":"a"},"values":[`+values+`]}]}`)
 	}
-	client, err := Of(topology.Outputs{
+	client, err := NewClient(topology.Outputs{
 		Monitoring: monitorsAt(withValues(`[10,"1"],[30,"1"]`), withValues(`[10,"2"],[20,"2"]`)),
 	})
 	require.NoError(t, err)

@@ -44,8 +44,8 @@ func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 	s := livestack.New(t, map[string]any{"warren:monitoring": true})
 	out := s.MustUp()
 	c := livetest.Connect(t, out)
-	livetest.Healthy(t, c)
-	client, err := prometheus.Of(out)
+	livetest.WaitHealthy(t, c)
+	client, err := prometheus.NewClient(out)
 	require.NoError(t, err)
 
 	memoryAlarm, err := fault.Find("memory-alarm")
@@ -82,7 +82,7 @@ func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 	}
 
 	t.Log("the same scenario fails if the rule in the running Prometheus is broken")
-	rules := monitoring.Rules(monitoring.Of(out))
+	rules := monitoring.Rules(monitoring.FromFirstHost(out))
 	broken := slices.IndexFunc(rules, func(r monitoring.Rule) bool { return r.Name == "MemoryAlarm" })
 	rules[broken].Expr += " + 1 == 1"
 	replaceRules(t, s, c, client, monitoring.RuleFile(c.Stack(), rules))
@@ -132,7 +132,8 @@ func TestFaultsFireTheirAlerts(t *testing.T) {
 	if names == "" {
 		t.Skip("set WARREN_TEST_FAULTS to the names of faults, or to all")
 	}
-	faults := slices.Concat(fault.Usual(), fault.Storage(), fault.Harmless()) // Host faults need several hosts.
+	// Host faults need several hosts.
+	faults := slices.Concat(fault.Standard(), fault.Storage(), fault.Harmless())
 	if names != "all" {
 		var err error
 		faults, err = scenario.Select(faults, strings.Split(names, ","))
@@ -157,7 +158,7 @@ var fiveNodeFaults = []string{"majorities-ring", "minority-paused"}
 func fireAlerts(t *testing.T, faults []fault.Fault, nodes int, rows *strings.Builder) {
 	out := livestack.New(t, map[string]any{"warren:monitoring": true, "warren:nodes": nodes}).MustUp()
 	c := livetest.Connect(t, out)
-	client, err := prometheus.Of(out)
+	client, err := prometheus.NewClient(out)
 	require.NoError(t, err)
 	heal := func(ctx context.Context) { assert.NoError(t, fault.HealAll(ctx, c)) }
 	t.Cleanup(func() { heal(context.Background()) }) // Otherwise, faulty disks would stay mounted.
@@ -200,10 +201,10 @@ func runFault(t *testing.T, c *cluster.Cluster, client *prometheus.Client, f fau
 	}
 	require.NoError(t, rig.Sweep(t.Context()))
 	result, _ := scenario.Runner{
-		Cluster: c, Rig: rig, Limits: scenario.DefaultLimits(), MustAlert: true,
+		Cluster: c, Rig: rig, Limits: scenario.DefaultLimits(), RequireAlerts: true,
 		Alerts: scenario.AlertsFrom(client, c.Stack()),
-	}.Play(t.Context(), scenario.Single(f, 0))
-	t.Logf("%s%s, alerts: %+v", result.Status(), result.Remark(), result.Alerts)
+	}.Run(t.Context(), scenario.Single(f, 0))
+	t.Logf("%s%s, alerts: %+v", result.Status(), result.Summary(), result.Alerts)
 	return result
 }
 

@@ -224,13 +224,13 @@ func (a *application) checkReceived(messages int) error {
 	if len(events) >= messages*a.eventsPerMessage {
 		return nil
 	}
-	return wait.At(len(events),
+	return wait.AtStage(len(events),
 		fmt.Errorf("%d of %d deliveries have arrived", len(events), messages*a.eventsPerMessage))
 }
 
 // await waits until the consumers have received the given number of messages.
 func (a *application) await(messages int) {
-	a.check("consume", wait.Progress(a.ctx, a.idleTimeout, pollInterval, "deliveries",
+	a.check("consume", wait.WhileProgressing(a.ctx, a.idleTimeout, pollInterval, "deliveries",
 		func(context.Context) error {
 			err := a.checkReceived(messages)
 			if err != nil && a.publishFailed {
@@ -261,13 +261,14 @@ func (a *application) isStream() bool { return a.queues[a.subject]["x-queue-type
 
 // awaitLength waits until a queue contains exactly the given number of ready messages.
 func (a *application) awaitLength(b broker, queue string, length int) error {
-	return wait.Progress(a.ctx, a.idleTimeout, 2*pollInterval, fmt.Sprintf("%d messages in %s", length, queue),
+	return wait.WhileProgressing(a.ctx, a.idleTimeout, 2*pollInterval,
+		fmt.Sprintf("%d messages in %s", length, queue),
 		func(context.Context) error {
 			ready, err := b.ready(a.vhost, queue)
 			if err != nil || ready == length {
 				return err
 			}
-			return wait.At(ready, fmt.Errorf("the queue has %d ready messages", ready))
+			return wait.AtStage(ready, fmt.Errorf("the queue has %d ready messages", ready))
 		})
 }
 
@@ -307,22 +308,23 @@ func (a *application) hold(b broker, queue string, count int) error {
 
 // reject fetches count messages from a queue and rejects them, without recording them.
 func (a *application) reject(channel *amqp.Channel, queue string, count int) error {
-	return wait.Progress(a.ctx, a.idleTimeout, pollInterval, "messages in "+queue, func(context.Context) error {
-		for ; count > 0; count-- {
-			message, found, err := channel.Get(queue, false)
-			if err != nil {
-				return wait.Abort(err)
+	return wait.WhileProgressing(a.ctx, a.idleTimeout, pollInterval, "messages in "+queue,
+		func(context.Context) error {
+			for ; count > 0; count-- {
+				message, found, err := channel.Get(queue, false)
+				if err != nil {
+					return wait.Abort(err)
+				}
+				if !found {
+					return wait.AtStage(count, fmt.Errorf("%d messages are missing", count))
+				}
+				err = message.Reject(false)
+				if err != nil {
+					return wait.Abort(err)
+				}
 			}
-			if !found {
-				return wait.At(count, fmt.Errorf("%d messages are missing", count))
-			}
-			err = message.Reject(false)
-			if err != nil {
-				return wait.Abort(err)
-			}
-		}
-		return nil
-	})
+			return nil
+		})
 }
 
 // isRefusedIn reports whether a command's output mentions one of the pattern's queues or exchanges together

@@ -40,7 +40,7 @@ func TestCelery(t *testing.T) {
 		for _, app := range apps {
 			app.startWorker(t, s.broker)
 		}
-		require.NoError(t, wait.Progress(t.Context(), 2*s.idleTimeout(), 15*time.Second, "the tasks",
+		require.NoError(t, wait.WhileProgressing(t.Context(), 2*s.idleTimeout(), 15*time.Second, "the tasks",
 			func(context.Context) error {
 				// This links the queues whose consumers have moved.
 				_, err := old.migrate(t, "start")
@@ -65,7 +65,7 @@ func TestCelery(t *testing.T) {
 		for _, app := range apps {
 			app.startWorker(t, s.broker)
 		}
-		require.NoError(t, wait.Progress(t.Context(), s.idleTimeout(), 2*time.Second, "the tasks",
+		require.NoError(t, wait.WhileProgressing(t.Context(), s.idleTimeout(), 2*time.Second, "the tasks",
 			func(context.Context) error { return checkTasksCompleted(t, apps) }))
 	})
 }
@@ -150,5 +150,5 @@ func checkTasksCompleted(t *testing.T, apps []*celery) error {
 			errs = append(errs, fmt.Errorf("%s has run %d of %d tasks", app.vhost, done, celeryTasks))
 		}
 	}
-	return wait.At(total, errors.Join(errs...))
+	return wait.AtStage(total, errors.Join(errs...))
 }

@@ -95,7 +95,7 @@ func migrate(t *testing.T, old oldCluster, r run) {
 		// A full destination is only a temporary obstacle, because its consumer is emptying it.
 		return a.checkReceived(a.published) != nil && (a.secondBatch == intoDestination || !a.isRefusedIn(output))
 	}
-	assert.NoError(t, wait.Progress(t.Context(), s.idleTimeout(), 10*time.Second, "the messages",
+	assert.NoError(t, wait.WhileProgressing(t.Context(), s.idleTimeout(), 10*time.Second, "the messages",
 		func(context.Context) error {
 			if len(r.where(isWaiting)) == 0 {
 				return nil
@@ -105,7 +105,7 @@ func migrate(t *testing.T, old oldCluster, r run) {
 				return wait.Abort(err)
 			}
 			count := len(r.where(isWaiting))
-			return wait.At(count, fmt.Errorf("%d applications are waiting", count))
+			return wait.AtStage(count, fmt.Errorf("%d applications are waiting", count))
 		}))
 
 	r.each(func(a *application) {
@@ -158,7 +158,7 @@ func abort(t *testing.T, old oldCluster, r run) {
 
 	// After each refusal, the affected applications consume their messages in the cluster that contains them.
 	args := []string{"abort"}
-	assert.NoError(t, wait.Progress(t.Context(), s.idleTimeout()+s.delay, 5*time.Second, "the abort",
+	assert.NoError(t, wait.WhileProgressing(t.Context(), s.idleTimeout()+s.delay, 5*time.Second, "the abort",
 		func(context.Context) error {
 			output, err := old.migrate(t, args...)
 			if err == nil {
@@ -181,7 +181,7 @@ func abort(t *testing.T, old oldCluster, r run) {
 			if len(refused.where((*application).isStream)) > 0 || strings.Contains(output, "could not be checked") {
 				args = []string{"abort", "--accept-changes"}
 			}
-			return wait.At(len(r.where(func(a *application) bool { return a.refused })), err)
+			return wait.AtStage(len(r.where(func(a *application) bool { return a.refused })), err)
 		}))
 	r.each(func(a *application) {
 		a.startConsumers(old.broker)

@@ -182,7 +182,7 @@ func imageWithoutFlags(t *testing.T) string {
 func disabledFlags(t *testing.T, c *cluster.Cluster) []string {
 	t.Helper()
 	var disabled []string
-	require.NoError(t, c.AskAny(t.Context(), func(api *rabbithole.Client) error {
+	require.NoError(t, c.QueryAnyNode(t.Context(), func(api *rabbithole.Client) error {
 		flags, err := api.ListFeatureFlags()
 		disabled = nil
 		for _, flag := range flags {

@@ -127,7 +127,7 @@ func testHalfDeletedQueue(t *testing.T, s *sharedStack) {
 	}
 	assert.Contains(t, diagnoses(t, s.c)["queue-half-deleted"], name)
 	declareQuorumQueue(t, s.c, "intact", 3)
-	minReplicas := livetest.Lowest(t, memberCounter(s.c, "intact"))
+	minReplicas := livetest.TrackMinimum(t, memberCounter(s.c, "intact"))
 	underTraffic(t, s.c, "a queue is half deleted", maxRestartGap, func() {
 		s.changeHeartbeat()
 		s.MustUp()
@@ -331,7 +331,7 @@ func testChangeAdministrator(t *testing.T, s *sharedStack) {
 
 	started := startTimes(t, s.c)
 	var unavailable, rounds int
-	stopProbing := livetest.Lowest(t, func(ctx context.Context) (int, error) {
+	stopProbing := livetest.TrackMinimum(t, func(ctx context.Context) (int, error) {
 		rounds++
 		if whoAmI(ctx, old.LoadBalancer.ManagementPort, "nobody", "") == http.StatusServiceUnavailable {
 			unavailable++

@@ -94,12 +94,12 @@ func underFaults(t *testing.T, c *cluster.Cluster, seed uint64, deploy func()) {
 	plan.Plan.Find = findFaultWithHealRetry
 	runner := scenario.Runner{Cluster: c, Rig: rig, Limits: scenario.DefaultLimits()}
 	runner.Progress = func(p scenario.Progress) {
-		if p.Phase == "overlap" && p.Changed {
+		if p.Phase == "overlap" && p.PhaseChanged {
 			rig.deployment.Go(deploy)
 		}
 	}
 	stopEvents := watchStops(t, c)
-	result, h := runner.Play(t.Context(), plan)
+	result, h := runner.Run(t.Context(), plan)
 	for _, injected := range result.Injected {
 		t.Log(injected)
 	}
@@ -135,7 +135,7 @@ func findFaultWithHealRetry(name string) (fault.Fault, error) {
 		if err != nil {
 			return nil, err
 		}
-		return &fault.Injection{What: injection.String(), Undo: func(ctx context.Context) error {
+		return &fault.Injection{Description: injection.String(), Undo: func(ctx context.Context) error {
 			return wait.Until(ctx, time.Second, "a container to heal", injection.Heal)
 		}}, nil
 	}

@@ -59,7 +59,7 @@ func openHealthy(t *testing.T, outputs topology.Outputs) *cluster.Cluster {
 
 func requireHealthy(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
-	livetest.HealthyWithin(t, c, settleTimeout)
+	livetest.WaitHealthyWithin(t, c, settleTimeout)
 }
 
 // declareQuorumQueue declares a quorum queue with an initial group size.
@@ -106,7 +106,7 @@ func recordTraffic(
 	t *testing.T, c *cluster.Cluster, name string, config traffic.Config, do func(),
 ) (result checker.Result, usualGap time.Duration) {
 	t.Helper()
-	h, missing, err := traffic.Around{
+	h, missing, err := traffic.Background{
 		Config: config, Name: name, Before: warmUp, After: time.Second,
 		Timeout: settleTimeout, Drain: drainTimeout,
 	}.Do(t.Context(), func() error {
@@ -117,7 +117,7 @@ func recordTraffic(
 	if missing > 0 {
 		saveDiagnostics(t, c, h)
 	}
-	usualGap = checker.UsualGap(h)
+	usualGap = checker.TypicalGap(h)
 	t.Logf("%s: in 90%% of the seconds, no gap in confirms was longer than %v", name,
 		usualGap.Round(time.Millisecond))
 	return checker.Check(h, nil), usualGap
@@ -228,7 +228,7 @@ func requireNoTrace(t *testing.T, s *livestack.Stack, c *cluster.Cluster, hosts 
 // the samples from before that deployment began. It also requires that the deployment fired no alert.
 func requireMonitoringIntact(t *testing.T, c *cluster.Cluster, began time.Time) {
 	t.Helper()
-	client, err := prometheus.Of(c.Outputs())
+	client, err := prometheus.NewClient(c.Outputs())
 	require.NoError(t, err)
 	const up = `sum(up{job="rabbitmq"})`
 	before, err := client.Range(t.Context(), up, began.Add(-scenario.AlertStep), began, scenario.AlertStep)

@@ -51,7 +51,7 @@ func killDeployments(
 			return killed
 		}
 	}
-	s.UpAgain()
+	s.WarrenUp()
 	return killed
 }
 
@@ -120,9 +120,9 @@ func TestKilledScaleInIsReverted(t *testing.T) {
 		const times = 3
 		for range times {
 			s.Configure(map[string]any{"warren:nodes": 3})
-			require.True(t, s.KilledUpAtWork(time.Duration(random.Int64N(int64(5*time.Second)))))
+			require.True(t, s.KilledUpDuringReconcile(time.Duration(random.Int64N(int64(5*time.Second)))))
 			s.Configure(map[string]any{"warren:nodes": 4})
-			s.UpAgain()
+			s.WarrenUp()
 			requireHealthy(t, c)
 			requireMembers(t, c, "asks-for-four", 4)
 		}

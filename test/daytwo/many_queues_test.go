@@ -68,7 +68,7 @@ func logScrapeCost(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	// Wait until every job has been scraped with the new queues.
 	require.NoError(t, wait.Sleep(t.Context(), time.Minute))
-	client, err := prometheus.Of(c.Outputs())
+	client, err := prometheus.NewClient(c.Outputs())
 	require.NoError(t, err)
 	for _, metric := range []string{"scrape_samples_scraped", "scrape_duration_seconds"} {
 		series, err := client.Query(t.Context(), "max by (job) (max_over_time("+metric+"[45s]))")

@@ -65,7 +65,7 @@ func testEmptyClassicQueue(t *testing.T, s *livestack.Stack, c *cluster.Cluster)
 func testLateClassicQueue(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
 	queue := traffic.Queue{Name: "comes-late", Type: "classic", Node: "rabbit@rabbit5"}
 	declared := make(chan error, 1)
-	jobStarted := s.ReconcileJobRuns(0)
+	jobStarted := s.AfterReconcileStarts(0)
 	go func() {
 		<-jobStarted
 		declared <- queue.Declare(t.Context(), c)

@@ -48,7 +48,7 @@ const createdID = "created"
 type Fake struct {
 	// Handlers overrides the default handlers. The keys are http.ServeMux patterns, such as "GET
 	// /containers/json".
-	Answers map[string]http.HandlerFunc
+	Handlers map[string]http.HandlerFunc
 	// Down, if set, is the error with which every connection attempt fails.
 	Down error
 	// Local makes the engine appear to run on this machine.
@@ -70,7 +70,7 @@ type Fake struct {
 	Networks     []network.Network
 	VolumeLabels map[string]string
 	// PublishedPorts lists the ports that each container is configured to publish, by container ID.
-	Publishes map[string][]int
+	PublishedPorts map[string][]int
 	// Logs contains the log of each container, by name. Requesting any other log fails, unless the fake has
 	// created the container.
 	Logs map[string]string
@@ -139,7 +139,7 @@ func (f *Fake) Start(t *testing.T) string {
 
 // ClientFor returns a client that treats the fake as the engine of the named host. The client uses
 // in-memory connections, so it works in a synctest bubble and does not need to be closed.
-func (f *Fake) On(host string) *engine.Client {
+func (f *Fake) ClientFor(host string) *engine.Client {
 	address := "tcp://elsewhere:2375"
 	if f.Local {
 		address = "unix:///var/run/docker.sock"
@@ -153,7 +153,7 @@ func (f *Fake) On(host string) *engine.Client {
 }
 
 // Client returns a client without a host name. See [Fake.ClientFor].
-func (f *Fake) Client() *engine.Client { return f.On("") }
+func (f *Fake) Client() *engine.Client { return f.ClientFor("") }
 
 // Group returns an engine group that contains only the fake.
 func (f *Fake) Group() engine.Group { return engine.Group{f.Client()} }
@@ -209,12 +209,12 @@ func (f *Fake) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // RespondJSON returns a handler that responds with the given JSON text.
-func Says(body string) http.HandlerFunc {
+func RespondJSON(body string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) }
 }
 
 // RespondError returns a handler that responds with an error status and message.
-func Fails(status int, message string) http.HandlerFunc {
+func RespondError(status int, message string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(status)
 		fmt.Fprintf(w, `{"message": %q}`, message)
@@ -222,8 +222,8 @@ func Fails(status int, message string) http.HandlerFunc {
 }
 
 // NotFound is a handler that responds with status 404.
-func Missing(w http.ResponseWriter, r *http.Request) {
-	Fails(http.StatusNotFound, "no such thing")(w, r)
+func NotFound(w http.ResponseWriter, r *http.Request) {
+	RespondError(http.StatusNotFound, "no such thing")(w, r)
 }
 
 // Frame encodes text as one frame of the multiplexed stream that Docker uses for containers without a
@@ -234,7 +234,7 @@ func Frame(stream stdcopy.StdType, text string) string {
 
 func (f *Fake) routes() *http.ServeMux {
 	handlers := map[string]http.HandlerFunc{
-		"/":                              Says("{}"),
+		"/":                              RespondJSON("{}"),
 		"GET /info":                      f.jsonHandler(f.info),
 		"GET /images/":                   f.jsonHandler(f.inspectImage),
 		"POST /images/create":            f.jsonHandler(f.pull),
@@ -244,12 +244,12 @@ func (f *Fake) routes() *http.ServeMux {
 		"GET /containers/{name}/json":    f.jsonHandler(f.inspect),
 		"GET /containers/{name}/logs":    f.logs,
 		"GET /containers/{name}/archive": f.archive,
-		"POST /containers/create":        Says(`{"Id": "` + createdID + `"}`),
+		"POST /containers/create":        RespondJSON(`{"Id": "` + createdID + `"}`),
 		"POST /containers/{name}/start":  f.recordName(&f.Started),
 		"POST /containers/{name}/stop":   f.recordName(&f.Stopped),
 		"POST /containers/{name}/kill":   f.recordName(&f.Killed),
 		"DELETE /containers/{name}":      f.recordName(&f.Removed),
-		"POST /containers/{name}/wait":   Says(`{"StatusCode": 0}`),
+		"POST /containers/{name}/wait":   RespondJSON(`{"StatusCode": 0}`),
 		"POST /containers/{name}/exec":   f.createExec,
 		"POST /containers/{name}/attach": func(w http.ResponseWriter, r *http.Request) { upgrade(w, r, "") },
 		"POST /exec/{id}/start":          f.attachExec,
@@ -257,7 +257,7 @@ func (f *Fake) routes() *http.ServeMux {
 			fmt.Fprintf(w, `{"ExitCode": %d}`, f.resultOf(r).ExitCode)
 		},
 	}
-	maps.Copy(handlers, f.Answers)
+	maps.Copy(handlers, f.Handlers)
 	mux := http.NewServeMux()
 	for pattern, handler := range handlers {
 		mux.HandleFunc(pattern, handler)
@@ -272,7 +272,7 @@ func (f *Fake) jsonHandler(respond func(*http.Request) (any, error)) http.Handle
 		defer f.mu.Unlock()
 		value, err := respond(r)
 		if err != nil {
-			Fails(errhttp.ToHTTP(err), err.Error())(w, r)
+			RespondError(errhttp.ToHTTP(err), err.Error())(w, r)
 			return
 		}
 		_ = json.NewEncoder(w).Encode(value) // The client reports a truncated response.
@@ -365,7 +365,7 @@ func (f *Fake) inspect(r *http.Request) (any, error) {
 	name := r.PathValue("name")
 	state := State{Health: container.Healthy}
 	bindings := network.PortMap{}
-	ports, publishes := f.Publishes[name]
+	ports, publishes := f.PublishedPorts[name]
 	switch {
 	case publishes:
 		for _, number := range ports {
@@ -400,7 +400,7 @@ func (f *Fake) logs(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("name")
 	log, exists := f.Logs[name]
 	if !exists && name != createdID {
-		Missing(w, r)
+		NotFound(w, r)
 		return
 	}
 	_, _ = io.WriteString(w, Frame(stdcopy.Stdout, log))

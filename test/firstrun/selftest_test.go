@@ -76,7 +76,7 @@ func TestImagesWithBrokenInternals(t *testing.T) {
 	s := livestack.New(t, map[string]any{"warren:image": unusable})
 	_, err := s.Up(t.Context())
 	require.ErrorContains(t, err, refusal)
-	s.NothingLeft()
+	s.AssertNothingLeft()
 
 	t.Log("optional features are turned off with a warning")
 	s.Configure(map[string]any{"warren:image": degraded})

@@ -145,7 +145,7 @@ func TestAStackOnThreeHosts(t *testing.T) {
 	spare.Zone = hosts[2].Zone
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts[:3], "warren:ports": nil})
 	c := livetest.Connect(t, s.MustUp())
-	s.Unchanged()
+	s.UpExpectingNoChanges()
 	assert.Equal(t, []string{"h1", "h2", "h3"}, nodeHosts(c))
 	status, err := doctor.Observe(t.Context(), c)
 	require.NoError(t, err)
@@ -170,7 +170,7 @@ func TestAStackOnThreeHosts(t *testing.T) {
 		assert.Equal(t, cluster.StateUnreachable, status.Nodes[2].State)
 		assert.True(t, status.Nodes[0].AMQP && status.Nodes[1].AMQP)
 
-		s.Unchanged() // Even a plain `pulumi up` succeeds.
+		s.UpExpectingNoChanges() // Even a plain `pulumi up` succeeds.
 		before := nodeContainerIDs(t, c, "h1", "h2")
 		_, err = s.Pulumi.Up(t.Context(), optup.Replace([]string{"**Container::rabbit1"}))
 		require.ErrorContains(t, err, "would be restarted")
@@ -196,8 +196,8 @@ func TestAStackOnThreeHosts(t *testing.T) {
 		s.Configure(map[string]any{"warren:hosts": hosts})
 		_, err := s.Up(t.Context())
 		require.ErrorContains(t, err, "If it is lost, run `warren up --stack "+s.Name)
-		s.UpAgain() // This is what `make up` does.
-		s.Unchanged()
+		s.WarrenUp() // This is what `make up` does.
+		s.UpExpectingNoChanges()
 		c := livetest.Connect(t, s.MustUp())
 		require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
 		assert.Equal(t, []string{"h1", "h2", "h4"}, nodeHosts(c))
@@ -224,7 +224,7 @@ func TestAHostIsReplacedInTwoAttempts(t *testing.T) {
 	// After this delay, Pulumi has received the program's outputs, but the node has not been removed yet.
 	const killAfter = 15 * time.Second
 	require.True(t, s.KilledUp(killAfter))
-	s.UpAgain()
+	s.WarrenUp()
 	c = livetest.Connect(t, s.MustUp())
 	require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
 	assert.Equal(t, []string{"h1", "h2", "h4"}, nodeHosts(c))

@@ -118,15 +118,16 @@ func diagnoses(ctx context.Context, c *cluster.Cluster) (map[string]string, erro
 // requireNoDiagnosis waits until the doctor reports no findings.
 func requireNoDiagnosis(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
-	require.NoError(t, wait.Progress(t.Context(), recoveryStall, time.Second, "a cluster without a diagnosis",
-		func(ctx context.Context) error {
-			findings, err := diagnoses(ctx, c)
-			if err != nil {
-				return err
-			}
-			if len(findings) > 0 {
-				return wait.At(len(findings), fmt.Errorf("%v", findings))
-			}
-			return nil
-		}))
+	require.NoError(t,
+		wait.WhileProgressing(t.Context(), recoveryStall, time.Second, "a cluster without a diagnosis",
+			func(ctx context.Context) error {
+				findings, err := diagnoses(ctx, c)
+				if err != nil {
+					return err
+				}
+				if len(findings) > 0 {
+					return wait.AtStage(len(findings), fmt.Errorf("%v", findings))
+				}
+				return nil
+			}))
 }

@@ -46,7 +46,7 @@ const recoverySteps = 5
 func TestFaultsOfHosts(t *testing.T) {
 	killed, err := fault.Find("load-balancer-killed")
 	require.NoError(t, err)
-	faults := append([]fault.Fault{killed}, fault.OfHosts()...)
+	faults := append([]fault.Fault{killed}, fault.HostFaults()...)
 	if only := os.Getenv("WARREN_TEST_FAULTS"); only != "" {
 		faults, err = scenario.Select(faults, strings.Split(only, ","))
 		require.NoError(t, err)
@@ -85,7 +85,7 @@ func injectAndCheck(t *testing.T, c *cluster.Cluster, f fault.Fault) {
 	runner.Limits.Healthy = 8 * time.Minute
 	runner.Limits.Flow = 2 * time.Minute
 	runner.Limits.WarmUp = 10 * time.Second
-	result, h := runner.Play(t.Context(), scenario.Single(f, 0))
+	result, h := runner.Run(t.Context(), scenario.Single(f, 0))
 	t.Logf("%v; recovered after %.1f s; %d confirmed, %d lost", result.Injected, result.Recovery.Seconds(),
 		result.Verdict.Acknowledged, result.Verdict.Lost.Count)
 	if dir := os.Getenv("WARREN_TEST_REPORT"); dir != "" {

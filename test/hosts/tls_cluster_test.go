@@ -35,7 +35,7 @@ func TestHostsWithTLSOnly(t *testing.T) {
 	_, hosts := newLab(t, "tls", 3)
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts, "warren:ports": nil, "warren:tls": "required"})
 	c := livetest.Connect(t, s.MustUp())
-	s.Unchanged()
+	s.UpExpectingNoChanges()
 	requireTLS(t, c, false)
 
 	for _, step := range []struct {

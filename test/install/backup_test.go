@@ -152,9 +152,9 @@ func afterOutput(text string, maxDelay time.Duration) func(string) bool {
 // left.
 func (s *site) waitHealthy() {
 	s.t.Helper()
-	require.NoError(s.t, wait.Within(s.t.Context(), livetest.Patience, time.Second, "a healthy cluster",
+	require.NoError(s.t, wait.Within(s.t.Context(), livetest.RecoveryTimeout, time.Second, "a healthy cluster",
 		func(ctx context.Context) error {
-			livetest.Healthy(s.t, s.c)
+			livetest.WaitHealthy(s.t, s.c)
 			running, err := s.c.Docker().Running(ctx, engine.Labeled(topology.RoleLabel(topology.RoleTemporaryNode)))
 			if err != nil {
 				return err
@@ -729,12 +729,12 @@ func TestBackupCostComparedWithRestartAndTar(t *testing.T) {
 	// operation determines which nodes the clients are connected to.
 	sides := []int{1, 1, 0, 0, 1, 0, 0, 1, 1, 0}
 	var windows [][2]time.Time
-	h, missing, err := traffic.Around{
+	h, missing, err := traffic.Background{
 		Config: traffic.Config{
 			Queue: workload.Queue.Name, Workload: workload, Paths: traffic.Paths(s.c.Outputs())[:1], Rate: 120,
 			Size: 256,
 		},
-		Name: "backup", Before: checker.RateWindow, Timeout: livetest.Patience, Drain: time.Minute,
+		Name: "backup", Before: checker.RateWindow, Timeout: livetest.RecoveryTimeout, Drain: time.Minute,
 	}.Do(t.Context(), func() error {
 		for i, side := range sides {
 			command := s.archiveCommand("backup", "small")

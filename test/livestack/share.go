@@ -28,7 +28,7 @@ const destroyTimeout = 5 * time.Minute
 
 // WithSharedStack deploys a stack, and calls use with the path of a file that contains the stack outputs.
 // It always removes the stack afterwards.
-func Share(ctx context.Context, use func(outputs string) error) (err error) {
+func WithSharedStack(ctx context.Context, use func(outputs string) error) (err error) {
 	dir, err := os.MkdirTemp("", "warren-")
 	if err != nil {
 		return err

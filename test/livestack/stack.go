@@ -103,7 +103,7 @@ func newStack(t *testing.T, d *Deployment) *Stack {
 }
 
 // ForSubtest returns a handle to the same stack that reports failures to t.
-func (s *Stack) In(t *testing.T) *Stack { return &Stack{Deployment: s.Deployment, t: t} }
+func (s *Stack) ForSubtest(t *testing.T) *Stack { return &Stack{Deployment: s.Deployment, t: t} }
 
 // Configure applies changes to the stack's settings. A nil value removes a setting.
 func (s *Stack) Configure(changes map[string]any) {
@@ -152,14 +152,14 @@ func (s *Stack) KilledUp(after time.Duration) (killed bool) {
 }
 
 // KilledUpDuringReconcile is like [Stack.KilledUp], but the delay begins when the reconcile job starts.
-func (s *Stack) KilledUpAtWork(after time.Duration) (killed bool) {
+func (s *Stack) KilledUpDuringReconcile(after time.Duration) (killed bool) {
 	s.t.Helper()
-	return s.killedUp(s.ReconcileJobRuns(after))
+	return s.killedUp(s.AfterReconcileStarts(after))
 }
 
 // AfterReconcileStarts returns a channel that is closed the given time after the next deployment has
 // started its reconcile job.
-func (s *Stack) ReconcileJobRuns(after time.Duration) <-chan time.Time {
+func (s *Stack) AfterReconcileStarts(after time.Duration) <-chan time.Time {
 	s.t.Helper()
 	name := (&topology.Cluster{Stack: s.Cluster}).ReconcileJobName()
 	before, err := s.Docker.Inspect(s.t.Context(), name)
@@ -228,7 +228,7 @@ func children(pid int) (pids []int) {
 }
 
 // WarrenUp deploys the stack as `make up` does, which first cleans up after a killed deployment.
-func (s *Stack) UpAgain() {
+func (s *Stack) WarrenUp() {
 	s.t.Helper()
 	start := time.Now()
 	output, err := s.Warren("up").CombinedOutput()
@@ -315,7 +315,7 @@ func (s *Stack) MustUp() topology.Outputs {
 }
 
 // UpExpectingNoChanges runs a deployment that must not change anything, and returns its output.
-func (s *Stack) Unchanged() string {
+func (s *Stack) UpExpectingNoChanges() string {
 	s.t.Helper()
 	result, err := s.Up(s.t.Context())
 	require.NoError(s.t, err)
@@ -360,7 +360,7 @@ func (s *Stack) Leftovers(ctx context.Context) (containers, volumes, networks []
 }
 
 // AssertNothingLeft asserts that the stack has no objects on the Docker engine.
-func (s *Stack) NothingLeft() {
+func (s *Stack) AssertNothingLeft() {
 	s.t.Helper()
 	containers, volumes, networks := s.Leftovers(s.t.Context())
 	assert.Empty(s.t, containers, "containers")

@@ -27,7 +27,7 @@ import (
 
 // RecoveryTimeout is how long a cluster may take to recover from any fault on a machine that is also
 // running other tests.
-const Patience = 6 * time.Minute
+const RecoveryTimeout = 6 * time.Minute
 
 // Open opens the shared cluster, whose outputs are in the file named by WARREN_TEST_OUTPUTS, and waits
 // until it is healthy. All faults are healed when the test ends.
@@ -42,12 +42,12 @@ func Open(t *testing.T) *cluster.Cluster {
 	require.NoError(t, err)
 	c := Connect(t, outputs)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), Patience)
+		ctx, cancel := context.WithTimeout(context.Background(), RecoveryTimeout)
 		defer cancel()
 		assert.NoError(t, fault.HealAll(ctx, c))
 		assert.NoError(t, doctor.WaitHealthy(ctx, c))
 	})
-	Healthy(t, c)
+	WaitHealthy(t, c)
 	return c
 }
 
@@ -62,7 +62,7 @@ func Connect(t *testing.T, outputs topology.Outputs) *cluster.Cluster {
 
 // TrackMinimum calls count repeatedly in the background. The returned function stops the polling and
 // returns the lowest count. Calls that fail are ignored.
-func Lowest(t *testing.T, count func(context.Context) (int, error)) func() int {
+func TrackMinimum(t *testing.T, count func(context.Context) (int, error)) func() int {
 	t.Helper()
 	const interval = 200 * time.Millisecond
 	ctx, stop := context.WithCancel(t.Context())
@@ -86,14 +86,14 @@ func Lowest(t *testing.T, count func(context.Context) (int, error)) func() int {
 }
 
 // WaitHealthy waits until the cluster has no significant problems.
-func Healthy(t *testing.T, c *cluster.Cluster) {
+func WaitHealthy(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
-	HealthyWithin(t, c, Patience)
+	WaitHealthyWithin(t, c, RecoveryTimeout)
 }
 
 // WaitHealthyWithin is like [WaitHealthy], but fails if the cluster's problems stay the same for the stall
 // duration.
-func HealthyWithin(t *testing.T, c *cluster.Cluster, stall time.Duration) {
+func WaitHealthyWithin(t *testing.T, c *cluster.Cluster, stall time.Duration) {
 	t.Helper()
 	require.NoError(t, doctor.WaitRecovered(t.Context(), c, stall))
 }
@@ -109,13 +109,13 @@ func Diagnoses(t *testing.T, c *cluster.Cluster) []doctor.Diagnosis {
 // Queue declares a queue, and deletes it when the test ends.
 func Queue(t *testing.T, c *cluster.Cluster, name string, arguments map[string]any) fault.Target {
 	t.Helper()
-	require.NoError(t, Ask(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
+	require.NoError(t, CallAPI(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
 		return api.DeclareQueue("/", name, rabbithole.QueueSettings{Durable: true, Arguments: arguments})
 	}))
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		assert.NoError(t, Ask(ctx, c, func(api *rabbithole.Client) (*http.Response, error) {
+		assert.NoError(t, CallAPI(ctx, c, func(api *rabbithole.Client) (*http.Response, error) {
 			return api.DeleteQueue("/", name)
 		}))
 	})
@@ -130,10 +130,10 @@ func QuorumQueue(t *testing.T, c *cluster.Cluster) fault.Target {
 }
 
 // CallAPI sends a management API request to any node that responds.
-func Ask(
+func CallAPI(
 	ctx context.Context, c *cluster.Cluster, request func(*rabbithole.Client) (*http.Response, error),
 ) error {
-	return c.AskAny(ctx, func(api *rabbithole.Client) error {
+	return c.QueryAnyNode(ctx, func(api *rabbithole.Client) error {
 		response, err := request(api)
 		if err != nil {
 			return err

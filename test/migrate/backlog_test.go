@@ -55,17 +55,18 @@ func measureBacklog(p clusterPair) {
 	// awaitLength returns the time at which the destination contained n messages. It fails the test if the
 	// move did not start.
 	awaitLength := func(n int) time.Time {
-		require.NoError(p.t, wait.Progress(p.t.Context(), livetest.Patience, 50*time.Millisecond, "the backlog",
-			func(context.Context) error {
-				queue, err := channel.QueueDeclarePassive(backlog.Name, true, false, false, false, nil)
-				if err != nil {
-					return err
-				}
-				if queue.Messages < n {
-					return wait.At(queue.Messages, errors.New("messages are still moving"))
-				}
-				return nil
-			}))
+		require.NoError(p.t,
+			wait.WhileProgressing(p.t.Context(), livetest.RecoveryTimeout, 50*time.Millisecond, "the backlog",
+				func(context.Context) error {
+					queue, err := channel.QueueDeclarePassive(backlog.Name, true, false, false, false, nil)
+					if err != nil {
+						return err
+					}
+					if queue.Messages < n {
+						return wait.AtStage(queue.Messages, errors.New("messages are still moving"))
+					}
+					return nil
+				}))
 		return time.Now()
 	}
 	for round := range 2 * rounds {

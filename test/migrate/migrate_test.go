@@ -110,11 +110,11 @@ func newPair(t *testing.T) clusterPair {
 // clusters when the subtest ends.
 func (p clusterPair) forTest(t *testing.T) clusterPair {
 	p.t = t
-	p.stack = p.stack.In(t)
+	p.stack = p.stack.ForSubtest(t)
 	t.Cleanup(func() {
 		for _, c := range []*cluster.Cluster{p.new, p.old} {
 			for _, path := range []string{"vhosts/a", "vhosts/b", "vhosts/c", "users/" + user} {
-				err := c.Send(context.Background(), c.Nodes()[0], livetest.Patience, http.MethodDelete, path, nil)
+				err := c.Send(context.Background(), c.Nodes()[0], livetest.RecoveryTimeout, http.MethodDelete, path, nil)
 				assert.True(t, err == nil || rabbitmq.IsNotFound(err), "%v", err)
 			}
 		}
@@ -252,7 +252,7 @@ func (p clusterPair) follow(args ...string) (awaitExit func()) {
 		select {
 		case <-exited:
 			require.NoError(p.t, exitErr)
-		case <-time.After(livetest.Patience):
+		case <-time.After(livetest.RecoveryTimeout):
 			require.Fail(p.t, "start --follow has not exited")
 		}
 	}
@@ -262,7 +262,7 @@ func (p clusterPair) follow(args ...string) (awaitExit func()) {
 // moving.
 func (p clusterPair) await(goal string, reached func(migrate.Status) bool) {
 	p.t.Helper()
-	require.NoError(p.t, wait.Progress(p.t.Context(), livetest.Patience, 2*time.Second, goal,
+	require.NoError(p.t, wait.WhileProgressing(p.t.Context(), livetest.RecoveryTimeout, 2*time.Second, goal,
 		func(context.Context) error {
 			text, err := p.command("status", "--json").Output()
 			if err != nil {
@@ -275,7 +275,7 @@ func (p clusterPair) await(goal string, reached func(migrate.Status) bool) {
 			if reached(status) {
 				return nil
 			}
-			return wait.At(status.Messages/100, errors.New(strings.Join(status.Obstacles(), "\n")))
+			return wait.AtStage(status.Messages/100, errors.New(strings.Join(status.Obstacles(), "\n")))
 		}))
 }
 

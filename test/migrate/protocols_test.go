@@ -87,7 +87,7 @@ func TestProtocolsSurviveANode(t *testing.T) {
 	awaitTraffic := func() {
 		for protocol, l := range ledgers {
 			before, _ := l.count()
-			require.NoError(t, wait.Within(t.Context(), livetest.Patience, time.Second, protocol+" to work",
+			require.NoError(t, wait.Within(t.Context(), livetest.RecoveryTimeout, time.Second, protocol+" to work",
 				func(context.Context) error {
 					if sent, missing := l.count(); sent < before+50 || missing > 25 {
 						return fmt.Errorf("%d more messages were sent, and %d have not arrived", sent-before, missing)
@@ -101,7 +101,7 @@ func TestProtocolsSurviveANode(t *testing.T) {
 		require.NoError(t, s.Docker.Kill(t.Context(), node.Container, "KILL"))
 		awaitTraffic()
 		require.NoError(t, s.Docker.Start(t.Context(), node.Container))
-		livetest.Healthy(t, c)
+		livetest.WaitHealthy(t, c)
 	}
 	for _, stop := range stops {
 		stop()

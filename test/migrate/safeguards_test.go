@@ -50,7 +50,7 @@ func (p clusterPair) declareAndPublish(
 // awaitMessages waits until a queue contains the given number of messages.
 func (p clusterPair) awaitMessages(c *cluster.Cluster, queue rabbitmq.QueueName, count int) {
 	p.t.Helper()
-	require.NoError(p.t, wait.Within(p.t.Context(), livetest.Patience, time.Second, "queue "+queue.Name,
+	require.NoError(p.t, wait.Within(p.t.Context(), livetest.RecoveryTimeout, time.Second, "queue "+queue.Name,
 		func(ctx context.Context) error {
 			stats, err := c.RabbitMQ().QueueWithStats(ctx, c.Nodes()[0].NodeName, queue)
 			if err != nil {
@@ -182,7 +182,7 @@ func testDiskAlarm(p clusterPair) {
 		require.NoError(p.t, err)
 	}
 	awaitAlarms := func(c *cluster.Cluster, expected bool) {
-		require.NoError(p.t, wait.Within(context.Background(), livetest.Patience, time.Second, "the alarm",
+		require.NoError(p.t, wait.Within(context.Background(), livetest.RecoveryTimeout, time.Second, "the alarm",
 			func(ctx context.Context) error {
 				var nodes []rabbitmq.Node
 				err := c.Get(ctx, c.Nodes()[0], "nodes?columns=name,disk_free_alarm", &nodes)

@@ -192,10 +192,10 @@ func (p *workload) verify(stall time.Duration, stored ...rabbitmq.QueueName) che
 		p.consume(queue, func(*amqp.Channel) error { return nil })
 	}
 	// The error is ignored, because the checker reports which messages are missing.
-	_ = wait.Progress(p.t.Context(), min(stall, livetest.Patience), time.Second, "the messages",
+	_ = wait.WhileProgressing(p.t.Context(), min(stall, livetest.RecoveryTimeout), time.Second, "the messages",
 		func(context.Context) error {
 			if missing := p.recorder.Missing(); missing > 0 {
-				return wait.At(missing, errors.New("some messages are missing"))
+				return wait.AtStage(missing, errors.New("some messages are missing"))
 			}
 			return nil
 		})

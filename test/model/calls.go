@@ -17,8 +17,8 @@ func (w *world) call(a plan.Action, want stackConfig) error {
 		return errUnavailable
 	}
 	switch a.Verb {
-	case plan.StartNode, plan.FoundCluster:
-		return w.launch(n, a.Verb == plan.FoundCluster, want)
+	case plan.StartNode, plan.BootstrapCluster:
+		return w.launch(n, a.Verb == plan.BootstrapCluster, want)
 	case plan.SetDataAside:
 		n.volume.setAside = append(n.volume.setAside, n.volume.cluster)
 		n.wipe()
@@ -48,7 +48,7 @@ func (w *world) call(a plan.Action, want stackConfig) error {
 
 // containerVerbs contains the verbs that are handled by the node's own container.
 var containerVerbs = map[plan.Verb]bool{
-	plan.StartNode: true, plan.FoundCluster: true, plan.SetDataAside: true, plan.StopNode: true,
+	plan.StartNode: true, plan.BootstrapCluster: true, plan.SetDataAside: true, plan.StopNode: true,
 	plan.RestartNode: true,
 	plan.DrainNode:   true, plan.ReviveNode: true, plan.StartApp: true, plan.StopApp: true, plan.ResetNode: true,
 }
@@ -60,7 +60,7 @@ func (w *world) callCluster(a plan.Action, n *node, main *cluster) error {
 	}
 	q := main.queue(a.Queue)
 	switch a.Verb {
-	case plan.RememberReplicas:
+	case plan.RecordLostReplicas:
 		main.lost[a.Node] = slices.Clone(a.Queues)
 		if len(a.Queues) == 0 {
 			delete(main.lost, a.Node)
@@ -68,7 +68,7 @@ func (w *world) callCluster(a plan.Action, n *node, main *cluster) error {
 		return nil
 	case plan.ForgetNode:
 		return w.forget(main, n)
-	case plan.EnableFlags:
+	case plan.EnableFeatureFlags:
 		for m := range main.members {
 			if !m.up() {
 				return errUnavailable
@@ -288,7 +288,8 @@ func (w *world) forget(cl *cluster, n *node) error {
 			_ = w.remove(q, n)
 		case q.replicas[0].node == n:
 			if len(q.confirmed) > 0 {
-				w.violatef(plan.RuleDurable, "%s existed only on %s, and %d messages were deleted with it", q.id.Name,
+				w.violatef(plan.RuleDurableQueues, "%s existed only on %s, and %d messages were deleted with it",
+					q.id.Name,
 					n.name,
 					len(q.confirmed))
 			}

@@ -15,10 +15,10 @@ func (w *run) checkAction(a plan.Action, l *loop) {
 	d := l.desired
 	switch a.Verb {
 	case plan.StopNode, plan.StopApp, plan.RestartNode:
-		if !d.OutOfTime && !d.Destroy && n.up() && main != nil && n.volume.cluster == main {
+		if !d.DeadlinePassed && !d.Destroy && n.up() && main != nil && n.volume.cluster == main {
 			w.checkPause(a.Verb, n, main)
 		}
-	case plan.FoundCluster:
+	case plan.BootstrapCluster:
 		for _, other := range w.nodes {
 			if other != n && other.hasData() {
 				w.violatef(plan.RuleOnlyCopy, "%s may form a new cluster while %s has data", n.name, other.name)
@@ -36,7 +36,7 @@ func (w *run) checkAction(a plan.Action, l *loop) {
 		w.checkRemoval(main, a, n, l)
 	case plan.ForgetNode:
 		w.checkForget(main, n, l)
-	case plan.RememberReplicas:
+	case plan.RecordLostReplicas:
 		w.checkRecord(main, a, n, l)
 	case plan.DeleteNode:
 		w.checkDeletion(n, l.want)
@@ -161,7 +161,7 @@ func (w *run) checkRemoval(main *cluster, a plan.Action, n *node, l *loop) {
 			kept)
 	}
 	if l.want.has(n) && lost && !slices.Contains(main.lost[n.name], q.id) {
-		w.violatef(plan.RuleRemembered, "%s lost its replica of %s, but that is not recorded", n.name, q.id.Name)
+		w.violatef(plan.RuleRecordLost, "%s lost its replica of %s, but that is not recorded", n.name, q.id.Name)
 	}
 }
 
@@ -172,7 +172,7 @@ func (w *run) checkForget(main *cluster, n *node, l *loop) {
 	if !l.want.has(n) {
 		for _, q := range main.queues {
 			if !q.replicated() && !q.exclusive && q.replicas[0].node == n {
-				w.violatef(plan.RuleDurable, "%s is removed with the only copy of %s", n.name, q.id.Name)
+				w.violatef(plan.RuleDurableQueues, "%s is removed with the only copy of %s", n.name, q.id.Name)
 			}
 			if q.replicated() && !q.halfDeleted && q.replicaOn(n) != nil {
 				w.violatef(plan.RuleReplicas, "%s is removed while it has a replica of %s", n.name, q.id.Name)
@@ -182,7 +182,7 @@ func (w *run) checkForget(main *cluster, n *node, l *loop) {
 	}
 	for _, q := range main.queues {
 		if q.replicated() && q.replicaOn(n) != nil && !slices.Contains(main.lost[n.name], q.id) {
-			w.violatef(plan.RuleRemembered, "%s lost its replica of %s, but that is not recorded", n.name, q.id.Name)
+			w.violatef(plan.RuleRecordLost, "%s lost its replica of %s, but that is not recorded", n.name, q.id.Name)
 		}
 	}
 }
@@ -199,7 +199,7 @@ func (w *run) checkRecord(main *cluster, a plan.Action, n *node, l *loop) {
 			continue
 		}
 		if r := q.replicaOn(n); r == nil || !q.caughtUp(r) || !r.voter {
-			w.violatef(plan.RuleRemembered, "the record is cleared before %s has its replica of %s back", n.name,
+			w.violatef(plan.RuleRecordLost, "the record is cleared before %s has its replica of %s back", n.name,
 				id.Name)
 		}
 	}

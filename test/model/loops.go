@@ -70,7 +70,7 @@ func (w *run) advance(l *loop) {
 	}
 	l.steps++
 	if l.desired.Scope == plan.ScopeStop && l.steps > stopTimeoutSteps {
-		l.desired.OutOfTime = true
+		l.desired.DeadlinePassed = true
 	}
 	if len(l.pending) == 0 {
 		w.decide(l)
@@ -79,7 +79,7 @@ func (w *run) advance(l *loop) {
 	a := l.pending[0]
 	l.pending = l.pending[1:]
 	if unmet := a.Unmet(w.observe(l.want, l.desired), l.desired); len(unmet) > 0 {
-		l.pending = plan.AfterChange(unmet[0], l.pending)
+		l.pending = plan.RemainingAfterUnmet(unmet[0], l.pending)
 		return
 	}
 	if l.isRefusedDeployment() {
@@ -112,7 +112,7 @@ func errSuffix(err error) string {
 // decide observes and plans. It skips both if there are no faults and nothing has changed since the last
 // decision.
 func (w *run) decide(l *loop) {
-	if w.faultFree && l.idleAt == w.changes && !l.desired.OutOfTime {
+	if w.faultFree && l.idleAt == w.changes && !l.desired.DeadlinePassed {
 		return
 	}
 	state := l.state
@@ -153,7 +153,7 @@ func (w *run) attempt(a plan.Action, l *loop) error {
 	if !w.faultFree {
 		outcome = max(0, w.pick("outcome", 12)-8)
 	}
-	local := a.Verb == plan.StartNode || a.Verb == plan.FoundCluster || a.Verb == plan.StopNode
+	local := a.Verb == plan.StartNode || a.Verb == plan.BootstrapCluster || a.Verb == plan.StopNode
 	switch {
 	case outcome == 1 && !local:
 		return errors.New("failed")
@@ -197,9 +197,9 @@ func (w *run) startAgent(n *node) {
 	n.container.generation++
 	w.changes++
 	l := w.newLoop(plan.ScopeStart, n, n.container.want)
-	l.desired.HadData = !n.container.mayBootstrap
+	l.desired.StackHadData = !n.container.mayBootstrap
 	l.performed = func(a plan.Action) {
-		if a.Verb == plan.StartNode || a.Verb == plan.FoundCluster {
+		if a.Verb == plan.StartNode || a.Verb == plan.BootstrapCluster {
 			l.state = done
 		}
 	}
@@ -330,12 +330,12 @@ func (w *run) changeNodes(d *deployment, a plan.Action) {
 		if n.container != nil && n.container.stopRequested && n.container.up {
 			return // Wait for the container to stop.
 		}
-		mayBootstrap := a.MayFound.Or(n.container != nil && n.container.mayBootstrap && n.container.up)
+		mayBootstrap := a.MayBootstrap.Or(n.container != nil && n.container.mayBootstrap && n.container.up)
 		if n.matches(d.want) && n.container.mayBootstrap == mayBootstrap {
 			w.startJoinJob(d, n)
 			continue
 		}
-		if w.failIfUnmet(d, a.Of(name)) {
+		if w.failIfUnmet(d, a.ForNode(name)) {
 			return
 		}
 		if n.container != nil && n.container.up {

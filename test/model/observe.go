@@ -32,9 +32,9 @@ func (w *world) observe(want stackConfig, d plan.Desired) plan.State {
 				if d.Scope == plan.ScopeDeployment { // These fields come from the Docker engine.
 					partial.Owner = observed.Owner
 					partial.Cookie = observed.Cookie
-					partial.Container = observed.Container
+					partial.HasContainer = observed.HasContainer
 					partial.Version = observed.Version
-					partial.HadData = observed.HadData
+					partial.StackHadData = observed.StackHadData
 				}
 				observed = partial
 			}
@@ -47,7 +47,7 @@ func (w *world) observe(want stackConfig, d plan.Desired) plan.State {
 // observeIsolated returns the state observed by the agent of a partitioned node, which only contains that
 // node.
 func (n *node) observeIsolated() plan.State {
-	observed := plan.Node{Name: n.name, Data: plan.Known(n.hasData())}
+	observed := plan.Node{Name: n.name, HasData: plan.Known(n.hasData())}
 	if n.hasData() {
 		observed.Version = plan.Known(n.volume.series.String() + ".1")
 		observed.ClusterID = plan.Known(n.volume.cluster.id)
@@ -95,14 +95,14 @@ func (w *world) observeCluster(s *plan.State, main *cluster) {
 	if !main.readable() {
 		return
 	}
-	s.QueuesKnown, s.LostKnown = true, true
+	s.QueuesKnown, s.LostReplicasKnown = true, true
 	s.Queues = make([]plan.Queue, 0, len(main.queues))
 	for _, q := range main.queues {
 		s.Queues = append(s.Queues, q.observe())
 	}
 	for _, n := range w.nodes {
 		if lost := main.lost[n.name]; len(lost) > 0 {
-			s.Lost = append(s.Lost, plan.LostReplicas{Node: n.name, Queues: slices.Clone(lost)})
+			s.LostReplicas = append(s.LostReplicas, plan.LostReplicas{Node: n.name, Queues: slices.Clone(lost)})
 		}
 	}
 	s.Flags = []plan.FeatureFlag{
@@ -123,7 +123,8 @@ func (w *world) oldestRunning(c *cluster) topology.Series {
 }
 
 func (q *queue) observe() plan.Queue {
-	observed := plan.Queue{QueueID: q.id, Type: q.kind, Durable: true, Exclusive: q.exclusive, Wanted: q.wanted}
+	observed := plan.Queue{QueueID: q.id, Type: q.kind, Durable: true, Exclusive: q.exclusive,
+		RequestedReplicas: q.wanted}
 	observed.Replicas = make([]plan.Replica, 0, len(q.replicas))
 	hasLeader := q.hasLeader()
 	if hasLeader && q.replicated() {
@@ -153,7 +154,7 @@ func (w *world) observeNode(n *node, main *cluster, d plan.Desired) plan.Node {
 	}
 	if n.agentUp() {
 		observed.Stopping = n.container.stopping
-		observed.Data = plan.Known(n.volume.data)
+		observed.HasData = plan.Known(n.volume.data)
 		id := ""
 		if n.volume.cluster != nil {
 			id = n.volume.cluster.id
@@ -165,22 +166,22 @@ func (w *world) observeNode(n *node, main *cluster, d plan.Desired) plan.Node {
 	}
 	if c := n.cluster(); c != nil && n.up() {
 		observed.Alone = plan.Known(len(c.members) == 1)
-		observed.OwnQueues = plan.Known(len(c.queues))
+		observed.QueueCount = plan.Known(len(c.queues))
 		observed.Version = plan.Known(n.container.series.String() + ".1")
 	}
 	if d.Scope == plan.ScopeDeployment {
-		observed.Container = plan.Known(n.container != nil)
+		observed.HasContainer = plan.Known(n.container != nil)
 		observed.Deployed = plan.Known(w.deployed.has(n))
 		if n.container != nil {
 			observed.Cookie = plan.Known(n.container.cookie)
-			observed.HadData = plan.Known(!n.container.mayBootstrap)
+			observed.StackHadData = plan.Known(!n.container.mayBootstrap)
 			if n.hasData() {
 				// The version comes from a label on the container.
 				observed.Version = plan.Known(n.volume.series.String() + ".1")
 			}
 		}
 		if n.volume == nil {
-			observed.Data = plan.Known(false)
+			observed.HasData = plan.Known(false)
 		} else {
 			observed.Owner = plan.Known(n.volume.owner)
 		}

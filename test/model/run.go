@@ -48,7 +48,7 @@ type hangingCall struct {
 
 // Run runs a planner through one schedule.
 func Run(choose Chooser, planner Planner) Result {
-	w := &run{world: newWorld(choose), plan: planner, remaining: plan.AfterFailure}
+	w := &run{world: newWorld(choose), plan: planner, remaining: plan.RemainingAfterFailure}
 	w.deploy()
 	for w.steps < scheduleSteps && w.violation == "" {
 		w.step()
@@ -236,7 +236,7 @@ func (w *run) stepBackground() {
 func (d *deployment) blockingNotices() (notices []plan.Refusal) {
 	for _, m := range d.joins {
 		for _, r := range m.last.Notices {
-			if m.state == running && (r.Kind == plan.ForeignData || r.Kind == plan.FoundingOverData) {
+			if m.state == running && (r.Kind == plan.ForeignData || r.Kind == plan.BootstrapOverData) {
 				notices = append(notices, r)
 			}
 		}
@@ -284,7 +284,7 @@ func (w *run) checkEnd() {
 		w.checkQueue(q)
 	}
 	if len(main.lost) > 0 {
-		w.violatef(plan.RuleRemembered, "replicas are still recorded as lost at the end")
+		w.violatef(plan.RuleRecordLost, "replicas are still recorded as lost at the end")
 	}
 	if main.flags != w.config.series {
 		w.violatef(0, "feature flags are not enabled at the end")
@@ -296,7 +296,8 @@ func (w *run) checkQueue(q *queue) {
 		if w.config.has(q.replicas[0].node) || q.exclusive {
 			return
 		}
-		w.violatef(plan.RuleDurable, "%s existed only on the removed node %s", q.id.Name, q.replicas[0].node.name)
+		w.violatef(plan.RuleDurableQueues, "%s existed only on the removed node %s", q.id.Name,
+			q.replicas[0].node.name)
 		return
 	}
 	if !q.hasLeader() {
@@ -334,16 +335,16 @@ func (w *run) justified(r plan.Refusal, want stackConfig) bool {
 		n = w.node(r.Nodes[0])
 	}
 	switch r.Kind {
-	case plan.DurableQueues, plan.DurableQueuesDown:
+	case plan.DurableQueuesOnRemoval, plan.DurableQueuesOnDownNode:
 		q := main.queue(r.Queues[0])
 		return !want.has(n) && q != nil && !q.replicated() && !q.exclusive && q.replicas[0].node == n
-	case plan.QueueMinorityLeaves, plan.QueueMinorityRejoins:
+	case plan.QueueMinorityOnRemoval, plan.QueueMinorityOnRejoin:
 		return !main.queue(r.Queues[0]).hasLeader()
 	case plan.ClusterMinority:
 		return !main.majority(nil)
-	case plan.NobodyToAsk:
+	case plan.MembershipUnknown:
 		return (main == nil || !main.readable()) && (n.volume != nil || n.container != nil) && !want.has(n)
-	case plan.LastOfMnesia:
+	case plan.LastMnesiaNode:
 		return w.mnesia && len(want.nodes) == 1 && (len(main.members) > 1 || !main.has(want.nodes[0]))
 	case plan.RAMWithKhepri:
 		return !w.mnesia
@@ -353,21 +354,21 @@ func (w *run) justified(r plan.Refusal, want stackConfig) bool {
 		return n.container != nil && n.container.cookie != want.cookie
 	case plan.ForeignStack:
 		return n.volume != nil && n.volume.owner != want.owner
-	case plan.Downgrade, plan.UpgradeSkips:
+	case plan.Downgrade, plan.UpgradeSkipsSeries:
 		return n.hasData() && !n.volume.series.SupportsUpgradeTo(want.series)
 	case plan.FlagsDisabled:
 		return main.flags != w.oldestRunning(main)
 	case plan.OtherCluster:
 		return n.cluster() != nil && len(n.cluster().members) > 1 && w.isSplit()
-	case plan.OwnQueues:
+	case plan.StandaloneWithQueues:
 		return n.cluster() != nil && n.cluster() != main && len(n.cluster().queues) > 0
 	case plan.ForeignData:
 		return main != nil && n.hasData() && n.volume.cluster != main
-	case plan.NothingKept:
+	case plan.NoDataNodeKept:
 		return !slices.ContainsFunc(want.nodes, func(n *node) bool {
 			return n.hasData() && (main == nil || main.has(n))
 		})
-	case plan.FoundingOverData:
+	case plan.BootstrapOverData:
 		if main != nil { // The cluster may be running, but without a majority.
 			return !main.majority(nil) && n.hasData()
 		}
@@ -413,7 +414,7 @@ func (w *run) complyWith(r plan.Refusal) {
 	case plan.ForeignStack:
 		w.config.owner = r.From
 		w.config.destroy = false
-	case plan.Downgrade, plan.UpgradeSkips, plan.FlagsDisabled:
+	case plan.Downgrade, plan.UpgradeSkipsSeries, plan.FlagsDisabled:
 		newest := w.node(r.Nodes[0]).volume.series
 		for _, n := range w.nodes {
 			if n.hasData() && n.volume.series.Compare(newest) > 0 {
@@ -432,16 +433,16 @@ func (w *run) complyWith(r plan.Refusal) {
 		}
 	case plan.OtherCluster:
 		w.keepLargerCluster(w.node(r.Nodes[0]))
-	case plan.OwnQueues, plan.ForeignData:
+	case plan.StandaloneWithQueues, plan.ForeignData:
 		n := w.node(r.Nodes[0])
 		n.volume, n.container = nil, nil // The operator decides that the data is not needed.
-	case plan.FoundingOverData, plan.QueueMinorityLeaves, plan.QueueMinorityRejoins, plan.ClusterMinority:
-		if w.destroyed && (r.Kind == plan.FoundingOverData || r.Kind == plan.QueueMinorityRejoins) {
+	case plan.BootstrapOverData, plan.QueueMinorityOnRemoval, plan.QueueMinorityOnRejoin, plan.ClusterMinority:
+		if w.destroyed && (r.Kind == plan.BootstrapOverData || r.Kind == plan.QueueMinorityOnRejoin) {
 			w.finishDestroy() // The deleted volumes cannot be brought back.
 			return
 		}
 		for _, name := range r.Nodes {
-			if r.Kind == plan.QueueMinorityRejoins && name == r.Nodes[0] {
+			if r.Kind == plan.QueueMinorityOnRejoin && name == r.Nodes[0] {
 				continue // This is the node that has lost its data.
 			}
 			switch n := w.node(name); {

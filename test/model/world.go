@@ -278,7 +278,7 @@ func (w *world) mainCluster() *cluster {
 		if c := n.cluster(); c != nil && !n.isolated {
 			observed = append(observed, plan.Node{
 				State: n.state(), ClusterID: plan.Known(c.id), Alone: plan.Known(len(c.members) == 1),
-				OwnQueues: plan.Known(len(c.queues)),
+				QueueCount: plan.Known(len(c.queues)),
 			})
 		}
 	}

@@ -49,7 +49,7 @@ type Recorder struct {
 	// Outputs contains the outputs of the stack's last deployment.
 	Outputs map[string]any
 	// Stashes maps the names of the stashes in the state to their stored values.
-	Kept map[string]any
+	Stashes map[string]any
 
 	mu sync.Mutex
 }
@@ -92,7 +92,7 @@ func (r *Recorder) NewResource(args pulumi.MockResourceArgs) (string, resource.P
 	outputs := args.Inputs.Copy()
 	if res.Type == Stash {
 		outputs["output"] = args.Inputs["input"]
-		if kept, exists := r.Kept[args.Name]; exists {
+		if kept, exists := r.Stashes[args.Name]; exists {
 			outputs["output"] = resource.NewPropertyValue(kept)
 		}
 	}

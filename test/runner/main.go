@@ -47,7 +47,7 @@ var longPackages = []string{
 // named. Including them would make the default run take more than an hour on a machine that is three times
 // slower than average.
 const longOnlyTests = "^(TestWorkloads|TestMonitoring|TestRefusedDeploymentsChangeNothing|" +
-	"TestALookAtAStoppedNodeChangesNothing|TestEveryMutantIsCaught|" +
+	"TestAPreviewOfAStoppedNodeChangesNothing|TestEveryMutantIsCaught|" +
 	"TestClusterIsBrokenByACommand|TestAWrongPasswordIsReported|TestAMissingPermissionIsReported|" +
 	"TestQueuesOfAKilledRunAreDeleted|TestSeededBugsAreFoundAndShrunk|TestRoundsLoseNothing|" +
 	"TestFaultsAreDiagnosed|TestMishapsAreDiagnosedAndFixed|" +
@@ -88,7 +88,7 @@ func run(args []string) error {
 	}
 	// Run the remaining packages even after a failure, because a second run would take hours.
 	printHeading("testing packages on a shared cluster: %s", strings.Join(shared, " "))
-	sharedErr := livestack.Share(ctx, func(outputs string) error {
+	sharedErr := livestack.WithSharedStack(ctx, func(outputs string) error {
 		// Test one package at a time, because they all inject faults into the same cluster.
 		err := goTest(ctx, slices.Concat([]string{"-p", "1"}, shared, flags), livestack.OutputsVariable+"="+outputs)
 		printHeading("removing the shared cluster")

@@ -37,10 +37,10 @@ func requireClientCertificates(
 	t *testing.T, c *cluster.Cluster, out topology.Outputs, pair certificate.Pair,
 ) {
 	t.Helper()
-	require.NoError(t, livetest.Ask(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
+	require.NoError(t, livetest.CallAPI(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
 		return api.PutUserWithoutPassword(clientUser, rabbithole.UserSettings{})
 	}))
-	require.NoError(t, livetest.Ask(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
+	require.NoError(t, livetest.CallAPI(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
 		noPermissions := rabbithole.Permissions{Configure: "^$", Write: "^$", Read: "^$"}
 		return api.UpdatePermissionsIn("/", clientUser, noPermissions)
 	}))

@@ -61,7 +61,7 @@ func TestOnlyTLS(t *testing.T) {
 	})
 	out := s.MustUp().AsAdministrator()
 	c := livetest.Connect(t, out)
-	livetest.HealthyWithin(t, c, settleTimeout)
+	livetest.WaitHealthyWithin(t, c, settleTimeout)
 
 	t.Log("every published port accepts TLS, and none accepts plain text")
 	ports := publishedPorts(t, s)
@@ -104,7 +104,7 @@ func TestOnlyTLS(t *testing.T) {
 		requireOnlyTLS(t, out, name, port)
 	}
 	s.Destroy()
-	s.NothingLeft()
+	s.AssertNothingLeft()
 }
 
 // publishedPorts returns the host addresses of the ports that the stack's containers publish, keyed by
@@ -375,7 +375,7 @@ func underTraffic(t *testing.T, c *cluster.Cluster, action func()) checker.Resul
 	t.Helper()
 
 	require.NoError(t, traffic.Queue{Name: queue, Type: "quorum", Replicas: 3}.Declare(t.Context(), c))
-	h, missing, err := traffic.Around{
+	h, missing, err := traffic.Background{
 		Config: traffic.Config{
 			Queue: queue, Paths: traffic.Paths(c.Outputs()), Rate: rate, Size: 256, TLS: c.TLS(),
 		},

@@ -34,7 +34,7 @@ func TestInterNodeTLS(t *testing.T) {
 	s := livestack.New(t, map[string]any{"warren:tls": "required", "warren:tlsInterNode": true})
 	out := s.MustUp().AsAdministrator()
 	c := livetest.Connect(t, out)
-	livetest.HealthyWithin(t, c, settleTimeout)
+	livetest.WaitHealthyWithin(t, c, settleTimeout)
 
 	t.Log("nodes reject peers without a certificate from the stack's CA")
 	for _, node := range c.Nodes() {
@@ -69,12 +69,12 @@ func TestInterNodeTLS(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, c.Kill(t.Context(), leader.Container))
 		require.NoError(t, c.Start(t.Context(), leader.Container))
-		livetest.HealthyWithin(t, c, settleTimeout)
+		livetest.WaitHealthyWithin(t, c, settleTimeout)
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 30})
 		s.MustUp()
 	})
 	assert.Zero(t, verdict.Lost.Count)
-	livetest.HealthyWithin(t, c, settleTimeout)
+	livetest.WaitHealthyWithin(t, c, settleTimeout)
 
 	t.Log("turning inter-node TLS off is refused until all nodes are stopped")
 	started = startTimes(t, s)
@@ -90,13 +90,13 @@ func TestInterNodeTLS(t *testing.T) {
 	}
 	wg.Wait()
 	s.MustUp()
-	livetest.HealthyWithin(t, c, settleTimeout)
+	livetest.WaitHealthyWithin(t, c, settleTimeout)
 	requireBacklog(t, c)
 	assert.Error(t, handshake(t, distributionAddress(t, s, first), &tls.Config{InsecureSkipVerify: true}))
 	_, err = c.Run(t.Context(), first, "rabbitmqctl", "cluster_status")
 	assert.NoError(t, err)
 	s.Destroy()
-	s.NothingLeft()
+	s.AssertNothingLeft()
 }
 
 // backlog is the number of messages that publishBacklog leaves in the queue.

@@ -30,7 +30,7 @@ func TestARunningStackMovesToTLS(t *testing.T) {
 	})
 	plain := s.MustUp()
 	before := livetest.Connect(t, plain)
-	livetest.HealthyWithin(t, before, settleTimeout)
+	livetest.WaitHealthyWithin(t, before, settleTimeout)
 	requireProtocols(t, plain, plain)
 
 	var outputs topology.Outputs
@@ -52,7 +52,7 @@ func TestARunningStackMovesToTLS(t *testing.T) {
 		})
 		assert.Zero(t, verdict.Lost.Count, step.to)
 		after = livetest.Connect(t, outputs)
-		livetest.HealthyWithin(t, after, settleTimeout)
+		livetest.WaitHealthyWithin(t, after, settleTimeout)
 		requireProtocols(t, outputs, plain)
 		for name, ports := range plain.ProtocolPorts {
 			_, err := sendGreeting(t, nil, ports[0], greetings(outputs)[name])
@@ -60,7 +60,7 @@ func TestARunningStackMovesToTLS(t *testing.T) {
 		}
 	}
 	s.Destroy()
-	s.NothingLeft()
+	s.AssertNothingLeft()
 }
 
 // greetings returns the first message that a client sends in each protocol. The stream client only requests

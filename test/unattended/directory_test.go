@@ -22,12 +22,12 @@ func TestDataDirectory(t *testing.T) {
 	second := newDisk(t)
 	s := livestack.New(t, nil)
 	c := livetest.Connect(t, s.MustUp())
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 	fillClassicQueues(t, c)
 	deploy := func(directory any, flags ...string) {
 		s.Configure(map[string]any{"warren:dataDirectory": directory})
 		runWarren(t, s, append([]string{"up"}, flags...)...)
-		livetest.Healthy(t, c)
+		livetest.WaitHealthy(t, c)
 		requireClassicMessages(t, c, c.Nodes()...)
 	}
 
@@ -46,7 +46,7 @@ func TestDataDirectory(t *testing.T) {
 		deploy(second.path)
 	})
 	assert.Empty(t, first.glob(t, "*"), "the old copy is deleted")
-	s.Unchanged()
+	s.UpExpectingNoChanges()
 
 	t.Log("the data survives the loss of Docker's own disk, on a majority of the nodes")
 	runWarren(t, s, "stop", "--all", "--yes")
@@ -69,14 +69,14 @@ func TestDataDirectory(t *testing.T) {
 	require.NoError(t, os.Mkdir(unrelated[1], 0o700))
 	t.Log(s.Down())
 	assert.Equal(t, unrelated, second.glob(t, "*"))
-	s.NothingLeft()
+	s.AssertNothingLeft()
 	runWarren(t, s, "restore", archive, "--key", key)
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 	requireClassicMessages(t, c, c.Nodes()...)
 	assert.Len(t, second.glob(t, "*/mnesia/rabbit@rabbit?"), 3)
 
 	deploy(nil)
 	assert.Equal(t, unrelated, second.glob(t, "*"))
 	s.Down()
-	s.NothingLeft()
+	s.AssertNothingLeft()
 }

@@ -74,7 +74,7 @@ func underTraffic(t *testing.T, c *cluster.Cluster, queue string, do func()) {
 	q := traffic.Queue{Name: queue, Type: topology.QuorumQueue, Replicas: 3}
 	require.NoError(t, q.Declare(t.Context(), c))
 	require.NoError(t, q.Stored().Declare(t.Context(), c))
-	h, missing, err := traffic.Around{
+	h, missing, err := traffic.Background{
 		Config: traffic.Config{
 			Queue: queue, Paths: traffic.Paths(c.Outputs()), Rate: 5, Size: 256, TLS: c.TLS(),
 			Stored: traffic.Stored{Queue: q.Stored().Name, Endpoints: c.Outputs().AMQPURLs},

@@ -57,7 +57,7 @@ func newSite(t *testing.T, name string, tls topology.TLS) site {
 	s.webhook = newWebhook(t, s.lab.RegistryAddress().Addr().String())
 	s.stack.SetSecret("warren:alertReceivers", s.webhook.receivers)
 	s.cluster = livetest.Connect(t, s.stack.MustUp())
-	livetest.Healthy(t, s.cluster)
+	livetest.WaitHealthy(t, s.cluster)
 	require.Len(t, s.cluster.Outputs().Monitors(), 2)
 	return s
 }
@@ -65,7 +65,7 @@ func newSite(t *testing.T, name string, tls topology.TLS) site {
 // awaitQuiet waits until the Alertmanagers have formed a cluster, and no alert is firing or pending.
 func (s site) awaitQuiet(t *testing.T) {
 	t.Helper()
-	client, err := prometheus.Of(s.cluster.Outputs())
+	client, err := prometheus.NewClient(s.cluster.Outputs())
 	require.NoError(t, err)
 	eventually(t, "two Alertmanagers without alerts", func() bool {
 		members, err := client.Query(t.Context(), "alertmanager_cluster_members == 2")
@@ -83,7 +83,7 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 	s := newSite(t, "power", topology.TLSRequired)
 	c := s.cluster
 	fillClassicQueues(t, c)
-	s.stack.Unchanged()
+	s.stack.UpExpectingNoChanges()
 	assert.Contains(t, runWarren(t, s.stack, "renew"), "alertmanager-h2, to its peer")
 	underTraffic(t, c, "power", func() {
 		for i, host := range s.lab.Hosts {

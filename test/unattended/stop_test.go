@@ -22,7 +22,7 @@ import (
 func TestTheWholeClusterStopsQuickly(t *testing.T) {
 	s := livestack.New(t, nil)
 	c := livetest.Connect(t, s.MustUp())
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 	fillClassicQueues(t, c)
 	run := func(args ...string) {
 		output, err := s.Warren(args...).CombinedOutput()

@@ -91,7 +91,7 @@ func TestTimersAndAlerts(t *testing.T) {
 	assert.Equal(t, containers, startTimes(t, s), "nothing was restarted")
 	assert.ElementsMatch(t, []string{"QueueBacklog slow", "Own " + customAlertNode(t, c) + "slow"},
 		hook.notifications())
-	client, err := prometheus.Of(c.Outputs())
+	client, err := prometheus.NewClient(c.Outputs())
 	require.NoError(t, err)
 	warnings, err := client.Query(t.Context(), `max_over_time(ALERTS{alertname=~"Certificate.*"}[15m])`)
 	require.NoError(t, err)
@@ -116,7 +116,7 @@ func TestTimersAndAlerts(t *testing.T) {
 	})
 	eventually(t, "the expiry", func() bool { return c.Greet(t.Context(), c.Nodes()[0]) != nil })
 	t.Log(runUnit(topology.TaskRenew))
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 	runWarren(t, s, "timers", "--remove")
 }
 

@@ -47,7 +47,7 @@ func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 	assert.True(t, strings.HasPrefix(out.AMQPURL, "amqps://app:s3cret-one@"),
 		"amqpUrl must contain the application's credentials")
 	c := livetest.Connect(t, out)
-	livetest.HealthyWithin(t, c, settleTimeout)
+	livetest.WaitHealthyWithin(t, c, settleTimeout)
 
 	traffic := startWorkload(t, out)
 	require.NoError(t, wait.Sleep(t.Context(), trafficMargin))
@@ -75,7 +75,7 @@ func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 	declare(t, renewed, "queues: []", live.Options{Prune: true})
 	assert.ErrorIs(t, logIn(t, changed.AMQPURL, changed), amqp.ErrCredentials)
 	s.Destroy()
-	s.NothingLeft()
+	s.AssertNothingLeft()
 }
 
 // declare applies definitions in the same way as `warren declare`.

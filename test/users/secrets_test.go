@@ -103,7 +103,7 @@ func caKeyLine(t *testing.T, s *livestack.Stack) string {
 // description.
 func reportFiles(t *testing.T, c *cluster.Cluster) map[string]string {
 	t.Helper()
-	faults, err := scenario.Select(fault.Usual(), []string{"follower-killed"})
+	faults, err := scenario.Select(fault.Standard(), []string{"follower-killed"})
 	require.NoError(t, err)
 	rig := scenario.ClusterRig{
 		Cluster: c,
@@ -114,7 +114,7 @@ func reportFiles(t *testing.T, c *cluster.Cluster) map[string]string {
 	_, err = scenario.Suite{
 		Runner: scenario.Runner{Cluster: c, Rig: rig, Limits: scenario.DefaultLimits()},
 		Run:    scenario.NewRun(rig, 0), Dir: dir, Before: rig.Sweep,
-	}.Play(t.Context(), slices.Values(scenario.Table(faults, time.Second)))
+	}.RunAll(t.Context(), slices.Values(scenario.OnePerFault(faults, time.Second)))
 	require.NoError(t, err)
 
 	texts := map[string]string{}

@@ -127,11 +127,11 @@ func TestCustomCertificates(t *testing.T) {
 	a := newAuthority(t)
 	good, _ := issue(t, a,
 		Subject{Name: "rabbit.example.com", Names: []string{"rabbit.example.com", "127.0.0.1"}}, "", now)
-	custom := Own{Certificate: good.Chain, Key: good.Key, Authority: a.Certificate}
+	custom := Custom{Certificate: good.Chain, Key: good.Key, Authority: a.Certificate}
 	names := []string{"rabbit.example.com", "127.0.0.1"}
 	assert.Empty(t, custom.Check(names, now))
-	assert.True(t, custom.Given())
-	assert.False(t, Own{}.Given())
+	assert.True(t, custom.IsSet())
+	assert.False(t, Custom{}.IsSet())
 
 	otherCA := newAuthority(t)
 	otherKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -139,36 +139,36 @@ func TestCustomCertificates(t *testing.T) {
 	der, err := x509.MarshalECPrivateKey(otherKey)
 	require.NoError(t, err)
 	for name, test := range map[string]struct {
-		change func(*Own)
+		change func(*Custom)
 		at     time.Time
 		want   []string
 	}{
-		"no key": {func(o *Own) { o.Key = "" }, now, []string{"tlsKey is missing"}},
-		"no CA":  {func(o *Own) { o.Authority = "" }, now, []string{"tlsCaCertificate is missing"}},
-		"not PEM": {func(o *Own) {
+		"no key": {func(o *Custom) { o.Key = "" }, now, []string{"tlsKey is missing"}},
+		"no CA":  {func(o *Custom) { o.Authority = "" }, now, []string{"tlsCaCertificate is missing"}},
+		"not PEM": {func(o *Custom) {
 			o.Certificate = "MII"
 		}, now, []string{"tlsCertificate contains no certificate"}},
-		"key of another certificate": {func(o *Own) {
+		"key of another certificate": {func(o *Custom) {
 			o.Key = encode("EC PRIVATE KEY", der)
 		}, now, []string{"tlsKey does not match the certificate"}},
-		"encrypted key": {func(o *Own) {
+		"encrypted key": {func(o *Custom) {
 			o.Key = encode("ENCRYPTED PRIVATE KEY", der)
 		}, now, []string{"tlsKey is encrypted"}},
-		"different CA": {func(o *Own) {
+		"different CA": {func(o *Custom) {
 			o.Authority = otherCA.Certificate
 		}, now, []string{"tlsCertificate does not chain"}},
-		"CA certificate is not a CA": {func(o *Own) {
+		"CA certificate is not a CA": {func(o *Custom) {
 			o.Authority = good.Chain
 		}, now, []string{"tlsCaCertificate contains the certificate of rabbit.example.com, which is not a CA"}},
-		"CA certificate first": {func(o *Own) {
+		"CA certificate first": {func(o *Custom) {
 			o.Certificate = a.Certificate + good.Chain
 		}, now, []string{"tlsCertificate begins with a CA certificate", "tlsKey does not match"}},
-		"expired": {func(*Own) {}, now.Add(Lifetime + time.Hour),
+		"expired": {func(*Custom) {}, now.Add(Lifetime + time.Hour),
 			[]string{"tlsCertificate expired on 2027-12-28"}},
-		"not yet valid": {func(*Own) {}, now.Add(-48 * time.Hour),
+		"not yet valid": {func(*Custom) {}, now.Add(-48 * time.Hour),
 			[]string{"tlsCertificate is not valid before 2026-11-26"}},
-		"several problems at once": {func(o *Own) {
-			*o = Own{Key: "x"}
+		"several problems at once": {func(o *Custom) {
+			*o = Custom{Key: "x"}
 		}, now, []string{"tlsCertificate is missing", "tlsKey contains no readable private key",
 			"tlsCaCertificate is missing"}},
 	} {
@@ -176,7 +176,7 @@ func TestCustomCertificates(t *testing.T) {
 		test.change(&changed)
 		var messages []string
 		for _, m := range changed.Check(nil, test.at) {
-			messages = append(messages, m.Key+" "+m.Wrong)
+			messages = append(messages, m.Key+" "+m.Description)
 			assert.NotEmpty(t, m.Remedy, name)
 		}
 		text := strings.Join(messages, "\n")
@@ -187,7 +187,7 @@ func TestCustomCertificates(t *testing.T) {
 	}
 	missingNames := custom.Check([]string{"rabbit.example.com", "mq.example.com", "192.0.2.1"}, now)
 	require.Len(t, missingNames, 1)
-	assert.Contains(t, missingNames[0].Wrong, "is not valid for mq.example.com, 192.0.2.1,")
+	assert.Contains(t, missingNames[0].Description, "is not valid for mq.example.com, 192.0.2.1,")
 }
 
 func TestWeakKeysAreRefused(t *testing.T) {
@@ -196,9 +196,9 @@ func TestWeakKeysAreRefused(t *testing.T) {
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{SerialNumber: big.NewInt(1)},
 		&x509.Certificate{}, key.Public(), key)
 	require.NoError(t, err)
-	weak := Own{Certificate: encode(typeCertificate, der)}.Check(nil, now)
+	weak := Custom{Certificate: encode(typeCertificate, der)}.Check(nil, now)
 	assert.True(t, slices.ContainsFunc(weak, func(m topology.Problem) bool {
-		return m.Wrong == "has a 1024-bit key, which HAProxy and clients reject"
+		return m.Description == "has a 1024-bit key, which HAProxy and clients reject"
 	}), "%v", weak)
 }
 
@@ -262,6 +262,6 @@ func TestAChainMustEndAtARoot(t *testing.T) {
 	require.NoError(t, err)
 	leaf, _ := issue(t, intermediate, rabbit1, "", now)
 
-	own := Own{Certificate: leaf.Chain, Key: leaf.Key, Authority: intermediate.Certificate}
+	own := Custom{Certificate: leaf.Chain, Key: leaf.Key, Authority: intermediate.Certificate}
 	require.ErrorContains(t, own.Check(rabbit1.Names, now).Err(), "no self-signed root certificate")
 }

@@ -16,7 +16,7 @@ import (
 
 // Custom is a certificate that the operator supplies instead of using the stack's CA. All fields are in PEM
 // format.
-type Own struct {
+type Custom struct {
 	// Certificate is the server certificate, followed by any intermediate certificates.
 	Certificate string
 	// Key is the certificate's private key. It is secret.
@@ -26,10 +26,10 @@ type Own struct {
 }
 
 // IsSet reports whether any of the fields is set.
-func (custom Own) Given() bool { return custom != Own{} }
+func (custom Custom) IsSet() bool { return custom != Custom{} }
 
 // Pair returns the certificate and its key.
-func (custom Own) Pair() Pair { return Pair{Chain: custom.Certificate, Key: custom.Key} }
+func (custom Custom) Pair() Pair { return Pair{Chain: custom.Certificate, Key: custom.Key} }
 
 // The names of the settings that contain the parts of a [Custom] certificate.
 const (
@@ -46,14 +46,15 @@ const HAProxyLimit = 15 << 10
 // Check returns every problem that would prevent clients from using the certificate: missing or unreadable
 // parts, a key that does not match, a chain that does not lead to the CA, invalid dates, and missing names.
 // The names argument lists the host names and IP addresses that clients use to reach the stack.
-func (custom Own) Check(names []string, now time.Time) topology.Problems {
+func (custom Custom) Check(names []string, now time.Time) topology.Problems {
 	var problems topology.Problems
 	add := problems.Add
 	chain := custom.readCertificates(CertificateKey, custom.Certificate, add)
 	authorities := custom.readCertificates(AuthorityKey, custom.Authority, add)
 	key := custom.readKey(add)
 
-	for setting, text := range map[string]string{CertificateKey: custom.Certificate, AuthorityKey: custom.Authority} {
+	for setting,
+	text := range map[string]string{CertificateKey: custom.Certificate, AuthorityKey: custom.Authority} {
 		if strings.Contains(text, "PRIVATE KEY") {
 			add(setting, "contains a private key, but Warren treats this setting as public",
 				"generate a new key, and put only certificates in this setting")
@@ -121,7 +122,7 @@ const minRSABits = 2048
 // reportFunc records a problem with a setting.
 type reportFunc func(setting, description, remedy string)
 
-func (custom Own) readCertificates(setting, text string, add reportFunc) []*x509.Certificate {
+func (custom Custom) readCertificates(setting, text string, add reportFunc) []*x509.Certificate {
 	certificates, err := Parse(text)
 	switch {
 	case text == "":
@@ -137,7 +138,7 @@ func (custom Own) readCertificates(setting, text string, add reportFunc) []*x509
 	return certificates
 }
 
-func (custom Own) readKey(add reportFunc) crypto.Signer {
+func (custom Custom) readKey(add reportFunc) crypto.Signer {
 	if custom.Key == "" {
 		add(KeyKey, "is missing", fmt.Sprintf("set %s, %s and %s together, or none of them",
 			CertificateKey, KeyKey, AuthorityKey))

@@ -58,7 +58,7 @@ func TestDocumentationListsTheScrapedPorts(t *testing.T) {
 	for _, tls := range []topology.TLS{topology.TLSOff, topology.TLSOptional} {
 		cluster, err := stackconfig.New("test", topology.Config{Hosts: threeHosts, TLS: tls})
 		require.NoError(t, err)
-		s := FromAnywhere(cluster.Outputs(topology.Secrets{}))
+		s := FromExternal(cluster.Outputs(topology.Secrets{}))
 		for _, target := range slices.Concat(s.Nodes, s.Balancers, s.Agents) {
 			_, port, err := net.SplitHostPort(target.Address)
 			require.NoError(t, err)

@@ -31,7 +31,7 @@ func TestExternalPrometheusAcceptsTheScrapeFile(t *testing.T) {
 func TestExternalPrometheusScrapesHostAddresses(t *testing.T) {
 	cluster, err := stackconfig.New("test", topology.Config{Hosts: threeHosts})
 	require.NoError(t, err)
-	text := ScrapeFile(FromAnywhere(cluster.Outputs(topology.Secrets{})), "ca.pem")
+	text := ScrapeFile(FromExternal(cluster.Outputs(topology.Secrets{})), "ca.pem")
 	assert.Equal(t, 3, strings.Count(text, ":15692"))
 	assert.Contains(t, text, "192.0.2.1:15692")
 	assert.Contains(t, text, "192.0.2.2:8405")
@@ -44,13 +44,13 @@ func TestExternalTargetsIncludeTheNetworkName(t *testing.T) {
 	cluster, err := stackconfig.New("test", monitoredConfig)
 	require.NoError(t, err)
 	outputs := cluster.Outputs(topology.Secrets{})
-	s := FromAnywhere(outputs)
+	s := FromExternal(outputs)
 	for _, target := range slices.Concat(s.Nodes, s.Balancers, s.Agents) {
 		host, _, err := net.SplitHostPort(target.Address)
 		require.NoError(t, err)
 		assert.Equal(t, target.Name+".warren-test", host)
 	}
-	assert.Equal(t, "rabbit1:15692", Of(outputs).Nodes[0].Address,
+	assert.Equal(t, "rabbit1:15692", FromFirstHost(outputs).Nodes[0].Address,
 		"the stack's own Prometheus is on only one network")
 }
 
@@ -64,7 +64,7 @@ func TestExternalPrometheusKeepsStacksApart(t *testing.T) {
 	cluster, err := stackconfig.New("test", config)
 	require.NoError(t, err)
 	assert.False(t, cluster.HasPrometheus(), "the stack must not run its own Prometheus")
-	s := WatchedBy(cluster.Outputs(topology.Secrets{}))
+	s := FromOutputs(cluster.Outputs(topology.Secrets{}))
 	scrapes := ScrapeFile(s, "ca.pem")
 	for _, job := range []string{"rabbitmq", "haproxy", "warren", "rabbitmq-queues"} {
 		assert.Contains(t, scrapes, "job_name: warren-test-"+job+"\n")
@@ -88,7 +88,7 @@ func TestGrafanaQueriesTheStacksPrometheus(t *testing.T) {
 	config.Monitoring.GrafanaImage, config.TLS = "grafana/grafana:12.2.0", topology.TLSRequired
 	cluster, err := stackconfig.New("test", config)
 	require.NoError(t, err)
-	s := Of(cluster.Outputs(topology.Secrets{}))
+	s := FromFirstHost(cluster.Outputs(topology.Secrets{}))
 	files := GrafanaFiles(s)
 	source := files["/etc/grafana/provisioning/datasources/warren.yaml"]
 	assert.Contains(t, source, "url: https://prometheus:9090")

@@ -104,7 +104,7 @@ func TestEveryNodeAndLoadBalancerIsScraped(t *testing.T) {
 			cluster, err := stackconfig.New("test", tc.config)
 			require.NoError(t, err)
 			var file prometheusFile
-			require.NoError(t, yaml.Unmarshal([]byte(PrometheusConf(Of(cluster.Outputs(topology.Secrets{})))), &file))
+			require.NoError(t, yaml.Unmarshal([]byte(PrometheusConf(FromFirstHost(cluster.Outputs(topology.Secrets{})))), &file))
 			var targets []string
 			for _, job := range file.ScrapeConfigs[:3] {
 				for _, target := range job.Targets {

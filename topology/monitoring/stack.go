@@ -55,25 +55,27 @@ type Target struct {
 }
 
 // FromFirstHost returns the stack as seen by the first of its own Prometheus servers.
-func Of(outputs topology.Outputs) Stack { return From(outputs, outputs.LoadBalancer.Host) }
+func FromFirstHost(outputs topology.Outputs) Stack {
+	return FromHost(outputs, outputs.LoadBalancer.Host)
+}
 
 // FromHost returns the stack as seen by its own Prometheus on the given host.
-func From(outputs topology.Outputs, host string) Stack { return seenFrom(outputs, host, "") }
+func FromHost(outputs topology.Outputs, host string) Stack { return seenFrom(outputs, host, "") }
 
 // FromOutputs returns the stack as seen by the Prometheus that is named in its outputs, which is either an
 // external Prometheus or its own.
-func WatchedBy(outputs topology.Outputs) Stack {
+func FromOutputs(outputs topology.Outputs) Stack {
 	if outputs.Monitoring != nil && outputs.Monitoring.Remote != "" {
-		return FromAnywhere(outputs)
+		return FromExternal(outputs)
 	}
-	return Of(outputs)
+	return FromFirstHost(outputs)
 }
 
 // FromExternal returns the stack as seen by an external Prometheus. The targets are reached at the
 // addresses of the stack's hosts or, if it has no hosts, on its Docker network. An external Prometheus may
 // be attached to the networks of several stacks that each have a rabbit1, so the names are qualified with
 // the network name.
-func FromAnywhere(outputs topology.Outputs) Stack {
+func FromExternal(outputs topology.Outputs) Stack {
 	const nowhere = "-" // This is not a valid host name, so every host counts as remote.
 	s := seenFrom(outputs, nowhere, "."+outputs.Network)
 	s.Prefix = outputs.Network + "-"
@@ -163,8 +165,8 @@ func (s Stack) quorum() int { return len(s.Nodes)/2 + 1 }
 func hostPort(host string, port int) string { return net.JoinHostPort(host, strconv.Itoa(port)) }
 
 // ExportFiles returns the files for an external Prometheus and Grafana, by file name.
-func Exported(outputs topology.Outputs) map[string]string {
-	s := FromAnywhere(outputs)
+func ExportFiles(outputs topology.Outputs) map[string]string {
+	s := FromExternal(outputs)
 	prefix := "warren-" + s.Name + "."
 	files := map[string]string{
 		prefix + "scrape.yml": ScrapeFile(s, prefix+"ca.pem"),

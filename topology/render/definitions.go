@@ -51,7 +51,7 @@ func Definitions(s topology.Secrets) (string, error) {
 // running cluster, so changing the administrator does not restart any node.
 func Administrator(c *topology.Cluster, s topology.Secrets) (string, error) {
 	user := newUser(c.Username, s.AdminPassword)
-	user.Tags = append(user.Tags, s.GivenTag(c.Username))
+	user.Tags = append(user.Tags, s.PasswordTag(c.Username))
 	return definitionsForUser(user).render(s)
 }
 

@@ -61,7 +61,7 @@ func TestDefinitionsContainOnlyManagedUsers(t *testing.T) {
 		tags           []string
 	}{
 		{"operator", sampleSecrets.AdminPassword,
-			[]string{"administrator", "warren", sampleSecrets.GivenTag("operator")}},
+			[]string{"administrator", "warren", sampleSecrets.PasswordTag("operator")}},
 		{"warren-agent", sampleSecrets.AgentPassword(), []string{"administrator", "warren"}},
 	} {
 		user := append(administrator.Users, nodes.Users...)[i]
@@ -84,11 +84,11 @@ func TestDefinitionsContainOnlyManagedUsers(t *testing.T) {
 // administrator is not imported again.
 func TestPasswordTagChangesWithTheCredentials(t *testing.T) {
 	secrets := sampleSecrets
-	before := secrets.GivenTag("admin")
-	assert.Equal(t, before, secrets.GivenTag("admin"))
-	assert.NotEqual(t, before, secrets.GivenTag("operator"))
+	before := secrets.PasswordTag("admin")
+	assert.Equal(t, before, secrets.PasswordTag("admin"))
+	assert.NotEqual(t, before, secrets.PasswordTag("operator"))
 	secrets.AdminPassword = "another"
-	assert.NotEqual(t, before, secrets.GivenTag("admin"))
+	assert.NotEqual(t, before, secrets.PasswordTag("admin"))
 }
 
 // Without a cookie, anyone could derive the password of the agent's user, which is an administrator.

@@ -119,7 +119,7 @@ func (d haproxyData) Relays() []relay {
 				if n.Host == d.host {
 					return port
 				}
-				return d.OutsidePort(n, p) + offset
+				return d.ProtocolHostPort(n, p) + offset
 			}
 			relays = append(relays, relay{
 				Title: "Listener for " + p.Name + titleSuffix, Name: name, Balance: balance,

@@ -40,7 +40,7 @@ var (
 		"KeepalivedCheck":     KeepalivedCheckPath,
 		"Alive":               topology.AlivePath,
 		"AgentCheck":          topology.AgentCheckPath,
-		"AcceptsClients":      topology.TakesClientsPath,
+		"AcceptsClients":      topology.AcceptsClientsPath,
 		"Stats":               topology.StatsPath,
 	}
 )

@@ -71,7 +71,7 @@ func FuzzParse(f *testing.F) {
 			t.Fatalf("the error is not a list of problems: %v", err)
 		}
 		for _, p := range problems {
-			if p.Key == "" || p.Wrong == "" || p.Remedy == "" {
+			if p.Key == "" || p.Description == "" || p.Remedy == "" {
 				t.Errorf("incomplete problem: %+v", p)
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"warren/internal/english"
 	"warren/internal/suggest"
 	"warren/topology"
 )
@@ -70,7 +71,7 @@ func checkHostAddress(c checker, text string) {
 // the cluster keeps a majority when any one zone is lost.
 func checkPlacement(c checker, hosts []topology.Host) {
 	if c.HasHosts() && len(hosts) < len(c.Nodes) {
-		c.add("has "+topology.Plural(len(hosts), "host")+" for "+topology.Plural(len(c.Nodes), "node"),
+		c.add("has "+english.Plural(len(hosts), "host")+" for "+english.Plural(len(c.Nodes), "node"),
 			"add a host for each node, or use fewer nodes")
 	}
 	if critical := criticalZones(c.Cluster); len(critical) > 0 && len(zonesOf(hosts)) > 2 {
@@ -98,7 +99,7 @@ func checkLoadBalancers(c checker, n int) {
 		c.add(fmt.Sprintf("is %d, but warren:hosts is not set", n),
 			"set warren:hosts (each host can run one load balancer), or remove this setting")
 	case c.HasHosts() && (n < 1 || n > len(c.Hosts)):
-		c.add(fmt.Sprintf("is %d, but the stack has %s", n, topology.Plural(len(c.Hosts), "host")),
+		c.add(fmt.Sprintf("is %d, but the stack has %s", n, english.Plural(len(c.Hosts), "host")),
 			"use a number from 1 to the number of hosts")
 	}
 }
@@ -120,7 +121,7 @@ func checkVirtualAddress(c checker, text string) {
 		c.add("is "+text+", which hosts cannot share", remedy)
 	}
 	if n := len(c.LoadBalancerHosts); n < 2 {
-		c.add("is set, but the stack has only "+topology.Plural(n, "load balancer"),
+		c.add("is set, but the stack has only "+english.Plural(n, "load balancer"),
 			"set warren:loadBalancers to 2 or more, or remove this setting")
 	}
 	for i, h := range c.Hosts {

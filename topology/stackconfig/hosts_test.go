@@ -34,9 +34,10 @@ func TestNodesAndLoadBalancersHaveHosts(t *testing.T) {
 	assert.Equal(t, "192.0.2.3", c.PublishAddress("h3"))
 	assert.Equal(t, "h1", c.ReconcileJobHostName())
 	assert.Equal(t, map[string]string{"rabbit1": "192.0.2.1", "rabbit3": "192.0.2.4"},
-		c.ForeignNames("h3"))
+		c.RemoteNodeAddresses("h3"))
 
-	assert.Equal(t, map[string]string{"haproxy-h1": "haproxy", "haproxy-h3": "192.0.2.3"}, c.BalancersFrom("h1"))
+	assert.Equal(t, map[string]string{"haproxy-h1": "haproxy", "haproxy-h3": "192.0.2.3"},
+		c.BalancerAddressesFrom("h1"))
 	b := c.Balancers()[1]
 	assert.Equal(t, "warren-dev-haproxy-h3", b.ContainerName())
 	assert.Equal(t, "warren-dev-haproxy-h3-config", b.ConfigJobName())
@@ -50,10 +51,10 @@ func TestWithoutHostsThereIsOneEngine(t *testing.T) {
 	require.NoError(t, err)
 	assert.False(t, c.HasHosts())
 	assert.Equal(t, []string{""}, c.HostNames())
-	assert.Empty(t, c.ForeignNames(""))
+	assert.Empty(t, c.RemoteNodeAddresses(""))
 	require.Len(t, c.Balancers(), 1)
 	assert.Equal(t, "warren-dev-haproxy", c.Balancers()[0].ContainerName())
-	assert.Equal(t, map[string]string{"haproxy": "haproxy"}, c.BalancersFrom(""))
+	assert.Equal(t, map[string]string{"haproxy": "haproxy"}, c.BalancerAddressesFrom(""))
 	assert.Equal(t, "127.0.0.1", c.PublishAddress(""))
 }
 

@@ -79,7 +79,7 @@ func checkDiskFreeLimit(c checker, limit topology.Size) {
 }
 
 func checkConnectionMax(c checker, n int) {
-	maxConnections := topology.MostConnections(topology.MaxOpenFiles)
+	maxConnections := topology.MaxConnections(topology.MaxOpenFiles)
 	remedy := fmt.Sprintf("use a connection limit per node from %d to %d", minConnectionMax, maxConnections)
 	switch {
 	case n < minConnectionMax:

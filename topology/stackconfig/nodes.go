@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"warren/internal/english"
 	"warren/internal/suggest"
 	"warren/topology"
 )
@@ -61,7 +62,7 @@ func checkNodes(c checker, config topology.NodesConfig) {
 			fmt.Sprintf("use an odd number from %d to %d", minNodes, maxNodes))
 	} else if n := len(c.Nodes); n < minNodes {
 		c.add(fmt.Sprintf("specifies %s, but a cluster of fewer than %d loses its majority when a node fails",
-			topology.Plural(n, "node"), minNodes), fmt.Sprintf("use an odd number of at least %d", minNodes))
+			english.Plural(n, "node"), minNodes), fmt.Sprintf("use an odd number of at least %d", minNodes))
 	}
 	names := map[string]int{}
 	for i, n := range c.Nodes {
@@ -153,7 +154,7 @@ func checkNodeTypes(c checker, types map[string]topology.NodeType) {
 		}
 	}
 	if disc < minDiscNodes && len(seeds) >= minNodes {
-		c.add(fmt.Sprintf("leaves %s among the first %d nodes", topology.Plural(disc, "disc node"), len(seeds)),
+		c.add(fmt.Sprintf("leaves %s among the first %d nodes", english.Plural(disc, "disc node"), len(seeds)),
 			fmt.Sprintf("keep at least %d, or list disc nodes first in warren:nodes, because only disc nodes can "+
 				"form a cluster",
 				minDiscNodes))

@@ -93,7 +93,7 @@ func renderedValues(c *topology.Cluster) map[string]string {
 
 // AnnotateConfError appends to an error message from RabbitMQ the lines of warren:rabbitmqConf that the
 // message refers to. Secret values from warren:rabbitmqConf are hidden in the result.
-func Blame(c *topology.Cluster, message string) string {
+func AnnotateConfError(c *topology.Cluster, message string) string {
 	settings, _ := parseConf(c.RabbitMQConf)
 	var lines strings.Builder
 	for _, s := range settings {

@@ -126,10 +126,10 @@ func TestAnnotateConfErrorQuotesLinesAndHidesSecrets(t *testing.T) {
 	c := &topology.Cluster{}
 	c.RabbitMQConf = "channel_max = 1\nchannel_max_per_node = x\nldap.password = s3cret"
 	assert.Equal(t, "bad channel_max_per_node.\nLine 2 of warren:rabbitmqConf is: channel_max_per_node = x",
-		Blame(c, "bad channel_max_per_node."))
+		AnnotateConfError(c, "bad channel_max_per_node."))
 	assert.Equal(t, "ldap.password is (hidden)\nLine 3 of warren:rabbitmqConf is: ldap.password = (hidden)",
-		Blame(c, "ldap.password is s3cret"))
-	assert.Contains(t, Blame(c, `renamed: "x" cannot be converted to a(n) integer`), "Line 2 of")
+		AnnotateConfError(c, "ldap.password is s3cret"))
+	assert.Contains(t, AnnotateConfError(c, `renamed: "x" cannot be converted to a(n) integer`), "Line 2 of")
 }
 
 func TestFilesCannotOverwriteReservedPaths(t *testing.T) {
@@ -244,7 +244,8 @@ func TestReservedAndMalformedLinesAreRefused(t *testing.T) {
 // A key that the templates render is protected automatically, without an entry in reservations.
 func TestRenderedKeysAreRefused(t *testing.T) {
 	want := topology.Problems{
-		{Key: "rabbitmqConf", Wrong: "sets brand.new on line 1, which Warren sets itself", Remedy: "remove it"},
+		{Key: "rabbitmqConf", Description: "sets brand.new on line 1, which Warren sets itself",
+			Remedy: "remove it"},
 	}
 	assert.Equal(t, want, confProblems("brand.new = 1", renderedKeys, takenPorts))
 	assert.Empty(t, confProblems("brand.newer = 1", renderedKeys, takenPorts))

@@ -199,13 +199,13 @@ func checkApplication(c checker, files topology.FilesConfig) {
 // reservedPaths lists the paths in a node's container that belong to Warren or RabbitMQ.
 var reservedPaths = []string{
 	topology.DataPath, topology.TLSPath, topology.UploadPath, topology.RunPath, topology.RabbitMQConfPath,
-	topology.AdvancedConfigPath, topology.EnabledPluginsPath, topology.RabbitMQConfFolder + "/conf.d",
-	topology.RabbitMQConfFolder + "/rabbitmq-env.conf",
+	topology.AdvancedConfigPath, topology.EnabledPluginsPath, topology.RabbitMQConfDir + "/conf.d",
+	topology.RabbitMQConfDir + "/rabbitmq-env.conf",
 }
 
 // checkFiles validates the operator's additional files. The problems never quote a file's content.
 func checkFiles(c checker, files map[string]string) {
-	const remedy = "use a path such as " + topology.RabbitMQConfFolder + "/ldap-ca.pem"
+	const remedy = "use a path such as " + topology.RabbitMQConfDir + "/ldap-ca.pem"
 	for _, file := range slices.Sorted(maps.Keys(files)) {
 		overlaps := func(reserved string) bool {
 			return strings.HasPrefix(file+"/", reserved+"/") || strings.HasPrefix(reserved, file+"/")
@@ -264,13 +264,13 @@ func checkPorts(c checker, ports topology.PortsConfig) {
 	}
 	for _, n := range nodes {
 		for _, p := range c.ClientPorts(n) {
-			if !c.HasHosts() || p.Inside != topology.AMQPPort && p.Inside != topology.ManagementPort {
-				publish(p.Outside, p.Use+" of "+n.Name)
+			if !c.HasHosts() || p.ContainerPort != topology.AMQPPort && p.ContainerPort != topology.ManagementPort {
+				publish(p.HostPort, p.Purpose+" of "+n.Name)
 			}
 		}
 	}
 	for _, p := range c.LoadBalancerPorts() {
-		publish(p.Outside, p.Use+" of the load balancer")
+		publish(p.HostPort, p.Purpose+" of the load balancer")
 	}
 	if c.HasPrometheus() {
 		publish(ports.Prometheus, "Prometheus")

@@ -13,8 +13,8 @@ func FileSchema() *topology.Schema {
 	encrypted := &topology.Schema{Type: "object", Required: []string{"secure"}}
 	quoted := &topology.Schema{Type: "string", Pattern: `^(true|false|[0-9.]+)$`} // Pulumi quotes these.
 	config := &topology.Schema{
-		Type: "object", Properties: map[string]*topology.Schema{}, Others: false,
-		Patterns: map[string]*topology.Schema{"^(docker|pulumi):": {}},
+		Type: "object", Properties: map[string]*topology.Schema{}, AdditionalProperties: false,
+		PatternProperties: map[string]*topology.Schema{"^(docker|pulumi):": {}},
 	}
 	for key, s := range SettingsSchema().Properties {
 		// Any setting may be encrypted, because it may contain a password.
@@ -29,7 +29,8 @@ func FileSchema() *topology.Schema {
 
 // SettingsSchema returns the schema of the settings. Its keys do not include the namespace.
 func SettingsSchema() *topology.Schema {
-	all := &topology.Schema{Type: "object", Properties: map[string]*topology.Schema{}, Others: false}
+	all := &topology.Schema{Type: "object", Properties: map[string]*topology.Schema{},
+		AdditionalProperties: false}
 	for _, s := range allSettings(new(topology.Config)) {
 		var schema *topology.Schema
 		outer, inner, nested := strings.Cut(s.key, ".")
@@ -77,7 +78,7 @@ func schemaOf(t reflect.Type) *topology.Schema {
 	case reflect.Slice:
 		return &topology.Schema{Type: "array", Items: schemaOf(t.Elem())}
 	case reflect.Map:
-		return &topology.Schema{Type: "object", Others: schemaOf(t.Elem())}
+		return &topology.Schema{Type: "object", AdditionalProperties: schemaOf(t.Elem())}
 	case reflect.Pointer:
 		return schemaOf(t.Elem())
 	}
@@ -87,7 +88,8 @@ func schemaOf(t reflect.Type) *topology.Schema {
 }
 
 func schemaOfStruct(t reflect.Type) *topology.Schema {
-	schema := &topology.Schema{Type: "object", Properties: map[string]*topology.Schema{}, Others: false}
+	schema := &topology.Schema{Type: "object", Properties: map[string]*topology.Schema{},
+		AdditionalProperties: false}
 	for field := range t.Fields() {
 		if name, _, _ := strings.Cut(field.Tag.Get("json"), ","); name != "-" {
 			schema.Properties[name] = schemaOf(field.Type)

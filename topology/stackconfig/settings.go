@@ -168,7 +168,8 @@ func settings(c *topology.Config) []section {
 			"The memory limit of the Prometheus container. Alertmanager is always limited to 128 MiB.",
 			minPrometheusSize(128<<20)),
 		define("monitoring.queues", &monitoring.Queues, nil,
-			"Regular expressions for the names of [queues to monitor individually](monitoring.md#monitor-individual-queues).",
+			"Regular expressions for the names of [queues to monitor "+
+				"individually](monitoring.md#monitor-individual-queues).",
 			checkQueuePatterns),
 		define("monitoring.backlogs", &monitoring.Backlogs, nil,
 			"[Backlog alerts](monitoring.md#backlog-alerts), each with the keys `queues`, `messages` and `for`.",
@@ -189,7 +190,8 @@ func settings(c *topology.Config) []section {
 			"A Grafana image, such as `grafana/grafana:12.2.0`. If it is set, the stack runs Grafana with Warren's "+
 				"dashboards.",
 			imageReference("grafana/grafana:12.2.0")),
-		secret(ReceiversKey, "none", "The [receivers of alerts](monitoring.md#send-notifications). Set it as a secret."),
+		secret(ReceiversKey, "none",
+			"The [receivers of alerts](monitoring.md#send-notifications). Set it as a secret."),
 	}}, {"accounts", []setting{
 		define("username", &c.Username, "admin", "The administrator's username.", checkUsername),
 		secret("adminPassword", "generated", "The administrator's password. Set it as a [secret](#secrets)."),

@@ -66,7 +66,7 @@ const (
 
 // LateAlertWindow is how long after a fault an alert can still start to fire. It does not cover rules that
 // wait even longer in order to ignore short peaks.
-const AlertsLate = AfterRestart
+const LateAlertWindow = AfterRestart
 
 // MustFire returns an expectation that requires one alert within a deadline, and allows the alerts in may.
 func MustFire(alert string, within time.Duration, may ...string) AlertExpectation {
@@ -90,7 +90,7 @@ func (e AlertExpectation) Allowing(alerts ...string) AlertExpectation {
 
 // LongestDeadline returns the latest deadline of any required alert. A fault never has to stay in effect
 // for longer than this for its alerts to fire.
-func (e AlertExpectation) Hold() time.Duration {
+func (e AlertExpectation) LongestDeadline() time.Duration {
 	var longest time.Duration
 	for _, required := range e.Must {
 		longest = max(longest, required.Within)
@@ -100,10 +100,10 @@ func (e AlertExpectation) Hold() time.Duration {
 
 // ScaledTo returns the expectation with its deadlines extended for a machine of the given speed. If a node
 // takes longer to restart than the restart alerts wait, those alerts are allowed too.
-func (e AlertExpectation) On(speed history.Speed) AlertExpectation {
+func (e AlertExpectation) ScaledTo(speed history.Speed) AlertExpectation {
 	e.Must = slices.Clone(e.Must)
 	for i, required := range e.Must {
-		e.Must[i].Within = Limit(required.Within, speed)
+		e.Must[i].Within = ScaleLimit(required.Within, speed)
 	}
 	if speed.Restart > restartAlertDelay {
 		e.May = slices.Concat(e.May, restartAlerts)
@@ -112,7 +112,7 @@ func (e AlertExpectation) On(speed history.Speed) AlertExpectation {
 }
 
 // SatisfiedBy reports whether every required alert, or one of its alternatives, has fired.
-func (e AlertExpectation) Met(fired []FiredAlert) bool {
+func (e AlertExpectation) SatisfiedBy(fired []FiredAlert) bool {
 	for _, required := range e.Must {
 		matches := func(f FiredAlert) bool { return slices.Contains(required.names(), f.Alert) }
 		if !slices.ContainsFunc(fired, matches) {
@@ -179,7 +179,7 @@ func CheckAlerts(
 			since = 0
 		}
 		firstFired := firstFiringTimes(fired, history.Span{From: since, To: until})
-		expectation := expected[f.Fault].On(h.Speed)
+		expectation := expected[f.Fault].ScaledTo(h.Speed)
 		allowed := slices.Concat(expectation.May, workload.ExplainedAlerts, environmentAlerts)
 		counted := map[string]bool{}
 

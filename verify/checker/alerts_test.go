@@ -90,7 +90,7 @@ func TestAlternativeAlertSatisfiesRequirement(t *testing.T) {
 		"broken": {Must: []RequiredAlert{{Alert: "NodeDown", Or: []string{"ServerDown"}, Within: 60 * sec}}},
 	}
 	fired := []FiredAlert{fires("ServerDown", 40*sec, 99*sec), fires("NodeDown", 90*sec, 99*sec)}
-	assert.True(t, expected["broken"].Met(fired[:1]))
+	assert.True(t, expected["broken"].SatisfiedBy(fired[:1]))
 	outcomes, violations := CheckAlerts(historyWithAlertFault("broken"), fired, expected)
 	assert.Empty(t, violations)
 	assert.Equal(t, []AlertOutcome{
@@ -151,16 +151,16 @@ func TestAFaultStaysUntilAllItsAlertsFire(t *testing.T) {
 		Must: []RequiredAlert{{Alert: "NoMajority", Within: 30 * sec}, {Alert: "NodeDown", Within: 60 * sec}},
 		May:  []string{"NoServers"},
 	}
-	assert.Equal(t, 60*sec, both.Hold())
-	assert.False(t, both.Met([]FiredAlert{fires("NoMajority", 0, sec), fires("NoServers", 0, sec)}))
-	assert.True(t, both.Met([]FiredAlert{fires("NodeDown", 0, sec), fires("NoMajority", 0, sec)}))
-	assert.True(t, AlertExpectation{}.Met(nil))
+	assert.Equal(t, 60*sec, both.LongestDeadline())
+	assert.False(t, both.SatisfiedBy([]FiredAlert{fires("NoMajority", 0, sec), fires("NoServers", 0, sec)}))
+	assert.True(t, both.SatisfiedBy([]FiredAlert{fires("NodeDown", 0, sec), fires("NoMajority", 0, sec)}))
+	assert.True(t, AlertExpectation{}.SatisfiedBy(nil))
 }
 
 // A typo in an alert name would create an exception that never applies.
 func TestExceptionsNameExistingAlerts(t *testing.T) {
 	alerts := map[string]monitoring.Rule{}
-	for _, r := range monitoring.Rules(monitoring.Of(topology.Outputs{Stack: "test"})) {
+	for _, r := range monitoring.Rules(monitoring.FromFirstHost(topology.Outputs{Stack: "test"})) {
 		alerts[r.Name] = r
 	}
 	for _, alert := range environmentAlerts {

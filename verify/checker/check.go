@@ -40,7 +40,7 @@ func Check(h history.History, expectations map[string]Expectation) Result {
 	}
 	result.Violations = append(result.Violations, checkGuarantee(h, result, guarantee, expectations)...)
 	for i, f := range result.Faults {
-		expectation := expectations[f.Fault].On(h.Speed)
+		expectation := expectations[f.Fault].ScaledTo(h.Speed)
 		if guarantee.Unreplicated { // Outage limits apply only to replicated queues.
 			expectation = Expectation{}
 		}

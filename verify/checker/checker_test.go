@@ -342,10 +342,10 @@ func TestSlowOnsetIsReportedButNotLimited(t *testing.T) {
 	}
 	e := Expectation{MaxOutage: map[string]time.Duration{"": time.Second}}
 	assert.Equal(t, []Kind{OutageTooLong}, kinds(check(4500*ms, e)))
-	result := check(4500*ms, e.OnceInEffect())
+	result := check(4500*ms, e.WithSlowOnset())
 	assert.Empty(t, result.Violations)
 	assert.Equal(t, 2600*ms, result.Faults[0].Confirms[""], "the result still contains the whole outage")
-	assert.Equal(t, []Kind{OutageTooLong}, kinds(check(5500*ms, e.OnceInEffect())))
+	assert.Equal(t, []Kind{OutageTooLong}, kinds(check(5500*ms, e.WithSlowOnset())))
 }
 
 // If consumers receive nothing until the run is over, that is an outage, even though no message is lost.
@@ -432,7 +432,7 @@ func TestFaultLeftInTheClusterIsAViolation(t *testing.T) {
 
 func TestExpectationString(t *testing.T) {
 	assert.Equal(t, "No confirmed message is lost and every delivered message was actually sent.",
-		Guarantee{}.With(Expectation{}))
+		Guarantee{}.Describe(Expectation{}))
 	e := Expectation{NoConfirms: true,
 		MaxOutage: map[string]time.Duration{history.LoadBalancer: 600 * ms, "": time.Second}}
 	assert.Contains(t, e.String(), "No message is confirmed while the fault is in effect (confirms already "+

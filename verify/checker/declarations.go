@@ -50,7 +50,7 @@ func checkDeclarations(h history.History) []Violation {
 	var violations []Violation
 	for _, name := range slices.Sorted(maps.Keys(calls)) {
 		operations := calls[name]
-		if operations[0].Input.(modelCall).Of == history.Queue {
+		if operations[0].Input.(modelCall).Resource == history.Queue {
 			operations = append(operations, possibleQueueDeletions(h)...)
 		}
 		switch porcupine.CheckOperationsTimeout(declarationModel, operations, searchTimeout) {
@@ -93,7 +93,7 @@ type modelCall struct {
 // client is deleting an exchange, RabbitMQ ignores declarations of that exchange but still reports success
 // (rabbit_exchange:declare/7).
 func mayHaveBeenIgnored(h history.History, d history.Declaration) bool {
-	if d.Of != history.Exchange || d.Call != history.Declare || d.Answer != history.Done {
+	if d.Resource != history.Exchange || d.Call != history.Declare || d.Answer != history.Done {
 		return false
 	}
 	return slices.ContainsFunc(h.Declarations, func(other history.Declaration) bool {
@@ -136,7 +136,7 @@ func step(current string, call history.Declaration, answer history.Answer) (vali
 	}
 
 	// The call is a declaration.
-	if !exists || call.Of == history.Policy {
+	if !exists || call.Resource == history.Policy {
 		return succeeded || unanswered, call.Type
 	}
 	sameType := current == call.Type

@@ -60,7 +60,7 @@ func (e Expectation) Sparing(spared Spared) Expectation {
 }
 
 // WithSlowOnset returns a copy of the expectation with SlowOnset set.
-func (e Expectation) OnceInEffect() Expectation {
+func (e Expectation) WithSlowOnset() Expectation {
 	e.SlowOnset = true
 	return e
 }
@@ -74,7 +74,7 @@ func (e Expectation) grace() time.Duration {
 }
 
 // HasTimeLimits reports whether the expectation depends on the speed of the machine.
-func (e Expectation) Timed() bool { return e.NoConfirms || len(e.MaxOutage) > 0 }
+func (e Expectation) HasTimeLimits() bool { return e.NoConfirms || len(e.MaxOutage) > 0 }
 
 // String describes the expectation in plain English. It is empty if the expectation adds nothing to the
 // Guarantee.

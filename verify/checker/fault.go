@@ -22,7 +22,7 @@ func measureFault(h history.History, s serviceGaps, i int) FaultResult {
 		result.Confirms[path] = longestWithin(s.confirms[path], span)
 		result.Deliveries[path] = longestWithin(s.deliveries[path], span)
 	}
-	if g, _ := GuaranteeOf(h.Workload); g.EachQueue {
+	if g, _ := GuaranteeOf(h.Workload); g.PerQueueLimits {
 		result.QueuePause = LongestPause(h, span)
 	}
 	return result
@@ -59,7 +59,7 @@ func checkFault(h history.History, f FaultResult, e Expectation, g Guarantee) []
 	if e.NoConfirms {
 		violations = append(violations, checkNoConfirms(h, f.FaultWindow, e.grace())...)
 	}
-	if g.EachQueue {
+	if g.PerQueueLimits {
 		return append(violations, checkQueuePauses(h, f, e)...)
 	}
 	tooLong := func(path, verb string, got, allowed time.Duration) {
@@ -69,7 +69,7 @@ func checkFault(h history.History, f FaultResult, e Expectation, g Guarantee) []
 	}
 	for _, path := range slices.Sorted(maps.Keys(e.MaxOutage)) {
 		allowed := e.MaxOutage[path]
-		allowedForDeliveries := deliveryFactor*allowed + g.Late
+		allowedForDeliveries := deliveryFactor*allowed + g.ExtraDeliveryPause
 		switch {
 		case f.Confirms[path] > allowed: // Without confirms there is nothing to deliver, so report only this.
 			tooLong(path, "confirmed", f.Confirms[path], allowed)

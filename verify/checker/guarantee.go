@@ -23,7 +23,7 @@ type Guarantee struct {
 	Unsynced bool
 	// FanOut is true if the consumer on each path receives every message, rather than sharing the messages
 	// with the other consumers. After losing its connection, a consumer resumes at its offset.
-	Everyone bool
+	FanOut bool
 	// Ordered is true if the messages of each producer must arrive in the order in which they were sent,
 	// except for messages that the broker marks as redelivered. Producers then wait for each confirm before
 	// they publish the next message, because a republished message could otherwise be overtaken. Producers in
@@ -37,13 +37,13 @@ type Guarantee struct {
 	// RetryAfter is the minimum time before a message is redelivered after a failed attempt.
 	RetryAfter time.Duration
 	// ExtraDeliveryPause is how much longer deliveries may pause than in other workloads.
-	Late time.Duration
+	ExtraDeliveryPause time.Duration
 	// Linearizable is true if declarations are linearizable for the clients of one node. This is not
 	// guaranteed across nodes, because each node reads from its own copy of the metadata.
 	Linearizable bool
 	// PerQueueLimits is true if the workload has many queues. Outage limits then apply to each queue, and the
 	// cluster must return to its previous rate after the fault.
-	EachQueue bool
+	PerQueueLimits bool
 	// ExplainedAlerts may fire because of the workload, regardless of the fault. ImpossibleAlerts are never
 	// required, because the workload has no queue that could trigger them.
 	ExplainedAlerts, ImpossibleAlerts []string
@@ -57,16 +57,18 @@ var guarantees = []Guarantee{
 		ExplainedAlerts:  []string{"QueueDown", "NothingConfirmed"}, // The queue is down while its node is.
 		ImpossibleAlerts: []string{"QueueWithoutLeader", "ReplicasOffline"},
 	},
-	{Workload: "stream", Unsynced: true, Everyone: true, Ordered: true},
-	{Workload: "dead-letters", Late: deadLetterRetryDelay, ExplainedAlerts: []string{"DeadLetters"}},
-	{Workload: "single-active-consumer", Ordered: true, SingleActiveConsumer: true, Late: consumerFailoverDelay},
+	{Workload: "stream", Unsynced: true, FanOut: true, Ordered: true},
+	{Workload: "dead-letters", ExtraDeliveryPause: deadLetterRetryDelay,
+		ExplainedAlerts: []string{"DeadLetters"}},
+	{Workload: "single-active-consumer", Ordered: true, SingleActiveConsumer: true,
+		ExtraDeliveryPause: consumerFailoverDelay},
 	{Workload: "priorities", PrioritiesFirst: true},
 	{Workload: "delayed-retry", RetryAfter: RetryDelay},
 	{Workload: "hanging-consumers"},
 	{Workload: "flood"},
 	// The queues that this workload's clients declare are down while their node is.
 	{Workload: "declarations", Linearizable: true, ExplainedAlerts: []string{"QueueDown"}},
-	{Workload: "many-queues", EachQueue: true},
+	{Workload: "many-queues", PerQueueLimits: true},
 }
 
 const (
@@ -109,7 +111,7 @@ func (g Guarantee) String() string {
 		sentences = append(sentences, "If a majority of the nodes lose power, confirmed messages may be lost, "+
 			"because they are not synced to disk.")
 	}
-	if g.Everyone {
+	if g.FanOut {
 		sentences = append(sentences,
 			"Each consumer receives every message, and resumes at its offset after losing its connection.")
 	}
@@ -125,14 +127,15 @@ func (g Guarantee) String() string {
 	if g.RetryAfter > 0 {
 		sentences = append(sentences, fmt.Sprintf("A failed message is not retried for at least %s.", g.RetryAfter))
 	}
-	if g.Late > 0 {
-		sentences = append(sentences, fmt.Sprintf("Deliveries may pause for %s longer than usual.", g.Late))
+	if g.ExtraDeliveryPause > 0 {
+		sentences = append(sentences,
+			fmt.Sprintf("Deliveries may pause for %s longer than usual.", g.ExtraDeliveryPause))
 	}
 	if g.Linearizable {
 		sentences = append(sentences,
 			"For the clients of one node, declarations take effect in a consistent order, within a second.")
 	}
-	if g.EachQueue {
+	if g.PerQueueLimits {
 		sentences = append(sentences, fmt.Sprintf("The cluster returns to its previous rate. Limits apply to "+
 			"each queue's confirms through the load balancer, and are %s longer than stated.", PlainConfirmTimeout))
 	}
@@ -140,7 +143,7 @@ func (g Guarantee) String() string {
 }
 
 // Describe describes the guarantee together with the expectation of a fault, in plain English.
-func (g Guarantee) With(e Expectation) string {
+func (g Guarantee) Describe(e Expectation) string {
 	if g.Unreplicated {
 		return g.String()
 	}
@@ -153,7 +156,7 @@ func checkGuarantee(
 ) []Violation {
 	lossyFaults := findLossyFaults(h, g, expectations)
 	violations := checkMessages(h, result, g, lossyFaults)
-	if g.Everyone && h.Drained {
+	if g.FanOut && h.Drained {
 		violations = append(violations, checkFanOut(h, lossyFaults)...)
 		violations = append(violations, checkOffsets(h)...)
 	}
@@ -170,7 +173,7 @@ func checkGuarantee(
 	if g.RetryAfter > 0 {
 		violations = append(violations, checkRetries(h, g.RetryAfter)...)
 	}
-	if g.EachQueue {
+	if g.PerQueueLimits {
 		violations = append(violations, checkRecovery(h)...)
 	}
 	if g.Linearizable {

@@ -70,7 +70,7 @@ func declaration(client string, call history.Call, kind string, second int, answ
 
 // onResource returns a copy of a call that applies to another kind of resource.
 func onResource(resource history.Resource, d history.Declaration) history.Declaration {
-	d.Of, d.Name = resource, string(resource)
+	d.Resource, d.Name = resource, string(resource)
 	return d
 }
 
@@ -406,7 +406,7 @@ func TestDeclarationMayBeIgnoredWhileExchangeIsDeleted(t *testing.T) {
 			declaration("a", history.Inspect, "", 9, history.NotFound),
 		}
 		for i := range h.Declarations {
-			h.Declarations[i].Of = c.resource
+			h.Declarations[i].Resource = c.resource
 		}
 		assert.Equal(t, c.want, kinds(Check(h, nil)), name)
 	}

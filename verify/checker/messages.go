@@ -42,7 +42,7 @@ func countDeliveries(result *Result, h history.History, g Guarantee) {
 			continue
 		}
 		r := receipt{id: d.ID}
-		if g.Everyone {
+		if g.FanOut {
 			r.consumer = d.Consumer
 		}
 		deliveryCounts[r]++

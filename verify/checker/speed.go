@@ -19,7 +19,7 @@ const (
 
 // ScaleLimit converts a time limit for the reference machine into the limit for a machine of the given
 // speed.
-func Limit(base time.Duration, speed history.Speed) time.Duration {
+func ScaleLimit(base time.Duration, speed history.Speed) time.Duration {
 	extra := time.Duration((slowdown(speed)-1)*float64(base)) + Slack(speed.Gap)
 	return min(base+extra.Round(100*time.Millisecond), maxScale*base)
 }
@@ -33,8 +33,8 @@ func slowdown(speed history.Speed) float64 {
 // time on the reference machine. When the outage limits are extended, the fault must last longer too.
 // Otherwise it would be healed before the run could catch a client that never fails over, or confirms that
 // do not stop. A fault that already outlasts the extended limits is not extended.
-func (e Expectation) Hold(base time.Duration, speed history.Speed) time.Duration {
-	if !e.Timed() {
+func (e Expectation) ScaleHold(base time.Duration, speed history.Speed) time.Duration {
+	if !e.HasTimeLimits() {
 		return base
 	}
 	sufficientHold := 30 * time.Second // many times the grace period for confirms
@@ -45,10 +45,10 @@ func (e Expectation) Hold(base time.Duration, speed history.Speed) time.Duration
 }
 
 // ScaledTo returns the expectation with its limits extended for a machine of the given speed.
-func (e Expectation) On(speed history.Speed) Expectation {
+func (e Expectation) ScaledTo(speed history.Speed) Expectation {
 	e.MaxOutage = maps.Clone(e.MaxOutage)
 	for path, base := range e.MaxOutage {
-		e.MaxOutage[path] = Limit(base, speed)
+		e.MaxOutage[path] = ScaleLimit(base, speed)
 	}
 	if e.NoConfirms {
 		e.Grace = time.Duration(slowdown(speed) * float64(e.grace()))
@@ -70,7 +70,7 @@ func Slack(typicalGap time.Duration) time.Duration {
 // TypicalGap estimates the gaps between confirms in undisturbed traffic. It takes the longest gap in each
 // second, and returns the 90th percentile of these. That excludes the gaps caused by a fault, which last
 // only a few seconds.
-func UsualGap(h history.History) time.Duration {
+func TypicalGap(h history.History) time.Duration {
 	longest := make([]time.Duration, max(1, int(h.Traffic.Length()/time.Second)))
 	var confirmed []time.Duration
 	for _, p := range h.Publishes {

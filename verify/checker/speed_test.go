@@ -22,7 +22,7 @@ func TestLimitsScaleWithMachineSpeed(t *testing.T) {
 		"undisturbed traffic has gaps":  {history.Speed{Restart: 15 * time.Second, Gap: 600 * ms}, 7 * time.Second},
 		"slower than the maximum scale": {history.Speed{Restart: time.Hour, Gap: time.Minute}, 10 * baseLimit},
 	} {
-		assert.Equal(t, test.want, Limit(baseLimit, test.speed), name)
+		assert.Equal(t, test.want, ScaleLimit(baseLimit, test.speed), name)
 	}
 }
 
@@ -49,16 +49,17 @@ func TestOutageCanBeTooLongOnAnyMachine(t *testing.T) {
 func TestFaultsStayLongerOnSlowMachines(t *testing.T) {
 	slow := history.Speed{Restart: 45 * time.Second}
 	e := Expectation{MaxOutage: map[string]time.Duration{"": 5 * time.Second}}
-	assert.Equal(t, 6*time.Second, e.Hold(6*time.Second, history.Speed{}))
-	assert.Equal(t, 18*time.Second, e.Hold(6*time.Second, slow))
-	assert.Greater(t, e.Hold(6*time.Second, slow), e.On(slow).MaxOutage[""])
-	assert.Equal(t, 6*time.Second, Expectation{}.Hold(6*time.Second, slow), "the expectation has no time limits")
-	assert.Equal(t, 10*time.Minute, e.Hold(10*time.Minute, slow), "the fault already outlasts the limit")
-	assert.Equal(t, 90*time.Second, e.Hold(time.Minute, slow))
+	assert.Equal(t, 6*time.Second, e.ScaleHold(6*time.Second, history.Speed{}))
+	assert.Equal(t, 18*time.Second, e.ScaleHold(6*time.Second, slow))
+	assert.Greater(t, e.ScaleHold(6*time.Second, slow), e.ScaledTo(slow).MaxOutage[""])
+	assert.Equal(t, 6*time.Second, Expectation{}.ScaleHold(6*time.Second, slow),
+		"the expectation has no time limits")
+	assert.Equal(t, 10*time.Minute, e.ScaleHold(10*time.Minute, slow), "the fault already outlasts the limit")
+	assert.Equal(t, 90*time.Second, e.ScaleHold(time.Minute, slow))
 
 	noConfirms := Expectation{NoConfirms: true}
-	assert.Equal(t, 3*time.Second, noConfirms.On(slow).grace())
-	assert.Equal(t, 18*time.Second, noConfirms.Hold(6*time.Second, slow))
+	assert.Equal(t, 3*time.Second, noConfirms.ScaledTo(slow).grace())
+	assert.Equal(t, 18*time.Second, noConfirms.ScaleHold(6*time.Second, slow))
 }
 
 // A busy machine causes gaps in most seconds, whereas a fault causes them in only a few.
@@ -70,7 +71,7 @@ func TestTypicalGap(t *testing.T) {
 		}
 		h.Publishes = append(h.Publishes, history.Publish{Done: offset, Outcome: history.Confirmed})
 	}
-	assert.Equal(t, 200*ms, UsualGap(h))
+	assert.Equal(t, 200*ms, TypicalGap(h))
 }
 
 // A busy machine gets extra time, but an idle machine does not.

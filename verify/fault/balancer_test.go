@@ -20,7 +20,7 @@ func TestReloadIsDetectedByNewHAProxyProcess(t *testing.T) {
 	var listCalls, workers atomic.Int64
 	reloads := true
 	engine := enginetest.Fake{
-		Answers: map[string]http.HandlerFunc{
+		Handlers: map[string]http.HandlerFunc{
 			"GET /containers/{name}/top": func(w http.ResponseWriter, r *http.Request) {
 				assert.Equal(t, "-eo pid,comm", r.URL.Query().Get("ps_args"))
 				fmt.Fprintf(w, `{"Titles": ["PID", "COMMAND"], "Processes": [["1", "sh"], ["7", "haproxy"], `+

@@ -29,7 +29,7 @@ func TestBusyEngineDoesNotMakeNodeLookBroken(t *testing.T) {
 		}
 	}()
 	busy := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
-	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{"POST /containers/{name}/exec": busy}}
+	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{"POST /containers/{name}/exec": busy}}
 	engine.Start(t)
 	port := listener.Addr().(*net.TCPAddr).Port
 	c := enginetest.Open(t, topology.Config{Ports: topology.PortsConfig{AMQP: port}})

@@ -30,7 +30,7 @@ func TestNodeWithFakeClockIsRestarted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var commands []string
 	engine := enginetest.Fake{
-		Answers: map[string]http.HandlerFunc{
+		Handlers: map[string]http.HandlerFunc{
 			"POST /containers/{name}/start": func(http.ResponseWriter, *http.Request) { cancel() },
 		},
 		Run: func(command []string) (string, int) {

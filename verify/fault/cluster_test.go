@@ -29,12 +29,12 @@ import (
 func TestEveryFaultTakesEffectAndIsHealed(t *testing.T) {
 	c := livetest.Open(t)
 	target := livetest.QuorumQueue(t, c)
-	for _, f := range fault.Usual() {
+	for _, f := range fault.Standard() {
 		t.Run(f.Name, func(t *testing.T) {
 			if err := f.Available(c); err != nil {
 				t.Skip(err)
 			}
-			livetest.Healthy(t, c)
+			livetest.WaitHealthy(t, c)
 			injection, err := f.Inject(t.Context(), c, target)
 			require.NoError(t, err)
 			t.Log(injection)
@@ -43,7 +43,7 @@ func TestEveryFaultTakesEffectAndIsHealed(t *testing.T) {
 			}
 			require.NoError(t, injection.Heal(t.Context()))
 			assert.NoError(t, injection.Heal(t.Context()), "healing must be idempotent")
-			livetest.Healthy(t, c)
+			livetest.WaitHealthy(t, c)
 			leftovers, err := fault.Leftovers(t.Context(), c)
 			require.NoError(t, err)
 			assert.Empty(t, leftovers)
@@ -93,7 +93,7 @@ func TestHealAllHealsAbandonedFaults(t *testing.T) {
 			_, err = f.Inject(t.Context(), c, target)
 			require.NoError(t, err)
 			require.NoError(t, fault.HealAll(t.Context(), c))
-			livetest.Healthy(t, c)
+			livetest.WaitHealthy(t, c)
 			leftovers, err := fault.Leftovers(t.Context(), c)
 			require.NoError(t, err)
 			assert.Empty(t, leftovers)
@@ -122,7 +122,7 @@ func TestFaultyDisksAreUnmounted(t *testing.T) {
 	assert.Len(t, leftovers, len(c.Nodes()), "a disk without a process is still mounted: %v", leftovers)
 
 	require.NoError(t, fault.HealAll(t.Context(), c))
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 	leftovers, err = fault.Leftovers(t.Context(), c)
 	require.NoError(t, err)
 	assert.Empty(t, leftovers)
@@ -173,7 +173,7 @@ func TestKilledRunIsHealed(t *testing.T) {
 	require.NoError(t, awaitProblem(t.Context(), c))
 
 	require.NoError(t, fault.HealAll(t.Context(), c))
-	livetest.Healthy(t, c)
+	livetest.WaitHealthy(t, c)
 	leftovers, err = fault.Leftovers(t.Context(), c)
 	require.NoError(t, err)
 	assert.Empty(t, leftovers)

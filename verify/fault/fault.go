@@ -81,13 +81,13 @@ func (f Fault) Available(c *cluster.Cluster) error {
 }
 
 // All returns all faults that a user can select by name.
-func All() []Fault { return slices.Concat(Usual(), Storage(), Harmless(), OfHosts()) }
+func All() []Fault { return slices.Concat(Standard(), Storage(), Harmless(), HostFaults()) }
 
 // HostFaults returns the faults that affect whole hosts.
-func OfHosts() []Fault { return slices.Clone(hostFaults) }
+func HostFaults() []Fault { return slices.Clone(hostFaults) }
 
 // Standard returns the faults that need neither faulty disks nor several hosts, with the simplest first.
-func Usual() []Fault {
+func Standard() []Fault {
 	return slices.Concat(processFaults, networkFaults, resourceFaults, membershipFaults, overloadFaults)
 }
 
@@ -106,7 +106,7 @@ func Harmless() []Fault { return slices.Clone(harmlessFaults) }
 
 // Overlapping returns the faults that may be in effect at the same time as others.
 func Overlapping() []Fault {
-	return slices.DeleteFunc(slices.Concat(plannedNodeFaults, Usual()), func(f Fault) bool {
+	return slices.DeleteFunc(slices.Concat(plannedNodeFaults, Standard()), func(f Fault) bool {
 		return f.Overlap == Overlap{}
 	})
 }

@@ -56,7 +56,8 @@ func TestFindReportsUnknownFault(t *testing.T) {
 func TestRaftChaosNeedsItsSeries(t *testing.T) {
 	f, err := Find("raft-chaos")
 	require.NoError(t, err)
-	for series, wantErr := range map[string]string{"4.3": "", "4.2": "the stack runs 4.2", "?": "not a RabbitMQ series"} {
+	for series,
+	wantErr := range map[string]string{"4.3": "", "4.2": "the stack runs 4.2", "?": "not a RabbitMQ series"} {
 		c, err := cluster.Open(topology.Outputs{ManagementURL: "http://127.0.0.1:15671", RabbitMQSeries: series})
 		require.NoError(t, err)
 		defer c.Close()

@@ -412,7 +412,7 @@ var overloadFaults = []Fault{
 	{
 		Name:        "leader-out-of-memory",
 		Description: "The leader exceeds its container's memory limit, and the kernel kills it.",
-		Expect:      expectWithin(5*time.Second, 10*time.Second).OnceInEffect(), // see docs/outages.md
+		Expect:      expectWithin(5*time.Second, 10*time.Second).WithSlowOnset(), // see docs/outages.md
 		Alerts:      checker.MayFire("NodeDown", "MemoryAlarm"),
 		Requires:    needsMemoryLimit,
 		Inject:      on(leader, runOutOfMemory),

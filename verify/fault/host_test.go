@@ -22,7 +22,7 @@ const unreachableEngine = "unix:///nosuch"
 func TestHostFaultsAreUnavailableWithoutWorkingHosts(t *testing.T) {
 	singleEngine := enginetest.Open(t, topology.Config{})
 	multiHost := enginetest.Open(t, topology.Config{Hosts: enginetest.Hosts(unreachableEngine)})
-	for _, f := range OfHosts() {
+	for _, f := range HostFaults() {
 		assert.Error(t, f.Available(singleEngine), f.Name)
 		assert.Error(t, f.Available(multiHost), "%s: the hosts are not simulated and do not respond", f.Name)
 	}
@@ -37,8 +37,8 @@ func TestRefusedConnectionCountsAsResponse(t *testing.T) {
 
 // Leftovers are found on the hosts that respond, even if other hosts do not.
 func TestLeftoversOnHostsAreFound(t *testing.T) {
-	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
-		"GET /containers/json": enginetest.Says(`[{"Id": "0123456789abcdef"}]`),
+	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
+		"GET /containers/json": enginetest.RespondJSON(`[{"Id": "0123456789abcdef"}]`),
 	}}
 	c := enginetest.Open(t, topology.Config{Hosts: enginetest.Hosts(engine.Start(t))})
 	leftovers, err := Leftovers(t.Context(), c)

@@ -31,21 +31,21 @@ type Target struct {
 // Injection is a fault that is in effect.
 type Injection struct {
 	// Description records what was done, such as "killed rabbit2, which led ha_queue".
-	What string
+	Description string
 	// Undo reverts the fault. It is called by Heal.
 	Undo func(context.Context) error
 	// HealingNote records anything found during healing that belongs in the report. It is usually empty.
 	HealingNote string
 }
 
-func (i *Injection) String() string { return i.What }
+func (i *Injection) String() string { return i.Description }
 
 // Heal undoes the fault and returns once it has observed that the fault is gone. The cluster may not have
 // recovered by then. Heal can be called more than once. Pass a context that is not canceled by an
 // interrupt.
 func (i *Injection) Heal(ctx context.Context) error {
 	if err := i.Undo(ctx); err != nil {
-		return fmt.Errorf("undoing %q: %w", i.What, err)
+		return fmt.Errorf("undoing %q: %w", i.Description, err)
 	}
 	return nil
 }
@@ -55,7 +55,8 @@ var ErrNotHealed = errors.New("the fault may still be in effect")
 
 // ErrAvailabilityUnknown means that the Docker engine did not respond, so it is unknown whether a fault can
 // be injected.
-var ErrUnknown = errors.New("cannot check whether the fault is available, because the Docker engine did " +
+var ErrAvailabilityUnknown = errors.New("cannot check whether the fault is available, because the Docker " +
+	"engine did " +
 	"not respond")
 
 // wrapEngineError wraps an error from the Docker engine in ErrAvailabilityUnknown. It returns nil and "not
@@ -64,7 +65,7 @@ func wrapEngineError(err error) error {
 	if err == nil || errdefs.IsNotFound(err) {
 		return err
 	}
-	return fmt.Errorf("%w: %w", ErrUnknown, err)
+	return fmt.Errorf("%w: %w", ErrAvailabilityUnknown, err)
 }
 
 // errNoImage means that a Docker engine does not have the tools image that a fault needs.
@@ -85,7 +86,7 @@ func checkImage(ctx context.Context, docker *engine.Client, image string) error 
 func Inject(
 	ctx context.Context, description string, do, heal func(context.Context) error,
 ) (*Injection, error) {
-	injection := &Injection{What: description, Undo: heal}
+	injection := &Injection{Description: description, Undo: heal}
 	return injection.apply(ctx, do)
 }
 
@@ -95,7 +96,7 @@ func (i *Injection) apply(ctx context.Context, do func(context.Context) error) (
 	if err == nil {
 		return i, nil
 	}
-	err = fmt.Errorf("applying %q: %w", i.What, err)
+	err = fmt.Errorf("applying %q: %w", i.Description, err)
 	healCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), scaleTimeout(ctx, healTimeout))
 	defer cancel()
 	if healErr := i.Heal(healCtx); healErr != nil {
@@ -105,7 +106,7 @@ func (i *Injection) apply(ctx context.Context, do func(context.Context) error) (
 }
 
 func doNothing(context.Context, *cluster.Cluster, Target) (*Injection, error) {
-	return &Injection{What: "did nothing", Undo: func(context.Context) error { return nil }}, nil
+	return &Injection{Description: "did nothing", Undo: func(context.Context) error { return nil }}, nil
 }
 
 // checkServing returns nil if a node serves AMQP clients.
@@ -163,7 +164,7 @@ type speedKey struct{}
 
 // WithMachineSpeed returns a context that carries the machine's speed, which scales the timeouts of all
 // faults that use the context. Unlike a deadline, the speed also applies to healing after an interrupt.
-func OnMachine(ctx context.Context, speed history.Speed) context.Context {
+func WithMachineSpeed(ctx context.Context, speed history.Speed) context.Context {
 	return context.WithValue(ctx, speedKey{}, speed)
 }
 
@@ -171,7 +172,7 @@ func OnMachine(ctx context.Context, speed history.Speed) context.Context {
 // was not measured.
 func scaleTimeout(ctx context.Context, timeout time.Duration) time.Duration {
 	speed, _ := ctx.Value(speedKey{}).(history.Speed)
-	return checker.Limit(timeout, speed)
+	return checker.ScaleLimit(timeout, speed)
 }
 
 // pollInterval is short because measurements start when a fault is observed to be in effect.

@@ -76,7 +76,7 @@ func TestAwaitWaitsLongerOnASlowMachine(t *testing.T) {
 		time.Hour: 10 * effectTimeout,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			healCtx := context.WithoutCancel(OnMachine(t.Context(), history.Speed{Restart: restart}))
+			healCtx := context.WithoutCancel(WithMachineSpeed(t.Context(), history.Speed{Restart: restart}))
 			began := time.Now()
 			err := await(healCtx, effectTimeout, func(context.Context) error { return errors.New("not yet") })
 			require.Error(t, err)

@@ -13,9 +13,9 @@ import (
 
 // `warren doctor` checks for leftovers, and must still work when the problem is a missing container.
 func TestMissingContainersHaveNoLeftovers(t *testing.T) {
-	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
-		"GET /images/":                enginetest.Missing,
-		"GET /containers/{name}/json": enginetest.Missing,
+	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
+		"GET /images/":                enginetest.NotFound,
+		"GET /containers/{name}/json": enginetest.NotFound,
 	}}
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
@@ -27,9 +27,9 @@ func TestMissingContainersHaveNoLeftovers(t *testing.T) {
 
 // A run that is killed while it lists faulty disks leaves behind a container that belongs to no node.
 func TestContainerWithoutNodeIsRemoved(t *testing.T) {
-	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
-		"GET /images/":         enginetest.Missing,
-		"GET /containers/json": enginetest.Says(`[{"Id": "probe"}]`),
+	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
+		"GET /images/":         enginetest.NotFound,
+		"GET /containers/json": enginetest.RespondJSON(`[{"Id": "probe"}]`),
 	}}
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})

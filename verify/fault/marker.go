@@ -47,7 +47,7 @@ func (n nodeChange) inject(ctx context.Context, c *cluster.Cluster, v victims) (
 	return Inject(ctx, v.describe(n.description),
 		func(ctx context.Context) error {
 			limit := scaleTimeout(ctx, bootTimeout)
-			return wait.AtMost(context.WithoutCancel(ctx), limit, func(ctx context.Context) error {
+			return wait.WithTimeout(context.WithoutCancel(ctx), limit, func(ctx context.Context) error {
 				return parallel.Each(v.nodes, func(node topology.NodeOutput) error {
 					if err := createMarker(ctx, c, node, n.marker); err != nil {
 						return err

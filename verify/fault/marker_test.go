@@ -45,7 +45,7 @@ func TestAuxiliaryFilesAreNotMarkers(t *testing.T) {
 func TestNodeWithUnknownCookieIsRestarted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	engine := enginetest.Fake{
-		Answers: map[string]http.HandlerFunc{
+		Handlers: map[string]http.HandlerFunc{
 			"POST /containers/{name}/start": func(http.ResponseWriter, *http.Request) { cancel() },
 		},
 		Run: func(command []string) (string, int) {

@@ -26,7 +26,7 @@ type effectCheck = func(context.Context, *sidecar, filter) error
 // still reach every node, unless a filter names them as a peer.
 func injectFilters(ctx context.Context, c *cluster.Cluster, description string, filters []filter,
 	verify effectCheck) (*Injection, error) {
-	injection := &Injection{What: description}
+	injection := &Injection{Description: description}
 	inEffect := false
 	injection.Undo = func(ctx context.Context) error {
 		if inEffect { // Undo can be called more than once.

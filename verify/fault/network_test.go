@@ -21,9 +21,9 @@ import (
 // second to heal it.
 func TestNodeThatExitsDuringHealingIsHealed(t *testing.T) {
 	var tries atomic.Int64
-	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
-		"GET /images/":            enginetest.Says("{}"),
-		"POST /containers/create": enginetest.Says(`{"Id": "sidecar"}`),
+	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
+		"GET /images/":            enginetest.RespondJSON("{}"),
+		"POST /containers/create": enginetest.RespondJSON(`{"Id": "sidecar"}`),
 		"POST /containers/{name}/start": func(w http.ResponseWriter, _ *http.Request) {
 			tries.Add(1)
 			w.WriteHeader(http.StatusConflict)
@@ -49,11 +49,11 @@ func TestNodeThatExitsDuringHealingIsHealed(t *testing.T) {
 func TestFaultEndedByNodeRestartIsReported(t *testing.T) {
 	var filtered atomic.Bool
 	engine := enginetest.Fake{
-		Answers: map[string]http.HandlerFunc{
-			"GET /images/":                  enginetest.Says("{}"),
-			"POST /containers/create":       enginetest.Says(`{"Id": "sidecar"}`),
-			"POST /containers/{name}/start": enginetest.Says(""),
-			"GET /containers/{name}/json": enginetest.Says(`{"State": {"Status": "running"}, "NetworkSettings":
+		Handlers: map[string]http.HandlerFunc{
+			"GET /images/":                  enginetest.RespondJSON("{}"),
+			"POST /containers/create":       enginetest.RespondJSON(`{"Id": "sidecar"}`),
+			"POST /containers/{name}/start": enginetest.RespondJSON(""),
+			"GET /containers/{name}/json": enginetest.RespondJSON(`{"State": {"Status": "running"}, "NetworkSettings":
 				{"Networks": {"warren-test": {"IPAddress": "192.0.2.3"}}}}`),
 		},
 		Run: func(command []string) (string, int) {

@@ -55,11 +55,11 @@ func TestQueuesThatWereJustDeclared(t *testing.T) {
 			if !hasMessage(t, c, name) {
 				lost[age]++
 			}
-			require.NoError(t, livetest.Ask(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
+			require.NoError(t, livetest.CallAPI(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
 				return api.DeleteQueue("/", name)
 			}))
 		}
-		livetest.Healthy(t, c)
+		livetest.WaitHealthy(t, c)
 	}
 	for _, age := range ages {
 		t.Logf("declared at least %v before the crash: %d of %d queues lost their message", age, lost[age],

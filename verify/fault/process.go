@@ -46,8 +46,11 @@ func killWithoutDNS(ctx context.Context, c *cluster.Cluster, v victims) (*Inject
 		return nil, errors.Join(err, dnsFault.Heal(context.WithoutCancel(ctx)))
 	}
 	return &Injection{
-		What: dnsFault.String() + " and " + killFault.String(),
-		Undo: func(ctx context.Context) error { return errors.Join(killFault.Heal(ctx), dnsFault.Heal(ctx)) },
+		Description: dnsFault.String() + " and " + killFault.String(),
+		Undo: func(ctx context.Context) error {
+			return errors.Join(killFault.Heal(ctx),
+				dnsFault.Heal(ctx))
+		},
 	}, nil
 }
 
@@ -120,8 +123,8 @@ func PauseFor(length time.Duration) Injector { return on(plannedNode, pauseFor(l
 func pauseFor(length time.Duration) action {
 	return func(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 		i := &Injection{
-			What: "paused " + v.name,
-			Undo: func(ctx context.Context) error { return unpauseAll(ctx, c, v.containers) },
+			Description: "paused " + v.name,
+			Undo:        func(ctx context.Context) error { return unpauseAll(ctx, c, v.containers) },
 		}
 		return i.apply(ctx, func(ctx context.Context) error {
 			if err := parallel.Each(v.containers, func(name string) error { return c.Pause(ctx, name) }); err != nil {
@@ -135,7 +138,7 @@ func pauseFor(length time.Duration) action {
 				return err
 			}
 			err := i.Undo(context.WithoutCancel(ctx))
-			i.What += " for " + time.Since(pausedAt).Round(time.Millisecond).String()
+			i.Description += " for " + time.Since(pausedAt).Round(time.Millisecond).String()
 			return err
 		})
 	}

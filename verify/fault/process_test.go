@@ -22,7 +22,7 @@ func TestInterruptedKillIsHealedOnceTheNodeHasExited(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	var exited, started atomic.Bool
 	killed := make(chan struct{})
-	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"POST /containers/{name}/wait": func(w http.ResponseWriter, r *http.Request) {
 			_ = http.NewResponseController(w).Flush() // Send the headers as the engine does, to unblock the client.
 			<-killed
@@ -48,7 +48,7 @@ func TestPauseLastsAsLongAsRequested(t *testing.T) {
 	state := "running"
 	var pausedAt time.Time
 	var pauseLength time.Duration
-	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"POST /containers/{name}/pause": func(http.ResponseWriter, *http.Request) {
 			time.Sleep(length)
 			mu.Lock()
@@ -63,7 +63,7 @@ func TestPauseLastsAsLongAsRequested(t *testing.T) {
 		"GET /containers/{name}/json": func(w http.ResponseWriter, r *http.Request) {
 			mu.Lock()
 			defer mu.Unlock()
-			enginetest.Says(`{"State": {"Status": "`+state+`"}}`)(w, r)
+			enginetest.RespondJSON(`{"State": {"Status": "`+state+`"}}`)(w, r)
 		},
 	}}
 	engine.Start(t)

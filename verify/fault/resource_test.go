@@ -60,7 +60,7 @@ func TestLimitsThatCannotBeRestoredAreRejected(t *testing.T) {
 func TestContainerGetsItsLimitBack(t *testing.T) {
 	var mu sync.Mutex
 	limits := throttledLimit(container.Resources{NanoCPUs: 500_000_000}, throttleShare)
-	engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"GET /containers/{name}/json": func(w http.ResponseWriter, _ *http.Request) {
 			mu.Lock()
 			defer mu.Unlock()

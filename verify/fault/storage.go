@@ -25,14 +25,14 @@ import (
 // %s for the nodes.
 func damageDisks(description string, do diskFault) action {
 	return func(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
-		i := &Injection{What: fmt.Sprintf(description, v.name)}
+		i := &Injection{Description: fmt.Sprintf(description, v.name)}
 		i.Undo = func(ctx context.Context) error { return healDisks(ctx, c, v, i) }
 		return i.apply(ctx, func(ctx context.Context) error {
 			evidence, err := do(ctx, c, v)
 			if err != nil {
 				return err
 			}
-			i.What += ": " + evidence
+			i.Description += ": " + evidence
 			return nil
 		})
 	}

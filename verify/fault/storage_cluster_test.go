@@ -36,7 +36,7 @@ func TestFaultyDisksUnderTraffic(t *testing.T) {
 		Dir:    filepath.Join(cmp.Or(os.Getenv("WARREN_TEST_REPORT"), t.TempDir()), t.Name()),
 		Run:    scenario.NewRun(rig, uint64(time.Now().Unix())), Before: rig.Sweep,
 		Done: func(s report.Scenario) {
-			t.Logf("%s: %s%s\n%s", s.Name, s.Status(), s.Remark(), strings.Join(s.Injected, "\n"))
+			t.Logf("%s: %s%s\n%s", s.Name, s.Status(), s.Summary(), strings.Join(s.Injected, "\n"))
 		},
 	}
 	faults := fault.Storage()
@@ -45,8 +45,8 @@ func TestFaultyDisksUnderTraffic(t *testing.T) {
 		faults, err = scenario.Select(faults, strings.Split(names, ","))
 		require.NoError(t, err)
 	}
-	scenarios := scenario.Measured(scenario.Table(faults, 0), topology.QuorumQueue)
-	run, err := suite.Play(t.Context(), slices.Values(scenarios))
+	scenarios := scenario.WithCalibration(scenario.OnePerFault(faults, 0), topology.QuorumQueue)
+	run, err := suite.RunAll(t.Context(), slices.Values(scenarios))
 	require.NoError(t, err)
 	for _, s := range run.Scenarios {
 		if s.Skipped == "" {

@@ -34,8 +34,8 @@ func TestPowerIsCutWhileWALIsUnsynced(t *testing.T) {
 			}
 			return `{"unsynced": ["mnesia/` + unsynced + `"], "lost": {"files": ["mnesia/` + unsynced + `"]}}`, 0
 		},
-		Answers: map[string]http.HandlerFunc{
-			"GET /containers/json": enginetest.Says(
+		Handlers: map[string]http.HandlerFunc{
+			"GET /containers/json": enginetest.RespondJSON(
 				`[{"Id": "disk", "Labels": {"` + topology.LabelNode + `": "rabbit1"}}]`),
 		},
 	}
@@ -77,8 +77,8 @@ func TestPowerIsCutAgainIfWALWasSynced(t *testing.T) {
 					}
 					return `{"unsynced": ["mnesia/` + unsynced + `"], "lost": {"files": ["mnesia/` + unsynced + `"]}}`, 0
 				},
-				Answers: map[string]http.HandlerFunc{
-					"GET /containers/json": enginetest.Says(
+				Handlers: map[string]http.HandlerFunc{
+					"GET /containers/json": enginetest.RespondJSON(
 						`[{"Id": "disk", "Labels": {"` + topology.LabelNode + `": "rabbit1"}}]`),
 				},
 			}
@@ -112,13 +112,13 @@ func flipInWAL(t *testing.T, seed uint64, n int) (evidence string, flips []strin
 			}
 			return fmt.Sprintf(`{"power": true, "flips": [{"file": "a.wal", "offset": 7, "read": %d}]}`, read), 0
 		},
-		Answers: map[string]http.HandlerFunc{
-			"GET /containers/json": enginetest.Says(
+		Handlers: map[string]http.HandlerFunc{
+			"GET /containers/json": enginetest.RespondJSON(
 				`[{"Id": "disk", "Labels": {"` + topology.LabelNode + `": "rabbit1"}}]`),
 			// The restart count makes the fault stop waiting for the node to serve clients.
-			"GET /containers/{name}/json": enginetest.Says(
+			"GET /containers/{name}/json": enginetest.RespondJSON(
 				`{"State": {"Status": "exited"}, "HostConfig": {}, "RestartCount": 2}`),
-			"POST /containers/{name}/start": enginetest.Says(""),
+			"POST /containers/{name}/start": enginetest.RespondJSON(""),
 		},
 	}
 	engine.Start(t)

@@ -7,7 +7,7 @@ type Declaration struct {
 	// Client is the name of the calling client. Each client makes one call at a time.
 	Client string `json:"client"`
 	// Resource is the kind of resource. An empty value means an exchange.
-	Of Resource `json:"of,omitempty"`
+	Resource Resource `json:"of,omitempty"`
 	// Name is the name of the resource.
 	Name string `json:"name"`
 	Call Call   `json:"call"`

@@ -82,7 +82,7 @@ func TestSilentPathsLackAConfirmOrADelivery(t *testing.T) {
 	r.Attempt("p", "b", "2").Done(Confirmed, nil)
 	r.Received(Delivery{ID: "1", Consumer: "c", Path: "a"})
 	r.Received(Delivery{ID: "2", Consumer: "c", Path: "c"})
-	assert.Equal(t, []string{"b", "c"}, r.Silent())
+	assert.Equal(t, []string{"b", "c"}, r.SilentPaths())
 }
 
 func TestTrafficStopsOnce(t *testing.T) {
@@ -102,7 +102,7 @@ func TestMissingDependsOnTheAudience(t *testing.T) {
 		Anyone: {1, 0, 0}, Everyone: {1, 1, 0}, SingleActiveConsumer: {1, 0, 0},
 	} {
 		r := NewRecorder("test", "a", "b")
-		r.Uses("w", audience)
+		r.SetWorkload("w", audience)
 		r.Attempt("p", "a", "1").Done(Confirmed, nil)
 		r.Attempt("p", "b", "2").Done(Confirmed, nil)
 		r.Received(Delivery{ID: "2", Path: "a"})
@@ -124,12 +124,12 @@ func TestMissingDependsOnTheAudience(t *testing.T) {
 func TestSingleActiveConsumerIsEnough(t *testing.T) {
 	for audience, silent := range map[Audience][]string{Anyone: {"b"}, SingleActiveConsumer: nil} {
 		r := NewRecorder("test", "a", "b")
-		r.Uses("w", audience)
+		r.SetWorkload("w", audience)
 		r.Attempt("p", "a", "1").Done(Confirmed, nil)
 		r.Attempt("p", "b", "2").Done(Confirmed, nil)
-		assert.Equal(t, []string{"a", "b"}, r.Silent())
+		assert.Equal(t, []string{"a", "b"}, r.SilentPaths())
 		r.Received(Delivery{ID: "1", Consumer: "c", Path: "a"})
-		assert.Equal(t, silent, r.Silent())
+		assert.Equal(t, silent, r.SilentPaths())
 	}
 }
 

@@ -71,7 +71,7 @@ func NewRecorder(scenario string, paths ...string) *Recorder {
 
 // SetWorkload records the workload (see History.Workload) and its audience. It must be called before the
 // traffic starts.
-func (r *Recorder) Uses(workload string, audience Audience) {
+func (r *Recorder) SetWorkload(workload string, audience Audience) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.history.Workload = workload
@@ -106,7 +106,7 @@ func (r *Recorder) Attempt(producer, path, id string) Attempt {
 }
 
 // WithPriority records the priority of the message and returns the attempt.
-func (a Attempt) Prioritised(priority uint8) Attempt {
+func (a Attempt) WithPriority(priority uint8) Attempt {
 	a.recorder.mu.Lock()
 	defer a.recorder.mu.Unlock()
 	a.publish.Priority = priority
@@ -275,7 +275,7 @@ func (r *Recorder) Missing() int {
 
 // SilentPaths returns the paths on which no message has been confirmed, or no message has been delivered.
 // With a single active consumer, a delivery on any path counts for all paths.
-func (r *Recorder) Silent() []string {
+func (r *Recorder) SilentPaths() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var silent []string

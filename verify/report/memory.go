@@ -10,7 +10,7 @@ import (
 // Memory is the memory usage of one process or container over time.
 type Memory struct {
 	// Name identifies a node, the load balancer or the test harness.
-	Of      string        `json:"of"`
+	Name    string        `json:"of"`
 	Samples []MemoryUsage `json:"samples"`
 }
 
@@ -20,7 +20,7 @@ type MemoryUsage struct {
 	At    time.Duration `json:"at"`
 	Bytes uint64        `json:"bytes"`
 	// Restarts is the number of times that the container had restarted since the run began.
-	Start int `json:"start,omitempty"`
+	Restarts int `json:"start,omitempty"`
 }
 
 // These constants define the layout of the memory plot.
@@ -72,10 +72,10 @@ func (r Run) MemorySVG() template.HTML {
 		for _, s := range downsample(m.Samples) {
 			fmt.Fprintf(d, "%.1f,%.1f ", x(s.At), y(s.Bytes))
 		}
-		fmt.Fprintf(d, `"><title>%s</title></polyline>`, template.HTMLEscapeString(m.Of))
+		fmt.Fprintf(d, `"><title>%s</title></polyline>`, template.HTMLEscapeString(m.Name))
 		legendX := plotLeft + 150*float64(i)
 		fmt.Fprintf(d, `<rect x="%.1f" y="%.1f" width="12" height="12" fill="%s"/>`, legendX, bottom+26, color)
-		d.text("memoryname", legendX+17, bottom+37, m.Of)
+		d.text("memoryname", legendX+17, bottom+37, m.Name)
 	}
 
 	step := niceCeiling(end.Minutes()/12, 1, 2, 5)

@@ -15,7 +15,7 @@ func TestMemoryIsPlotted(t *testing.T) {
 	require.NoError(t, err)
 	assert.NotContains(t, string(pageWithoutMemory), "<h2>Memory</h2>")
 
-	run.Memory = []Memory{{Of: "rabbit<1>"}, {Of: "harness"}}
+	run.Memory = []Memory{{Name: "rabbit<1>"}, {Name: "harness"}}
 	for i := range 5000 {
 		offset := time.Duration(i) * time.Second
 		run.Memory[0].Samples = append(run.Memory[0].Samples, MemoryUsage{At: offset, Bytes: 300 << 20})

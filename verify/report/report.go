@@ -86,7 +86,7 @@ func (r Run) SpeedNote() string {
 	}
 	const baseLimit = 5 * time.Second
 	limits := "The standard outage limits apply."
-	if limit := checker.Limit(baseLimit, r.Speed); limit > baseLimit {
+	if limit := checker.ScaleLimit(baseLimit, r.Speed); limit > baseLimit {
 		limits = fmt.Sprintf("Outage limits are extended accordingly: %s instead of %s, and other limits in "+
 			"proportion.",
 			Duration(limit), Duration(baseLimit))

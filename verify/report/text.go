@@ -128,7 +128,7 @@ func PrintJSON(w io.Writer, r Run) error {
 
 // Summary returns a one-line summary of the scenario. It starts with a comma, so that it can follow the
 // status.
-func (s Scenario) Remark() string {
+func (s Scenario) Summary() string {
 	switch s.Status() {
 	case Skipped:
 		return ", " + s.Skipped

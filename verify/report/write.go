@@ -96,7 +96,7 @@ func Write(dir string, r Run) error {
 		if err != nil {
 			return fmt.Errorf("rendering %s: %w", path, err)
 		}
-		if err := Replace(path, body); err != nil {
+		if err := WriteFileAtomic(path, body); err != nil {
 			return fmt.Errorf("writing %s: %w", path, err)
 		}
 	}
@@ -134,7 +134,7 @@ func CSS() template.CSS { return template.CSS(styleCSS) }
 
 // WriteFileAtomic writes a file by renaming a temporary file in the same directory, so that a reader always
 // sees either the complete old file or the complete new file.
-func Replace(path string, body []byte) error {
+func WriteFileAtomic(path string, body []byte) error {
 	tempPath := path + ".new"
 	if err := os.WriteFile(tempPath, body, 0o644); err != nil {
 		return err

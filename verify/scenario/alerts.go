@@ -63,20 +63,20 @@ func firedAlerts(series model.Matrix, started time.Time) []checker.FiredAlert {
 // required, until they have fired or are overdue.
 func (r Runner) hold(ctx context.Context, step Step) error {
 	injected := time.Now()
-	if err := wait.Sleep(ctx, step.Fault.Expect.Hold(step.Hold, r.Speed)); err != nil {
+	if err := wait.Sleep(ctx, step.Fault.Expect.ScaleHold(step.Hold, r.Speed)); err != nil {
 		return err
 	}
-	if !r.MustAlert {
+	if !r.RequireAlerts {
 		return nil
 	}
 
-	expectation := step.Fault.Alerts.On(r.Speed)
-	for time.Since(injected) < expectation.Hold() {
+	expectation := step.Fault.Alerts.ScaledTo(r.Speed)
+	for time.Since(injected) < expectation.LongestDeadline() {
 		if err := wait.Sleep(ctx, AlertStep); err != nil {
 			return err
 		}
 		fired, err := r.Alerts(ctx, injected, time.Now())
-		if err == nil && expectation.Met(fired) {
+		if err == nil && expectation.SatisfiedBy(fired) {
 			return wait.Sleep(ctx, 2*AlertStep) // Make sure that the final query sees the alerts.
 		}
 	}
@@ -89,10 +89,10 @@ func (r Runner) coolDown(s Scenario) time.Duration {
 	expectsAlerts := slices.ContainsFunc(s.Steps, func(step Step) bool {
 		return len(step.Fault.Alerts.Must) > 0
 	})
-	if !r.MustAlert || expectsAlerts || s.Plan != nil || s.measuresSpeed {
+	if !r.RequireAlerts || expectsAlerts || s.Plan != nil || s.measuresSpeed {
 		return r.Limits.CoolDown
 	}
-	return max(r.Limits.CoolDown, checker.AlertsLate)
+	return max(r.Limits.CoolDown, checker.LateAlertWindow)
 }
 
 // checkAlerts records in result which alerts fired and when. An unexpected alert is always a violation. A
@@ -114,7 +114,7 @@ func (r Runner) checkAlerts(ctx context.Context, s Scenario, h history.History, 
 	expected := map[string]checker.AlertExpectation{}
 	for _, step := range s.Steps {
 		expected[step.Fault.Name] = step.Fault.Alerts
-		if !r.MustAlert { // The fault was healed before its alerts were due.
+		if !r.RequireAlerts { // The fault was healed before its alerts were due.
 			expected[step.Fault.Name] = step.Fault.Alerts.Lenient()
 		}
 	}

@@ -49,12 +49,12 @@ func runOnCluster(
 	t.Helper()
 	require.NoError(t, rig.Sweep(t.Context()))
 	runner := Runner{Cluster: rig.Cluster, Rig: rig, Limits: limits, Progress: func(p Progress) {
-		if p.Changed {
+		if p.PhaseChanged {
 			t.Logf("%5.1f s: %s", p.Elapsed.Seconds(), p.Phase)
 		}
 	}}
-	result, h := runner.Play(t.Context(), s)
-	t.Logf("%s%s", result.Status(), result.Remark())
+	result, h := runner.Run(t.Context(), s)
+	t.Logf("%s%s", result.Status(), result.Summary())
 	if dir := os.Getenv("WARREN_TEST_REPORT"); dir != "" {
 		dir = filepath.Join(dir, t.Name())
 		run := NewRun(rig, 0)
@@ -74,9 +74,10 @@ func TestShortSelectionPasses(t *testing.T) {
 	suite := Suite{
 		Runner: Runner{Cluster: c, Rig: rig, Limits: busyMachineLimits()}, Run: NewRun(rig, 0), Dir: dir,
 		Before: rig.Sweep,
-		Done:   func(s report.Scenario) { t.Logf("%s: %s%s", s.Name, s.Status(), s.Remark()) },
+		Done:   func(s report.Scenario) { t.Logf("%s: %s%s", s.Name, s.Status(), s.Summary()) },
 	}
-	run, err := suite.Play(t.Context(), slices.Values(Measured(Table(faults, 0), topology.QuorumQueue)))
+	run, err := suite.RunAll(t.Context(),
+		slices.Values(WithCalibration(OnePerFault(faults, 0), topology.QuorumQueue)))
 	require.NoError(t, err)
 	t.Log(run.SpeedNote())
 	require.Len(t, run.Scenarios, len(faults)+1)
@@ -108,10 +109,10 @@ func TestWorkloads(t *testing.T) {
 	killed[0].Expect = checker.Expectation{} // Do not limit the outage.
 	for _, w := range traffic.Workloads() {
 		t.Run(w.Name, func(t *testing.T) {
-			if err := w.Available(c.Outputs().RabbitMQSeries); err != nil {
+			if err := w.CheckSupported(c.Outputs().RabbitMQSeries); err != nil {
 				t.Skip(err)
 			}
-			rig := newClusterRig(c).Using(w)
+			rig := newClusterRig(c).WithWorkload(w)
 			rig.Traffic.Rate = 20
 			limits := busyMachineLimits()
 			limits.Drain = 30 * time.Second
@@ -231,11 +232,11 @@ func TestInterruptedScenarioLeavesAHealthyCluster(t *testing.T) {
 			ctx, interrupt := context.WithCancelCause(t.Context())
 			runner := Runner{Cluster: c, Rig: newClusterRig(c), Limits: busyMachineLimits(),
 				Progress: func(p Progress) {
-					if p.Phase == phase && !p.Changed { // The phase started a moment ago.
+					if p.Phase == phase && !p.PhaseChanged { // The phase started a moment ago.
 						interrupt(errors.New("the user pressed Ctrl-C"))
 					}
 				}}
-			result, _ := runner.Play(ctx, Single(faults[0], time.Hour))
+			result, _ := runner.Run(ctx, Single(faults[0], time.Hour))
 			assert.Contains(t, result.Error, "the user pressed Ctrl-C")
 			leftovers, err := fault.Leftovers(t.Context(), c)
 			require.NoError(t, err)
@@ -245,7 +246,7 @@ func TestInterruptedScenarioLeavesAHealthyCluster(t *testing.T) {
 				require.NoError(t, err)
 				assert.EqualValues(t, "running", state, node.Name)
 			}
-			livetest.Healthy(t, c)
+			livetest.WaitHealthy(t, c)
 		})
 	}
 }

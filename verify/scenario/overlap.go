@@ -49,7 +49,7 @@ func Overlapping(
 	if len(plan) == 0 {
 		return Scenario{}, fmt.Errorf("%s is too short for a fault", length)
 	}
-	s := Planned(fmt.Sprintf("overlap-%d", seed), plan)
+	s := FromSchedule(fmt.Sprintf("overlap-%d", seed), plan)
 	s.Plan.MaxImpaired = maxImpaired
 	s.Plan.ReplayCommand = fmt.Sprintf(
 		"warren verify --stack %s --overlap %d --duration %s --seed %d --rate %g --size %d",
@@ -72,7 +72,7 @@ func availableOverlappingFaults(ctx context.Context, c *cluster.Cluster) (possib
 				if err == nil {
 					possible = append(possible, f)
 				}
-				if errors.Is(err, fault.ErrUnknown) {
+				if errors.Is(err, fault.ErrAvailabilityUnknown) {
 					return err
 				}
 				return nil
@@ -85,7 +85,7 @@ func availableOverlappingFaults(ctx context.Context, c *cluster.Cluster) (possib
 }
 
 // FromSchedule returns a scenario that runs a schedule of overlapping faults.
-func Planned(name string, plan Schedule) Scenario {
+func FromSchedule(name string, plan Schedule) Scenario {
 	return Scenario{
 		Name:        name,
 		Description: fmt.Sprintf("%d overlapping faults: %s.", len(plan), plan),
@@ -197,7 +197,7 @@ func (p *planExecution) runEntry(ctx context.Context, entry Entry) (err error) {
 		return nil
 	}
 	window.Injected()
-	p.record(name, injection.What)
+	p.record(name, injection.Description)
 	p.mu.Lock()
 	p.effective++
 	p.mu.Unlock()
@@ -243,7 +243,7 @@ func (p *planExecution) resourcesFor(entry Entry, f fault.Fault) []string {
 // long it takes to boot.
 func (p *planExecution) awaitServing(ctx context.Context, node topology.NodeOutput) error {
 	const interval = 200 * time.Millisecond
-	err := wait.Progress(ctx, recoveryStallTimeout, interval, node.Name+" to accept clients",
+	err := wait.WhileProgressing(ctx, recoveryStallTimeout, interval, node.Name+" to accept clients",
 		func(ctx context.Context) error { return p.Cluster.Greet(ctx, node) })
 	if ctx.Err() != nil {
 		return nil //nolint:nilerr // runPlan reports why the plan was canceled.

@@ -27,7 +27,7 @@ import (
 // twoFaultPlan returns a scenario of two overlapping faults, "first" and "second", which are injected by
 // the given functions.
 func twoFaultPlan(injections map[string]func() (*fault.Injection, error)) Scenario {
-	s := Planned("overlap", Schedule{
+	s := FromSchedule("overlap", Schedule{
 		{Fault: "first", From: 0, To: 60 * time.Millisecond},
 		{Fault: "second", From: 20 * time.Millisecond, To: 40 * time.Millisecond},
 	})
@@ -47,7 +47,7 @@ func injecting(i *fakeInjection) func() (*fault.Injection, error) {
 func TestFaultsOverlap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rig, first, second := &fakeRig{}, &fakeInjection{}, &fakeInjection{}
-		result, h := fastRunner(rig).Play(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
+		result, h := fastRunner(rig).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": injecting(first), "second": injecting(second)}))
 		require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 		assert.Equal(t, 1, first.healed)
@@ -66,7 +66,7 @@ func TestAFaultThatIsSlowToInjectStaysAsLongAsPlanned(t *testing.T) {
 			<-time.After(100 * time.Millisecond)
 			return new(fakeInjection).injection(), nil
 		}
-		_, h := fastRunner(&fakeRig{}).Play(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
+		_, h := fastRunner(&fakeRig{}).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": slow, "second": injecting(&fakeInjection{})}))
 		require.Len(t, h.Faults, 2)
 		assert.Equal(t, 60*time.Millisecond, h.Faults[0].Healing-h.Faults[0].Injected)
@@ -74,7 +74,7 @@ func TestAFaultThatIsSlowToInjectStaysAsLongAsPlanned(t *testing.T) {
 }
 
 func TestHealingNoteIsReported(t *testing.T) {
-	injection := &fault.Injection{What: "cut rabbit1 off", HealingNote: "it ended before it was healed",
+	injection := &fault.Injection{Description: "cut rabbit1 off", HealingNote: "it ended before it was healed",
 		Undo: func(context.Context) error { return nil }}
 	single := fakeFault("first", nil, nil)
 	single.Inject = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
@@ -86,7 +86,7 @@ func TestHealingNoteIsReported(t *testing.T) {
 		"it ended before it was healed":        Single(single, hold),
 		"first: it ended before it was healed": overlapping,
 	} {
-		result, _ := fastRunner(&fakeRig{}).Play(t.Context(), s)
+		result, _ := fastRunner(&fakeRig{}).Run(t.Context(), s)
 		assert.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 		assert.Contains(t, result.Injected, want)
 	}
@@ -96,13 +96,13 @@ func TestOverlappingFaultWithoutEffectIsReported(t *testing.T) {
 	failing := func() (*fault.Injection, error) { return nil, errors.New("rabbit2 is down") }
 	first := &fakeInjection{}
 	result,
-		_ := fastRunner(&fakeRig{}).Play(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
+		_ := fastRunner(&fakeRig{}).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first": injecting(first), "second": failing}))
 	require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Contains(t, result.Injected, "second: did not take effect: rabbit2 is down")
 
 	result,
-		_ = fastRunner(&fakeRig{}).Play(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
+		_ = fastRunner(&fakeRig{}).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first": failing, "second": failing}))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "none of the faults took effect")
@@ -111,7 +111,7 @@ func TestOverlappingFaultWithoutEffectIsReported(t *testing.T) {
 // A fault that has no effect is not a failure, unless its changes could not be undone.
 func TestOverlappingFaultWithoutEffectMustBeHealed(t *testing.T) {
 	rig := &fakeRig{}
-	result, h := fastRunner(rig).Play(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
+	result, h := fastRunner(rig).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first": injecting(&fakeInjection{}),
 		"second": func() (*fault.Injection, error) {
 			return nil, fmt.Errorf("rabbit2 is down: %w: stuck", fault.ErrNotHealed)
@@ -125,7 +125,7 @@ func TestOverlappingFaultWithoutEffectMustBeHealed(t *testing.T) {
 
 func TestOverlappingFaultThatDoesNotHealHealsAll(t *testing.T) {
 	rig, first := &fakeRig{}, &fakeInjection{}
-	result, _ := fastRunner(rig).Play(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
+	result, _ := fastRunner(rig).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first": injecting(first), "second": injecting(&fakeInjection{err: errors.New("stuck")})}))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, `healing second: undoing "broke it": stuck`)
@@ -139,7 +139,7 @@ func TestInterruptHealsOverlappingFaults(t *testing.T) {
 	for _, injectErr := range []error{nil, errors.New("interrupted while rabbit2 was killed")} {
 		ctx, interrupt := context.WithCancel(t.Context())
 		rig, first := &fakeRig{}, &fakeInjection{}
-		result, _ := fastRunner(rig).Play(ctx, twoFaultPlan(map[string]func() (*fault.Injection, error){
+		result, _ := fastRunner(rig).Run(ctx, twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": injecting(first),
 			"second": func() (*fault.Injection, error) {
 				interrupt()
@@ -159,7 +159,7 @@ func TestSuiteShrinksAPlanThatFails(t *testing.T) {
 	})
 	for _, shrink := range []bool{false, true} {
 		suite := Suite{Runner: fastRunner(&fakeRig{}), Dir: t.TempDir(), Shrink: shrink}
-		run, err := suite.Play(t.Context(), slices.Values([]Scenario{failing}))
+		run, err := suite.RunAll(t.Context(), slices.Values([]Scenario{failing}))
 		require.NoError(t, err)
 		require.Len(t, run.Scenarios, 1)
 		require.Equal(t, report.Failed, run.Scenarios[0].Status())
@@ -177,7 +177,7 @@ func TestShrinkIgnoresDifferentFailures(t *testing.T) {
 		"first":  func() (*fault.Injection, error) { return nil, errors.New("rabbit2 is down") },
 		"second": injecting(&fakeInjection{err: errors.New("stuck")}),
 	})
-	run, err := Suite{Runner: fastRunner(&fakeRig{}), Dir: t.TempDir(), Shrink: true}.Play(t.Context(),
+	run, err := Suite{Runner: fastRunner(&fakeRig{}), Dir: t.TempDir(), Shrink: true}.RunAll(t.Context(),
 		slices.Values([]Scenario{failing}))
 	require.NoError(t, err)
 	assert.Equal(t, "1 of 2 faults still fail (2 attempts): 0s to 0s: second", run.Scenarios[0].Smallest)
@@ -186,7 +186,7 @@ func TestShrinkIgnoresDifferentFailures(t *testing.T) {
 // If the cluster has not recovered, every subset of the plan fails, so no fault can be blamed.
 func TestNoFaultIsBlamedInAClusterThatDoesNotRecover(t *testing.T) {
 	rig := &fakeRig{healthErr: errors.New("rabbit2 is not running"), dropsFirst: true}
-	run, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir(), Shrink: true}.Play(t.Context(),
+	run, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir(), Shrink: true}.RunAll(t.Context(),
 		slices.Values([]Scenario{twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": injecting(&fakeInjection{}), "second": injecting(&fakeInjection{})})}))
 	require.NoError(t, err)
@@ -200,12 +200,12 @@ func TestSameSeedSamePlanOnABusyEngine(t *testing.T) {
 	var plans []string
 	for _, failedRequests := range []int32{0, 1} {
 		var requests atomic.Int32
-		engine := enginetest.Fake{Answers: map[string]http.HandlerFunc{
+		engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 			"GET /images/": func(w http.ResponseWriter, r *http.Request) {
 				if requests.Add(1) <= failedRequests {
 					w.WriteHeader(http.StatusInternalServerError)
 				}
-				enginetest.Says("{}")(w, r)
+				enginetest.RespondJSON("{}")(w, r)
 			},
 		}}
 		engine.Start(t)
@@ -227,7 +227,7 @@ func TestReportIncludesReplayCommand(t *testing.T) {
 	s := twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first": injecting(&fakeInjection{}), "second": injecting(&fakeInjection{})})
 	s.Plan.ReplayCommand = drawn.Plan.ReplayCommand
-	result, _ := fastRunner(&fakeRig{}).Play(t.Context(), s)
+	result, _ := fastRunner(&fakeRig{}).Run(t.Context(), s)
 	assert.Contains(t, result.Description, "To repeat this plan, run "+
 		"`warren verify --stack test --overlap 2 --duration 5m0s --seed 9 --rate 50 --size 1024 "+
 		"--workload quorum`.")
@@ -248,7 +248,7 @@ func TestFaultsOfAGroupWaitForEachOther(t *testing.T) {
 			defer mu.Unlock()
 			log = append(log, text)
 		}
-		s := Planned("overlap", Schedule{
+		s := FromSchedule("overlap", Schedule{
 			{Fault: "first", From: 0, To: 20 * time.Millisecond},
 			{Fault: "second", From: 30 * time.Millisecond, To: 60 * time.Millisecond},
 		})
@@ -265,7 +265,7 @@ func TestFaultsOfAGroupWaitForEachOther(t *testing.T) {
 				},
 			}, nil
 		}
-		result, _ := fastRunner(&fakeRig{}).Play(t.Context(), s)
+		result, _ := fastRunner(&fakeRig{}).Run(t.Context(), s)
 		require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 		assert.Equal(t, []string{"injected first", "healed first", "injected second", "healed second"}, log)
 	})
@@ -313,7 +313,7 @@ func TestNodeIsImpairedUntilItServes(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	for maxImpaired, wantServing := range map[int]bool{1: true, 2: false} {
-		s := Planned("overlap", Schedule{
+		s := FromSchedule("overlap", Schedule{
 			{Fault: "killed", Node: "rabbit1", From: 0, To: 20 * time.Millisecond},
 			{Fault: "killed", Node: "rabbit2", From: 40 * time.Millisecond, To: 60 * time.Millisecond},
 		})
@@ -332,7 +332,7 @@ func TestNodeIsImpairedUntilItServes(t *testing.T) {
 		}
 		runner := fastRunner(&fakeRig{})
 		runner.Cluster = c
-		result, _ := runner.Play(t.Context(), s)
+		result, _ := runner.Run(t.Context(), s)
 		require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 		assert.Len(t, result.Injected, 2)
 	}

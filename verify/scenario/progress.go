@@ -16,8 +16,8 @@ type Progress struct {
 	Scenario, Phase string
 	Elapsed         time.Duration
 	// PhaseChanged is true if the phase has just started.
-	Changed bool
-	Counts  history.Counts
+	PhaseChanged bool
+	Counts       history.Counts
 }
 
 // tickInterval is how often progress is reported between phase changes.
@@ -30,7 +30,7 @@ func (e *execution) reportProgress(changed bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.Progress(Progress{Scenario: e.scenario.Name, Phase: e.currentPhase, Elapsed: e.recorder.Now(),
-		Changed: changed, Counts: e.recorder.Counts()})
+		PhaseChanged: changed, Counts: e.recorder.Counts()})
 }
 
 // startProgressTicker reports progress periodically until the returned function is called.
@@ -101,7 +101,7 @@ func (p *Printer) Show(update Progress) {
 		padding := strings.Repeat(" ", max(0, p.width-len(line)))
 		p.width = len(line)
 		fmt.Fprintf(p.out, "\r%s%s", line, padding)
-	case update.Changed:
+	case update.PhaseChanged:
 		fmt.Fprintln(p.out, line)
 	}
 }
@@ -117,7 +117,7 @@ func (p *Printer) Done(result report.Scenario) {
 		p.scenario = result.Name
 	}
 	fmt.Fprintf(p.out, "%s %s: %s%s\n", p.position(), result.Name, strings.ToUpper(string(result.Status())),
-		result.Remark())
+		result.Summary())
 }
 
 // position formats the number of the current scenario, and the total if it is known.

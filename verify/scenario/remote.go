@@ -105,7 +105,7 @@ func (r RemoteRig) Available() error {
 		version, _ := connection.Properties["version"].(string)
 		_ = connection.Close() // The connection was only needed for the version.
 		if series, ok := topology.SeriesOfTag(version); ok {
-			return r.Workload.Available(series.String())
+			return r.Workload.CheckSupported(series.String())
 		}
 	}
 	return nil
@@ -142,18 +142,19 @@ func (r RemoteRig) Run() report.Run {
 
 // WaitHealthy implements Rig. It waits until every address accepts clients.
 func (r RemoteRig) WaitHealthy(ctx context.Context) error {
-	return wait.Progress(ctx, remoteStallTimeout, time.Second, "all addresses", func(context.Context) error {
-		var reachable atomic.Int32
-		err := parallel.Each(r.paths()[1:], func(path traffic.Path) error {
-			connection, err := r.connect(path.Endpoints[0])
-			if err != nil {
-				return fmt.Errorf("%s: %w", path.Name, withoutURI(err))
-			}
-			reachable.Add(1)
-			return connection.Close()
+	return wait.WhileProgressing(ctx, remoteStallTimeout, time.Second, "all addresses",
+		func(context.Context) error {
+			var reachable atomic.Int32
+			err := parallel.Each(r.paths()[1:], func(path traffic.Path) error {
+				connection, err := r.connect(path.Endpoints[0])
+				if err != nil {
+					return fmt.Errorf("%s: %w", path.Name, withoutURI(err))
+				}
+				reachable.Add(1)
+				return connection.Close()
+			})
+			return wait.AtStage(reachable.Load(), err)
 		})
-		return wait.At(reachable.Load(), err)
-	})
 }
 
 func (r RemoteRig) connect(uri string) (*amqp.Connection, error) {
@@ -216,7 +217,7 @@ func (r RemoteRig) queue() traffic.Queue {
 // until ctx is done or the errors stop changing. It gives up immediately if the user is missing a
 // permission.
 func (r RemoteRig) retryOnAnyAddress(ctx context.Context, do func(*amqp.Channel) error) error {
-	return wait.Progress(ctx, remoteStallTimeout, time.Second, "a response from the cluster",
+	return wait.WhileProgressing(ctx, remoteStallTimeout, time.Second, "a response from the cluster",
 		func(context.Context) error {
 			var failures []error
 			for _, path := range r.paths()[1:] {
@@ -248,7 +249,7 @@ func (r RemoteRig) onChannel(uri string, do func(*amqp.Channel) error) (err erro
 }
 
 // Paths implements Rig.
-func (r RemoteRig) Paths() []string { return traffic.Names(r.paths()) }
+func (r RemoteRig) Paths() []string { return traffic.PathNames(r.paths()) }
 
 // Start implements Rig.
 func (r RemoteRig) Start(target fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
@@ -304,13 +305,13 @@ func CommandFault(inject, heal string, warnings io.Writer) fault.Fault {
 	f := fault.Fault{
 		Name: "command", Description: "One command injects a fault, and another heals it.",
 		Inject: func(ctx context.Context, _ *cluster.Cluster, _ fault.Target) (*fault.Injection, error) {
-			return &fault.Injection{What: "ran the inject command", Undo: runHeal}, runInject(ctx)
+			return &fault.Injection{Description: "ran the inject command", Undo: runHeal}, runInject(ctx)
 		},
 	}
 	if inject == "" {
 		f.Name, f.Description = history.NoFault, "Nothing is done to the cluster."
 		f.Inject = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
-			return &fault.Injection{What: "did nothing", Undo: runHeal}, nil
+			return &fault.Injection{Description: "did nothing", Undo: runHeal}, nil
 		}
 	}
 	return f

@@ -22,13 +22,13 @@ import (
 func TestClusterIsBrokenByACommand(t *testing.T) {
 	c := livetest.Open(t)
 	rig := RemoteRig{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Rate: 50, Size: 256,
-		Workload: traffic.Usual()}
+		Workload: traffic.DefaultWorkload()}
 	require.NoError(t, rig.Available())
 	require.NoError(t, rig.Validate())
 	node := c.Nodes()[0].Container
 	fault := CommandFault("docker kill "+node, "docker start "+node, io.Discard)
 	runner := Runner{Rig: rig, Limits: DefaultLimits()}
-	result, h := runner.Play(t.Context(), Single(fault, 10*time.Second))
+	result, h := runner.Run(t.Context(), Single(fault, 10*time.Second))
 	require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Zero(t, result.Verdict.Lost.Count)
 	assert.Greater(t, result.Verdict.Acknowledged, 1000)
@@ -41,7 +41,7 @@ func TestClusterIsBrokenByACommand(t *testing.T) {
 func TestAWrongPasswordIsReported(t *testing.T) {
 	out := livetest.Open(t).Outputs()
 	badURI := strings.Replace(out.AMQPURLs[0], out.Password, "not-the-password", 1)
-	err := RemoteRig{URIs: []string{badURI}, Workload: traffic.Usual()}.Available()
+	err := RemoteRig{URIs: []string{badURI}, Workload: traffic.DefaultWorkload()}.Available()
 	require.ErrorContains(t, err, "rejected the user name or password")
 	assert.NotContains(t, err.Error(), "not-the-password")
 }
@@ -58,7 +58,8 @@ func TestAMissingPermissionIsReported(t *testing.T) {
 	uri, err := amqp.ParseURI(c.Outputs().AMQPURLs[0])
 	require.NoError(t, err)
 	uri.Username, uri.Password = "reader", "for-a-test"
-	_, err = RemoteRig{URIs: []string{uri.String()}, Workload: traffic.Usual()}.Prepare(t.Context(), "no-fault")
+	_, err = RemoteRig{URIs: []string{uri.String()}, Workload: traffic.DefaultWorkload()}.Prepare(t.Context(),
+		"no-fault")
 	assert.ErrorContains(t, err, "give the user all permissions")
 }
 
@@ -70,7 +71,7 @@ func TestQueuesOfAKilledRunAreDeleted(t *testing.T) {
 	require.NoError(t, err)
 	killed := RemoteRig{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Workload: deadLetters}
 	next := killed
-	next.Workload = traffic.Usual()
+	next.Workload = traffic.DefaultWorkload()
 	testQueues := func() (names []string) {
 		queues, err := c.Queues(t.Context(), c.Nodes()[0])
 		require.NoError(t, err)

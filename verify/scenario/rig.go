@@ -36,7 +36,7 @@ type ClusterRig struct {
 var _ Rig = ClusterRig{}
 
 // WithWorkload returns a copy of the rig that uses the given workload.
-func (r ClusterRig) Using(w traffic.Workload) ClusterRig {
+func (r ClusterRig) WithWorkload(w traffic.Workload) ClusterRig {
 	r.Queue = w.Queue
 	r.Traffic.Workload = w
 	if w.Queue.Count > 0 {
@@ -94,7 +94,7 @@ func (r ClusterRig) UseFaultyDisks(ctx context.Context) error {
 }
 
 // Paths implements Rig.
-func (r ClusterRig) Paths() []string { return traffic.Names(r.Traffic.Paths) }
+func (r ClusterRig) Paths() []string { return traffic.PathNames(r.Traffic.Paths) }
 
 // Prepare implements Rig. It creates the queue for the traffic, and its companion queues.
 func (r ClusterRig) Prepare(ctx context.Context, scenario string) (fault.Target, error) {
@@ -131,7 +131,7 @@ func (r ClusterRig) eachQueue(
 // or has just started.
 func (r ClusterRig) retry(ctx context.Context, do func(context.Context) error) error {
 	const stallTimeout = 2 * time.Minute
-	return wait.Progress(ctx, stallTimeout, time.Second, "a response from the management API", do)
+	return wait.WhileProgressing(ctx, stallTimeout, time.Second, "a response from the management API", do)
 }
 
 // queue returns the queue that carries the traffic. By default, a quorum queue gets a replica on every
@@ -216,7 +216,7 @@ func Heal(ctx context.Context, rig Rig, limit time.Duration) error {
 		stallTimeout = time.Minute
 		interval     = time.Second
 	)
-	return wait.AtMost(context.WithoutCancel(ctx), limit, func(ctx context.Context) error {
+	return wait.WithTimeout(context.WithoutCancel(ctx), limit, func(ctx context.Context) error {
 		heal := func(context.Context) error { return rig.HealAll(ctx) }
 		// The first attempt does not count towards the stall timeout, so that even a slow machine gets a second
 		// attempt.
@@ -227,6 +227,6 @@ func Heal(ctx context.Context, rig Rig, limit time.Duration) error {
 		if err := wait.Sleep(ctx, interval); err != nil {
 			return healErr
 		}
-		return wait.Progress(ctx, stallTimeout, interval, "all faults to be healed", heal)
+		return wait.WhileProgressing(ctx, stallTimeout, interval, "all faults to be healed", heal)
 	})
 }

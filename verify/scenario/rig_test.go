@@ -84,7 +84,7 @@ func TestHealingAllIsNotCutShort(t *testing.T) {
 func TestASuiteStartsIfHealingFailsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		suite := Suite{Runner: fastRunner(&slowRig{tries: 2}), Dir: t.TempDir()}
-		_, err := suite.Play(t.Context(), slices.Values([]Scenario{}))
+		_, err := suite.RunAll(t.Context(), slices.Values([]Scenario{}))
 		assert.NoError(t, err)
 	})
 }
@@ -118,7 +118,7 @@ func TestInterruptDoesNotCancelHealing(t *testing.T) {
 	} {
 		ctx, interrupt := context.WithCancel(t.Context())
 		rig := &interruptedRig{n: n, interrupt: interrupt}
-		run, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.Play(ctx,
+		run, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.RunAll(ctx,
 			slices.Values([]Scenario{broken, next}))
 		if test.wantErr == "" {
 			assert.NoError(t, err)
@@ -135,7 +135,7 @@ func TestInterruptDoesNotCancelHealing(t *testing.T) {
 func TestLossUnderAFaultWithoutEffectIsFound(t *testing.T) {
 	for _, healthErr := range []error{nil, errors.New("rabbit2 is not running")} {
 		rig := &fakeRig{healthErr: healthErr, dropsFirst: true}
-		result, _ := fastRunner(rig).Play(t.Context(),
+		result, _ := fastRunner(rig).Run(t.Context(),
 			Single(fakeFault("bit-flipped", nil, errors.New("the bit was not read")), hold))
 		assert.Contains(t, result.Error, "injecting bit-flipped: the bit was not read")
 		if healthErr == nil {

@@ -58,11 +58,11 @@ func DefaultLimits() Limits {
 // scaledTo extends the timeouts for a machine of the given speed. It does not extend the other limits,
 // which can be spent in full.
 func (l Limits) scaledTo(speed history.Speed) Limits {
-	l.Healthy = checker.Limit(l.Healthy, speed)
-	l.Flow = checker.Limit(l.Flow, speed)
-	l.Inject = checker.Limit(l.Inject, speed)
-	l.Heal = checker.Limit(l.Heal, speed)
-	l.Clear = checker.Limit(l.Clear, speed)
+	l.Healthy = checker.ScaleLimit(l.Healthy, speed)
+	l.Flow = checker.ScaleLimit(l.Flow, speed)
+	l.Inject = checker.ScaleLimit(l.Inject, speed)
+	l.Heal = checker.ScaleLimit(l.Heal, speed)
+	l.Clear = checker.ScaleLimit(l.Clear, speed)
 	return l
 }
 
@@ -82,7 +82,7 @@ type Runner struct {
 	Alerts AlertSource
 	// RequireAlerts keeps each fault in effect until its required alerts have fired or are overdue, and fails
 	// a scenario if one does not fire.
-	MustAlert bool
+	RequireAlerts bool
 }
 
 // Rig is the environment in which a scenario runs. It controls the cluster, its queues and the traffic.
@@ -123,7 +123,7 @@ type RunningTraffic interface {
 // Run runs a scenario and checks its history. Whatever happens, it heals the faults as far as possible
 // before it returns, even if ctx is canceled. Errors are recorded in the result, so that they appear in the
 // report.
-func (r Runner) Play(ctx context.Context, s Scenario) (report.Scenario, history.History) {
+func (r Runner) Run(ctx context.Context, s Scenario) (report.Scenario, history.History) {
 	if s.Rig != nil {
 		r.Rig = s.Rig
 	}
@@ -131,7 +131,7 @@ func (r Runner) Play(ctx context.Context, s Scenario) (report.Scenario, history.
 	for _, step := range s.Steps {
 		reason := step.Fault.Available(r.Cluster)
 		// If availability is unknown, try the fault anyway.
-		if reason != nil && !errors.Is(reason, fault.ErrUnknown) {
+		if reason != nil && !errors.Is(reason, fault.ErrAvailabilityUnknown) {
 			result.Skipped = reason.Error()
 			return result, history.History{}
 		}
@@ -140,7 +140,7 @@ func (r Runner) Play(ctx context.Context, s Scenario) (report.Scenario, history.
 	r.Limits = r.Limits.scaledTo(r.Speed)
 	recorder := history.NewRecorder(s.Name, r.Rig.Paths()...)
 	e := &execution{Runner: r, scenario: s, recorder: recorder, result: &result}
-	if err := e.run(fault.OnMachine(ctx, r.Speed)); err != nil {
+	if err := e.run(fault.WithMachineSpeed(ctx, r.Speed)); err != nil {
 		if interrupted(ctx) {
 			err = fmt.Errorf("interrupted: %w", err)
 		}
@@ -195,7 +195,7 @@ func (e *execution) run(ctx context.Context) (err error) {
 
 	if e.scenario.needsFaultyDisks() {
 		e.startPhase("disks")
-		if err := wait.AtMost(ctx, e.Limits.Inject, e.Rig.UseFaultyDisks); err != nil {
+		if err := wait.WithTimeout(ctx, e.Limits.Inject, e.Rig.UseFaultyDisks); err != nil {
 			return fmt.Errorf("putting the nodes on faulty disks: %w", err)
 		}
 	}
@@ -223,7 +223,7 @@ func (e *execution) run(ctx context.Context) (err error) {
 		defer cancel()
 		err = errors.Join(err, flow.Close(closeCtx))
 	}()
-	if err := wait.AtMost(ctx, e.Limits.Flow, flow.Ready); err != nil {
+	if err := wait.WithTimeout(ctx, e.Limits.Flow, flow.Ready); err != nil {
 		return err
 	}
 	e.recorder.TrafficStarts()
@@ -312,7 +312,7 @@ func (e *execution) injectAndHeal(ctx context.Context, step Step, target fault.T
 		healCtx := context.WithoutCancel(ctx)
 		var healErr error
 		if injection != nil {
-			healErr = wait.AtMost(healCtx, e.Limits.Heal, injection.Heal)
+			healErr = wait.WithTimeout(healCtx, e.Limits.Heal, injection.Heal)
 			if injection.HealingNote != "" {
 				e.record(name, injection.HealingNote)
 			}
@@ -333,7 +333,7 @@ func (e *execution) injectAndHeal(ctx context.Context, step Step, target fault.T
 		return fmt.Errorf("injecting %s: %w", name, err)
 	}
 	window.Injected()
-	e.record(name, injection.What)
+	e.record(name, injection.Description)
 
 	e.startPhase("hold")
 	return e.hold(ctx, step)
@@ -359,7 +359,7 @@ func (r Runner) healAll(ctx context.Context) error { return Heal(ctx, r.Rig, r.L
 func (e *execution) finish(ctx context.Context, flow RunningTraffic, recovered bool) error {
 	e.startPhase("drain")
 	e.recorder.TrafficStops()
-	if err := wait.AtMost(ctx, e.Limits.Settle, flow.StopProducers); err != nil {
+	if err := wait.WithTimeout(ctx, e.Limits.Settle, flow.StopProducers); err != nil {
 		return fmt.Errorf("stopping the producers: %w", err)
 	}
 	missing, err := flow.Drain(ctx, e.Limits.Drain)
@@ -388,5 +388,5 @@ func (e *execution) startPhase(name string) {
 }
 
 func (e *execution) waitHealthy(ctx context.Context) error {
-	return wait.AtMost(ctx, e.Limits.Healthy, e.Rig.WaitHealthy)
+	return wait.WithTimeout(ctx, e.Limits.Healthy, e.Rig.WaitHealthy)
 }

@@ -54,7 +54,7 @@ func Single(f fault.Fault, hold time.Duration) Scenario {
 
 // OnePerFault returns one scenario for each fault, in order. If a fault is repeated, its later scenarios
 // get a numeric suffix.
-func Table(faults []fault.Fault, hold time.Duration) []Scenario {
+func OnePerFault(faults []fault.Fault, hold time.Duration) []Scenario {
 	scenarios := make([]Scenario, len(faults))
 	counts := map[string]int{}
 	for i, f := range faults {
@@ -90,7 +90,7 @@ func Select(faults []fault.Fault, names []string) ([]fault.Fault, error) {
 
 // AvailableFaults returns those of the given faults that are available on a cluster. The error explains why
 // each of the others is not.
-func Possible(c *cluster.Cluster, faults []fault.Fault) ([]fault.Fault, error) {
+func AvailableFaults(c *cluster.Cluster, faults []fault.Fault) ([]fault.Fault, error) {
 	var possible []fault.Fault
 	var reasons []error
 	for _, f := range faults {
@@ -170,7 +170,7 @@ func (s Scenario) expectations() map[string]checker.Expectation {
 func (s Scenario) describeGuarantees(g checker.Guarantee, speed history.Speed) string {
 	switch {
 	case s.Plan == nil && len(s.Steps) == 1:
-		return g.With(s.Steps[0].Fault.Expect.On(speed))
+		return g.Describe(s.Steps[0].Fault.Expect.ScaledTo(speed))
 	case s.Plan == nil && !g.Unreplicated:
 		return g.String() + " In addition, the limits of each individual fault apply."
 	}

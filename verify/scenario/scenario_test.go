@@ -93,7 +93,7 @@ func (r *fakeRig) Logs(context.Context, time.Time, time.Time) []report.Log {
 }
 
 func (r *fakeRig) Start(_ fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
-	recorder.Uses("quorum", history.Anyone)
+	recorder.SetWorkload("quorum", history.Anyone)
 	r.flow = &fakeTraffic{recorder: recorder, dropsFirst: r.dropsFirst, stop: make(chan struct{})}
 	r.flow.running.Go(r.flow.run)
 	return r.flow, nil
@@ -146,7 +146,7 @@ type fakeInjection struct {
 }
 
 func (i *fakeInjection) injection() *fault.Injection {
-	return &fault.Injection{What: "broke it", Undo: func(context.Context) error {
+	return &fault.Injection{Description: "broke it", Undo: func(context.Context) error {
 		i.healed++
 		return i.err
 	}}
@@ -184,7 +184,7 @@ func phasesOf(events []history.Event) []string {
 
 func TestScenarioRunsThroughItsPhases(t *testing.T) {
 	rig, injection := &fakeRig{}, &fakeInjection{}
-	result, h := fastRunner(rig).Play(t.Context(), Single(fakeFault("broken", injection, nil), hold))
+	result, h := fastRunner(rig).Run(t.Context(), Single(fakeFault("broken", injection, nil), hold))
 
 	assert.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Equal(t, []string{"check", "connect", "warm-up", "inject", "hold", "heal", "recover", "cool-down",
@@ -202,14 +202,14 @@ func TestScenarioRunsThroughItsPhases(t *testing.T) {
 
 func TestQueuesAreDeletedIfOnlySomeWereDeclared(t *testing.T) {
 	rig := &fakeRig{prepareErr: context.Canceled}
-	result, _ := fastRunner(rig).Play(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), hold))
+	result, _ := fastRunner(rig).Run(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), hold))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Equal(t, []string{"healthy", "prepare", "clear"}, rig.calls)
 }
 
 func TestFaultThatDoesNotTakeEffectFailsTheScenario(t *testing.T) {
 	rig := &fakeRig{}
-	result, _ := fastRunner(rig).Play(t.Context(),
+	result, _ := fastRunner(rig).Run(t.Context(),
 		Single(fakeFault("pair-cut", nil, errors.New("rabbit1 still reaches rabbit2")), hold))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "injecting pair-cut: rabbit1 still reaches rabbit2")
@@ -220,7 +220,7 @@ func TestFaultThatDoesNotTakeEffectFailsTheScenario(t *testing.T) {
 func TestFaultThatDoesNotHealFailsTheScenario(t *testing.T) {
 	runner := fastRunner(&fakeRig{healErr: errors.New("still there")})
 	runner.Limits.Heal = 10 * time.Millisecond
-	result, h := runner.Play(t.Context(),
+	result, h := runner.Run(t.Context(),
 		Single(fakeFault("broken", &fakeInjection{err: errors.New("cannot")}, nil), hold))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, `healing broken: undoing "broke it": cannot`)
@@ -249,7 +249,7 @@ func TestHealingAllIsRetried(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			rig := &busyRig{}
-			result, _ := fastRunner(rig).Play(t.Context(), s)
+			result, _ := fastRunner(rig).Run(t.Context(), s)
 			assert.Contains(t, result.Error, "cannot")
 			assert.NotContains(t, result.Error, "the engine does not respond")
 			assert.Equal(t, 2, rig.count("heal all"))
@@ -261,14 +261,14 @@ func TestHealingThatTimesOutLeavesTimeToHealAll(t *testing.T) {
 	rig := &fakeRig{}
 	f := fakeFault("broken", nil, nil)
 	f.Inject = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
-		return &fault.Injection{What: "broke it", Undo: func(ctx context.Context) error {
+		return &fault.Injection{Description: "broke it", Undo: func(ctx context.Context) error {
 			<-ctx.Done() // Use up the whole timeout.
 			return errors.New("stuck")
 		}}, nil
 	}
 	runner := fastRunner(rig)
 	runner.Limits.Heal = time.Second
-	result, _ := runner.Play(t.Context(), Single(f, hold))
+	result, _ := runner.Run(t.Context(), Single(f, hold))
 	assert.Equal(t, 1, rig.count("heal all"))
 	assert.Contains(t, result.Error, `healing broken: undoing "broke it": stuck`)
 	assert.NotContains(t, result.Error, context.DeadlineExceeded.Error())
@@ -276,7 +276,7 @@ func TestHealingThatTimesOutLeavesTimeToHealAll(t *testing.T) {
 
 func TestClusterThatDoesNotRecoverFailsTheScenario(t *testing.T) {
 	rig := &fakeRig{healthErr: errors.New("rabbit2 is not running")}
-	result, h := fastRunner(rig).Play(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), hold))
+	result, h := fastRunner(rig).Run(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), hold))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "did not recover from broken: rabbit2 is not running")
 	assert.True(t, h.Drained, "the messages are still checked")
@@ -286,7 +286,7 @@ func TestClusterThatDoesNotRecoverFailsTheScenario(t *testing.T) {
 func TestNothingIsLostInAClusterThatDoesNotRecover(t *testing.T) {
 	for _, healthErr := range []error{errors.New("rabbit2 is not running"), nil} {
 		rig := &fakeRig{healthErr: healthErr, dropsFirst: true}
-		result, h := fastRunner(rig).Play(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), hold))
+		result, h := fastRunner(rig).Run(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), hold))
 		recovered := healthErr == nil
 		assert.Equal(t, recovered, h.Drained)
 		assert.Equal(t, recovered, result.Verdict.Lost.Count == 1)
@@ -302,8 +302,8 @@ func TestCoolDownIsExtendedToCatchLateAlerts(t *testing.T) {
 		return runner.coolDown(Single(f, hold))
 	}
 	assert.Equal(t, runner.Limits.CoolDown, coolDownFor("rolling-restart"), "alerts are not required")
-	runner.MustAlert = true
-	assert.Equal(t, checker.AlertsLate, coolDownFor("rolling-restart"))
+	runner.RequireAlerts = true
+	assert.Equal(t, checker.LateAlertWindow, coolDownFor("rolling-restart"))
 	assert.Equal(t, runner.Limits.CoolDown, coolDownFor("leader-killed"))
 }
 
@@ -317,7 +317,7 @@ func TestInterruptHealsFirst(t *testing.T) {
 		return inject(ctx, c, target)
 	}
 	start := time.Now()
-	result, h := fastRunner(rig).Play(ctx, Single(f, time.Hour))
+	result, h := fastRunner(rig).Run(ctx, Single(f, time.Hour))
 	assert.Less(t, time.Since(start), 10*time.Second)
 	assert.Equal(t, 1, injection.healed)
 	assert.Equal(t, 1, rig.count("clear"))
@@ -331,11 +331,11 @@ func TestPanicHealsFirst(t *testing.T) {
 	rig, injection := &fakeRig{}, &fakeInjection{}
 	runner := fastRunner(rig)
 	runner.Progress = func(p Progress) {
-		if p.Phase == "hold" && p.Changed {
+		if p.Phase == "hold" && p.PhaseChanged {
 			panic("a bug")
 		}
 	}
-	assert.Panics(t, func() { runner.Play(t.Context(), Single(fakeFault("broken", injection, nil), hold)) })
+	assert.Panics(t, func() { runner.Run(t.Context(), Single(fakeFault("broken", injection, nil), hold)) })
 	assert.Equal(t, 1, injection.healed)
 	assert.Equal(t, 1, rig.count("clear"))
 }
@@ -344,7 +344,7 @@ func TestUnavailableFaultIsSkipped(t *testing.T) {
 	f := fakeFault("ram", &fakeInjection{}, nil)
 	f.Requires = func(*cluster.Cluster) error { return errors.New("series 4.3 has no RAM nodes") }
 	rig := &fakeRig{}
-	result, _ := fastRunner(rig).Play(t.Context(), Single(f, hold))
+	result, _ := fastRunner(rig).Run(t.Context(), Single(f, hold))
 	assert.Equal(t, report.Skipped, result.Status())
 	assert.Equal(t, "series 4.3 has no RAM nodes", result.Skipped)
 	assert.Empty(t, rig.calls)
@@ -353,7 +353,7 @@ func TestUnavailableFaultIsSkipped(t *testing.T) {
 func TestViolationFailsTheScenario(t *testing.T) {
 	f := fakeFault("quorum-lost", &fakeInjection{}, nil)
 	f.Expect = checker.Expectation{NoConfirms: true, Grace: time.Millisecond}
-	result, _ := fastRunner(&fakeRig{}).Play(t.Context(), Single(f, hold))
+	result, _ := fastRunner(&fakeRig{}).Run(t.Context(), Single(f, hold))
 	require.Equal(t, report.Failed, result.Status())
 	assert.Equal(t, checker.ConfirmedWithoutQuorum, result.Verdict.Violations[0].Kind)
 }
@@ -364,7 +364,7 @@ func TestScheduleInjectsEveryStep(t *testing.T) {
 		{Fault: fakeFault("first", first, nil), Hold: hold},
 		{Fault: fakeFault("second", second, nil), Hold: hold, Pause: hold}}}
 	rig := &fakeRig{}
-	result, h := fastRunner(rig).Play(t.Context(), s)
+	result, h := fastRunner(rig).Run(t.Context(), s)
 	assert.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Len(t, h.Faults, 2)
 	assert.Equal(t, 3, rig.count("healthy"), "once at the start, and once after each fault")
@@ -389,7 +389,7 @@ func TestSuiteKeepsAReportAndHistories(t *testing.T) {
 	var done []string
 	suite := Suite{Runner: fastRunner(rig), Dir: dir, Run: report.Run{Stack: "dev", Started: time.Now()},
 		Done: func(s report.Scenario) { done = append(done, s.Name) }}
-	run, err := suite.Play(t.Context(), slices.Values([]Scenario{
+	run, err := suite.RunAll(t.Context(), slices.Values([]Scenario{
 		Single(fakeFault("one", &fakeInjection{}, nil), hold),
 		Single(unavailable, hold),
 		Single(fakeFault("two", nil, errors.New("no effect")), hold),
@@ -424,7 +424,7 @@ func TestSuiteEndsWithAnInterrupt(t *testing.T) {
 		}
 	}
 	f := fakeFault("a", &fakeInjection{}, nil)
-	run, err := Suite{Runner: runner, Dir: t.TempDir()}.Play(ctx,
+	run, err := Suite{Runner: runner, Dir: t.TempDir()}.RunAll(ctx,
 		slices.Values([]Scenario{Single(f, time.Hour), Single(f, time.Hour)}))
 	require.NoError(t, err)
 	require.Len(t, run.Scenarios, 1)
@@ -441,7 +441,7 @@ func TestInterruptedSuiteReturnsAnError(t *testing.T) {
 				interrupt(errors.New("the user pressed Ctrl-C"))
 			}
 		}
-		return Suite{Runner: runner, Dir: t.TempDir()}.Play(ctx, slices.Values(scenarios))
+		return Suite{Runner: runner, Dir: t.TempDir()}.RunAll(ctx, slices.Values(scenarios))
 	}
 	one := Single(fakeFault("one", &fakeInjection{}, nil), hold)
 	two := Single(fakeFault("two", &fakeInjection{}, nil), hold)
@@ -459,13 +459,13 @@ func TestSuiteHealsAfterAScenarioThatFailed(t *testing.T) {
 	rig := &fakeRig{}
 	good := Single(fakeFault("good", &fakeInjection{}, nil), hold)
 	stuck := Single(fakeFault("stuck", &fakeInjection{err: errors.New("no effect")}, nil), hold)
-	_, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.Play(t.Context(),
+	_, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.RunAll(t.Context(),
 		slices.Values([]Scenario{good, good}))
 	require.NoError(t, err)
 	assert.Equal(t, 2, rig.count("heal all"), "before the first scenario, and after the last")
 
 	rig = &fakeRig{}
-	_, err = Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.Play(t.Context(),
+	_, err = Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.RunAll(t.Context(),
 		slices.Values([]Scenario{stuck, good}))
 	require.NoError(t, err)
 	assert.Equal(t, 4, rig.count("heal all"), "also within the failed scenario, and before the next scenario")
@@ -482,7 +482,7 @@ func TestSuitePutsNodesOnFaultyDisksAndTakesThemOff(t *testing.T) {
 		"heal all, faulty disks, heal all, faulty disks, heal all": {faulty, standard, faulty},
 	} {
 		rig := &fakeRig{}
-		_, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.Play(t.Context(),
+		_, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.RunAll(t.Context(),
 			slices.Values(scenarios))
 		require.NoError(t, err)
 		var calls []string
@@ -497,7 +497,7 @@ func TestSuitePutsNodesOnFaultyDisksAndTakesThemOff(t *testing.T) {
 
 func TestSuiteDoesNotStartOnALeftoverThatCannotBeHealed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, err := Suite{Runner: fastRunner(&fakeRig{healErr: errors.New("stuck")})}.Play(t.Context(),
+		_, err := Suite{Runner: fastRunner(&fakeRig{healErr: errors.New("stuck")})}.RunAll(t.Context(),
 			slices.Values([]Scenario{}))
 		require.Error(t, err)
 		assert.Contains(t, err.Error(),
@@ -539,7 +539,7 @@ func TestHoldTimeDefaults(t *testing.T) {
 
 func TestRepeatedFaultsAreNumbered(t *testing.T) {
 	f := fakeFault("a", nil, nil)
-	table := Table([]fault.Fault{f, f, fakeFault("b", nil, nil), f}, 0)
+	table := OnePerFault([]fault.Fault{f, f, fakeFault("b", nil, nil), f}, 0)
 	assert.Equal(t, []string{"a", "a-2", "b", "a-3"},
 		[]string{table[0].Name, table[1].Name, table[2].Name, table[3].Name})
 }
@@ -558,7 +558,7 @@ func TestSelectNamesEveryUnknownFault(t *testing.T) {
 func TestPrinterOnATerminalKeepsToOneLine(t *testing.T) {
 	var b strings.Builder
 	p := NewPrinter(&b, true, 2)
-	p.Show(Progress{Scenario: "leader-killed", Phase: "warm-up", Changed: true})
+	p.Show(Progress{Scenario: "leader-killed", Phase: "warm-up", PhaseChanged: true})
 	p.Show(Progress{Scenario: "leader-killed", Phase: "hold", Elapsed: 2 * time.Second,
 		Counts: history.Counts{Attempted: 900, Confirmed: 800, Pending: 100}})
 	assert.NotContains(t, b.String(), "\n")
@@ -572,12 +572,12 @@ func TestPrinterOnATerminalKeepsToOneLine(t *testing.T) {
 func TestPrinterWithoutTerminalPrintsALinePerPhase(t *testing.T) {
 	var b strings.Builder
 	p := NewPrinter(&b, false, 1)
-	p.Show(Progress{Scenario: "x", Phase: "hold", Changed: true})
+	p.Show(Progress{Scenario: "x", Phase: "hold", PhaseChanged: true})
 	p.Show(Progress{Scenario: "x", Phase: "hold"})
 	assert.Equal(t, "[1/1] x: hold, 0 s\n", b.String())
 
 	b.Reset()
-	NewPrinter(&b, false, 0).Show(Progress{Scenario: "x", Phase: "hold", Changed: true})
+	NewPrinter(&b, false, 0).Show(Progress{Scenario: "x", Phase: "hold", PhaseChanged: true})
 	assert.Equal(t, "[1] x: hold, 0 s\n", b.String(), "the total is not known")
 }
 

@@ -26,7 +26,7 @@ import (
 // which takes hours.
 func TestSlowMachines(t *testing.T) {
 	c := livetest.Open(t)
-	faults := fault.Usual()
+	faults := fault.Standard()
 	wanted := cmp.Or(os.Getenv("WARREN_TEST_FAULTS"), "leader-killed,leader-stopped,leader-starved")
 	if wanted != "all" {
 		var err error
@@ -49,9 +49,9 @@ func TestSlowMachines(t *testing.T) {
 		suite := Suite{
 			Runner: Runner{Cluster: c, Rig: rig, Limits: busyMachineLimits()}, Run: NewRun(rig, 0), Dir: t.TempDir(),
 			Before: rig.Sweep,
-			Done:   func(s report.Scenario) { t.Logf("%s: %s%s", s.Name, s.Status(), s.Remark()) },
+			Done:   func(s report.Scenario) { t.Logf("%s: %s%s", s.Name, s.Status(), s.Summary()) },
 		}
-		run, err := suite.Play(t.Context(), slices.Values(Measured(Table(faults, 0), "quorum")))
+		run, err := suite.RunAll(t.Context(), slices.Values(WithCalibration(OnePerFault(faults, 0), "quorum")))
 		require.NoError(t, err)
 		t.Log(run.SpeedNote())
 		assert.Equal(t, report.Passed, run.Status())

@@ -27,7 +27,7 @@ type SoakConfig struct {
 	// Suite runs the plans and writes the report.
 	Suite Suite
 	// Duration is how long to keep starting rounds. The last round always runs to completion.
-	For time.Duration
+	Duration time.Duration
 	// Round is the length of each round.
 	Round time.Duration
 	// Seed is the seed of the first plan. It is incremented for each further plan.
@@ -65,10 +65,10 @@ func Soak(ctx context.Context, cfg SoakConfig) (report.Run, error) {
 		planErr = err
 		return cfg.round(plan, seed, time.Since(began)), err == nil
 	}
-	run, err := suite.Play(ctx, func(yield func(Scenario) bool) {
+	run, err := suite.RunAll(ctx, func(yield func(Scenario) bool) {
 		if yield(calibrationScenario()) {
 			began = time.Now()
-			rounds(began.Add(cfg.For), cfg.Seed, draw)(yield)
+			rounds(began.Add(cfg.Duration), cfg.Seed, draw)(yield)
 		}
 	})
 	if planErr != nil {
@@ -81,7 +81,7 @@ func Soak(ctx context.Context, cfg SoakConfig) (report.Run, error) {
 // included.
 func availableWorkloads(series string) []traffic.Workload {
 	return slices.DeleteFunc(traffic.Workloads(), func(w traffic.Workload) bool {
-		return w.Name != traffic.Usual().Name && w.Available(series) != nil
+		return w.Name != traffic.DefaultWorkload().Name && w.CheckSupported(series) != nil
 	})
 }
 
@@ -94,7 +94,7 @@ func (cfg SoakConfig) round(plan Scenario, seed uint64, elapsed time.Duration) S
 	workload := cfg.Workloads[(seed-cfg.Seed)%uint64(len(cfg.Workloads))]
 	plan.Name += "-" + workload.Name
 	plan.Description = workload.String() + " " + plan.Description
-	plan.Rig = cfg.Rig.Using(workload)
+	plan.Rig = cfg.Rig.WithWorkload(workload)
 	return plan
 }
 
@@ -138,7 +138,8 @@ const (
 // isCalm reports whether the round that starts at the given time is a calm round. Calm rounds are needed
 // because a restart frees memory, which would hide a leak.
 func (cfg SoakConfig) isCalm(elapsed time.Duration) bool {
-	return cfg.For >= minSoakForCalmRounds && elapsed >= cfg.For-max(cfg.For/calmDivisor, minCalmTime)
+	return cfg.Duration >= minSoakForCalmRounds &&
+		elapsed >= cfg.Duration-max(cfg.Duration/calmDivisor, minCalmTime)
 }
 
 // calmPrefix starts the name of each calm round.
@@ -165,7 +166,7 @@ func withoutRestarts(s Scenario) Scenario {
 			plan[i].Fault = f.Overlap.WithoutRestart
 		}
 	}
-	s = Planned(calmPrefix+strings.TrimPrefix(s.Name, "overlap-"), plan)
+	s = FromSchedule(calmPrefix+strings.TrimPrefix(s.Name, "overlap-"), plan)
 	s.Plan.MaxImpaired = maxImpaired
 	return s
 }

@@ -57,7 +57,7 @@ func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 			require.NoError(t, rig.Sweep(t.Context()))
 			limits := DefaultLimits()
 			limits.WarmUp, limits.CoolDown, limits.Drain = time.Second, time.Second, 5*time.Second
-			planned := Planned("seeded", plan(bug.trigger))
+			planned := FromSchedule("seeded", plan(bug.trigger))
 			planned.Plan.Find = findWithVolumeSwap
 			dir := t.TempDir()
 			if reports := os.Getenv("WARREN_TEST_REPORT"); reports != "" {
@@ -66,10 +66,10 @@ func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 			suite := Suite{
 				Runner: Runner{Cluster: c, Rig: rig, Limits: limits}, Dir: dir, Shrink: true,
 				Done: func(s report.Scenario) {
-					t.Logf("%s: %s%s, in %s", s.Description, s.Status(), s.Remark(), s.Took.Round(time.Second))
+					t.Logf("%s: %s%s, in %s", s.Description, s.Status(), s.Summary(), s.Took.Round(time.Second))
 				},
 			}
-			run, err := suite.Play(t.Context(), slices.Values([]Scenario{planned}))
+			run, err := suite.RunAll(t.Context(), slices.Values([]Scenario{planned}))
 			require.NoError(t, err)
 			result := run.Scenarios[0]
 			require.Equal(t, report.Failed, result.Status())
@@ -97,12 +97,12 @@ func TestRoundsLoseNothing(t *testing.T) {
 	defer cancel()
 	completed := 0
 	run, err := Soak(ctx, SoakConfig{
-		Rig: rig, Workloads: workloads, For: time.Hour, Round: 20 * time.Second, Seed: 7, MaxImpaired: 1,
+		Rig: rig, Workloads: workloads, Duration: time.Hour, Round: 20 * time.Second, Seed: 7, MaxImpaired: 1,
 		Suite: Suite{
 			Runner: Runner{Cluster: c, Rig: rig, Limits: DefaultLimits()},
 			Run:    NewRun(rig, 7), Dir: t.TempDir(), Before: rig.Sweep,
 			Done: func(s report.Scenario) {
-				t.Logf("%s: %s%s, in %s", s.Name, s.Status(), s.Remark(), s.Took.Round(time.Second))
+				t.Logf("%s: %s%s, in %s", s.Name, s.Status(), s.Summary(), s.Took.Round(time.Second))
 				completed++
 				if completed == 1+len(workloads) {
 					cancel()
@@ -123,9 +123,9 @@ func TestRoundsLoseNothing(t *testing.T) {
 	require.Len(t, run.Memory, len(c.Nodes())+2, "the nodes, the load balancer and this process")
 	secondRoundStart := run.Scenarios[2].Started.Sub(run.Started)
 	for _, m := range run.Memory {
-		require.NotEmpty(t, m.Samples, m.Of)
-		assert.Less(t, m.Samples[0].At, secondRoundStart, m.Of)
-		assert.Greater(t, m.Samples[len(m.Samples)-1].At, secondRoundStart, m.Of)
+		require.NotEmpty(t, m.Samples, m.Name)
+		assert.Less(t, m.Samples[0].At, secondRoundStart, m.Name)
+		assert.Greater(t, m.Samples[len(m.Samples)-1].At, secondRoundStart, m.Name)
 	}
 	assert.Empty(t, run.Problems)
 }

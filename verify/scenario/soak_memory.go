@@ -37,9 +37,9 @@ func watchMemory(ctx context.Context, c *cluster.Cluster) *memoryWatch {
 	ctx, cancel := context.WithCancel(ctx)
 	w := &memoryWatch{cluster: c, began: time.Now(), cancel: cancel}
 	for _, node := range c.Nodes() {
-		w.series = append(w.series, report.Memory{Of: node.Name})
+		w.series = append(w.series, report.Memory{Name: node.Name})
 	}
-	w.series = append(w.series, report.Memory{Of: "load balancer"}, report.Memory{Of: harnessName})
+	w.series = append(w.series, report.Memory{Name: "load balancer"}, report.Memory{Name: harnessName})
 	w.started = make([]string, len(w.series))
 	w.running.Go(func() {
 		for {
@@ -89,9 +89,9 @@ func (w *memoryWatch) add(i int, started string, bytes uint64) {
 	defer w.mu.Unlock()
 	now := report.MemoryUsage{At: time.Since(w.began), Bytes: bytes}
 	if n := len(w.series[i].Samples); n > 0 {
-		now.Start = w.series[i].Samples[n-1].Start
+		now.Restarts = w.series[i].Samples[n-1].Restarts
 		if started != w.started[i] {
-			now.Start++
+			now.Restarts++
 		}
 	}
 	w.started[i] = started
@@ -162,7 +162,7 @@ func findGrowth(series []report.Memory) []string {
 			after := minUsage(samples[3*n/4:])
 			if float64(after) > maxGrowthFactor*float64(before)+memorySlack {
 				problems = append(problems,
-					fmt.Sprintf("The memory of %s grew from %d MiB to %d MiB.", m.Of, before>>20, after>>20))
+					fmt.Sprintf("The memory of %s grew from %d MiB to %d MiB.", m.Name, before>>20, after>>20))
 			}
 		}
 	}
@@ -175,7 +175,7 @@ func describeUnchecked(series []report.Memory) string {
 	var names []string
 	for _, m := range series {
 		if !slices.ContainsFunc(splitAtRestarts(m.Samples), enoughSamples) {
-			names = append(names, m.Of)
+			names = append(names, m.Name)
 		}
 	}
 	if len(names) == 0 {
@@ -188,9 +188,9 @@ func describeUnchecked(series []report.Memory) string {
 // checkMemory returns the problems with memory usage, and notes that do not fail the run. A process that
 // could not be checked is a problem only if hadEnoughTime is true.
 func checkMemory(series []report.Memory, hadEnoughTime bool) (problems, notes []string) {
-	hasNoSamples := func(m report.Memory) bool { return m.Of != harnessName && len(m.Samples) == 0 }
+	hasNoSamples := func(m report.Memory) bool { return m.Name != harnessName && len(m.Samples) == 0 }
 	sampled := slices.DeleteFunc(slices.Clone(series), hasNoSamples)
-	if len(sampled) == 1 && sampled[0].Of == harnessName {
+	if len(sampled) == 1 && sampled[0].Name == harnessName {
 		series = sampled
 		notes = append(notes, "The Docker engine does not report the memory usage of its containers.")
 	}
@@ -211,7 +211,7 @@ func splitAtRestarts(samples []report.MemoryUsage) [][]report.MemoryUsage {
 	var periods [][]report.MemoryUsage
 	first := 0
 	for i := range samples {
-		if i+1 == len(samples) || samples[i+1].Start != samples[i].Start {
+		if i+1 == len(samples) || samples[i+1].Restarts != samples[i].Restarts {
 			periods = append(periods, samples[first:i+1])
 			first = i + 1
 		}

@@ -15,7 +15,7 @@ import (
 
 // memorySeries returns 100 samples, whose values in MiB are computed by a function of the index.
 func memorySeries(name string, mebibytes func(i int) int) report.Memory {
-	m := report.Memory{Of: name}
+	m := report.Memory{Name: name}
 	for i := range 100 {
 		m.Samples = append(m.Samples, report.MemoryUsage{
 			At: time.Duration(i) * sampleInterval, Bytes: uint64(mebibytes(i)) << 20})
@@ -38,7 +38,7 @@ func TestGrowth(t *testing.T) {
 		memorySeries("harness", func(i int) int { return 100 + 200*(i/70) }),
 	}))
 	few := []report.MemoryUsage{{Bytes: 1}, {Bytes: 1 << 40}}
-	assert.Empty(t, findGrowth([]report.Memory{{Of: "harness", Samples: few}}),
+	assert.Empty(t, findGrowth([]report.Memory{{Name: "harness", Samples: few}}),
 		"there are too few samples")
 }
 
@@ -46,7 +46,7 @@ func TestGrowth(t *testing.T) {
 func TestPeriodsBetweenRestartsAreCheckedSeparately(t *testing.T) {
 	withRestart := func(m report.Memory, index int) report.Memory {
 		for i := range m.Samples[index:] {
-			m.Samples[index+i].Start++
+			m.Samples[index+i].Restarts++
 		}
 		return m
 	}
@@ -69,9 +69,9 @@ func TestPeriodsBetweenRestartsAreCheckedSeparately(t *testing.T) {
 func TestUncheckedMemoryIsReported(t *testing.T) {
 	balancer := memorySeries("load balancer", func(i int) int { return 100 + 10*i })
 	for i := range balancer.Samples {
-		balancer.Samples[i].Start = i / 25
+		balancer.Samples[i].Restarts = i / 25
 	}
-	series := []report.Memory{memorySeries("rabbit1", func(int) int { return 400 }), balancer, {Of: "rabbit2"}}
+	series := []report.Memory{memorySeries("rabbit1", func(int) int { return 400 }), balancer, {Name: "rabbit2"}}
 	problems, notes := checkMemory(series, false)
 	assert.Empty(t, problems, "the soak was too short")
 	require.Len(t, notes, 1)
@@ -89,7 +89,7 @@ func TestUncheckedMemoryIsReported(t *testing.T) {
 // The kernel may not account for the memory of containers.
 func TestMissingMemoryStatsAreOnlyANote(t *testing.T) {
 	series := []report.Memory{
-		{Of: "rabbit1"}, {Of: "load balancer"}, memorySeries(harnessName, func(int) int { return 400 })}
+		{Name: "rabbit1"}, {Name: "load balancer"}, memorySeries(harnessName, func(int) int { return 400 })}
 	problems, notes := checkMemory(series, true)
 	assert.Empty(t, problems)
 	assert.Equal(t, []string{"The Docker engine does not report the memory usage of its containers."}, notes)
@@ -99,16 +99,16 @@ func TestLongSoaksEndWithCalmRounds(t *testing.T) {
 	for length, from := range map[time.Duration]time.Duration{
 		30 * time.Minute: 15 * time.Minute, time.Hour: 45 * time.Minute, 8 * time.Hour: 6 * time.Hour,
 	} {
-		cfg := SoakConfig{For: length, Workloads: traffic.Workloads()[:1]}
+		cfg := SoakConfig{Duration: length, Workloads: traffic.Workloads()[:1]}
 		name := func(after time.Duration) string {
 			killing := Schedule{{Fault: "node-killed", Node: "rabbit1"}}
-			return cfg.round(Planned("overlap-0", killing), 0, after).Name
+			return cfg.round(FromSchedule("overlap-0", killing), 0, after).Name
 		}
 		assert.Equal(t, "overlap-0-quorum", name(from-time.Second), length)
 		assert.Equal(t, "calm-0-quorum", name(from), length)
 		assert.Equal(t, "calm-0-quorum", name(length), length)
 	}
-	assert.False(t, SoakConfig{For: 29 * time.Minute}.isCalm(29*time.Minute))
+	assert.False(t, SoakConfig{Duration: 29 * time.Minute}.isCalm(29*time.Minute))
 }
 
 func TestCalmRoundsAreTimed(t *testing.T) {
@@ -135,7 +135,7 @@ func TestCalmRoundsRestartNothing(t *testing.T) {
 	for _, f := range fault.Overlapping() {
 		all = append(all, f.Name)
 	}
-	original := Planned("overlap-9", plan(all...))
+	original := FromSchedule("overlap-9", plan(all...))
 	original.Plan.MaxImpaired = 2
 	calm := withoutRestarts(original)
 	assert.Equal(t, "calm-9", calm.Name)
@@ -161,7 +161,7 @@ func TestRestartsAreCounted(t *testing.T) {
 	}
 	var starts []int
 	for _, s := range w.usage()[0].Samples {
-		starts = append(starts, s.Start)
+		starts = append(starts, s.Restarts)
 	}
 	assert.Equal(t, []int{0, 0, 1, 1, 2}, starts)
 }
@@ -205,7 +205,7 @@ func TestRoundsTakeTheWorkloadsInTurn(t *testing.T) {
 		assert.Equal(t, want.Queue, round.Rig.(ClusterRig).Queue)
 	}
 	for _, w := range availableWorkloads("3.10") {
-		assert.NoError(t, w.Available("3.10"))
+		assert.NoError(t, w.CheckSupported("3.10"))
 	}
 	assert.Less(t, len(availableWorkloads("3.10")), len(cfg.Workloads), "some workloads need a newer series")
 }

@@ -58,7 +58,7 @@ func NewRun(rig ClusterRig, seed uint64) report.Run {
 //
 // A failed scenario is recorded in the results, and is not an error. An error means that the report is
 // incomplete, or that some scenarios were not run although none failed.
-func (s Suite) Play(ctx context.Context, scenarios iter.Seq[Scenario]) (run report.Run, err error) {
+func (s Suite) RunAll(ctx context.Context, scenarios iter.Seq[Scenario]) (run report.Run, err error) {
 	run = s.Run
 	s.Runner.Seed = run.Seed
 	// Faults that a killed run left behind would distort the results of this run.
@@ -99,7 +99,7 @@ func (s Suite) Play(ctx context.Context, scenarios iter.Seq[Scenario]) (run repo
 			}
 		}
 
-		result, h := s.Runner.Play(ctx, scenario)
+		result, h := s.Runner.Run(ctx, scenario)
 		if scenario.measuresSpeed {
 			run.Speed = h.Speed
 			s.Runner.Speed = h.Speed
@@ -143,14 +143,14 @@ func (s Suite) shrink(ctx context.Context, failed Scenario, original report.Scen
 	attempts := 0
 	smallest, err := shrinkSchedule(failed.Plan.Schedule, func(part Schedule) (bool, error) {
 		attempts++
-		subset := Planned(fmt.Sprintf("%s-part-%d", failed.Name, attempts), part)
+		subset := FromSchedule(fmt.Sprintf("%s-part-%d", failed.Name, attempts), part)
 		subset.Plan.MaxImpaired = failed.Plan.MaxImpaired
 		subset.Plan.Find = failed.Plan.Find
 		subset.Rig = failed.Rig
 		if err := s.Runner.healAll(ctx); err != nil {
 			return false, err
 		}
-		result, h := s.Runner.Play(ctx, subset)
+		result, h := s.Runner.Run(ctx, subset)
 		if interrupted(ctx) {
 			return false, context.Cause(ctx)
 		}
@@ -192,10 +192,10 @@ func failureModes(s report.Scenario) []string {
 // limits depend on it. It inserts nothing for an unreplicated workload, which has no such limits. Nor does
 // it for a workload with many queues, where the restart time depends on the number of queues rather than on
 // the machine.
-func Measured(scenarios []Scenario, workload string) []Scenario {
+func WithCalibration(scenarios []Scenario, workload string) []Scenario {
 	first := slices.IndexFunc(scenarios, Scenario.dependsOnSpeed)
 	guarantee, _ := checker.GuaranteeOf(workload)
-	if first < 0 || guarantee.Unreplicated || guarantee.EachQueue {
+	if first < 0 || guarantee.Unreplicated || guarantee.PerQueueLimits {
 		return scenarios
 	}
 	return slices.Insert(slices.Clone(scenarios), first, calibrationScenario())
@@ -212,7 +212,7 @@ func calibrationScenario() Scenario {
 // faults slow each other down.
 func (s Scenario) dependsOnSpeed() bool {
 	return s.Plan != nil ||
-		slices.ContainsFunc(s.Steps, func(step Step) bool { return step.Fault.Expect.Timed() })
+		slices.ContainsFunc(s.Steps, func(step Step) bool { return step.Fault.Expect.HasTimeLimits() })
 }
 
 // measuredSpeed returns the machine's speed from the history of the calibration scenario. It returns zero
@@ -221,5 +221,5 @@ func measuredSpeed(h history.History) history.Speed {
 	if len(h.Faults) == 0 || h.Faults[0].Injected == 0 {
 		return history.Speed{}
 	}
-	return history.Speed{Restart: h.Faults[0].Injected - h.Faults[0].Begun, Gap: checker.UsualGap(h)}
+	return history.Speed{Restart: h.Faults[0].Injected - h.Faults[0].Begun, Gap: checker.TypicalGap(h)}
 }

@@ -32,7 +32,7 @@ func TestFaultSeedsAreDerivedFromTheRunSeed(t *testing.T) {
 			scenarios = append(scenarios, Scenario{Name: name, Steps: []Step{{Fault: f}, {Fault: f}}})
 		}
 		_, err := Suite{Runner: fastRunner(&fakeRig{}), Dir: t.TempDir(),
-			Run: report.Run{Seed: seed}}.Play(t.Context(),
+			Run: report.Run{Seed: seed}}.RunAll(t.Context(),
 			slices.Values(scenarios))
 		require.NoError(t, err)
 		return seeds
@@ -58,14 +58,14 @@ func scenarioWithOutageLimit() Scenario {
 func TestMachineIsMeasuredBeforeTheFirstLimit(t *testing.T) {
 	free := Single(fakeFault("free", &fakeInjection{}, nil), hold)
 	names := func(workload string, scenarios ...Scenario) (names []string) {
-		for _, s := range Measured(scenarios, workload) {
+		for _, s := range WithCalibration(scenarios, workload) {
 			names = append(names, s.Name)
 		}
 		return names
 	}
 	assert.Equal(t, []string{"free", "node-restarted", "limited", "limited"},
 		names("quorum", free, scenarioWithOutageLimit(), scenarioWithOutageLimit()))
-	assert.Equal(t, []string{"node-restarted", "plan"}, names("quorum", Planned("plan", nil)))
+	assert.Equal(t, []string{"node-restarted", "plan"}, names("quorum", FromSchedule("plan", nil)))
 	assert.Equal(t, []string{"free"}, names("quorum", free), "no scenario depends on the speed")
 	assert.Equal(t, []string{"limited"}, names("classic", scenarioWithOutageLimit()),
 		"a classic queue has no limits")
@@ -74,14 +74,14 @@ func TestMachineIsMeasuredBeforeTheFirstLimit(t *testing.T) {
 // If a node takes twice as long to restart as on the reference machine, an outage may be twice as long.
 func TestLimitsScaleWithMeasuredSpeed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		scenarios := Measured([]Scenario{scenarioWithOutageLimit()}, "quorum")
+		scenarios := WithCalibration([]Scenario{scenarioWithOutageLimit()}, "quorum")
 		slow := fakeFault("node-restarted", nil, nil)
 		slow.Inject = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
 			time.Sleep(30 * time.Second)
 			return new(fakeInjection).injection(), nil
 		}
 		scenarios[0].Steps[0].Fault = slow
-		run, err := Suite{Runner: fastRunner(&fakeRig{}), Dir: t.TempDir()}.Play(t.Context(),
+		run, err := Suite{Runner: fastRunner(&fakeRig{}), Dir: t.TempDir()}.RunAll(t.Context(),
 			slices.Values(scenarios))
 		require.NoError(t, err)
 		require.Equal(t, report.Passed, run.Status(), "%v", run.Scenarios[0].Failures())

@@ -10,7 +10,7 @@ import (
 )
 
 // Background describes traffic that runs in the background while an operation is performed on a cluster.
-type Around struct {
+type Background struct {
 	Config
 	// Name is the scenario name that is recorded in the history.
 	Name string
@@ -26,14 +26,16 @@ type Around struct {
 // Do runs operation while messages are flowing. It returns the history of the traffic, and the number of
 // confirmed messages that were not delivered. The error includes the error from operation and any errors
 // from the clients.
-func (a Around) Do(ctx context.Context, operation func() error) (h history.History, missing int, err error) {
-	recorder := history.NewRecorder(a.Name, Names(a.Paths)...)
+func (a Background) Do(
+	ctx context.Context, operation func() error,
+) (h history.History, missing int, err error) {
+	recorder := history.NewRecorder(a.Name, PathNames(a.Paths)...)
 	flow, err := Start(a.Config, recorder)
 	if err != nil {
 		return h, 0, err
 	}
 	defer func() { err = errors.Join(err, flow.Close(context.WithoutCancel(ctx))) }()
-	if err := wait.AtMost(ctx, a.Timeout, flow.Ready); err != nil {
+	if err := wait.WithTimeout(ctx, a.Timeout, flow.Ready); err != nil {
 		return h, 0, err
 	}
 	recorder.TrafficStarts()
@@ -47,7 +49,7 @@ func (a Around) Do(ctx context.Context, operation func() error) (h history.Histo
 		return h, 0, err
 	}
 	recorder.TrafficStops()
-	if err := wait.AtMost(ctx, a.Timeout, flow.StopProducers); err != nil {
+	if err := wait.WithTimeout(ctx, a.Timeout, flow.StopProducers); err != nil {
 		return h, 0, err
 	}
 	if missing, err = flow.Drain(ctx, a.Drain); err != nil {

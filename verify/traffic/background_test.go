@@ -10,7 +10,7 @@ import (
 // The operation does not run unless traffic is flowing, because its effect on messages could not be
 // observed.
 func TestOperationDoesNotRunWithoutTraffic(t *testing.T) {
-	around := Around{
+	around := Background{
 		Config: Config{
 			Queue: "q", Paths: []Path{{Name: "nowhere", Endpoints: []string{"amqp://127.0.0.1:1/"}}}, Rate: 1,
 		},

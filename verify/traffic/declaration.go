@@ -26,7 +26,7 @@ import (
 // declare performs a call on an exchange or a queue. It returns the classified response and the original
 // error.
 func (conn *plainConn) declare(d history.Declaration) (history.Answer, error) {
-	if d.Of == history.Queue {
+	if d.Resource == history.Queue {
 		return classifyAnswer(conn.declareQueue(d))
 	}
 	var err error
@@ -127,7 +127,7 @@ func (t *Traffic) declarePolicy(ctx context.Context, path Path, d history.Declar
 // deletePolicy deletes a policy through the first node that responds. It is not an error if the policy does
 // not exist.
 func deletePolicy(ctx context.Context, c *cluster.Cluster, name string) error {
-	return c.AskAny(ctx, func(api *rabbithole.Client) error {
+	return c.QueryAnyNode(ctx, func(api *rabbithole.Client) error {
 		return closeBody(api.DeletePolicy(VHost, name))
 	})
 }
@@ -264,9 +264,9 @@ func (t *Traffic) declareRandomly(
 		}
 		d := randomDeclaration(resources[rand.IntN(len(resources))])
 		d.Client = client
-		d.Name = target.resourceName(t.config.Queue, d.Of)
+		d.Name = target.resourceName(t.config.Queue, d.Resource)
 		done := t.recorder.Declare(d)
-		if d.Of == history.Policy {
+		if d.Resource == history.Policy {
 			answer, maxLength, err := t.declarePolicy(producerCtx, target.path, d)
 			done(answer, maxLength)
 			if err != nil {
@@ -340,7 +340,7 @@ func (t *Traffic) deleteQueuesAndExchanges(path Path) error {
 
 // randomDeclaration returns a random call on the given kind of resource.
 func randomDeclaration(resource history.Resource) history.Declaration {
-	d := history.Declaration{Of: resource, Call: history.Inspect}
+	d := history.Declaration{Resource: resource, Call: history.Inspect}
 	switch rand.IntN(4) {
 	case 0:
 		d.Call = history.Delete

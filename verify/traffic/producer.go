@@ -76,7 +76,7 @@ func (t *Traffic) produce(ctx context.Context, name string, path Path, queue str
 			n++
 			m := newMessage(queue, fmt.Sprintf("%s/%06d", prefix, n), t.config.Size)
 			m.Priority = t.config.Workload.priority(n)
-			attempt := t.recorder.Attempt(name, path.Name, m.ID).Prioritised(m.Priority)
+			attempt := t.recorder.Attempt(name, path.Name, m.ID).WithPriority(m.Priority)
 			p.publish(ctx, m, attempt.Done)
 		}
 	}

@@ -131,7 +131,7 @@ func (q Queue) locatorArgument(series topology.Series) string {
 // callAPI calls the management API of the queue's node, or of any node if Node is empty.
 func (q Queue) callAPI(ctx context.Context, c *cluster.Cluster, call func(*rabbithole.Client) error) error {
 	if q.Node == "" {
-		return c.AskAny(ctx, call)
+		return c.QueryAnyNode(ctx, call)
 	}
 	node, err := c.Node(q.Node)
 	if err != nil {
@@ -145,7 +145,7 @@ func (q Queue) callAPI(ctx context.Context, c *cluster.Cluster, call func(*rabbi
 // An interrupted deletion can leave a queue that has a metadata record but no running replica. The
 // management API cannot delete such a queue, so Delete falls back to rabbitmqctl.
 func (q Queue) Delete(ctx context.Context, c *cluster.Cluster) error {
-	apiErr := c.AskAny(ctx, func(api *rabbithole.Client) error {
+	apiErr := c.QueryAnyNode(ctx, func(api *rabbithole.Client) error {
 		return closeBody(api.DeleteQueue(VHost, q.Name)) // rabbit-hole treats "not found" as success
 	})
 	if apiErr == nil {
@@ -193,7 +193,7 @@ func Sweep(ctx context.Context, c *cluster.Cluster, prefix string) error {
 	}
 	queuesErr := sweep("queues", func(name string) error { return Queue{Name: name}.Delete(ctx, c) })
 	exchangesErr := sweep("exchanges", func(name string) error {
-		return c.AskAny(ctx, func(api *rabbithole.Client) error {
+		return c.QueryAnyNode(ctx, func(api *rabbithole.Client) error {
 			return closeBody(api.DeleteExchange(VHost, name))
 		})
 	})

@@ -18,7 +18,7 @@ const maxLatencies = 1 << 20
 // Summary is the result of Produce. Requested is the sum of Confirmed, Returned, Nacked, ChannelExceptions,
 // Unconfirmed and NotPublished.
 type Summary struct {
-	Asked int64 `json:"asked"`
+	Requested int64 `json:"asked"`
 	clients.ProducerStats
 	// NotPublished is the number of messages that were never attempted because the run was interrupted.
 	NotPublished int64   `json:"notPublished"`
@@ -78,11 +78,11 @@ func (s *Summary) add(err error, latency time.Duration) {
 // finalize computes the totals. requested is 0 if the number of messages was unlimited.
 func (s *Summary) finalize(requested int, stats clients.ProducerStats) {
 	s.ProducerStats = stats
-	s.Asked = int64(requested)
+	s.Requested = int64(requested)
 	if requested == 0 {
-		s.Asked = stats.Accepted
+		s.Requested = stats.Accepted
 	}
-	s.NotPublished = s.Asked - stats.Accepted
+	s.NotPublished = s.Requested - stats.Accepted
 	s.Latency = checker.Percentiles(s.latencies)
 	s.Latency.Max = s.slowest
 }
@@ -91,10 +91,10 @@ func (s *Summary) finalize(requested int, stats clients.ProducerStats) {
 func (s *Summary) Err() error {
 	switch {
 	case s.firstErr != nil:
-		return fmt.Errorf("%d of %d messages were not confirmed; the first error was: %w", s.Asked-s.Confirmed,
-			s.Asked, s.firstErr)
+		return fmt.Errorf("%d of %d messages were not confirmed; the first error was: %w", s.Requested-s.Confirmed,
+			s.Requested, s.firstErr)
 	case s.NotPublished > 0:
-		return fmt.Errorf("interrupted: %d of %d messages were not published", s.NotPublished, s.Asked)
+		return fmt.Errorf("interrupted: %d of %d messages were not published", s.NotPublished, s.Requested)
 	default:
 		return nil
 	}

@@ -17,7 +17,7 @@ func TestProducerSummaryAddsUp(t *testing.T) {
 	s.add(clients.ErrNacked, 0)
 	s.finalize(110, clients.ProducerStats{Accepted: 101, Confirmed: 100, Nacked: 1})
 	require.EqualValues(t, 9, s.NotPublished)
-	require.Equal(t, s.Asked,
+	require.Equal(t, s.Requested,
 		s.Confirmed+s.Returned+s.Nacked+s.ChannelExceptions+s.Unconfirmed+s.NotPublished)
 	require.Equal(t, 50*time.Millisecond, s.Latency.Median)
 	require.Equal(t, 100*time.Millisecond, s.Latency.Max)

@@ -109,7 +109,7 @@ func Start(config Config, recorder *history.Recorder) (*Traffic, error) {
 	t.stopProducers = stopProducers
 	t.stopConsumers = stopConsumers
 	t.consumerCtx = consumerCtx
-	recorder.Uses(config.Workload.Name, config.Workload.audience())
+	recorder.SetWorkload(config.Workload.Name, config.Workload.audience())
 
 	err := t.start(producerCtx)
 	if err != nil {
@@ -153,7 +153,7 @@ func (t *Traffic) start(producerCtx context.Context) error {
 // error lists the paths without traffic.
 func (t *Traffic) Ready(ctx context.Context) error {
 	return wait.Until(ctx, 20*time.Millisecond, "traffic on every path", func(context.Context) error {
-		if silent := t.recorder.Silent(); len(silent) > 0 {
+		if silent := t.recorder.SilentPaths(); len(silent) > 0 {
 			return fmt.Errorf("traffic does not flow over %q", silent)
 		}
 		return nil
@@ -184,7 +184,7 @@ const drainQuietPeriod = 300 * time.Millisecond
 // plus any delay that the workload allows. It returns the number of confirmed messages that are missing.
 func (t *Traffic) Drain(ctx context.Context, timeout time.Duration) (missing int, err error) {
 	guarantee, _ := checker.GuaranteeOf(t.config.Workload.Name) // the checker reports an unknown workload
-	timeout += guarantee.Late
+	timeout += guarantee.ExtraDeliveryPause
 	if t.config.Stored.Queue != "" {
 		if err := t.startConsumer(t.config.Stored.path(), t.config.Stored.Queue); err != nil {
 			return t.recorder.Missing(), err
@@ -249,7 +249,7 @@ func Paths(outputs topology.Outputs) []Path {
 }
 
 // PathNames returns the names of the paths, in order.
-func Names(paths []Path) []string {
+func PathNames(paths []Path) []string {
 	names := make([]string, len(paths))
 	for i, p := range paths {
 		names[i] = p.Name

@@ -79,7 +79,7 @@ func TestWorkloadsHaveGuarantees(t *testing.T) {
 	for _, w := range AllWorkloads() {
 		g, known := checker.GuaranteeOf(w.Name)
 		assert.True(t, known, w.Name)
-		assert.Equal(t, g.Everyone, w.audience() == history.Everyone, w.Name)
+		assert.Equal(t, g.FanOut, w.audience() == history.Everyone, w.Name)
 		assert.Equal(t, g.SingleActiveConsumer, w.audience() == history.SingleActiveConsumer, w.Name)
 		found, err := FindWorkload(w.Name)
 		assert.NoError(t, err)
@@ -92,9 +92,10 @@ func TestWorkloadsHaveGuarantees(t *testing.T) {
 func TestWorkloadsNeedTheirSeries(t *testing.T) {
 	retry, err := FindWorkload("delayed-retry")
 	assert.NoError(t, err)
-	assert.NoError(t, retry.Available("4.3"))
-	assert.EqualError(t, retry.Available("4.0"), "workload delayed-retry needs RabbitMQ 4.3, and this is 4.0")
-	assert.NoError(t, Usual().Available("3.10"))
+	assert.NoError(t, retry.CheckSupported("4.3"))
+	assert.EqualError(t, retry.CheckSupported("4.0"),
+		"workload delayed-retry needs RabbitMQ 4.3, and this is 4.0")
+	assert.NoError(t, DefaultWorkload().CheckSupported("3.10"))
 }
 
 // RabbitMQ can take six minutes to retry a dead-lettered message.

@@ -19,7 +19,7 @@ type Workload struct {
 	// Queue is the template for the queue. Its Name is empty.
 	Queue Queue
 	// SupportedSeries is the range of RabbitMQ release series that support the workload.
-	In topology.SeriesRange
+	SupportedSeries topology.SeriesRange
 
 	// FailOnce makes the consumers fail the first delivery of each message.
 	FailOnce bool
@@ -67,7 +67,7 @@ func Workloads() []Workload {
 			Name:        "priorities",
 			Description: fmt.Sprintf("One in %d messages has a priority.", urgentEvery),
 			Queue:       quorum, Priorities: true,
-			In: topology.SeriesRange{Since: topology.Series{Major: 4, Minor: 0}},
+			SupportedSeries: topology.SeriesRange{Since: topology.Series{Major: 4, Minor: 0}},
 		},
 		{
 			Name: "delayed-retry",
@@ -78,8 +78,8 @@ func Workloads() []Workload {
 				"x-delayed-retry-min":  checker.RetryDelay.Milliseconds(),
 				"x-delayed-retry-max":  checker.RetryDelay.Milliseconds(),
 			}},
-			In:       topology.SeriesRange{Since: topology.Series{Major: 4, Minor: 3}},
-			FailOnce: true,
+			SupportedSeries: topology.SeriesRange{Since: topology.Series{Major: 4, Minor: 3}},
+			FailOnce:        true,
 		},
 		{
 			Name:        "hanging-consumers",
@@ -104,7 +104,7 @@ func Workloads() []Workload {
 }
 
 // DefaultWorkload returns the workload that is used if none is specified.
-func Usual() Workload { return Workloads()[0] }
+func DefaultWorkload() Workload { return Workloads()[0] }
 
 // DefaultQueues is the default number of queues in the ManyQueues workload.
 const DefaultQueues = 100
@@ -144,13 +144,13 @@ func (w Workload) String() string {
 }
 
 // CheckSupported returns an error unless the given RabbitMQ release series supports the workload.
-func (w Workload) Available(series string) error {
+func (w Workload) CheckSupported(series string) error {
 	s, err := topology.ParseSeries(series)
 	if err != nil {
 		return fmt.Errorf("workload %s: %w", w.Name, err)
 	}
-	if !w.In.Includes(s) {
-		return fmt.Errorf("workload %s needs RabbitMQ %s, and this is %s", w.Name, w.In.Since, s)
+	if !w.SupportedSeries.Includes(s) {
+		return fmt.Errorf("workload %s needs RabbitMQ %s, and this is %s", w.Name, w.SupportedSeries.Since, s)
 	}
 	return nil
 }

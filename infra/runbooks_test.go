@@ -127,7 +127,7 @@ func upgradeSeries(r *operator) {
 	assert.Equal(r.t, "4.3", r.Outputs().RabbitMQSeries)
 
 	r.Configure(map[string]any{"warren:image": r.repository + ":4.2"})
-	r.requireRefused(upCommand, "RabbitMQ can't be downgraded")
+	r.requireRefused(upCommand, "RabbitMQ cannot be downgraded")
 	r.Configure(map[string]any{"warren:image": r.repository + ":4.3"})
 }
 
@@ -138,7 +138,8 @@ func upgradeMovedTag(r *operator) {
 	buildImage(r.t, r.repository+":4.3", "LABEL moved=yes")
 	_, err := r.Pulumi.Refresh(r.t.Context(), optrefresh.SuppressOutputs())
 	require.NoError(r.t, err)
-	assert.Regexp(r.t, `is now version 4\.3\.\d+ \(.*The stack stays at version 4\.3\.\d+ \(`, r.UpExpectingNoChanges())
+	assert.Regexp(r.t, `is now version 4\.3\.\d+ \(.*The stack stays at version 4\.3\.\d+ \(`,
+		r.UpExpectingNoChanges())
 
 	output := r.runDocumented(upCommand + " --upgrade")
 	assert.Regexp(r.t, `upgrade: from version 4\.3.* which is version 4\.3`, output)
@@ -187,7 +188,7 @@ func checkProtection(r *operator) {
 	for _, command := range []string{"verify", "soak"} {
 		output, err := r.Warren(command).CombinedOutput()
 		require.Error(t, err)
-		assert.Regexp(t, fmt.Sprintf("its %d messages at stake.*warren:protect", backlog), string(output))
+		assert.Regexp(t, fmt.Sprintf("its %d messages at risk.*warren:protect", backlog), string(output))
 	}
 	_, err = r.Pulumi.Preview(t.Context(), optpreview.Replace([]string{"**"}))
 	require.ErrorContains(t, err, "identity is in use and cannot be replaced")
@@ -290,7 +291,7 @@ func restoreQueue(r *operator) {
 	r.requireRefused(checkCommand, "ha_queue")
 	r.requireRefused("warren restore prod.warren --key backup.key", "has data")
 	r.runDocumented("warren restore prod.warren --key backup.key --queue orders", upCommand, checkCommand)
-	assert.Contains(r.t, r.runDocumented("warren dead-letters list"), "no such messages")
+	assert.Contains(r.t, r.runDocumented("warren dead-letters list"), "No matching messages")
 }
 
 func recoverSingleNode(r *operator) {

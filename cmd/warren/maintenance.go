@@ -85,8 +85,7 @@ func stopNodes(
 	m := maintenance.Maintenance{Cluster: c, Progress: progress.To(cmd.ErrOrStderr())}
 	if len(args) == 0 {
 		err := stopOptions.Confirm(fmt.Sprintf("All queues of stack %s will be unavailable. Classic queues lose "+
-			"their "+
-			"transient messages,\nand queues that are not durable are deleted.", c.Stack()))
+			"their transient messages,\nand queues that are not durable are deleted.", c.Stack()))
 		if err != nil {
 			return maintenance.StopResult{}, err
 		}

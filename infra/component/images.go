@@ -117,8 +117,7 @@ func (h *dockerHost) compareImages(
 	series, _ := topology.ParseSeries(h.Live.Last.Series)
 	if role == topology.RoleNode && series.HasBackups() {
 		text += fmt.Sprintf(". An upgrade can only be undone by restoring a backup. To take one first, answer "+
-			"no and run "+
-			"`warren backup before-upgrade.warren --stack %s`", h.Topology.Stack)
+			"no and run `warren backup before-upgrade.warren --stack %s`", h.Topology.Stack)
 	}
 	return text, nil
 }

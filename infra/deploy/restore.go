@@ -243,8 +243,7 @@ func (s *Stack) CheckRestored() error {
 		return nil
 	}
 	return fmt.Errorf("a restore of stack %s is not finished: run `warren restore` again with the same "+
-		"archive. "+
-		"To abandon the restore, remove %s", s.name, s.restoreRecordFile())
+		"archive. To abandon the restore, remove %s", s.name, s.restoreRecordFile())
 }
 
 // restoreRecord is the content of a file in the project that exists until a restore is finished.
@@ -411,8 +410,7 @@ func (s *Stack) checkEmpty(ctx context.Context, volumes []nodeVolume, replace []
 
 	if st.hasVolumes() && !s.opts.Lost && !resuming {
 		return fmt.Errorf("according to the state in %s, stack %s is deployed, perhaps on another machine. If "+
-			"that "+
-			"cluster is lost, add --lost", s.Backend(), s.name)
+			"that cluster is lost, add --lost", s.Backend(), s.name)
 	}
 	return nil
 }

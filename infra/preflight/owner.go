@@ -149,8 +149,7 @@ func CheckMachine(ctx context.Context, docker *engine.Client, stack, owner, verb
 // errStackNotFound returns the error for a deployed stack that has no resources on an engine.
 func errStackNotFound(docker *engine.Client, stack, verb string) error {
 	return fmt.Errorf("nothing of stack %s is on the Docker engine at %s, although it is in Pulumi's state. "+
-		"%s. "+
-		"Only if its containers and volumes are all lost, with their messages, run `warren %s --stack %[1]s "+
+		"%s. Only if its containers and volumes are all lost, with their messages, run `warren %s --stack %[1]s "+
 		"--lost`, or run Pulumi with %[5]s=1", stack, docker.DaemonHost(), wrongEngineAdvice, verb,
 		topology.LostVariable)
 }

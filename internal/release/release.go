@@ -17,6 +17,5 @@ func Check(stack, deployedVersion string) error {
 		return nil
 	}
 	return fmt.Errorf("stack %s was deployed by Warren %s, but this is version %s. Nothing was changed: "+
-		"install %[2]s "+
-		"or later", stack, deployedVersion, Version)
+		"install %[2]s or later", stack, deployedVersion, Version)
 }

@@ -109,8 +109,7 @@ func (h Header) checkVersion(image, version string) error {
 		return nil
 	}
 	return fmt.Errorf("the archive was written by RabbitMQ %s, and the image %s contains %q. A restore needs "+
-		"the same "+
-		"version or a later one of the same series. The nodes ran the image %s",
+		"the same version or a later one of the same series. The nodes ran the image %s",
 		h.RabbitMQ, image, version, h.Image)
 }
 

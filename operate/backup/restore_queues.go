@@ -274,8 +274,7 @@ func (q sourceQueue) restore(
 	if q.PendingDeadLetters > 0 {
 		count.Waiting += q.PendingDeadLetters
 		count.addProblem("%d are only in the archive: they were dead-lettered messages that their target had "+
-			"not confirmed "+
-			"yet, which only a restore of the whole stack delivers", q.PendingDeadLetters)
+			"not confirmed yet, which only a restore of the whole stack delivers", q.PendingDeadLetters)
 	}
 	count.checkTotal()
 	return nil

@@ -203,8 +203,7 @@ func (r *checkpoint) recordSealed(atBoot, sealed []replica, isBase bool) {
 		}
 		if q.PendingDeadLetters > 0 {
 			r.Report.count(q.QueueID).addNote("%d of the restored messages are dead-lettered messages, which "+
-				"RabbitMQ delivers "+
-				"as soon as their target accepts them", q.PendingDeadLetters)
+				"RabbitMQ delivers as soon as their target accepts them", q.PendingDeadLetters)
 		}
 	}
 }

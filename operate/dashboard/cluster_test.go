@@ -63,7 +63,7 @@ func TestThePageShowsAKilledLeader(t *testing.T) {
 		}))
 	dom := browse(t, page, "", "--dump-dom")
 	assert.Contains(t, dom, `class="box bad"`, "the node that was killed")
-	assert.Contains(t, dom, "does not answer.", "the alert")
+	assert.Contains(t, dom, "is not responding.", "the alert")
 	assert.Regexp(t, `<b>[0-9.]+( k)?/s</b><span>confirmed</span>`, dom)
 	saveScreenshots(t, page, "killed-leader")
 	require.NoError(t, killed.Heal(t.Context()))

@@ -96,7 +96,7 @@ func TestTheLoadBalancerFollowsReadiness(t *testing.T) {
 
 	t.Log("freezing the Erlang VM while the agent keeps running")
 	run("bash", "-c", signalVM, "signal", "STOP")
-	waitForServerState(t, c, node.Name, "DOWN (agent)", "has not answered")
+	waitForServerState(t, c, node.Name, "DOWN (agent)", "has not responded")
 	run("bash", "-c", signalVM, "signal", "CONT")
 	waitForServerState(t, c, node.Name, "UP", "")
 	livetest.WaitHealthy(t, c)

@@ -129,8 +129,7 @@ func checkImpact(impact plan.Impact, node string) error {
 	if len(impact.Down) > 0 {
 		down := impact.Down[0].Host()
 		return unsafeStopError{fmt.Errorf("%s is down, and queues could lose their majority if a second node "+
-			"stops. "+
-			"Run `warren start %[1]s` first. To stop the whole cluster, run `warren stop --all`", down)}
+			"stops. Run `warren start %[1]s` first. To stop the whole cluster, run `warren stop --all`", down)}
 	}
 	if len(impact.LoseMajority) > 0 {
 		return unsafeStopError{fmt.Errorf("these queues have fewer than three replicas, and would lose their "+

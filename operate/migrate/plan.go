@@ -218,8 +218,7 @@ func unacceptedChanges(snap snapshot) []string {
 // bccChange does not name queues, so that it stays accepted when applications declare more of them.
 const bccChange = "messages that were published with a BCC header lose those routing keys, and can then be " +
 	"dead-lettered to another queue or to none. Warren cannot detect whether the old cluster contains such " +
-	"messages. Nothing " +
-	"changes if your publishers do not use BCC"
+	"messages. Nothing changes if your publishers do not use BCC"
 
 // bccChanges returns bccChange and a line that lists the affected queues, or nil if no queue is affected.
 func bccChanges(queues map[definitions.ID]queue) []string {

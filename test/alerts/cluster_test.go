@@ -58,7 +58,7 @@ func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 		"route: {group_wait: 1s}\n", address)
 	s.SetSecret("warren:"+stackconfig.ReceiversKey, strings.Replace(receivers, "url", "ulr", 1))
 	_, err = s.Pulumi.Preview(t.Context())
-	require.ErrorContains(t, err, "warren:alertReceivers is refused by Alertmanager (field ulr not found")
+	require.ErrorContains(t, err, "warren:alertReceivers is rejected by Alertmanager (field ulr not found")
 	assert.NotContains(t, err.Error(), address)
 
 	t.Log("valid receivers replace only Alertmanager, and are not visible in its container's metadata")

@@ -146,7 +146,7 @@ func patterns(d delays) []*pattern {
 		priorities("priority-quorum", "priorities, quorum", quorum),
 		lengthLimit("drop-head", "max-length argument, drop-head", quorum, amqp.Table{"x-max-length": batchSize},
 			nil),
-		lengthLimit("lower-policy", "max-length policy below the argument, drop-head", classic,
+		lengthLimit("lower-policy", "max-length policy lower than x-max-length, drop-head", classic,
 			amqp.Table{"x-max-length": 1000},
 			map[string]any{"max-length": batchSize}),
 		lengthLimit("bytes", "max-length-bytes policy, drop-head", classic, nil,
@@ -257,7 +257,7 @@ func messageTTL(name, title, queueType string, d delays) *pattern {
 // delayLevels schedules messages as Celery and NServiceBus do. Each level has a topic exchange and a quorum
 // queue with a TTL, and one word of the routing key determines whether the message waits at that level.
 func delayLevels(d delays) *pattern {
-	p := newPattern("levels", "delay levels", quorum)
+	p := newPattern("levels", "chained delay queues", quorum)
 	level1 := p.name + ".level-1"
 	level0 := p.name + ".level-0"
 	short := p.name + ".short"

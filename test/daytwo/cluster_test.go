@@ -220,7 +220,7 @@ func testScale(t *testing.T, image string) {
 		publish(t, five, classic.Name)
 		s.Configure(map[string]any{"warren:nodes": 3})
 		_, err := s.Up(t.Context())
-		require.ErrorContains(t, err, "rabbit@rabbit4 can't leave: it alone has")
+		require.ErrorContains(t, err, "rabbit@rabbit4 cannot leave the cluster: it has the only copy of")
 		assert.ErrorContains(t, err, "lives-alone")
 		servers, err := five.Servers(t.Context())
 		require.NoError(t, err)

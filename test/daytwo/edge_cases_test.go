@@ -211,7 +211,7 @@ func testOneOfTwoReplicasLost(t *testing.T, s *sharedStack) {
 	require.NoError(t, wait.Sleep(t.Context(), time.Second)) // A node records a new replica after half a second.
 	removeNode(t, s.c, s.c.Nodes()[lost])
 	_, err = s.Up(t.Context())
-	require.ErrorContains(t, err, "has lost its data and can't join again")
+	require.ErrorContains(t, err, "has lost its data and cannot rejoin the cluster")
 	var commands int
 	for line := range strings.Lines(err.Error()) {
 		if command := strings.TrimSpace(line); strings.HasPrefix(command, "docker exec ") {

@@ -100,7 +100,7 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 	output, _ = u.try("warren up", "no") // Pulumi's exit status depends on its version.
 	before, _, prompted := strings.Cut(output, confirmationPrompt)
 	assert.True(t, prompted, output)
-	assert.Contains(t, before, "The only way back is a backup")
+	assert.Contains(t, before, "An upgrade can only be undone by restoring a backup")
 	assert.NotContains(t, output, registryPassword)
 	u.set("warren:image", topology.OfficialImage)
 
@@ -163,7 +163,7 @@ func TestFirstRunOnThreeHosts(t *testing.T) {
 	volumes := filepath.Join(info.DockerRootDir, "volumes")
 	require.NoError(t, syscall.Mount("small", volumes, "tmpfs", 0, "size=100m"))
 	output := u.mustFail("warren up")
-	assert.Regexp(t, `host h2 can't be reached at \S+ from host h1, port 25672`, output)
+	assert.Regexp(t, `host h2 cannot be reached at \S+ from host h1, port 25672`, output)
 	assert.Regexp(t, `host h3: \S+ has 0.1 GiB of free disk space`, output)
 	assert.NotContains(t, output, confirmationPrompt)
 	assertEmpty(t, lab)

@@ -89,7 +89,7 @@ func TestImagesWithBrokenInternals(t *testing.T) {
 	assert.Contains(t, running, "[true,false]")
 	for _, command := range []string{"status", "doctor"} {
 		output, _ := s.Warren(command).CombinedOutput() // The exit status depends on other findings.
-		assert.Contains(t, string(output), "prompt elections: is turned off", command)
+		assert.Contains(t, string(output), "prompt elections: is disabled", command)
 	}
 
 	t.Log("neither a refused backup nor a refused upgrade touches a node")

@@ -408,7 +408,7 @@ func TestBackupsOnOneEngine(t *testing.T) {
 	})
 	s.step("a backup is killed, or its disk is full", func() {
 		for _, killCondition := range []func(string) bool{
-			afterOutput("", time.Second), afterOutput("The backup restarts", time.Second),
+			afterOutput("", time.Second), afterOutput("The backup will restart", time.Second),
 			afterOutput("Stopping", 3*time.Second),
 			afterOutput("Copying", time.Millisecond), afterOutput("Starting", time.Second),
 		} {
@@ -437,8 +437,8 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		flipped[len(intact)*2/3] ^= 1
 		for name, content := range map[string][]byte{"short": intact[:len(intact)-1], "flipped": flipped} {
 			require.NoError(s.t, os.WriteFile(filepath.Join(s.archiveDir, name), content, 0o600))
-			s.mustFail("cut short or damaged", s.archiveCommand("backup", name, "--check")...)
-			s.mustFail("cut short or damaged", s.archiveCommand("restore", name)...)
+			s.mustFail("truncated or damaged", s.archiveCommand("backup", name, "--check")...)
+			s.mustFail("truncated or damaged", s.archiveCommand("restore", name)...)
 		}
 		other := filepath.Join(s.t.TempDir(), "other")
 		writeKey(s.t, other)
@@ -585,20 +585,21 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 		}
 		assert.NotContains(s.t, s.run("warren", "export"), "warren-delivery-limit")
 		output, _ := s.try("warren", "doctor") // The exit status depends on other findings.
-		assert.Contains(s.t, output, "poisoned has 30 dead letters: `warren dead-letters list`")
+		assert.Contains(s.t, output,
+			"poisoned contains 30 dead-lettered messages. Run `warren dead-letters list`")
 		drop := []string{"warren", "dead-letters", "drop", "--queue", "poisoned", "--count", "7", "--save",
 			"dropped"}
-		s.mustFail("agree by --yes", drop...)
+		s.mustFail("confirm with --yes", drop...)
 		s.run(append(drop, "--yes")...)
 		saved, err := os.ReadFile(filepath.Join(s.dir, "dropped"))
 		require.NoError(s.t, err)
 		assert.Equal(s.t, 7, bytes.Count(saved, []byte("\n")))
 		s.rabbitmqctl("set_policy", "short", "^poison$", `{"max-length": 3}`)
 		resend := []string{"warren", "dead-letters", "resend", "--queue", "poisoned", "--all"}
-		s.mustFail(`poisoned kept 20 messages: queue "poison" in vhost / is full`, resend...)
+		s.mustFail(`poisoned still contains 20 messages: queue "poison" in vhost / is full`, resend...)
 		assert.Equal(s.t, 3, s.readyCount("poison"))
 		s.rabbitmqctl("delete_queue", "poison")
-		s.mustFail(`poisoned kept 20 messages: queue "poison" in vhost / does not exist`, resend...)
+		s.mustFail(`poisoned still contains 20 messages: queue "poison" in vhost / does not exist`, resend...)
 		assert.Equal(s.t, 20, s.readyCount("poisoned"))
 	})
 	s.step("a resend is killed twice, and a node once", func() {

@@ -72,8 +72,8 @@ func TestProjectCreatedByInit(t *testing.T) {
 	u.edit(file, "warren:application: app.yaml", "warren:application: [app.yaml, imported.yaml]")
 	output, err := u.try("warren", "up")
 	require.Error(t, err)
-	assert.Regexp(t, `imported.yaml:\d+: policy p in vhost / is refused by RabbitMQ`, output)
-	assert.Regexp(t, `imported.yaml:\d+: queue odd in vhost / is refused by RabbitMQ.*x-expires`, output)
+	assert.Regexp(t, `imported.yaml:\d+: policy p in vhost / is rejected by RabbitMQ`, output)
+	assert.Regexp(t, `imported.yaml:\d+: queue odd in vhost / is rejected by RabbitMQ.*x-expires`, output)
 	assert.NotContains(t, u.run("warren", "export"), "fine")
 	assert.Contains(t, u.run("warren", "output", "users"), "old:plain@")
 	u.edit(file, "[app.yaml, imported.yaml]", "app.yaml")
@@ -81,10 +81,10 @@ func TestProjectCreatedByInit(t *testing.T) {
 
 	t.Log("changes that RabbitMQ cannot apply are refused up front, and a queue with messages is not deleted")
 	u.edit("app.yaml", "mail, type: quorum}", "mail, type: quorum, arguments: {x-max-length: 1}}")
-	u.mustFail("x-max-length is -, the file says 1", "pulumi", "preview")
+	u.mustFail("x-max-length is -, but the file specifies 1", "pulumi", "preview")
 	u.edit("app.yaml", "  - {name: mail, type: quorum, arguments: {x-max-length: 1}}\n", "")
 	assert.Contains(t, u.run("warren", "up"), "- queue mail in vhost /")
-	u.mustFail("holds 1 message", "warren", "up", "--prune")
+	u.mustFail("contains 1 message", "warren", "up", "--prune")
 	u.run("warren", "consume", "--queue", "mail", "--count", "1")
 	u.eventually("warren", "up", "--prune")
 	assert.NotContains(t, u.run("warren", "export"), "mail")
@@ -92,7 +92,8 @@ func TestProjectCreatedByInit(t *testing.T) {
 	t.Log("a misspelt key, no Docker and a wrong passphrase change nothing")
 	before := u.files()
 	u.withEnv("DOCKER_HOST=unix:///no/engine").mustFail("no Docker engine answers", "warren", "up")
-	u.withEnv("PULUMI_CONFIG_PASSPHRASE=wrong").mustFail("incorrect passphrase, or none: set", "warren", "up")
+	u.withEnv("PULUMI_CONFIG_PASSPHRASE=wrong").
+		mustFail("incorrect passphrase, or none is set", "warren", "up")
 	assert.Equal(t, before, u.files())
 	u.edit(file, "warren:monitoring", "warren:monitorring")
 	u.mustFail(`did you mean "monitoring"`, "warren", "up")
@@ -106,7 +107,7 @@ func TestProjectCreatedByInit(t *testing.T) {
 	u.run(newer, "up")
 	assert.Equal(t, nodes, u.containers())
 	for _, command := range [][]string{{"warren", "up"}, {"warren", "down"}, {"pulumi", "preview"}} {
-		u.mustFail("deployed by Warren 99.0.0, and this is "+release.Version, command...)
+		u.mustFail("deployed by Warren 99.0.0, but this is version "+release.Version, command...)
 	}
 	u.run(newer, "down")
 	assert.Empty(t, u.containers())

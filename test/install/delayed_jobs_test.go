@@ -58,7 +58,8 @@ func (u *user) checkDelayedJobs() {
 	delay["x-expires"] = 600_000
 	declare("unsafe", delay)
 	diagnosis, _ := u.try("warren", "doctor") // The exit status depends on other findings.
-	assert.Contains(u.t, diagnosis, "unsafe: is a quorum queue that can expire with delayed messages")
+	assert.Contains(u.t, diagnosis,
+		"unsafe: is a quorum queue that can expire while it contains delayed messages")
 	u.mustFail(`such as retries that become due: "jobs" in /.`, "warren", "backup", "asked.warren")
 	for _, queue := range []string{"unsafe", "delay", "jobs"} {
 		_, err := channel.QueueDelete(queue, false, false, false)

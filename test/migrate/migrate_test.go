@@ -416,7 +416,8 @@ func testInvalidArguments(p clusterPair) {
 		{from, p.oldAMQP(), "wrong", "rejected the user name or password of admin"},
 		{strings.Replace(from, admin, "watcher", 1), p.oldAMQP(), password, "watcher is not an administrator"},
 		{strings.Replace(from, admin, user, 1), p.oldAMQP(), password, "shop is not an administrator"},
-		{strings.Replace(from, "@", ":"+validPassword+"@", 1), p.oldAMQP(), validPassword, "--from has a password"},
+		{strings.Replace(from, "@", ":"+validPassword+"@", 1), p.oldAMQP(), validPassword,
+			"--from contains a password"},
 		{stackURL, p.oldAMQP(), p.new.Outputs().Password, "the address of the stack itself"},
 	} {
 		misconfigured := p

@@ -80,7 +80,7 @@ func TestInterNodeTLS(t *testing.T) {
 	started = startTimes(t, s)
 	s.Configure(map[string]any{"warren:tlsInterNode": false})
 	_, err = s.Up(t.Context())
-	require.ErrorContains(t, err, "can't talk to nodes without it")
+	require.ErrorContains(t, err, "cannot connect to nodes without it")
 	assert.Equal(t, started, startTimes(t, s), "no container may have been restarted")
 	publishBacklog(t, out)
 	requireBacklog(t, c)

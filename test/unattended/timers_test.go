@@ -44,7 +44,7 @@ func TestTimersAndAlerts(t *testing.T) {
 		},
 	})
 	writeRule("sum(")
-	requireRefused(t, s, "is refused by Prometheus", "preview")
+	requireRefused(t, s, "is rejected by Prometheus", "preview")
 	writeRule(`rabbitmq_detailed_queue_messages{queue="slow"} > 50`)
 	s.MustUp()
 	hook := newWebhook(t, s.Gateway())
@@ -285,7 +285,7 @@ func TestCertbotHook(t *testing.T) {
 		defer stopConnections()
 		output, err := hook(issue("www.example.com", ""))
 		require.Error(t, err)
-		assert.Contains(t, string(output), "is not for mq.example.com")
+		assert.Contains(t, string(output), "is not valid for mq.example.com")
 		requirePresented(first)
 		output, err = hook(second)
 		require.NoError(t, err, "%s", output)

@@ -257,7 +257,7 @@ func queueRules(s Stack) []Rule {
 		{
 			// Only quorum queue leaders can be moved. An exclusive queue, for example, stays on its client's node.
 			Name:        "LeadersNotSpread",
-			When:        "the number of quorum queues that a node leads exceeds twice the average plus five",
+			When:        "a node leads more than 5 + 2 × the average number of quorum queues",
 			Expr:        quorumLeadersPerNode + ` > 5 + 2 * scalar(avg(` + quorumLeadersPerNode + `))`,
 			For:         whenSustained,
 			Severity:    Warning,

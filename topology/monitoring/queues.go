@@ -81,7 +81,7 @@ func nobodyConsumesRule(s Stack) Rule {
 func backlogRule(s Stack, b topology.Backlog) Rule {
 	return Rule{
 		Name:     "QueueBacklog",
-		When:     "a queue contains more messages than [your limit](#backlog-alerts) for the configured duration",
+		When:     "a queue contains more messages than [your limit](#backlog-alerts) for the duration in `for`, which replaces the time in this table",
 		Expr:     fmt.Sprintf(`%s > %d and %s`, queueMetric("messages", b.Queues), b.Messages, isNotStream(b.Queues)),
 		For:      b.For.Value(),
 		Severity: Warning,
@@ -90,8 +90,7 @@ func backlogRule(s Stack, b topology.Backlog) Rule {
 		Summary: "Queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} contains {{ $value | humanize " +
 			"}} messages.",
 		Description: "Consumers are not keeping up with the publishers. If the queue keeps growing, it will " +
-			"fill the " +
-			"disk or reach its length limit.",
+			"fill the disk or reach its length limit.",
 		Fix: []string{"warren status --queues --stack " + s.Name},
 	}
 }

@@ -56,8 +56,7 @@ var ErrNotHealed = errors.New("the fault may still be in effect")
 // ErrAvailabilityUnknown means that the Docker engine did not respond, so it is unknown whether a fault can
 // be injected.
 var ErrAvailabilityUnknown = errors.New("cannot check whether the fault is available, because the Docker " +
-	"engine did " +
-	"not respond")
+	"engine did not respond")
 
 // wrapEngineError wraps an error from the Docker engine in ErrAvailabilityUnknown. It returns nil and "not
 // found" errors unchanged, because those are definite responses.

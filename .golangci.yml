@@ -7,6 +7,7 @@ linters:
     - copyloopvar
     - errorlint
     - gocritic
+    - godot
     - lll
     - misspell
     - nilerr
@@ -20,23 +21,30 @@ linters:
     lll:
       line-length: 110
       tab-width: 1
+    misspell:
+      # These are the terms that the documentation uses, and that readers search for.
+      extra-words:
+        - {typo: folder, correction: directory}
+        - {typo: folders, correction: directories}
     revive:
       rules:
         - name: exported
         - name: package-comments
         - name: var-naming
         - name: error-strings
+        - name: error-naming
+        - name: error-return
         - name: indent-error-flow
   exclusions:
     presets: [std-error-handling]
     rules:
-      # A test ends with its process; what it starts and opens needs no context to end sooner.
+      # Commands and connections in a test do not need a context, because they end when the test exits.
       - path: _test\.go
         linters: [noctx]
-      # The transport that rabbit-hole is given reads and closes each body.
+      # The HTTP transport that Warren passes to rabbit-hole reads and closes every response body.
       - path: ^(internal/rabbitmq|operate/messages)/
         linters: [bodyclose]
-      # What can't be broken: a very long word, such as an address, and a raw string that begins in the line.
+      # A line cannot be wrapped if it contains a very long word, such as a URL, or starts a raw string.
       - source: '\S{80}|^\s*("[^"]*"|[^"/])*`'
         linters: [lll]
 formatters:

@@ -63,7 +63,8 @@ config:
   ports:
     type: object
     description: >-
-      The ports that are published on the host. Each further node uses the previous node's ports plus one.
+      The ports that are published on the host. On one machine, the second node uses the first node's
+      ports plus one, and so on.
     default:
       amqp: 5672
       management: 15672
@@ -168,7 +169,9 @@ config:
     default: "info"
   logFormat:
     type: string
-    description: The log format of nodes and agents. With json, they log one JSON object per line.
+    description: >-
+      The log format of the nodes and of Warren's agent, a helper process in each node's container. With
+      json, they log one JSON object per line.
     default: "text"
   logDriver:
     type: string
@@ -180,7 +183,9 @@ config:
     default: {}
   rabbitmqConf:
     type: string
-    description: Lines to append to rabbitmq.conf. If they contain a password, set them with --secret.
+    description: >-
+      Lines to append to rabbitmq.conf. If they contain a password, set them with warren pulumi config set
+      --secret.
     default: ""
   advancedConfig:
     type: object

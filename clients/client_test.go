@@ -295,7 +295,7 @@ func TestDeclarationThatClosesTheConnection(t *testing.T) {
 
 // Each exception from the broker matches only the error that describes it.
 func TestRefusedDeclarations(t *testing.T) {
-	for text, want := range map[string]error{
+	for text, wantErr := range map[string]error{
 		"PRECONDITION_FAILED - inequivalent arg 'durable' for queue 'q' in vhost '/'": ErrNotEquivalent,
 		"PRECONDITION_FAILED - invalid property 'exclusive-queue' for queue 'q'":      nil,
 		"NOT_FOUND - no exchange 'x' in vhost '/'":                                    ErrExchangeNotFound,
@@ -314,8 +314,8 @@ func TestRefusedDeclarations(t *testing.T) {
 			c := newTestClient(t, []string{b.uri()})
 			_, err := c.DeclareQueue(testContext(t, 10*time.Second), Queue{Name: "q"})
 			require.ErrorContains(t, err, text)
-			for _, known := range []error{ErrNotEquivalent, ErrExchangeNotFound, ErrQueueNotFound} {
-				require.Equal(t, errors.Is(want, known), errors.Is(err, known), "%v", known)
+			for _, knownErr := range []error{ErrNotEquivalent, ErrExchangeNotFound, ErrQueueNotFound} {
+				require.Equal(t, errors.Is(wantErr, knownErr), errors.Is(err, knownErr), "%v", knownErr)
 			}
 		})
 	}

@@ -116,12 +116,12 @@ const (
 
 // checkExpired returns the context's error if the message's context is done, timeout if its deadline has
 // passed, and nil otherwise.
-func (m *pendingMessage) checkExpired(now time.Time, timeout error) error {
+func (m *pendingMessage) checkExpired(now time.Time, timeoutErr error) error {
 	if err := m.ctx.Err(); err != nil {
 		return err
 	}
 	if !now.Before(m.deadline) {
-		return timeout
+		return timeoutErr
 	}
 	return nil
 }

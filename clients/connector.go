@@ -398,8 +398,8 @@ func (c *connector) fetchCredentials(call *credentialsCall) {
 // be able to supply a new token. RabbitMQ up to 4.2.5 keeps such a connection open but refuses every
 // operation on it. relogin reports whether the caller should retry the refused operation on a new
 // connection.
-func (c *connector) relogin(conn *transport.Conn, refusal error) bool {
-	if c.cfg.credentials == nil || !isTokenExpired(refusal) {
+func (c *connector) relogin(conn *transport.Conn, refusalErr error) bool {
+	if c.cfg.credentials == nil || !isTokenExpired(refusalErr) {
 		return false
 	}
 	c.mu.Lock()

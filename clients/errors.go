@@ -259,9 +259,9 @@ func isCausedByClient(err error) bool {
 }
 
 // withReason appends reason to cause, unless reason is nil or cause already contains it.
-func withReason(cause, reason error) error {
-	if reason == nil || errors.Is(cause, reason) {
+func withReason(cause, reasonErr error) error {
+	if reasonErr == nil || errors.Is(cause, reasonErr) {
 		return cause
 	}
-	return fmt.Errorf("%w: %w", cause, reason)
+	return fmt.Errorf("%w: %w", cause, reasonErr)
 }

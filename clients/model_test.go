@@ -398,8 +398,8 @@ func (l *ledger) check(id string, err error) {
 		return
 	}
 	outcomes := 0
-	for _, outcome := range []error{ErrUnconfirmed, ErrNacked, ErrUnroutable, ErrChannelException} {
-		if errors.Is(publishErr.Err, outcome) {
+	for _, outcomeErr := range []error{ErrUnconfirmed, ErrNacked, ErrUnroutable, ErrChannelException} {
+		if errors.Is(publishErr.Err, outcomeErr) {
 			outcomes++
 		}
 	}

@@ -313,10 +313,10 @@ func (p *Producer) retryAfter(m *pendingMessage, d time.Duration) *time.Timer {
 }
 
 // settleLocked reports the outcome of a message to the application.
-func (p *Producer) settleLocked(m *pendingMessage, outcome, cause error) {
-	if outcome != nil {
+func (p *Producer) settleLocked(m *pendingMessage, outcomeErr, cause error) {
+	if outcomeErr != nil {
 		m.err = &PublishError{
-			MessageID: m.MessageId, Attempts: m.attempts, Err: outcome, Cause: cause, Unknown: m.unknown,
+			MessageID: m.MessageId, Attempts: m.attempts, Err: outcomeErr, Cause: cause, Unknown: m.unknown,
 		}
 	}
 	m.latency = time.Since(m.acceptedAt)
@@ -352,11 +352,11 @@ func (p *Producer) noteFailureLocked(err error) {
 func (p *Producer) logFailures() {
 	p.mu.Lock()
 	failures := p.failures
-	first := p.firstFailure
+	firstErr := p.firstFailure
 	p.failures = 0
 	p.firstFailure = nil
 	p.mu.Unlock()
 	if failures > 0 {
-		p.cfg.logger.Warn("messages not confirmed", "messages", failures, "error", first)
+		p.cfg.logger.Warn("messages not confirmed", "messages", failures, "error", firstErr)
 	}
 }

@@ -31,15 +31,15 @@ type ProducerStats struct {
 }
 
 // count increments the counter for an outcome.
-func (s *ProducerStats) count(outcome error) {
+func (s *ProducerStats) count(outcomeErr error) {
 	switch {
-	case outcome == nil:
+	case outcomeErr == nil:
 		s.Confirmed++
-	case errors.Is(outcome, ErrUnroutable):
+	case errors.Is(outcomeErr, ErrUnroutable):
 		s.Returned++
-	case errors.Is(outcome, ErrNacked):
+	case errors.Is(outcomeErr, ErrNacked):
 		s.Nacked++
-	case errors.Is(outcome, ErrChannelException):
+	case errors.Is(outcomeErr, ErrChannelException):
 		s.ChannelExceptions++
 	default:
 		s.Unconfirmed++

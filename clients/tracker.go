@@ -16,7 +16,7 @@ type trackerEvents interface {
 	wakeSender()
 	// settleLocked reports the outcome of a message. outcome is nil if the message was confirmed, and
 	// otherwise a value for PublishError.Err. cause is the underlying reason, if known.
-	settleLocked(m *pendingMessage, outcome, cause error)
+	settleLocked(m *pendingMessage, outcomeErr, cause error)
 	// retryAfter starts a timer that calls confirmTracker.retry.
 	retryAfter(*pendingMessage, time.Duration) *time.Timer
 	// lastError returns the reason why the producer currently cannot publish, or nil.
@@ -190,7 +190,7 @@ func (t *confirmTracker) markLost(m *pendingMessage) {
 
 // confirm processes an ack or a nack. returned is the broker's reason for returning the message, or nil if
 // the message was not returned.
-func (t *confirmTracker) confirm(m *pendingMessage, acked bool, returned error, now time.Time) {
+func (t *confirmTracker) confirm(m *pendingMessage, acked bool, returnErr error, now time.Time) {
 	t.sent.remove(m)
 	t.confirmed = true
 	t.stalls = 0
@@ -205,8 +205,8 @@ func (t *confirmTracker) confirm(m *pendingMessage, acked bool, returned error, 
 	}
 	switch {
 	case m.phase == phaseSettled:
-	case acked && returned != nil:
-		t.settle(m, ErrUnroutable, returned)
+	case acked && returnErr != nil:
+		t.settle(m, ErrUnroutable, returnErr)
 	case acked:
 		t.settle(m, nil, nil)
 	default:
@@ -324,8 +324,8 @@ func (t *confirmTracker) clearSuspect(m *pendingMessage) {
 }
 
 // settle records and reports the outcome of a message. A nil outcome means that the message was confirmed.
-func (t *confirmTracker) settle(m *pendingMessage, outcome, cause error) {
-	t.stats.count(outcome)
+func (t *confirmTracker) settle(m *pendingMessage, outcomeErr, cause error) {
+	t.stats.count(outcomeErr)
 	t.clearSuspect(m)
 	if m.timer != nil {
 		m.timer.Stop()
@@ -341,5 +341,5 @@ func (t *confirmTracker) settle(m *pendingMessage, outcome, cause error) {
 	m.Headers = nil
 	m.ctx = nil
 	m.timer = nil
-	t.events.settleLocked(m, outcome, cause)
+	t.events.settleLocked(m, outcomeErr, cause)
 }

@@ -22,8 +22,8 @@ type eventLog struct {
 
 func (events *eventLog) wakeSender()      {}
 func (events *eventLog) lastError() error { return nil }
-func (events *eventLog) settleLocked(m *pendingMessage, outcome, _ error) {
-	events.settled[m.MessageId] = append(events.settled[m.MessageId], outcome)
+func (events *eventLog) settleLocked(m *pendingMessage, outcomeErr, _ error) {
+	events.settled[m.MessageId] = append(events.settled[m.MessageId], outcomeErr)
 }
 
 func (events *eventLog) retryAfter(m *pendingMessage, pause time.Duration) *time.Timer {
@@ -256,12 +256,12 @@ func TestTrackerInvariants(t *testing.T) {
 			},
 			"answer": func(t *rapid.T) {
 				if messages := inFlight(); len(messages) > 0 {
-					var returned error
+					var returnErr error
 					if rapid.IntRange(0, 3).Draw(t, "returned") == 0 {
-						returned = errors.New("no route")
+						returnErr = errors.New("no route")
 					}
 					m := messages[rapid.IntRange(0, len(messages)-1).Draw(t, "which")]
-					tr.confirm(m, rapid.Bool().Draw(t, "acked"), returned, now)
+					tr.confirm(m, rapid.Bool().Draw(t, "acked"), returnErr, now)
 				}
 			},
 			"lose": func(t *rapid.T) {

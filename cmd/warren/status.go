@@ -25,8 +25,10 @@ func newStatus(opts *options) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the state of the nodes, queues and load balancers",
-		Long: `Show the state of the nodes, queues, load balancers and sidecars, followed by any problems and firing
-alerts. Run "warren doctor" for an explanation of the problems.
+		Long: `Show the state of the nodes, queues, load balancers and sidecars (the monitoring and keepalived
+containers), followed by any problems and firing alerts.
+
+Run "warren doctor" for an explanation of the problems.
 
 Queues are summarized by type. If there are more than ten, only the queues with a problem are listed,
 unless you pass --queues.

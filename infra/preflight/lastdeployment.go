@@ -64,7 +64,8 @@ func ReadLastDeployment(ctx *pulumi.Context, cluster string) (LastDeployment, er
 			last := ParseLastDeployment(outputs)
 			if last.Deployed && !hasReleasedFormat(outputs) {
 				return LastDeployment{}, fmt.Errorf("stack %s was deployed by a development build of Warren, and this "+
-					"version cannot update it without risking its volumes. Nothing was changed. Either keep using the "+
+					"version cannot update it without risking its volumes. The cluster was not changed. Either keep "+
+					"using the "+
 					"build that deployed it, or deploy a new stack and move the messages there with `warren migrate`",
 					cluster)
 			}

@@ -140,9 +140,9 @@ func (s *LiveState) checkOTP(ctx context.Context, t ImageTest, next int) error {
 	if err != nil {
 		return err
 	}
-	refusal := func(reason error, current int) error {
+	refusal := func(cause error, current int) error {
 		return &Error{[]string{fmt.Sprintf("the nodes cannot be changed to the image %s: %v. Choose an image with "+
-			"OTP %d, or deploy a new stack and move the messages with `warren migrate`", t.Cluster.Image, reason,
+			"OTP %d, or deploy a new stack and move the messages with `warren migrate`", t.Cluster.Image, cause,
 			current)}}
 	}
 	// The last deployment may have failed before any node ran its image, so the images of the containers are

@@ -7,6 +7,7 @@ package progress
 import (
 	"fmt"
 	"io"
+	"strings"
 	"sync"
 	"time"
 
@@ -34,6 +35,13 @@ func To(out io.Writer) Func {
 func (f Func) Printf(format string, args ...any) {
 	if f != nil {
 		f(fmt.Sprintf(format, args...))
+	}
+}
+
+// PrintLines reports each line of a text that can have several lines, such as the message of joined errors.
+func (f Func) PrintLines(text string) {
+	for line := range strings.SplitSeq(text, "\n") {
+		f.Printf("%s", line)
 	}
 }
 

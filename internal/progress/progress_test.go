@@ -18,6 +18,12 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 	assert.Equal(t, `Moving jobs\x1b[2J.`+"\n", out.String())
 }
 
+func TestPrintLinesKeepsLineBreaks(t *testing.T) {
+	var out strings.Builder
+	progress.To(&out).PrintLines("rabbit1 has an alarm\nrabbit2 has an alarm")
+	assert.Equal(t, "rabbit1 has an alarm\nrabbit2 has an alarm\n", out.String())
+}
+
 func TestNilFuncDiscardsLines(t *testing.T) {
 	var report progress.Func
 	assert.NotPanics(t, func() { report.Printf("Moving %s.", "jobs") })

@@ -2,12 +2,14 @@ package dashboard
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -313,5 +315,26 @@ func saveScreenshots(t *testing.T, s Server, name string) {
 			file := filepath.Join(dir, name+"-"+device+"-"+shade+".png")
 			browse(t, s, "", append([]string{"--window-size=" + size, "--screenshot=" + file}, flags...)...)
 		}
+	}
+}
+
+// The page looks up its key numbers by panel title and legend, so rewording either one must not break it.
+func TestKeyNumbersReferToExistingSeries(t *testing.T) {
+	var series []string
+	for _, dashboard := range monitoring.Dashboards(monitoring.Stack{}) {
+		for _, panel := range dashboard.Panels {
+			series = append(series, fmt.Sprintf("%q", panel.Title))
+			for _, query := range panel.Queries {
+				series = append(series, fmt.Sprintf("%q, %q", panel.Title, query.Legend))
+			}
+		}
+	}
+
+	script, err := os.ReadFile("page/page.js")
+	require.NoError(t, err)
+	lookups := regexp.MustCompile(`total\((".*?")\)`).FindAllStringSubmatch(string(script), -1)
+	require.NotEmpty(t, lookups)
+	for _, lookup := range lookups {
+		assert.Contains(t, series, lookup[1])
 	}
 }

@@ -199,11 +199,11 @@ func (n *NodeStatus) setOverview(o rabbitmq.Overview) {
 
 // setState stores the observer's state and fills in the fields derived from it. state.Nodes must be in the
 // same order as s.Nodes.
-func (s *Status) setState(state plan.State, queuesError error) {
+func (s *Status) setState(state plan.State, queuesErr error) {
 	s.state = state
 	s.Queues = state.Queues
-	if queuesError != nil {
-		s.QueuesError = queuesError.Error()
+	if queuesErr != nil {
+		s.QueuesError = queuesErr.Error()
 	}
 	for i := range s.Nodes {
 		n, observed := &s.Nodes[i], &s.state.Nodes[i]

@@ -191,8 +191,8 @@ func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (StopRe
 // abandonStop ends the silence of a stop that was interrupted before any node was stopped, and returns the
 // cause of the interruption.
 func (m Maintenance) abandonStop(ctx context.Context, silence string) error {
-	interrupted := fmt.Errorf("no node was stopped: %w", context.Cause(ctx))
-	return errors.Join(interrupted, m.unsilence(context.WithoutCancel(ctx), []string{silence}))
+	interruptErr := fmt.Errorf("no node was stopped: %w", context.Cause(ctx))
+	return errors.Join(interruptErr, m.unsilence(context.WithoutCancel(ctx), []string{silence}))
 }
 
 // stopContainer stops a node's container. It waits for the container to exit even if ctx is canceled,

@@ -73,7 +73,7 @@ func (m Maintenance) silence(
 		err = alertmanagers.Silence(ctx, comment, until, anyOf)
 	}
 	if err != nil {
-		m.Progress.Printf("The alerts are not silenced: %v", err)
+		m.Progress.PrintLines("The alerts are not silenced: " + err.Error())
 		return time.Time{}
 	}
 	return until

@@ -135,7 +135,7 @@ func (m *Migration) poll(step func(snapshot) error) func(context.Context) error 
 			return wait.Abort(err)
 		}
 		if err != nil && ctx.Err() == nil {
-			m.Progress.Printf("%v", err)
+			m.Progress.PrintLines(err.Error())
 		}
 		return err
 	}

@@ -215,7 +215,9 @@ func unacceptedChanges(snap snapshot) []string {
 	})
 }
 
-// bccChange does not name queues, so that it stays accepted when applications declare more of them.
+// bccChange is stored in the migration record when the operator accepts it, as are the other descriptions of
+// changes. If you reword one, running migrations ask for --accept-changes again. It does not name queues,
+// so that it stays accepted when applications declare more of them.
 const bccChange = "messages that were published with a BCC header lose those routing keys, and can then be " +
 	"dead-lettered to another queue or to none. Warren cannot detect whether the old cluster contains such " +
 	"messages. Nothing changes if your publishers do not use BCC"

@@ -64,7 +64,7 @@ func monitoredQueueRules(s Stack) []Rule {
 func nobodyConsumesRule(s Stack) Rule {
 	return Rule{
 		Name: "NobodyConsumes",
-		When: "messages are waiting in a [monitored queue](#chosen-queues) that has no consumers",
+		When: "messages are waiting in a [monitored queue](#monitor-individual-queues) that has no consumers",
 		Expr: queueMetric("consumers", s.Queues...) + ` == 0 and ` + queueMetric("messages_ready", s.Queues...) +
 			` > 0 and ` + isNotStream(s.Queues...),
 		For:      whenSustained,
@@ -80,8 +80,9 @@ func nobodyConsumesRule(s Stack) Rule {
 // consumer without a prefetch limit holds the whole backlog.
 func backlogRule(s Stack, b topology.Backlog) Rule {
 	return Rule{
-		Name:     "QueueBacklog",
-		When:     "a queue contains more messages than [your limit](#backlog-alerts) for the duration in `for`, which replaces the time in this table",
+		Name: "QueueBacklog",
+		When: "a queue contains more messages than [your limit](#backlog-alerts) for the duration in `for`, " +
+			"which replaces the time in this table",
 		Expr:     fmt.Sprintf(`%s > %d and %s`, queueMetric("messages", b.Queues), b.Messages, isNotStream(b.Queues)),
 		For:      b.For.Value(),
 		Severity: Warning,

@@ -161,7 +161,7 @@ func parseConf(text string) (settings []confSetting, problems topology.Problems)
 		// The message does not quote the line, because the line may contain a password.
 		report := func(problem string) {
 			location := strings.TrimSuffix(fmt.Sprintf("has an error on line %d for %s", number, key), " for ")
-			problems.Add("rabbitmqConf", location+", which "+problem,
+			problems.Add("rabbitmqConf", location+": the line "+problem,
 				"write key = value on one line, or start a comment with #")
 		}
 		switch {

@@ -43,7 +43,8 @@ func settings(c *topology.Config) []section {
 		define("bindAddress", &c.BindAddress, defaultBindAddress,
 			"The IP address of this machine on which ports are published.", checkBindAddress),
 		define("ports", ports, topology.PortsConfig{},
-			"The ports that are published on the host. On one machine, the second node uses the first node's ports plus one, and so on.",
+			"The ports that are published on the host. On one machine, the second node uses the first node's ports "+
+				"plus one, and so on.",
 			checkPorts,
 		).byDefault("as below"),
 		define("ports.amqp", &ports.AMQP, 5672, "The AMQP port of the first node.",
@@ -59,7 +60,8 @@ func settings(c *topology.Config) []section {
 			"The load balancer's port for the management UI over TLS.").byDefault("the plain-text port plus " +
 			"`tlsOffset`"),
 		define("ports.mqtt", &ports.MQTT, 1883,
-			"The load balancer's MQTT port, if the [plugin](#other-protocols) is enabled. The nodes use the next port numbers."),
+			"The load balancer's MQTT port, if the [plugin](#other-protocols) is enabled. The nodes use the next "+
+				"port numbers."),
 		define("ports.stomp", &ports.STOMP, 61613, "Like `ports.mqtt`, for STOMP."),
 		define("ports.stream", &ports.Stream, 5552, "Like `ports.mqtt`, for the stream protocol."),
 		define("ports.webMqtt", &ports.WebMQTT, 8083, "Like `ports.mqtt`, for MQTT over WebSockets."),
@@ -140,7 +142,8 @@ func settings(c *topology.Config) []section {
 		define("logLevel", &c.LogLevel, "info", "The log level of the nodes.",
 			oneOf("debug", "info", "notice", "warning", "error", "critical", "alert", "emergency", "none")),
 		define("logFormat", &c.LogFormat, topology.LogText,
-			"The log format of the nodes and of Warren's agent, a helper process in each node's container. With `json`, they log one JSON object per line.",
+			"The log format of the nodes and of Warren's agent, a helper process in each node's container. With "+
+				"`json`, they log one JSON object per line.",
 			oneOf(topology.LogText, topology.LogJSON)),
 		define("logDriver", &c.LogDriver, defaultLogDriver,
 			"The Docker log driver for all containers, such as `local`, `journald` or `fluentd`.", checkLogDriver),
@@ -148,7 +151,8 @@ func settings(c *topology.Config) []section {
 			"Options for the log driver. The default options apply only to the default driver.",
 		).byDefault("`max-size: 10m`, `max-file: 3`"),
 		define("rabbitmqConf", &c.RabbitMQConf, "",
-			"Lines to append to `rabbitmq.conf`. If they contain a password, set them with `warren pulumi config set --secret`.",
+			"Lines to append to `rabbitmq.conf`. If they contain a password, set them with `warren pulumi config "+
+				"set --secret`.",
 			checkRabbitMQConf),
 		define("advancedConfig", &c.AdvancedConfig, nil,
 			"Settings for `advanced.config`, as a map from an Erlang application to comma-separated Erlang terms.",

@@ -129,10 +129,10 @@ func (r Runner) Run(ctx context.Context, s Scenario) (report.Scenario, history.H
 	}
 	result := report.Scenario{Name: s.Name, Description: s.Description, Started: time.Now()}
 	for _, step := range s.Steps {
-		reason := step.Fault.Available(r.Cluster)
+		availabilityErr := step.Fault.Available(r.Cluster)
 		// If availability is unknown, try the fault anyway.
-		if reason != nil && !errors.Is(reason, fault.ErrAvailabilityUnknown) {
-			result.Skipped = reason.Error()
+		if availabilityErr != nil && !errors.Is(availabilityErr, fault.ErrAvailabilityUnknown) {
+			result.Skipped = availabilityErr.Error()
 			return result, history.History{}
 		}
 	}

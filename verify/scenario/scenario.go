@@ -94,8 +94,8 @@ func AvailableFaults(c *cluster.Cluster, faults []fault.Fault) ([]fault.Fault, e
 	var possible []fault.Fault
 	var reasons []error
 	for _, f := range faults {
-		if reason := f.Available(c); reason != nil {
-			reasons = append(reasons, fmt.Errorf("%s: %w", f.Name, reason))
+		if err := f.Available(c); err != nil {
+			reasons = append(reasons, fmt.Errorf("%s: %w", f.Name, err))
 		} else {
 			possible = append(possible, f)
 		}

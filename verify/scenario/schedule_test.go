@@ -168,14 +168,14 @@ func TestShrinkFindsTheCause(t *testing.T) {
 func TestShrinkEndsWithTheSmallestSoFar(t *testing.T) {
 	plan := randomSchedule(testFaults, []string{"rabbit1", "rabbit2", "rabbit3"}, 1, 10*time.Minute, 7)
 	tries := 0
-	interrupted := errors.New("interrupted")
+	errInterrupted := errors.New("interrupted")
 	smallest, err := shrinkSchedule(plan, func(Schedule) (bool, error) {
 		tries++
 		if tries > 1 {
-			return false, interrupted
+			return false, errInterrupted
 		}
 		return true, nil
 	})
-	assert.ErrorIs(t, err, interrupted)
+	assert.ErrorIs(t, err, errInterrupted)
 	assert.Len(t, smallest, len(plan)/2)
 }

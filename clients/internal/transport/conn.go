@@ -66,9 +66,9 @@ func newConn(e Endpoint, conn *amqp.Connection, s *socket, cfg Config) *Conn {
 	c.listeners.Go(func() {
 		// amqp091-go sends this notification before it closes the channels, which it cannot do while a write is
 		// blocked. Abort closes the socket, which unblocks the write.
-		reason := closeReason(<-closed)
-		c.limit.learn(reason, int(c.channels.Load()))
-		c.Abort(reason)
+		cause := closeReason(<-closed)
+		c.limit.learn(cause, int(c.channels.Load()))
+		c.Abort(cause)
 	})
 	c.listeners.Go(func() {
 		for b := range blocked {

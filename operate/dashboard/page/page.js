@@ -59,7 +59,7 @@ function showKeyNumbers(plots) {
   };
   const published = total("Messages", "published");
   const confirmed = total("Messages", "confirmed");
-  const expected = total("Messages", "to be confirmed"); // Publishers do not have to use confirms.
+  const expected = total("Messages", "needing a confirm"); // Publishers do not have to use confirms.
   byId("now").replaceChildren(...[
     ["confirmed", formatValue(confirmed, "per second"), expected > 0 && !confirmed],
     ["published", formatValue(published, "per second")],

@@ -15,7 +15,7 @@ import (
 var (
 	// warrenInvocation matches a call of warren in a shell command line, and captures its arguments up to the
 	// next pipe, redirection, comment or closing parenthesis.
-	warrenInvocation = regexp.MustCompile(`(?:^|[\s(])warren\s+([^|<>#;&)]*)`)
+	warrenInvocation = regexp.MustCompile(`(?:^|[|(&]|--|\w=\S+)\s*warren\s+([^|<>#;&)]*)`)
 	// shellWord matches a quoted or unquoted word.
 	shellWord = regexp.MustCompile(`"[^"]*"|'[^']*'|\S+`)
 )
@@ -101,7 +101,7 @@ func TestInvalidExamplesAreDetected(t *testing.T) {
 func TestCommandsInTheDocumentationAreValid(t *testing.T) {
 	shellBlock := regexp.MustCompile("(?ms)^ *```sh\n(.*?)^ *```")
 	inlineCommand := regexp.MustCompile("`(warren [^`]+)`")
-	omittedArgument := regexp.MustCompile(`accepts .*arg|requires at least|needs an argument`)
+	omittedArgument := regexp.MustCompile(`accepts .*arg|requires at least|needs an argument|specify one node`)
 
 	pages, err := filepath.Glob("../../docs/*.md")
 	require.NoError(t, err)

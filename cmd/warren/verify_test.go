@@ -55,7 +55,7 @@ func TestVerifyListsEveryFault(t *testing.T) {
 
 func TestVerifyRejectsInvalidFlags(t *testing.T) {
 	for wantErr, args := range map[string][]string{
-		`there is no fault "leader-kiled"`: {"--fault", "leader-kiled"},
+		`unknown fault "leader-kiled"`: {"--fault", "leader-kiled"},
 		`there is no workload "streem"`:    {"--workload", "streem"},
 		"--rate":                           {"--rate", "0"},
 		"--random -1: must be at least 0":  {"--random", "-1"},
@@ -63,7 +63,7 @@ func TestVerifyRejectsInvalidFlags(t *testing.T) {
 		"--shrink requires --overlap":      {"--random", "20", "--shrink"},
 		"[inject no-faults] were all set":  {"--no-faults", "--inject", "true", "--heal", "true"},
 		"missing [heal]":                   {"--url", "amqp://a/", "--inject", "true"},
-		"URL 1 is no AMQP URI":             {"--url", "localhost"},
+		"URL 1 is not a valid AMQP URI":             {"--url", "localhost"},
 	} {
 		_, err := execute(t, append([]string{"verify"}, args...)...)
 		require.Error(t, err)
@@ -151,7 +151,7 @@ func TestDiskFaultsRequireTheirImage(t *testing.T) {
 	for _, alerts := range []bool{false, true} {
 		v := verifyFlags{storage: true, alerts: alerts, overlap: -1}
 		_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.defaultFaults())
-		assert.ErrorContains(t, err, "disk-full: there is no image warren/disktools:3", "alerts: %t", alerts)
+		assert.ErrorContains(t, err, "missing image warren/disktools:3", "alerts: %t", alerts)
 	}
 }
 

@@ -44,14 +44,14 @@ download() {
 # build NAME TITLE MINUTES DIRECTORY PACKAGE [FLAG...] builds a package of the module in DIRECTORY into
 # $work/NAME. The flags are passed to `go build`. An interrupted build resumes from Go's cache.
 build() {
-	local name=$1 title=$2 minutes=$3 folder=$4 package=$5
+	local name=$1 title=$2 minutes=$3 directory=$4 package=$5
 	shift 5
 	command -v go >/dev/null || fail "$title must be built, but Go is not on PATH: install Go $go_wanted or later (https://go.dev/dl)"
 	need_space
 	fresh_work
 	say "$title: building, about $minutes min on two cores with cold caches"
 	(
-		cd "$project/$folder"
+		cd "$project/$directory"
 		# The user's workspace and flags must not apply to these modules.
 		export GOWORK=off GOFLAGS=-buildvcs=false
 		go list -deps "$@" "$package" >"$work/listed"
@@ -96,12 +96,12 @@ elapsed() {
 }
 
 need_space() {
-	local folder free
-	for folder in "$(go env GOCACHE)" "$(go env GOMODCACHE)" "$work"; do
-		while [ ! -d "$folder" ]; do folder=$(dirname "$folder"); done
-		free=$(df -Pk "$folder" | awk 'NR == 2 { print int($4 / 1048576) }')
+	local directory free
+	for directory in "$(go env GOCACHE)" "$(go env GOMODCACHE)" "$work"; do
+		while [ ! -d "$directory" ]; do directory=$(dirname "$directory"); done
+		free=$(df -Pk "$directory" | awk 'NR == 2 { print int($4 / 1048576) }')
 		[ "$free" -ge "$build_space_gib" ] ||
-			fail "$free GiB free under $folder, but a build needs $build_space_gib GiB: free some space, or set GOCACHE and GOMODCACHE to directories on another disk"
+			fail "$free GiB free under $directory, but a build needs $build_space_gib GiB: free some space, or set GOCACHE and GOMODCACHE to directories on another disk"
 	done
 }
 

@@ -27,6 +27,6 @@ func TestCompletionSuggestsStacksFaultsAndWorkloads(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "Pulumi.mine.yaml"), nil, 0o600))
 	t.Chdir(dir)
 	assert.Contains(t, completions(t, "status", "--stack", ""), "mine\n")
-	assert.Contains(t, completions(t, "verify", "--fault", "leader-k"), "leader-killed\tThe node that leads")
+	assert.Contains(t, completions(t, "verify", "--fault", "leader-k"), "leader-killed\tThe queue's leader")
 	assert.Contains(t, completions(t, "verify", "--workload", "str"), "stream\tConsumers read a stream")
 }

@@ -55,15 +55,15 @@ func TestVerifyListsEveryFault(t *testing.T) {
 
 func TestVerifyRejectsInvalidFlags(t *testing.T) {
 	for wantErr, args := range map[string][]string{
-		`unknown fault "leader-kiled"`: {"--fault", "leader-kiled"},
-		`there is no workload "streem"`:    {"--workload", "streem"},
-		"--rate":                           {"--rate", "0"},
-		"--random -1: must be at least 0":  {"--random", "-1"},
-		"none of the others can be":        {"--overlap", "1", "--fault", "leader-killed"},
-		"--shrink requires --overlap":      {"--random", "20", "--shrink"},
-		"[inject no-faults] were all set":  {"--no-faults", "--inject", "true", "--heal", "true"},
-		"missing [heal]":                   {"--url", "amqp://a/", "--inject", "true"},
-		"URL 1 is not a valid AMQP URI":             {"--url", "localhost"},
+		`unknown fault "leader-kiled"`:    {"--fault", "leader-kiled"},
+		`there is no workload "streem"`:   {"--workload", "streem"},
+		"--rate":                          {"--rate", "0"},
+		"--random -1: must be at least 0": {"--random", "-1"},
+		"none of the others can be":       {"--overlap", "1", "--fault", "leader-killed"},
+		"--shrink requires --overlap":     {"--random", "20", "--shrink"},
+		"[inject no-faults] were all set": {"--no-faults", "--inject", "true", "--heal", "true"},
+		"missing [heal]":                  {"--url", "amqp://a/", "--inject", "true"},
+		"URL 1 is not a valid AMQP URI":   {"--url", "localhost"},
 	} {
 		_, err := execute(t, append([]string{"verify"}, args...)...)
 		require.Error(t, err)

@@ -140,7 +140,8 @@ func TestMemberThatMayNotLeaveIsNotForgotten(t *testing.T) {
 		Leader: "rabbit@rabbit9", Members: []string{"rabbit@rabbit9"}, Online: []string{"rabbit@rabbit9"},
 	})
 	d := findDiagnosis(t, e.diagnose(), "not-in-stack", "rabbit@rabbit9")
-	assert.Contains(t, d.Means, "Warren will not remove it: rabbit@rabbit9 can't leave: it alone has")
+	assert.Contains(t, d.Means,
+		"Warren will not remove it: rabbit@rabbit9 cannot leave the cluster: it has the only copy of")
 	assert.Contains(t, d.Means, `delete_queue --vhost / --if-empty --if-unused -- '$(rm -rf)'`)
 	assert.NotContains(t, strings.Join(d.Fix, "\n"), "forget_cluster_node")
 }

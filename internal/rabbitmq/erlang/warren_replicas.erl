@@ -412,8 +412,8 @@ new_member(Node) ->
 %% become_new_member stops RabbitMQ, and replaces the node's Khepri log with an empty one.
 become_new_member(Self, Base) ->
     System = ra_system:fetch(coordination),
-    Folder = ra_env:server_data_dir(coordination, ra_directory:uid_of(coordination, rabbitmq_metadata)),
-    {ok, Old} = ra_log:read_config(Folder),
+    Directory = ra_env:server_data_dir(coordination, ra_directory:uid_of(coordination, rabbitmq_metadata)),
+    {ok, Old} = ra_log:read_config(Directory),
     ok = rabbit:stop(),
     {ok, _} = application:ensure_all_started(ra),
     _ = ra_system:start(System),

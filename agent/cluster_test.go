@@ -19,9 +19,11 @@ import (
 	"warren/test/testcluster"
 )
 
+// images contains one RabbitMQ image for each release series that the tests in this package run on.
 var images = []string{"warren/rabbitmq:4.3", "warren/rabbitmq:4.0", "warren/rabbitmq:3.10"}
 
-// TestAgentRunsACluster starts and stops a cluster of each series using only the agent, without Pulumi.
+// TestAgentRunsACluster starts and stops a cluster of each RabbitMQ release series using only the agent,
+// without Pulumi.
 func TestAgentRunsACluster(t *testing.T) {
 	for _, image := range images {
 		t.Run(image, func(t *testing.T) {
@@ -72,7 +74,9 @@ func TestAgentRunsACluster(t *testing.T) {
 			cluster.Docker("stop", cluster.Container("rabbit1"), cluster.Container("rabbit2"),
 				cluster.Container("rabbit3"))
 			t.Logf("all stopped: %.1f s", time.Since(start).Seconds())
-			var logs string // Only the last node to get the signal is certain to see the others stopping.
+			// Collect the logs of all nodes, because only the last node to get the signal is certain to see that the
+			// others are stopping.
+			var logs string
 			for _, n := range cluster.Cluster.Nodes {
 				logs += cluster.Docker("logs", cluster.Container(n.Name))
 			}

@@ -14,14 +14,15 @@ import (
 	"warren/topology"
 )
 
-// TestInterruptedFirstBoot starts nodes that were killed during their first boot. Their files are either
-// too damaged for RabbitMQ to boot with, or contain nothing that the other nodes would have to wait for.
+// TestInterruptedFirstBoot simulates nodes that were killed during their first boot, by putting an empty
+// leftover file on each volume. The cluster must still form. RabbitMQ may be unable to boot with such a
+// file, and the other nodes must not mistake the file for data and wait for its node.
 func TestInterruptedFirstBoot(t *testing.T) {
 	for _, image := range images {
 		t.Run(image, func(t *testing.T) {
 			cluster := testcluster.New(t, image, 3)
 			for name, leftover := range map[string]string{
-				"rabbit1": "/quorum/rabbit@rabbit1/names.dets", // Erlang creates this file empty.
+				"rabbit1": "/quorum/rabbit@rabbit1/names.dets", // Erlang first creates this as an empty file.
 				"rabbit2": "/coordination/rabbit@rabbit2/config",
 				"rabbit3": "-feature_flags",
 			} {

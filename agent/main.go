@@ -70,8 +70,9 @@ func readDesired() (plan.Desired, error) {
 	return d, nil
 }
 
-// prepare returns the desired state and the Erlang cookie. If it runs as root, it first sets up the
-// container's files and then re-executes the program as the rabbitmq user.
+// prepare returns the desired state and the Erlang cookie. If the agent is running as root, prepare instead
+// sets up the container's files and re-executes the agent as the rabbitmq user. In that case it only
+// returns if it fails.
 func prepare() (d plan.Desired, cookie string, err error) {
 	if os.Geteuid() == 0 {
 		if err := node.CheckDataLocation(); err != nil {
@@ -91,6 +92,7 @@ func prepare() (d plan.Desired, cookie string, err error) {
 	return d, cookie, err
 }
 
+// run implements `agent run`. The scope of the desired state selects whether it runs a node or a job.
 func run(ctx context.Context) error {
 	d, cookie, err := prepare()
 	if err != nil {
@@ -122,7 +124,7 @@ func readCookie() (string, error) {
 	return strings.TrimSpace(string(text)), err
 }
 
-// look prints the observed state of the cluster as JSON.
+// printState prints the observed state of the cluster as JSON.
 func look(ctx context.Context) error {
 	d, err := readDesired()
 	if err != nil {
@@ -146,8 +148,8 @@ func trial(ctx context.Context) error {
 	return node.New(d, cookie, slog.New(logHandler(os.Stdout))).Trial(ctx, cookie)
 }
 
-// reloadHAProxyCertificate makes the running HAProxy use the certificate in the shared volume. It also
-// reloads the CA certificate for the nodes, if there is one.
+// reloadHAProxyCertificate makes the running HAProxy use the certificate in the shared volume. If the
+// volume contains a CA certificate with which HAProxy verifies the nodes, that is reloaded too.
 func reloadHAProxyCertificate(ctx context.Context) error {
 	text, err := os.ReadFile(topology.LoadBalancerCertificatePath)
 	if err != nil {

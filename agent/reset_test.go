@@ -16,12 +16,15 @@ import (
 )
 
 // TestANodeThatWasResetWaitsForItsCluster resets the first seed manually, simulates a power failure, and
-// starts that seed before the other nodes.
+// starts that seed before the other nodes. The seed must wait for them and rejoin the original cluster,
+// instead of forming a new one.
 func TestANodeThatWasResetWaitsForItsCluster(t *testing.T) {
 	for _, image := range images {
 		t.Run(image, func(t *testing.T) {
 			cluster := testcluster.New(t, image, 3)
 			observer := observe.New(cluster.Rabbit, cluster.Peers, cluster.Names())
+			// awaitCluster waits until all nodes are serving in the same cluster, and returns the ID of that
+			// cluster.
 			awaitCluster := func() (id string) {
 				cluster.Await("one cluster of three", func(ctx context.Context) error {
 					state := observer.Observe(ctx)

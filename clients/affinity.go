@@ -46,8 +46,8 @@ func (p *Producer) startSeeking(s *session, delay time.Duration) (stop func()) {
 	}
 }
 
-// seekAffinity periodically tries to open a session on the preferred node, until it succeeds or ctx is
-// done.
+// searchForPreferredNode waits for the first confirm on s and then for about delay. After that, it
+// periodically tries to open a session on the preferred node, until it succeeds or ctx is done.
 func (p *Producer) seekAffinity(ctx context.Context, s *session, delay time.Duration) {
 	select {
 	case <-ctx.Done():
@@ -78,8 +78,8 @@ func (p *Producer) seekAffinity(ctx context.Context, s *session, delay time.Dura
 // synchronized.
 func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d+1) }
 
-// seekOnce opens a session on the preferred node. It returns nil if s is already on that node, or if there
-// is no preferred node.
+// tryPreferredNode opens a session on the preferred node. It returns nil if s is already on that node, or
+// if there is no preferred node.
 func (p *Producer) seekOnce(ctx context.Context, s *session) (*session, error) {
 	node, err := p.locate(ctx)
 	if err != nil {
@@ -130,7 +130,7 @@ func (p *Producer) handOver(next *session) {
 	p.tracker.leave()
 }
 
-// takeSuccessor removes and returns the session that was passed to handOver, or nil if there is none.
+// takeSuccessor removes and returns the session that was passed to setSuccessor, or nil if there is none.
 func (p *Producer) takeSuccessor() *session {
 	p.mu.Lock()
 	next := p.successor
@@ -146,9 +146,9 @@ func (p *Producer) takeSuccessor() *session {
 }
 
 const (
-	// maxReachAttempts is the maximum number of connections that are opened through a single endpoint to reach
-	// a specific node. If all nodes are equally busy, a least-connections load balancer routes one connection
-	// to each node.
+	// maxDialsPerSearch is the maximum number of connections that are opened through a single endpoint to
+	// reach a specific node. If all nodes are equally busy, a least-connections load balancer routes one
+	// connection to each node.
 	maxReachAttempts = 4
 	// maxDetours is the maximum number of connections to other nodes that are kept open during the search.
 	// Without them, a least-connections load balancer would choose the same node every time. Keeping more of

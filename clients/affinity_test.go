@@ -11,7 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// roundRobin simulates a load balancer that routes each new connection to the next node.
+// roundRobin simulates a load balancer that routes each new connection to the next node. The returned
+// function maps a connection's number, starting at 1, to the name of its node.
 func roundRobin(nodes ...string) func(int) string {
 	return func(connection int) string { return nodes[(connection-1)%len(nodes)] }
 }
@@ -50,6 +51,8 @@ func publishUntil(t *testing.T, p *Producer, until func() bool) (ids []string) {
 	return ids
 }
 
+// A producer that starts on node "a" moves to its preferred node "c", which the third connection reaches,
+// without losing, duplicating or reordering messages.
 func TestAffinityMovesToTheNode(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
 	b.node = roundRobin("a", "b", "c")
@@ -60,7 +63,7 @@ func TestAffinityMovesToTheNode(t *testing.T) {
 
 	var got []string
 	for _, m := range b.received() {
-		require.Contains(t, []int{1, 3}, m.conn, "only the first connection and the one to the right node are used")
+		require.Contains(t, []int{1, 3}, m.conn, "messages must use only the connections to a and c")
 		got = append(got, m.id)
 	}
 	require.Equal(t, ids, got, "each message must arrive once and in order")
@@ -71,6 +74,7 @@ func TestAffinityMovesToTheNode(t *testing.T) {
 	require.Zero(t, p.Stats().Reconnects)
 }
 
+// The producer keeps its connection if it is on the preferred node or cannot determine whether it is.
 func TestAffinityStays(t *testing.T) {
 	for name, test := range map[string]struct {
 		node   func(int) string
@@ -98,8 +102,8 @@ func TestAffinityStays(t *testing.T) {
 	}
 }
 
-// Searching for an unreachable node is harmless. The producer keeps its connection and closes the extra
-// ones.
+// If no connection ever leads to the preferred node, the producer keeps its original connection and closes
+// the connections that it opened during the search.
 func TestAffinityToAnUnreachableNode(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
 	b.node = roundRobin("a", "b")
@@ -133,13 +137,14 @@ func TestAffinityWaitsForMessagesInFlight(t *testing.T) {
 	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{ID: "first"}))
 	slow, err := p.PublishAsync(context.Background(), Message{ID: "slow"})
 	require.NoError(t, err)
+	// Let the Locator return only when "slow" is in flight, so that the move has to wait for its confirm.
 	require.Eventually(t, func() bool { return len(b.received()) == 2 }, 5*time.Second, time.Millisecond)
 	close(located)
 	require.Eventually(t, p.hasSuccessor,
 		5*time.Second, time.Millisecond)
 	next, err := p.PublishAsync(context.Background(), Message{ID: "next"})
 	require.NoError(t, err)
-	require.Len(t, b.received(), 2, "nothing is sent over either connection")
+	require.Len(t, b.received(), 2, "the third message must not be sent before the move")
 	close(release)
 	require.NoError(t, slow.Wait(testContext(t, 5*time.Second)))
 	require.NoError(t, next.Wait(testContext(t, 5*time.Second)))

@@ -67,7 +67,7 @@ func (o *channelOpener) connect(
 			}
 		}
 		o.state.set(Connecting, conn.Endpoint.String(), nil)
-		if blocking, _ := conn.Blocking(); blocking.Active { // caused by another user of the connection
+		if blocking, _ := conn.Blocking(); blocking.Active { // another user may have published
 			o.markBlocked(conn, blocking)
 		}
 		connEnded := conn.IsDone()

@@ -39,7 +39,7 @@ func newSharedProducer(t *testing.T, c *Client, opts ...ProducerOption) *Produce
 	return p
 }
 
-// All producers and consumers of a client share one connection, also after a reconnect.
+// All producers and consumers of a client (its "users") share one connection, even after a reconnect.
 func TestUsersShareOneConnection(t *testing.T) {
 	const users = 20
 	b := startFakeBroker(t, ackAll)
@@ -66,6 +66,7 @@ func TestUsersShareOneConnection(t *testing.T) {
 	publish()
 	eventually(t, func() bool { return handled.Load() == users })
 	require.Equal(t, 1, b.connections())
+	// Drop the connection. Every consumer resubscribes and receives one more message.
 	b.mu.Lock()
 	_ = b.conns[0].Close()
 	b.mu.Unlock()
@@ -184,7 +185,7 @@ func TestPublishHook(t *testing.T) {
 	})
 }
 
-// A panic in the hook's done function neither crashes the application nor affects later messages.
+// A panic in the function that the hook returns neither crashes the application nor affects later messages.
 func TestPublishHookPanics(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
 	p := newTestProducer(t, []string{b.uri()}, WithWindow(1),
@@ -214,7 +215,8 @@ func TestHandleHook(t *testing.T) {
 	require.NoError(t, stop())
 }
 
-// A cancelled call does not close a shared connection, even if its other users are idle.
+// A consumer is cancelled while its basic.consume is waiting for a response. This must not close the shared
+// connection, even though the other user, a producer, is idle.
 func TestCancelledCallKeepsTheConnection(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
 	release := make(chan struct{})
@@ -293,7 +295,8 @@ func TestDeclarationThatClosesTheConnection(t *testing.T) {
 	require.Equal(t, 2, b.connections())
 }
 
-// Each exception from the broker matches only the error that describes it.
+// Each exception from the broker matches at most one of this package's errors. A nil wantErr means that it
+// matches none.
 func TestRefusedDeclarations(t *testing.T) {
 	for text, wantErr := range map[string]error{
 		"PRECONDITION_FAILED - inequivalent arg 'durable' for queue 'q' in vhost '/'": ErrNotEquivalent,
@@ -321,8 +324,9 @@ func TestRefusedDeclarations(t *testing.T) {
 	}
 }
 
-// A panic in the handle hook fails the message. A panic in the hook's done function does not, because the
-// message has already been handled.
+// A panic in the handle hook causes the message to be requeued. A panic in the function that the hook
+// returns does not, because the message has already been handled. The map keys are the expected
+// settlements.
 func TestHandleHookPanics(t *testing.T) {
 	for want, hook := range map[string]HandleHook{
 		"1: requeue 1": func(context.Context, Delivery) (context.Context, func(error)) { panic("bug") },
@@ -378,6 +382,7 @@ func TestMoreUsersThanChannels(t *testing.T) {
 	awaitWorkingProducers(allowed)
 	connections := b.connections()
 	require.LessOrEqual(t, connections, users-allowed+1)
+	// Close the producers that have a channel. The producers that were waiting must then get those channels.
 	for range users / allowed {
 		succeeded, failed := publishWithAll()
 		require.Len(t, succeeded, allowed)
@@ -392,7 +397,7 @@ func TestMoreUsersThanChannels(t *testing.T) {
 }
 
 // A consumer's probe makes the broker close the shared connection while a producer's message is
-// unconfirmed. The producer must republish the message rather than treat it as the cause.
+// unconfirmed. The producer must republish the message rather than blame it for the exception.
 func TestConnectionExceptionCausedByAnotherUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
@@ -450,8 +455,9 @@ func TestCancelledOpenKeepsTheConnectionForAnotherUser(t *testing.T) {
 	})
 }
 
-// If the only user of a client is closed while it is opening its channel, the connection stays open for the
-// next user. If that user times out instead, the next user gets a new connection.
+// The broker never responds to the first channel.open. If the only user of the client is closed while it
+// waits for that response, the connection stays open for the next user. If the only user times out instead,
+// the next user gets a new connection.
 func TestOnlyUserGivesUp(t *testing.T) {
 	for name, test := range map[string]struct {
 		giveUp      func(*testing.T, *Client)
@@ -493,6 +499,9 @@ func TestUsersWaitForABlockedConnection(t *testing.T) {
 	}
 }
 
+// testBlockedConnection blocks a shared connection for one minute, and checks that its users neither
+// reconnect nor resubscribe. The block starts when the broker receives the consumer's first probe if
+// blockDuringProbe is true, and when it receives a message otherwise.
 func testBlockedConnection(t *testing.T, probing bool) {
 	var blocked atomic.Bool
 	block := func(c *fakeChannel) {

@@ -17,8 +17,8 @@ import (
 )
 
 // Every field of a message survives a round trip through a quorum queue and a classic queue on a real
-// broker. This test is here because it shares its message generator with the tests that use the fake
-// broker. All other cluster tests are in ../test/clients.
+// broker. This test is in this package because it needs drawMessage, which the tests with the fake broker
+// also use. All other cluster tests of the client library are in ../test/clients.
 func TestEveryFieldThroughTheBroker(t *testing.T) {
 	const timeout = 2 * time.Minute
 	data, err := os.ReadFile(os.Getenv("WARREN_TEST_OUTPUTS"))
@@ -28,6 +28,7 @@ func TestEveryFieldThroughTheBroker(t *testing.T) {
 	uri, err := url.Parse(outputs.AMQPURL)
 	require.NoError(t, err)
 	uri.User = url.UserPassword(outputs.Username, outputs.Password)
+	// Select the default virtual host, whose name is "/".
 	uri.Path = "//"
 	uri.RawPath = "/%2F"
 	c, err := NewClient([]string{uri.String()})

@@ -83,10 +83,10 @@ type pendingMessage struct {
 	confirm *amqp.DeferredConfirmation
 
 	phase   phase
-	links   [listKinds]listLinks
-	nacks   int
-	suspect bool        // whether the message was in flight during a channel exception
-	timer   *time.Timer // triggers the retry in phaseDelayed
+	links   [listKinds]listLinks // the message's positions in the tracker's lists
+	nacks   int                  // the number of times the message was nacked
+	suspect bool                 // whether the message was in flight during a channel exception
+	timer   *time.Timer          // triggers the retry in phaseDelayed
 
 	// These fields describe the latest attempt.
 	sentAt        time.Time     // when the write finished, or when it started if confirm is nil
@@ -114,7 +114,7 @@ const (
 	phaseSettled              // the outcome is known
 )
 
-// checkExpired returns the context's error if the message's context is done, timeout if its deadline has
+// checkExpired returns the context's error if the message's context is done, timeoutErr if its deadline has
 // passed, and nil otherwise.
 func (m *pendingMessage) checkExpired(now time.Time, timeoutErr error) error {
 	if err := m.ctx.Err(); err != nil {

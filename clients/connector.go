@@ -32,7 +32,7 @@ type connector struct {
 	refusals        int               // consecutive refused logins
 	refusalErr      error             // the latest refusal; nil once a login has succeeded
 	lastErr         error             // the error from the latest attempt, or nil
-	futileHedges    int               // consecutive attempts in which the hedge did not win
+	futileHedges    int               // consecutive attempts in which a second dial did not help
 	lastRelogin     time.Time         // when a connection was last closed to renew credentials
 	credentialsCall *credentialsCall  // the call in progress, or nil
 	nodes           map[string]string // the node that each endpoint most recently led to
@@ -52,8 +52,8 @@ type dialAttempt struct {
 	refused bool // whether retrying is pointless until the configuration changes
 }
 
-// newConnector creates a connector for the given AMQP URIs, without connecting. A private connector belongs
-// to a single producer or consumer.
+// newConnector creates a connector for the given AMQP URIs, without connecting. A dedicated connector
+// belongs to a single producer or consumer.
 func newConnector(uris []string, cfg connectionConfig, private bool) (*connector, error) {
 	endpoints, err := transport.ParseEndpoints(uris)
 	if err != nil {
@@ -170,7 +170,7 @@ func (c *connector) dialLocked() {
 func (c *connector) dial(ctx context.Context, e transport.Endpoint, timeout, hedgeDelay time.Duration) (
 	conn *transport.Conn, hedged, hedgeWon bool, err error,
 ) {
-	if c.cfg.credentials != nil { // this does not count towards the timeout
+	if c.cfg.credentials != nil { // fetching them does not count towards the timeout
 		username, password, err := c.credentials(ctx)
 		if err != nil {
 			return nil, false, false, connectError(e, fmt.Errorf("getting the credentials: %w", err))
@@ -213,7 +213,9 @@ func (c *connector) finishLocked(attempt *dialAttempt, conn *transport.Conn, err
 		attempt.err = withReason(err, c.refusalErr)
 		return
 	}
-	if !c.authenticated { // a later refusal may come from a node that has just lost its data
+	// Remember the refusal only if no login has ever succeeded. Otherwise it may come from a node that has
+	// just lost its data.
+	if !c.authenticated {
 		c.refusalErr = err
 	}
 	c.refusals++
@@ -263,7 +265,7 @@ func (c *connector) closeLater(ch *transport.Channel) bool {
 	return true
 }
 
-// disconnect closes the connection of a private connector. The connector can connect again afterwards.
+// disconnect closes the connection of a dedicated connector. The connector can connect again afterwards.
 func (c *connector) disconnect(ctx context.Context) error {
 	c.mu.Lock()
 	conn := c.conn
@@ -331,6 +333,7 @@ func (c *connector) hedgeDelayLocked(timeout time.Duration) time.Duration {
 	return delay
 }
 
+// recordHedgeLocked updates the count of consecutive hedges that did not help.
 func (c *connector) recordHedgeLocked(hedged, hedgeWon bool, err error) {
 	switch {
 	case hedged && !hedgeWon:
@@ -394,7 +397,7 @@ func (c *connector) fetchCredentials(call *credentialsCall) {
 	close(call.done)
 }
 
-// relogin closes the connection if refusal shows that its OAuth token has expired and the application may
+// relogin closes the connection if refusalErr shows that its OAuth token has expired and the application may
 // be able to supply a new token. RabbitMQ up to 4.2.5 keeps such a connection open but refuses every
 // operation on it. relogin reports whether the caller should retry the refused operation on a new
 // connection.

@@ -9,6 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+// There is no backoff until each of the three endpoints has failed once. After many failures, the random
+// delay reaches almost the ceiling.
 func TestEveryEndpointIsTriedBeforeAWait(t *testing.T) {
 	c, err := newConnector([]string{"amqp://a", "amqp://b", "amqp://c"}, connectionConfig{
 		reconnect: backoff{base: 20 * time.Millisecond, ceiling: 250 * time.Millisecond},
@@ -33,6 +35,8 @@ func TestAllEndpointsMustRefuse(t *testing.T) {
 	require.NoError(t, err)
 	refusedErr := ErrAuthentication
 	networkErr := errors.New("connection refused")
+	// givesUpAfter records an attempt to connect that failed with err, and reports whether the connector
+	// considers further attempts pointless.
 	finish := func(err error) bool {
 		d := new(dialAttempt)
 		c.finishLocked(d, nil, err)
@@ -45,6 +49,7 @@ func TestAllEndpointsMustRefuse(t *testing.T) {
 	require.False(t, finish(refusedErr))
 	require.True(t, finish(refusedErr))
 	require.True(t, finish(refusedErr), "every further refusal must be reported immediately")
+	// Once a login has succeeded, refusals no longer make the connector give up.
 	c.authenticated = true
 	require.False(t, finish(refusedErr))
 }

@@ -280,8 +280,8 @@ func (c *Consumer) deliver(ctx context.Context, sub *subscription, pool *handler
 }
 
 // cancellationError determines why the broker cancelled the consumer. Since RabbitMQ 4.3, a quorum queue
-// cancels a consumer that does not acknowledge a delivery in time. That case is recognized by the queue
-// still existing.
+// cancels a consumer that does not acknowledge a delivery in time. That is assumed to be the cause if there
+// are unacknowledged deliveries and the queue still exists.
 func (c *Consumer) cancellationError(ctx context.Context, sub *subscription) error {
 	unsettled := sub.unsettled.Load()
 	if unsettled == 0 {

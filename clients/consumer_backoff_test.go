@@ -10,9 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A queue without a majority does not respond to basic.consume or basic.get, or the broker closes the
-// connection in response. Either way, all users of the Client lose their connection, so the consumers of
-// that queue must back off.
+// If a queue has lost its majority, the broker either does not respond to basic.consume or basic.get, or
+// closes the connection. In both cases, all users of the Client lose their connection. The consumers of
+// that queue must therefore wait longer and longer between their attempts.
 func TestConsumersBackOffFromAQueueWithoutAMajority(t *testing.T) {
 	fail := func(c *fakeChannel) bool {
 		c.closeConnection(541, "INTERNAL_ERROR")

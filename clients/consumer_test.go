@@ -30,6 +30,7 @@ func startConsumer(t *testing.T, b *fakeBroker, h Handler, opts ...ConsumerOptio
 	}
 }
 
+// eventually fails the test unless condition becomes true within 10 s.
 func eventually(t *testing.T, condition func() bool) {
 	t.Helper()
 	require.Eventually(t, condition, 10*time.Second, time.Millisecond)
@@ -96,6 +97,7 @@ func TestLostAcknowledgement(t *testing.T) {
 	var handled atomic.Int64
 	c, stop := startConsumer(t, b, func(context.Context, Delivery) error {
 		handled.Add(1)
+		// Drop the connection, and return only after the consumer has reconnected.
 		b.mu.Lock()
 		_ = b.conns[0].Close()
 		b.mu.Unlock()
@@ -152,6 +154,7 @@ func TestSlowHandlerIsCancelled(t *testing.T) {
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.NotContains(t, b.settlements(), "1: ack 1")
 
+	// Run the consumer a second time.
 	ctx, cancel := context.WithCancel(context.Background())
 	runErr := make(chan error)
 	go func() { runErr <- c.Run(ctx) }()
@@ -211,8 +214,9 @@ func TestProbedQueue(t *testing.T) {
 	}
 }
 
-// Messages that are published to a stream during a reconnect are not skipped, even if the consumer has not
-// received any message yet.
+// A consumer that starts at the offset "next" loses its connection before it has received a message.
+// Subscribing at "next" again would skip the messages published during the reconnect, so the consumer must
+// resume from the time of its first subscription.
 func TestStreamResumesBeforeItsFirstMessage(t *testing.T) {
 	var began time.Time
 	var offsets []string
@@ -227,13 +231,15 @@ func TestStreamResumesBeforeItsFirstMessage(t *testing.T) {
 		}
 	}, succeed, WithStreamOffset("next"))
 	require.Len(t, offsets, 2)
+	// The offsets are encoded AMQP field values, in which S marks a string and T marks a timestamp.
 	require.Equal(t, "S\x00\x00\x00\x04next", offsets[0])
 	require.Equal(t, byte('T'), offsets[1][0], "the second offset must be a timestamp")
 	from := time.Unix(int64(binary.BigEndian.Uint64([]byte(offsets[1][1:]))), 0)
 	require.WithinRange(t, from, began.Add(-5*time.Second), began)
 }
 
-// A queue whose node is down still exists, so a consumer with WithRequiredQueue waits for it.
+// The broker also responds with NOT_FOUND if the node that hosts a queue is down. That queue still exists,
+// so a consumer with WithRequiredQueue must wait for it instead of failing.
 func TestRequiredQueueWhoseNodeIsDown(t *testing.T) {
 	handled := 0
 	runConsumerFor(t, time.Minute, func(b *fakeBroker) {

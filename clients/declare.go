@@ -209,7 +209,7 @@ func (b Binding) check() (amqp.Table, error) {
 	return checkDeclaration("queue", b.Queue, "", b.Arguments)
 }
 
-// do is retryCall for a call that returns only an error.
+// do calls retryCall for an operation that returns only an error.
 func (c *Client) do(ctx context.Context, operation string, f func(*amqp.Channel) error) error {
 	_, err := retryCall(ctx, c.connector, operation, func(ch *amqp.Channel) (struct{}, error) {
 		return struct{}{}, f(ch)

@@ -237,9 +237,9 @@ func isCausedByMessage(err error) bool {
 	}
 }
 
-// isTokenExpired reports whether the broker refused access because an OAuth token has expired. In that case
-// the reply text names the authorization backend, which it does not for a missing permission. The backend's
-// own error cannot be used, because it comes last and may be truncated.
+// isTokenExpired reports whether the broker refused access because an OAuth token has expired. The reply
+// text names the authorization backend if a token has expired, but not if a permission is missing. The
+// backend's own error message cannot be matched, because it is at the end of the text and may be truncated.
 func isTokenExpired(err error) bool {
 	reply := brokerReply(err)
 	return reply != nil && reply.Code == amqp.AccessRefused && strings.Contains(reply.Reason, "', backend ")
@@ -258,7 +258,7 @@ func isCausedByClient(err error) bool {
 	return reply != nil && reply.Code != amqp.ConnectionForced && reply.Code != amqp.InternalError
 }
 
-// withReason appends reason to cause, unless reason is nil or cause already contains it.
+// withReason appends reasonErr to cause, unless reasonErr is nil or cause already wraps it.
 func withReason(cause, reasonErr error) error {
 	if reasonErr == nil || errors.Is(cause, reasonErr) {
 		return cause

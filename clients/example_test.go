@@ -92,8 +92,9 @@ func ExampleClient() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	defer client.Close(ctx)
-	// Orders that fail too often are dead-lettered to a separate queue, whose arguments require RabbitMQ 4.0
-	// or later. They stay in the original queue until the dead-letter queue has confirmed them.
+	// Orders that fail too often are dead-lettered to a separate queue. With the at-least-once strategy, an
+	// order stays in the original queue until the dead-letter queue has confirmed it. Disabling the delivery
+	// limit of the dead-letter queue requires RabbitMQ 4.0 or later.
 	dead := clients.Queue{Name: "orders-dead", Arguments: map[string]any{"x-delivery-limit": -1}}
 	orders := clients.Queue{Name: "orders", Arguments: map[string]any{
 		"x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead.Name,

@@ -55,26 +55,32 @@ const (
 // fakeBroker implements just enough AMQP to confirm and deliver messages. Tests control its behaviour
 // through callbacks, so that it can fail in ways that are hard to provoke in a real broker.
 type fakeBroker struct {
-	listener  net.Listener
-	onOpen    func(c *fakeConn) error
+	listener net.Listener
+	// onAccept is called for each new connection, before the handshake. If it returns an error, the broker
+	// drops the connection. It is optional.
+	onOpen func(c *fakeConn) error
+	// afterSubscribe is called after the broker has sent basic.consume-ok. Tests use it to deliver messages.
 	onConsume func(c *fakeChannel)
-	onGet     func(c *fakeChannel) (empty bool) // if nil, the queue is always empty
+	// onGet is called for basic.get. If it is nil or returns true, the broker responds with basic.get-empty.
+	// Otherwise the broker sends nothing, and the callback can send its own response.
+	onGet func(c *fakeChannel) (empty bool)
+	// onPublish is called for every published message. The broker sends no confirm unless onPublish does.
 	onPublish func(c *fakeChannel, tag uint64, m published)
-	// These callbacks report whether to respond to basic.consume, channel.open and queue.declare. If a
-	// callback is nil, the broker always responds.
+	// These callbacks report whether to respond to basic.consume, channel.open and queue.declare,
+	// respectively. If a callback is nil, the broker always responds.
 	onSubscribe, onChannel, onDeclare func(c *fakeChannel) bool
 
-	onChannelClose func(c *fakeChannel) // optional
+	onChannelClose func(c *fakeChannel) // called for channel.close; optional
 	messages       func() uint32        // the queue's message count; 0 if nil
 	consumers      func() uint32        // the queue's consumer count; 1 if nil
 
-	onSettle func(c *fakeChannel, action string, tag uint64) // optional
+	onSettle func(c *fakeChannel, action string, tag uint64) // sees each ack, nack and reject; optional
 	mute     atomic.Bool                                     // disables heartbeats
 	node     func(connection int) string                     // the node name to report; optional
 	version  string                                          // the RabbitMQ version to report; optional
 	password string                                          // if empty, any password is accepted
 	serving  sync.WaitGroup
-	closed   atomic.Int32
+	closed   atomic.Int32 // the number of connections that have ended
 
 	mu               sync.Mutex
 	conns            []*fakeConn
@@ -91,9 +97,9 @@ type published struct {
 // fakeConn is one connection to a fake broker.
 type fakeConn struct {
 	net.Conn
-	number int
+	number int // 1 for the broker's first connection, 2 for its second, and so on
 
-	mu sync.Mutex
+	mu sync.Mutex // held while writing frames
 }
 
 // fakeChannel is a channel on a fakeConn.
@@ -101,11 +107,11 @@ type fakeChannel struct {
 	*fakeConn
 	id       uint16
 	consumer string // the consumer tag
-	table    string // the arguments of basic.consume
+	table    string // the encoded arguments of basic.consume
 	closed   atomic.Bool
 
 	// These fields describe the message that is currently being received.
-	tag     uint64
+	tag     uint64 // the sequence number to use in the confirm
 	message published
 	flags   byte   // the flags of basic.publish; bit 0 is mandatory
 	header  []byte // the encoded properties
@@ -147,7 +153,8 @@ func (b *fakeBroker) received() []published {
 }
 
 // settlements returns the acks, nacks and rejects that consumers have sent. For example, "1: ack 3" means
-// that delivery 3 was acknowledged on connection 1.
+// that delivery 3 was acknowledged on connection 1. A basic.reject is listed as "requeue" if its requeue
+// flag is set, and as "reject" otherwise.
 func (b *fakeBroker) settlements() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -214,7 +221,8 @@ func (b *fakeBroker) accept() {
 	}
 }
 
-// sendHeartbeats sends a heartbeat every two seconds until closed is closed.
+// sendHeartbeats sends a heartbeat every two seconds, unless mute is true. It returns when the channel
+// closed is closed.
 func (c *fakeConn) sendHeartbeats(closed <-chan struct{}, mute *atomic.Bool) {
 	ticker := time.NewTicker(2 * time.Second)
 	defer ticker.Stop()
@@ -251,6 +259,7 @@ func (b *fakeBroker) serve(c *fakeConn) error {
 	c.send(0, connectionStart, start)
 
 	channels := make(map[uint16]*fakeChannel)
+	// finishMessage records a message that has been received in full, and passes it to onPublish.
 	received := func(ch *fakeChannel) {
 		if ch.closed.Load() {
 			return
@@ -390,7 +399,8 @@ func (b *fakeBroker) properties(c *fakeConn) string {
 // openConnections returns the number of connections that are still open.
 func (b *fakeBroker) openConnections() int { return b.connections() - int(b.closed.Load()) }
 
-// messageID extracts the message ID from encoded properties.
+// messageID extracts the message ID from encoded properties. Each flag bit marks a property that is
+// present, from the content type (bit 15) to the message ID (bit 7).
 func messageID(properties []byte) (id string) {
 	flags := binary.BigEndian.Uint16(properties)
 	rest := properties[2:]
@@ -528,12 +538,15 @@ func readFrame(r io.Reader) (kind byte, channel uint16, payload []byte, err erro
 	return header[0], binary.BigEndian.Uint16(header[1:]), payload[:len(payload)-1], nil
 }
 
+// appendShort appends s as an AMQP short string, which has a one-byte length.
 func appendShort(b []byte, s string) []byte { return append(append(b, byte(len(s))), s...) }
 
+// appendLong appends s as an AMQP long string, which has a four-byte length.
 func appendLong(b []byte, s string) []byte {
 	return append(binary.BigEndian.AppendUint32(b, uint32(len(s))), s...)
 }
 
+// takeShort decodes the AMQP short string at the start of b, and also returns the bytes that follow it.
 func takeShort(b []byte) (s string, rest []byte) { return string(b[1 : 1+b[0]]), b[1+b[0]:] }
 
 // listen listens on a free port.

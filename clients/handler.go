@@ -195,13 +195,14 @@ func (c *Consumer) finish(sub *subscription, d *amqp.Delivery, err error) {
 		c.offsets.end(headerInt(d.Headers[streamOffsetKey]))
 	}
 	if c.countLostAck(sub, err) {
-		sub.acksLost.Add(1) // incremented first, so that stopHandlers cannot miss it
+		sub.acksLost.Add(1) // before the total, so that stopHandlers cannot miss this ack
 		c.acksLost.Add(1)
 	}
 }
 
-// countLostAck counts an ack, nack or reject that may not have reached the broker, and reports whether it
-// did so. In that case the subscription has ended, and the broker will redeliver the message.
+// countLostAck reports whether an ack, nack or reject may not have reached the broker, and counts it if so.
+// err is the result of sending it. If it was lost, the subscription has ended, and the broker will
+// redeliver the message.
 func (c *Consumer) countLostAck(sub *subscription, err error) (lost bool) {
 	lost = err != nil || sub.IsDone()
 	if lost {

@@ -18,6 +18,7 @@ func drawHeaders(depth int) *rapid.Generator[map[string]any] {
 	return rapid.MapOfN(rapid.StringN(0, 60, 255), drawField(depth), 0, 6)
 }
 
+// drawField generates a header value that is nested at most depth levels deep.
 func drawField(depth int) *rapid.Generator[any] {
 	kinds := []*rapid.Generator[any]{
 		rapid.Just[any](nil),
@@ -86,6 +87,7 @@ func TestWhatIsReceivedIsWhatWasSent(t *testing.T) {
 	}, WithProbe(0))
 	consumer := <-consumers
 	var tag uint64
+	// Deliver each published message to the consumer, exactly as the producer encoded it.
 	b.onPublish = func(c *fakeChannel, publishTag uint64, m published) {
 		tag++
 		consumer.relay(tag, c.header, m.body)
@@ -228,7 +230,8 @@ func TestInvalidMessageAmongOthers(t *testing.T) {
 	require.Len(t, b.received(), 9)
 }
 
-// The application can modify its header map after publishing.
+// The application can modify its header map, and the values in it, while the messages are still
+// unconfirmed.
 func TestHeadersAreCopied(t *testing.T) {
 	release := make(chan struct{})
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, _ published) {

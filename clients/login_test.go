@@ -22,8 +22,9 @@ const (
 )
 
 // RabbitMQ up to 4.2.5 keeps a connection open after its token has expired, but refuses every operation. A
-// client that can get a new token logs in again before it reports an error. It does this only once, and not
-// at all if a permission is missing, because the connection may be shared.
+// client that can get a new token reconnects before it reports an error. Reconnecting disrupts the other
+// users of a shared connection, so the client does so only once, and not at all if the cause is a missing
+// permission.
 func TestExpiredToken(t *testing.T) {
 	uses := map[string]struct {
 		use  func(context.Context, *Client) error
@@ -59,8 +60,8 @@ func TestExpiredToken(t *testing.T) {
 	}
 	cases := map[string]struct {
 		text        string
-		permanent   bool
-		connections int
+		permanent   bool // whether every connection is refused, rather than only the first
+		connections int  // the expected number of connections
 	}{
 		"expired":                {expiredReply, false, 2},
 		"new token also expired": {expiredReply, true, 2},
@@ -128,8 +129,9 @@ func TestTokenExpiresWhileAConsumerIsIdle(t *testing.T) {
 	require.EqualValues(t, 1, stats.Reconnects)
 }
 
-// If the login is refused for about a minute, the client retries less often, whether or not a login has
-// succeeded before. Until then it retries quickly, because the password may be in the middle of a change.
+// After its logins have been refused for about a minute, the client retries less often, whether or not a
+// login has succeeded before. During that first minute it retries quickly, because an operator may be
+// changing the password.
 func TestRefusedLoginBacksOff(t *testing.T) {
 	for _, accepted := range []int32{0, 1} {
 		synctest.Test(t, func(t *testing.T) {
@@ -159,8 +161,8 @@ func TestRefusedLoginBacksOff(t *testing.T) {
 	}
 }
 
-// Fetching the credentials can take longer than the connect timeout. They are fetched only once, even if
-// the attempt is hedged.
+// Fetching the credentials does not count towards the connect timeout. The credentials are fetched only
+// once, even if Dial starts a second, parallel attempt (a hedge).
 func TestSlowCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout, fetchTime = 200 * time.Millisecond, 300 * time.Millisecond
@@ -184,8 +186,8 @@ func TestSlowCredentials(t *testing.T) {
 	})
 }
 
-// A slow credentials function that ignores its context is not called concurrently, and its late result is
-// still used.
+// If the credentials function is slow and ignores its context, later attempts to connect wait for the
+// running call and use its result, instead of calling the function again.
 func TestLateCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
@@ -219,6 +221,7 @@ func TestTimeoutIncludesTheRefusedLogin(t *testing.T) {
 		const pause = 1_000_000 * time.Hour // an upper bound; the actual delay is random
 		c := newTestClient(t, []string{"amqp://user:wrong@broker:5672/"}, withNetwork(network),
 			WithReconnectBackoff(pause, pause))
+		// The first declaration fails as soon as the login is refused. The second times out during the backoff.
 		for _, timedOut := range []bool{false, true} {
 			_, err := c.DeclareQueue(testContext(t, time.Second), Queue{Name: "q"})
 			require.ErrorIs(t, err, ErrAuthentication)

@@ -41,6 +41,7 @@ func (n *memoryNetwork) listen(address string) *memoryListener {
 	return l
 }
 
+// setRefuseDials sets whether attempts to connect fail. Existing connections are not affected.
 func (n *memoryNetwork) refuse(refuses bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -119,6 +120,7 @@ type pipeBuffer struct {
 	changed  chan struct{}
 }
 
+// update calls f with the lock held, and then wakes the reader.
 func (h *pipeBuffer) change(f func()) {
 	h.mu.Lock()
 	f()

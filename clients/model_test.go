@@ -56,7 +56,7 @@ type plannedMessage struct {
 	Pause   time.Duration // the delay before publishing
 	Timeout time.Duration // the timeout of the context, or 0
 	Wait    bool          // whether to wait for the outcome before publishing the next message
-	Queue   int
+	Queue   int           // the number of the destination queue
 }
 
 type plannedStep struct {
@@ -93,13 +93,13 @@ func drawSchedule(t *rapid.T) schedule {
 // ledger records what the brokers did with each message, keyed by message ID.
 type ledger struct {
 	mu       sync.Mutex
-	next     int // the index of the next step
-	received map[string]int
-	stored   map[string]int
+	next     int             // the index of the next step
+	received map[string]int  // how often the message reached a broker
+	stored   map[string]int  // how often the message was added to a queue
 	acked    map[string]bool // confirmed, and not returned
 	nacked   map[string]bool
 	returned map[string]bool
-	blamed   map[string]bool
+	blamed   map[string]bool // the broker closed the channel because of the message
 	problems []string
 }
 
@@ -112,8 +112,8 @@ func (l *ledger) addProblem(format string, args ...any) {
 // modelChannel is the broker's state for one channel.
 type modelChannel struct {
 	unconfirmed  map[uint64]string // the IDs of the unconfirmed messages, by delivery tag
-	unresponsive bool
-	waiting      map[uint64]bool // tags to include in the next ack
+	unresponsive bool              // whether the channel has stopped confirming
+	waiting      map[uint64]bool   // tags to include in the next ack
 }
 
 // modelBroker is a fake broker that follows a schedule.
@@ -330,7 +330,7 @@ func (s schedule) run(t *testing.T, opts ...ProducerOption) (problems []string) 
 
 // publish publishes the messages and waits for their outcomes.
 func (s schedule) publish(p *Producer, l *ledger) map[string]error {
-	const bound = 31 * time.Second // the publish timeout plus a margin for the reaper
+	const bound = 31 * time.Second // the publish timeout, plus time to detect its expiry
 	outcomes := make(map[string]error)
 	confirmations := make(map[string]*Confirmation)
 	for i, m := range s.Messages {
@@ -374,6 +374,8 @@ func (s schedule) publish(p *Producer, l *ledger) map[string]error {
 	return outcomes
 }
 
+// checkStats adds a problem to the ledger unless every accepted message is counted under exactly one
+// outcome.
 func checkStats(s ProducerStats, messages int, l *ledger) {
 	sum := s.Confirmed + s.Returned + s.Nacked + s.ChannelExceptions + s.Unconfirmed + int64(s.InFlight)
 	if s.Accepted != sum || s.Accepted > int64(messages) || s.InFlight != 0 {
@@ -461,8 +463,9 @@ func TestSchedules(t *testing.T) {
 	})
 }
 
-// maxCopies returns the documented limit on how often a message is sent after a lost connection, if the
-// broker takes latency to confirm it. The timeout for the first confirm grows until it exceeds the latency.
+// maxCopies returns the maximum number of times that a message is sent if its first connection is lost and
+// the broker then takes latency to confirm each copy. The producer sends another copy whenever its
+// first-confirm timeout expires, and increases that timeout each time, until it exceeds the latency.
 func maxCopies(latency time.Duration) int {
 	copies := 1 // the copy on the lost connection
 	stalls := 0

@@ -47,9 +47,9 @@ var mutants = map[string]mutant{
 		"attempts = min(attempts, t.firstAttempts[d])"},
 }
 
-// TestMutantsAreFound checks that the model tests, or the test of overdue confirms, detect each mutant.
-// Every mutant has to be compiled, so this test runs only as part of `make test-faults`, which sets
-// WARREN_SCHEDULES.
+// TestMutantsAreFound checks that each mutant makes TestSchedules, TestSlowBroker or
+// TestOverdueConfirmsAreDetected fail. Every mutant has to be compiled, so this test runs only as part of
+// `make test-faults`, which sets WARREN_SCHEDULES.
 func TestMutantsAreFound(t *testing.T) {
 	if os.Getenv(schedulesVariable) == "" {
 		t.Skip(schedulesVariable + " is not set; run make test-faults to test the mutants")
@@ -63,7 +63,8 @@ func TestMutantsAreFound(t *testing.T) {
 	}
 }
 
-// check runs the model tests against the mutant and returns their output.
+// check applies the mutant with a build overlay and runs the tests that should detect it. It returns their
+// output, and an error if they failed.
 func (m mutant) check(t *testing.T) (output string, err error) {
 	t.Helper()
 	original, err := filepath.Abs(m.file)

@@ -9,8 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// nackUntil publishes one message to a broker that nacks it until accepts returns true for the connection
-// and channel. It returns how long publishing took, and how many channels and connections were used.
+// publishUntilAcked publishes one message to a broker that nacks every attempt until accepts returns true.
+// The arguments of accepts are the numbers of the attempt's connection and channel, starting at 1. The
+// results are the time that publishing took, and the numbers of channels and connections that were used.
 func nackUntil(
 	t *testing.T, accepts func(connection, channel int) bool,
 ) (took time.Duration, channels, connections int) {
@@ -43,8 +44,9 @@ func nackUntil(
 	return took, channels, connections
 }
 
-// A channel that looks up a queue's leader right after the leader has failed nacks every message until the
-// node is back (observed on RabbitMQ 3.10). A new channel works.
+// If a channel looks up a queue's leader right after that leader has failed, the broker nacks every message
+// on the channel until the failed node is back (observed on RabbitMQ 3.10). The producer must recover by
+// opening a new channel.
 func TestAnotherChannelWhenOneRefuses(t *testing.T) {
 	took, channels, connections := nackUntil(t, func(_, channel int) bool { return channel > 1 })
 	require.Less(t, took, 2*time.Second)
@@ -52,6 +54,7 @@ func TestAnotherChannelWhenOneRefuses(t *testing.T) {
 	require.Equal(t, 1, connections)
 }
 
+// If the broker also nacks the message on a second channel, the producer opens a new connection.
 func TestAnotherConnectionWhenChannelsRefuse(t *testing.T) {
 	took, channels, connections := nackUntil(t, func(connection, _ int) bool { return connection > 1 })
 	require.Less(t, took, 4*time.Second)
@@ -59,7 +62,8 @@ func TestAnotherConnectionWhenChannelsRefuse(t *testing.T) {
 	require.Equal(t, 2, connections)
 }
 
-// A queue that stays full for a long time causes only a few channels to be opened.
+// A full queue nacks messages on every channel, so new channels do not help. The producer must open only a
+// few of them while the queue stays full for 25 s.
 func TestFullQueueOpensFewChannels(t *testing.T) {
 	var began time.Time
 	hasRoom := func(int, int) bool {

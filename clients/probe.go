@@ -80,8 +80,8 @@ func (c *Consumer) probe(ctx context.Context, sub *subscription, pool *handlerPo
 	}
 }
 
-// discountProbe reports whether a probe failed for a reason that is unrelated to the health of the queue.
-// If so, it also removes the probe from the count of timeouts.
+// ignoreProbeError reports whether a probe failed for a reason that is unrelated to the health of the
+// queue. If so, it also undoes the increment of probeTimeouts that beginProbe made.
 func (c *Consumer) discountProbe(ctx context.Context, sub *subscription, err error) bool {
 	if err == nil {
 		return false
@@ -148,9 +148,10 @@ func (c *Consumer) probeOnce(
 	return c.get(ctx, sub.probeChannel)
 }
 
-// A node takes 250 ms to report an unresponsive leader, but responds immediately if it knows of no leader.
-// These attempts therefore outlast a short pause of the leader, but end soon after an election in which the
-// node does not take part.
+// checkLeader makes up to leaderAttempts passive declarations, leaderInterval apart. Each takes 250 ms if
+// the leader is unresponsive, so together they outlast a short pause of the leader. A node that knows of no
+// leader responds immediately, so the attempts end soon after an election in which the node does not take
+// part.
 const (
 	leaderAttempts = 16
 	leaderInterval = 25 * time.Millisecond
@@ -174,7 +175,8 @@ func (c *Consumer) checkLeader(ctx context.Context, sub *subscription) error {
 		q, err := c.declarePassive(ctx, ch, "inspect")
 		var reply *amqp.Error
 		switch {
-		case errors.As(err, &reply) && reply.Code == amqp.AccessRefused: // needs "configure" on older brokers
+		// Older brokers require the configure permission even for a passive declaration.
+		case errors.As(err, &reply) && reply.Code == amqp.AccessRefused:
 			c.passiveRefused.Store(true)
 			return errProbeLater
 		case err != nil:

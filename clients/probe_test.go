@@ -11,8 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A late response to a probe can contain a message. The consumer must close the probe's channel even if it
-// keeps the connection, because the broker holds the message for as long as that channel is open.
+// An idle consumer probes its queue with basic.get, and the response can contain a message even if the
+// consumer has stopped waiting for it. The consumer must then close the probe's channel, even if it keeps
+// the connection, because the broker does not requeue that message while the channel is open.
 func TestLateProbeHoldsNoMessage(t *testing.T) {
 	for name, get := range map[string]struct {
 		late, cancelled bool
@@ -39,6 +40,7 @@ func TestLateProbeHoldsNoMessage(t *testing.T) {
 					time.AfterFunc(5*time.Second, func() { c.sendGetOk(1, "held") })
 					return false
 				}
+				// Like a real broker, redeliver the message once the probe's channel has been closed.
 				b.onChannelClose = func(c *fakeChannel) {
 					if c == probe.Load() {
 						time.AfterFunc(time.Second, func() { consumer.Load().deliver(2, "held") })
@@ -54,8 +56,8 @@ func TestLateProbeHoldsNoMessage(t *testing.T) {
 	}
 }
 
-// A consumer does not probe while the broker's channel limit is reached. It starts probing when a channel
-// becomes available.
+// A probe needs its own channel. Here the producer and the consumer occupy both channels that the broker
+// allows, so the consumer can probe only after the producer has been closed.
 func TestProbesWaitForAChannel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
@@ -76,7 +78,7 @@ func TestProbesWaitForAChannel(t *testing.T) {
 		go func() { runErr <- consumer.Run(ctx) }()
 		time.Sleep(time.Hour)
 		require.Zero(t, probes.Load())
-		require.Equal(t, 2, b.connections(), "learning the limit costs one connection")
+		require.Equal(t, 2, b.connections(), "the first connection is closed for exceeding the limit")
 		require.NoError(t, p.Close(t.Context()))
 		time.Sleep(time.Minute)
 		require.NotZero(t, probes.Load())
@@ -90,8 +92,10 @@ func TestProbesWaitForAChannel(t *testing.T) {
 // that node, although the stream keeps growing. The consumer must resubscribe.
 func TestConsumerResubscribesToAStalledStream(t *testing.T) {
 	for name, test := range map[string]struct {
-		messages                   func(since time.Duration) uint32
-		subscriptions, connections int // within four minutes; only the first subscription gets a message
+		// messages returns the stream's message count at a given time since the start of the test.
+		messages func(since time.Duration) uint32
+		// These are the expected totals after four minutes. Only the first subscription gets a message.
+		subscriptions, connections int
 	}{
 		"grows":              {func(since time.Duration) uint32 { return 10 + uint32(since/time.Second) }, 4, 1},
 		"is quiet":           {func(time.Duration) uint32 { return 10 }, 1, 1},
@@ -118,8 +122,9 @@ func TestConsumerResubscribesToAStalledStream(t *testing.T) {
 	}
 }
 
-// A queue without a majority does not respond to basic.consume, but applies it later. The consumer must
-// therefore probe instead of sending basic.consume again.
+// A queue without a majority does not respond to basic.consume, but applies it once the majority is back.
+// Repeated attempts would leave dead consumers behind, so the consumer must probe with basic.get, and
+// subscribe again only after the queue has responded.
 func TestASilentQueueGetsOneAttemptToSubscribe(t *testing.T) {
 	const responseTime = 900 * time.Millisecond // two such responses exceed the connect timeout
 	var unanswered atomic.Int32
@@ -155,6 +160,8 @@ func TestASilentQueueGetsOneAttemptToSubscribe(t *testing.T) {
 	require.Equal(t, []string{"first", "second"}, handled)
 }
 
+// The first basic.consume gets no response, so the consumer probes the queue before it tries again. If the
+// broker refuses that probe, the consumer must subscribe without probing.
 func TestConsumerResubscribesWhenProbesAreRefused(t *testing.T) {
 	var handled []string
 	runConsumerFor(t, time.Minute, func(b *fakeBroker) {
@@ -172,8 +179,8 @@ func TestConsumerResubscribesWhenProbesAreRefused(t *testing.T) {
 	require.Equal(t, []string{"first"}, handled)
 }
 
-// A partition stops a steady flow of deliveries. The consumer must reconnect only if its own node is the
-// one that is partitioned.
+// A network partition stops a steady flow of deliveries. The consumer must reconnect if its own node is
+// partitioned, and stay connected if only the leader on another node is.
 func TestSilenceAfterASteadyFlow(t *testing.T) {
 	const (
 		detectionTime = 2200 * time.Millisecond // the time for the nodes to detect a partitioned leader
@@ -182,7 +189,7 @@ func TestSilenceAfterASteadyFlow(t *testing.T) {
 	)
 	for name, test := range map[string]struct {
 		until      time.Duration // when the node can reach a leader again
-		noMajority bool
+		noMajority bool          // whether basic.get gets no response on the first connection
 		forbidden  bool          // whether the passive declaration is refused
 		leaves     time.Duration // the deadline for reconnecting; 0 if the consumer must stay
 	}{
@@ -209,6 +216,7 @@ func TestSilenceAfterASteadyFlow(t *testing.T) {
 					}
 					return !test.forbidden
 				}
+				// A node that cannot reach the leader waits up to 250 ms and then reports zero consumers.
 				b.consumers = func() uint32 {
 					if healthy() {
 						return 1
@@ -217,7 +225,7 @@ func TestSilenceAfterASteadyFlow(t *testing.T) {
 					return 0
 				}
 				b.onGet = func(*fakeChannel) bool {
-					assert.True(t, healthy(), "this basic.get would close the connection")
+					assert.True(t, healthy(), "basic.get must not be sent while the leader is unreachable")
 					return !test.noMajority || b.connections() > 1
 				}
 			}, succeed, WithProbe(time.Second))
@@ -227,8 +235,9 @@ func TestSilenceAfterASteadyFlow(t *testing.T) {
 	}
 }
 
-// A node that pauses for 2 s does not cause a reconnect, regardless of how soon after the last delivery the
-// pause starts.
+// A node that is frozen for 2 s does not cause a reconnect, regardless of how soon after the last delivery
+// the pause starts. The frozen node is either the consumer's own node or another node that hosts the
+// leader.
 func TestShortNodePauseCausesNoReconnect(t *testing.T) {
 	const pause = 2 * time.Second
 	for from := 50 * time.Millisecond; from < 2*time.Second; from += 100 * time.Millisecond {

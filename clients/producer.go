@@ -41,7 +41,7 @@ type Producer struct {
 	closeCtx  context.Context // limits how long closing the connection can take
 	current   *session        // nil while disconnected
 	successor *session        // replaces current once no confirms are outstanding; may be nil
-	reaper    *time.Timer
+	reaper    *time.Timer     // calls reap periodically while messages are pending
 	// failures and firstFailure summarize the PublishAsync failures that have not been logged yet.
 	failures     int
 	firstFailure error

@@ -19,6 +19,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
+// ackAll is an onPublish callback for the fake broker that confirms every message.
 func ackAll(c *fakeChannel, tag uint64, _ published) { c.ack(tag) }
 
 // newTestProducer creates a producer and closes it when the test ends, ignoring any unconfirmed messages.
@@ -77,7 +78,8 @@ func TestNackedUntilTheTimeout(t *testing.T) {
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 }
 
-// A return arrives just before its ack, and must be matched to the right message.
+// The broker sends basic.return just before the ack of an unroutable message. The producer must match each
+// return to the right message, even if all messages have the same ID.
 func TestReturned(t *testing.T) {
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
 		if m.routingKey == "nowhere" {
@@ -183,8 +185,9 @@ func TestFirstConfirmAfterALostConnection(t *testing.T) {
 	require.Equal(t, "after", good.received()[0].id)
 }
 
-// A channel that was opened before the queue had a new leader is replaced by a new channel on the same
-// connection.
+// After a reconnect, the broker never confirms the first two copies of a message, as happens on channels
+// that were opened during a leader election. The producer must send each further copy on a new channel,
+// without reconnecting again.
 func TestRenewedChannel(t *testing.T) {
 	var after atomic.Int64
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
@@ -202,6 +205,7 @@ func TestRenewedChannel(t *testing.T) {
 	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{ID: "after"}))
 	require.Equal(t, 2, b.connections())
 	require.EqualValues(t, 1, p.Stats().Reconnects)
+	// "before" was sent once, and "after" was sent once on the first connection and three times on the second.
 	require.EqualValues(t, 5, p.Stats().Published)
 }
 
@@ -232,8 +236,9 @@ func publishAcrossReconnect(t *testing.T, messages []Message, onPublish func(c *
 	return b, confirmations
 }
 
-// Each queue elects its own leader, so a confirm from one queue does not end the probation for another
-// queue.
+// After a reconnect, the producer reopens its channel until it gets a first confirm (see probation). Each
+// queue elects its own leader, so a confirm from the queue "soon" must not stop these attempts for the
+// queue "late".
 func TestEveryDestinationNeedsAFirstConfirm(t *testing.T) {
 	var late atomic.Int64
 	_, confirmations := publishAcrossReconnect(t, []Message{{RoutingKey: "soon"}, {RoutingKey: "late"}},
@@ -248,8 +253,9 @@ func TestEveryDestinationNeedsAFirstConfirm(t *testing.T) {
 	require.EqualValues(t, 3, late.Load())
 }
 
-// Until the first confirm arrives, only one message is in flight, so that reopening the channel does not
-// duplicate the whole window.
+// After a reconnect, only one message is in flight until the first confirm arrives, so that reopening the
+// channel does not duplicate the whole window. Here the broker confirms only the third copy of that
+// message.
 func TestOneMessageInFlightDuringProbation(t *testing.T) {
 	var calls atomic.Int64
 	b, confirmations := publishAcrossReconnect(t, []Message{{ID: "0"}, {ID: "1"}, {ID: "2"}},
@@ -315,14 +321,15 @@ func TestWedgedEndpoints(t *testing.T) {
 	require.Equal(t, 1, dying.connections())
 }
 
-// The application may never check the outcome of PublishAsync, so failures are logged in batches, and the
-// last batch is logged before Close returns. Errors that Publish returns are not logged.
+// The application may never check the outcome of PublishAsync, so its failures are logged in batches, and
+// the last batch is logged before Close returns. Errors that Publish returns are not logged.
 func TestFailuresAreLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		p, err := NewProducer([]string{"amqp://user:password@broker:5672/"}, withNetwork(newMemoryNetwork()),
 			WithLogger(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))))
 		require.NoError(t, err)
+		// publish cancels the context of its messages when it returns, which makes all of them fail.
 		publish := func(messages int) {
 			ctx, cancel := context.WithCancel(t.Context()) // like the context of an HTTP request
 			defer cancel()

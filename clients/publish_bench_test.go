@@ -37,6 +37,8 @@ func startQuickBroker(t testing.TB) string {
 	return "amqp://user:password@" + l.Addr().String() + "/"
 }
 
+// serveBenchmarkConn serves one connection. Whenever it has read all available input, it confirms all
+// messages received so far with a single ack.
 func quickServe(conn net.Conn) {
 	defer conn.Close()
 	c := &fakeConn{Conn: conn}
@@ -48,6 +50,8 @@ func quickServe(conn net.Conn) {
 	b := &fakeBroker{}
 	var header [7]byte
 	buffer := make([]byte, 1<<18)
+	// Encode a basic.ack for channel 1 with the multiple flag. The loop fills in the delivery tag at offset
+	// 11.
 	ack := binary.BigEndian.AppendUint32(append([]byte{1, 0, 1, 0, 0, 0, 13}, 0, 60, 0, 80), 0)
 	ack = append(ack, 0, 0, 0, 0, 1, 0xCE)
 	var tag, acked, size, got uint64
@@ -78,6 +82,7 @@ func quickServe(conn net.Conn) {
 		case 3: // body
 			got += uint64(len(payload) - 1)
 		}
+		// A content frame has completed the message. Frame type 8 is a heartbeat.
 		if header[0] > 1 && header[0] != 8 && got == size {
 			tag++
 		}

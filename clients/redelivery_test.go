@@ -11,6 +11,7 @@ import (
 func TestDedup(t *testing.T) {
 	ctx := context.Background()
 	d := newDedup(2)
+	// handle simulates a successful delivery, and reports whether the handler would have been called.
 	handle := func(id string) bool {
 		first, err := d.begin(ctx, id)
 		require.NoError(t, err)
@@ -77,7 +78,8 @@ func TestStreamResumeOffset(t *testing.T) {
 	require.EqualValues(t, 12, o.next())
 }
 
-// Until a message has been received, a stream consumer resumes where its first subscription started.
+// Until it has received a message, a stream consumer resumes where its first subscription started. Relative
+// offsets, such as "next" and "90s", must therefore be converted to a fixed time.
 func TestStreamKeepsItsFirstStartOffset(t *testing.T) {
 	start := time.Unix(1_800_000_000, 0)
 	before := func(d time.Duration) time.Time { return start.Add(-maxClockSkew - d) }

@@ -83,9 +83,9 @@ func TestReturnsWhileARequesterCloses(t *testing.T) {
 	})
 }
 
-// A partitioned node accepts requests but never confirms them. The requester must reconnect, even if each
-// request has a shorter timeout than the confirm timeout. It must not reconnect if only one queue fails to
-// confirm.
+// A node that is partitioned from its peers accepts requests but never confirms them. The requester must
+// reconnect, even if each request has a shorter timeout than the confirm timeout. If the node is healthy
+// and only the queue "dead" fails to confirm, the requester must keep its connection.
 func TestRequesterLeavesANodeWithoutPeers(t *testing.T) {
 	for _, partitioned := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -165,8 +165,8 @@ func TestRequestToAMissingExchange(t *testing.T) {
 }
 
 // After an exchange is deleted, the broker refuses the next request to it, but an earlier unconfirmed
-// request may have been handled. The requester cannot tell them apart, so both fail with ErrNoReply, even
-// if the earlier request was cancelled.
+// request may have been handled. The requester cannot determine which of the two requests was refused, so
+// both fail with ErrNoReply, even if the earlier request was cancelled.
 func TestRequestsToADeletedExchange(t *testing.T) {
 	for _, gaveUp := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -198,11 +198,12 @@ func TestRequestsToADeletedExchange(t *testing.T) {
 	}
 }
 
-// RabbitMQ before 4.2 treats a direct reply as unroutable but still delivers it, so this is not a failure.
-// A reply to a deleted queue is counted as returned, but the handler succeeds, because the requester is
-// gone.
+// RabbitMQ before 4.2 delivers a reply to a direct reply-to address, but also returns it as unroutable.
+// Respond therefore sends such replies without the mandatory flag. A reply to a deleted queue is counted as
+// returned, but the handler still succeeds, because the requester is gone.
 func TestUnroutableReplies(t *testing.T) {
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
+		// Return every message that has the mandatory flag.
 		if c.flags&1 != 0 {
 			c.returnUnroutable(m)
 		}

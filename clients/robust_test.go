@@ -72,8 +72,8 @@ func TestCallsReturnWhileAWriteIsStuck(t *testing.T) {
 	require.Less(t, time.Since(began), 5*time.Second)
 }
 
-// If a node freezes while it has blocked the connection in the middle of a message, the producer moves to
-// another node.
+// A node blocks the connection in the middle of a large message, and then freezes and stops sending
+// heartbeats. The producer must move to another node, although its write is stuck.
 func TestNodeThatFreezesWhileItBlocks(t *testing.T) {
 	t.Parallel()
 	release := make(chan struct{})
@@ -99,8 +99,8 @@ func TestNodeThatFreezesWhileItBlocks(t *testing.T) {
 	require.EqualValues(t, 1, p.Stats().Reconnects)
 }
 
-// However many messages expire, the producer keeps no more than the window allows, whether they are unsent,
-// blocked or unconfirmed.
+// However many messages expire, the producer never retains more messages than the window allows, whether
+// they are unsent, blocked, nacked or unconfirmed.
 func TestMemoryIsBoundedByTheWindow(t *testing.T) {
 	const window = 10
 	for name, broker := range map[string]func(c *fakeChannel, tag uint64, m published){
@@ -155,8 +155,8 @@ func TestBrokerThatIsSlowAfterAFailure(t *testing.T) {
 	require.LessOrEqual(t, received["0"], maxCopies(2*time.Second))
 }
 
-// Returns are not lost even if the producer processes them later than amqp091-go's 5 s notification
-// timeout.
+// amqp091-go drops a basic.return that the application does not receive within 5 s. No return may be lost
+// even if the producer is paused for longer than that.
 func TestReturnsAreNotDropped(t *testing.T) {
 	t.Parallel()
 	const messages = 50
@@ -204,6 +204,7 @@ func runConsumerFor(
 	return broker, stats
 }
 
+// succeed is a Handler that accepts every message.
 func succeed(context.Context, Delivery) error { return nil }
 
 // If the queue is missing, forbidden or in exclusive use, the consumer keeps its connection and retries
@@ -258,7 +259,7 @@ func TestOneChannelAllowed(t *testing.T) {
 		b.limitChannels(1)
 		b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
 	}, succeed)
-	require.Equal(t, 2, b.connections(), "learning the limit costs one connection")
+	require.Equal(t, 2, b.connections(), "the first connection is closed for exceeding the limit")
 	require.EqualValues(t, 1, stats.Reconnects)
 }
 
@@ -282,6 +283,7 @@ func TestDownstreamOutage(t *testing.T) {
 						c.deliver(i+1, ids[i+1])
 					}
 				}
+				// Redeliver each requeued message until it exceeds the delivery limit, as a queue would.
 				b.onSettle = func(c *fakeChannel, action string, tag uint64) {
 					mu.Lock()
 					defer mu.Unlock()
@@ -404,7 +406,8 @@ func TestDeliveryTimeoutIsReported(t *testing.T) {
 	}
 }
 
-// The search for the preferred node keeps only a few connections open at a time.
+// While a producer with WithAffinity searches for a node that it can never reach, it keeps only a few
+// connections open at a time.
 func TestSearchHoldsFewConnections(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
 	b.node = roundRobin("a", "b")
@@ -418,7 +421,7 @@ func TestSearchHoldsFewConnections(t *testing.T) {
 		withAffinityInterval(time.Hour))
 	publishUntil(t, p, func() bool { return b.connections() == 1+maxReachAttempts && b.openConnections() == 1 })
 	require.LessOrEqual(t, maxOpen.Load(), int64(1+maxDetours+2),
-		"only the current connection, the detours and connections that are opening or closing may be open")
+		"only the current connection, maxDetours others, one opening and one closing may be open")
 }
 
 // A consumer can shut down even if its shared connection is blocked in the middle of a producer's large

@@ -149,7 +149,7 @@ func (p *Producer) collect(s *session, abandoned <-chan struct{}) {
 }
 
 // oldestConfirm returns the oldest outstanding confirmation. If there is none, it returns nil, and ok
-// reports whether more messages may be sent. In that case the collector must sleep until it is woken.
+// reports whether the sender is still running. If it is, the collector must sleep until it is woken.
 func (p *Producer) oldestConfirm(s *session) (confirmation *amqp.DeferredConfirmation, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -103,9 +103,9 @@ func (p *Producer) closeContext() context.Context {
 	return p.closeCtx
 }
 
-// serve sends messages on a session until the session ends or the producer is closed. It returns the next
-// session, which is either on the same connection or on the preferred node. It returns nil if the caller
-// has to open the next session.
+// serve sends messages on a session until the session ends or the producer is closed. Meanwhile, a second
+// goroutine, the collector, processes the confirms. serve returns the next session, which is either on the
+// same connection or on the preferred node. It returns nil if the caller has to open the next session.
 func (p *Producer) serve(s *session) *session {
 	delay := p.begin(s)
 	stopSeeking := p.startSeeking(s, delay)

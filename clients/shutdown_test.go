@@ -12,9 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The connection is lost permanently while a handler is running. Run must report that the message will be
-// redelivered, whether the consumer is stopped before or after the handler finishes. The same applies if a
-// second connection was lost before it delivered anything.
+// The connection is lost while a handler is running, and the broker stays unreachable. Run must report that
+// the message will be redelivered, whether the consumer is stopped before or after the handler finishes.
+// The same applies if the consumer reconnected once, but lost that connection too before it received
+// anything.
 func TestLostAcknowledgementAtTheEnd(t *testing.T) {
 	slow := func(context.Context, Delivery) error {
 		time.Sleep(5 * time.Second)
@@ -26,7 +27,8 @@ func TestLostAcknowledgementAtTheEnd(t *testing.T) {
 	require.ErrorContains(t, runWithLostConnections(t, 2, 10*time.Second, slow), message)
 }
 
-// Failing to requeue a failed message is not an error, because the broker requeues it anyway.
+// If the connection is lost before a failed message can be requeued, Run does not return an error, because
+// the broker requeues the message anyway.
 func TestLostRejectionAtTheEnd(t *testing.T) {
 	fail := func(context.Context, Delivery) error { return errors.New("not now") }
 	require.NoError(t, runWithLostConnections(t, 1, 3*time.Second, fail, WithRetryBackoff(time.Hour, time.Hour)))

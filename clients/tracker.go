@@ -14,7 +14,7 @@ import (
 type trackerEvents interface {
 	// wakeSender signals that there may be a message to send.
 	wakeSender()
-	// settleLocked reports the outcome of a message. outcome is nil if the message was confirmed, and
+	// settleLocked reports the outcome of a message. outcomeErr is nil if the message was confirmed, and
 	// otherwise a value for PublishError.Err. cause is the underlying reason, if known.
 	settleLocked(m *pendingMessage, outcomeErr, cause error)
 	// retryAfter starts a timer that calls confirmTracker.retry.
@@ -90,8 +90,9 @@ func (t *confirmTracker) enqueue(m *pendingMessage) {
 	t.events.wakeSender()
 }
 
-// begin starts a session. connectedAt is when the producer started using the connection, and openDuration
-// is how long it took to open the channel. begin reports whether the session replaces an earlier session.
+// beginSession starts a session. connectedAt is when the producer started using the connection, and
+// openDuration is how long it took to open the channel. The result reports whether the session replaces an
+// earlier session.
 //
 // A replacement session is put on probation, unless the producer left the previous session voluntarily with
 // no confirms outstanding. In that case nothing was lost, and probation would only reorder messages.
@@ -118,7 +119,7 @@ func (t *confirmTracker) leave() {
 	t.events.wakeSender()
 }
 
-// mayLeave reports whether leave has been called and no confirms are outstanding.
+// readyToMove reports whether beginMove has been called and no confirms are outstanding.
 func (t *confirmTracker) mayLeave() bool { return t.leaving && t.sent.length == 0 }
 
 // setBlocked records whether the broker has blocked the connection, and reports whether that has changed.
@@ -140,7 +141,7 @@ func (t *confirmTracker) setBlocked(blocked bool, now time.Time) (changed bool) 
 // be sent now. If limit is positive, messages whose properties exceed limit bytes fail with
 // ErrInvalidMessage.
 func (t *confirmTracker) next(limit int, now time.Time) *pendingMessage {
-	// Expired messages count towards the limit for as long as their confirms are outstanding.
+	// Expired messages count towards the maximum in flight for as long as their confirms are outstanding.
 	if t.blocked || t.leaving || t.nacks.recovery != keepChannel || t.sent.length >= t.cfg.maxUnconfirmed() {
 		return nil
 	}
@@ -188,7 +189,7 @@ func (t *confirmTracker) markLost(m *pendingMessage) {
 	t.lost++
 }
 
-// confirm processes an ack or a nack. returned is the broker's reason for returning the message, or nil if
+// confirm processes an ack or a nack. returnErr is the broker's reason for returning the message, or nil if
 // the message was not returned.
 func (t *confirmTracker) confirm(m *pendingMessage, acked bool, returnErr error, now time.Time) {
 	t.sent.remove(m)
@@ -249,14 +250,14 @@ func (t *confirmTracker) expire(now time.Time) {
 	}
 }
 
-// requeue ends the current session and queues the messages that were in flight again, ahead of newer
-// messages.
+// requeue ends the current session and puts the messages that were in flight back into the send queue,
+// ahead of newer messages.
 //
 // If the broker closed the channel because of a message, all messages in flight become suspects and are
 // then sent one at a time. A message that was the only one in flight is the cause, and fails with
-// ErrChannelException. There are two exceptions. If a whole shared connection was closed, another user may
-// have been the cause, so this must happen to the message twice. And no message fails if the credentials
-// may have expired.
+// ErrChannelException. There are two special cases. If a whole shared connection was closed, another user
+// may have been the cause, so the message fails only if it was already a suspect. If the credentials may
+// have expired, no message fails.
 func (t *confirmTracker) requeue(cause error) {
 	t.open = false
 	messageAtFault := isCausedByMessage(cause)
@@ -323,7 +324,7 @@ func (t *confirmTracker) clearSuspect(m *pendingMessage) {
 	}
 }
 
-// settle records and reports the outcome of a message. A nil outcome means that the message was confirmed.
+// settle records and reports the outcome of a message. outcomeErr is nil if the message was confirmed.
 func (t *confirmTracker) settle(m *pendingMessage, outcomeErr, cause error) {
 	t.stats.count(outcomeErr)
 	t.clearSuspect(m)

@@ -36,8 +36,8 @@ const (
 // one message at a time is sent to the destination, to limit duplicates. Other destinations are not
 // affected.
 type probation struct {
-	// until is the end of the probation. Channels that exist by then are notified of the new leader after a
-	// longer election, and do not need to be reopened.
+	// until is the end of the probation. If an election takes longer, the channels that exist at this time are
+	// notified of the new leader, so they do not need to be reopened.
 	until  time.Time
 	proven map[destination]bool            // destinations that have sent a confirm
 	first  map[destination]*pendingMessage // the message in flight to each unproven destination

@@ -47,16 +47,16 @@ func (t *confirmTracker) checkOverdue(now time.Time) (step recovery, waited time
 	return keepChannel, 0
 }
 
-// A channel can nack messages that a new channel would get confirmed. When a channel first publishes to a
-// quorum queue, RabbitMQ queries the queue's leader. If that node has just failed, RabbitMQ 3.10 nacks
-// every message to that queue on this channel until the node is back. A channel that was notified that a
-// queue is full can also miss the notification that the queue has room again.
+// The broker sometimes nacks messages on one channel that it would confirm on a new channel. When a channel
+// first publishes to a quorum queue, RabbitMQ queries the queue's leader. If that node has just failed,
+// RabbitMQ 3.10 nacks every message to that queue on this channel until the node is back. A channel that
+// was notified that a queue is full can also miss the notification that the queue has room again.
 //
 // If a destination returns only nacks, the producer therefore opens a new channel. If that does not help
 // and the session has received no acks at all, it opens a new connection.
 //
-// A queue that really is full nacks messages on every channel, so the timeout doubles with each
-// replacement.
+// A queue that really is full nacks messages on every channel, so the producer waits twice as long before
+// each further replacement of the session.
 
 const (
 	// minNackTimeout is the initial time for which a destination can return only nacks before the session is

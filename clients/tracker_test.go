@@ -15,9 +15,9 @@ import (
 
 // eventLog implements trackerEvents and records the calls.
 type eventLog struct {
-	settled map[string][]error
-	delayed []*pendingMessage
-	pause   time.Duration // the delay of the most recent retry
+	settled map[string][]error // the reported outcomes, by message ID
+	delayed []*pendingMessage  // the nacked messages that were scheduled for a retry
+	pause   time.Duration      // the delay of the most recent retry
 }
 
 func (events *eventLog) wakeSender()      {}
@@ -34,6 +34,8 @@ func (events *eventLog) retryAfter(m *pendingMessage, pause time.Duration) *time
 
 const testConfirmTimeout = 3 * time.Second
 
+// newTestTracker returns a tracker with a window of inFlight messages, and the log of its events. Its
+// confirm timeout doubles after each of the first two stalls.
 func newTestTracker(inFlight int) (*confirmTracker, *eventLog) {
 	events := &eventLog{settled: make(map[string][]error)}
 	cfg := &producerConfig{
@@ -44,8 +46,10 @@ func newTestTracker(inFlight int) (*confirmTracker, *eventLog) {
 	return newConfirmTracker(cfg, false, scale, events), events
 }
 
+// epoch is the simulated time at which each test starts.
 var epoch = time.Now()
 
+// newPending returns a message with the given ID and routing key that expires an hour after epoch.
 func newPending(id, key string) *pendingMessage {
 	return &pendingMessage{
 		outgoing:   outgoing{destination: destination{routingKey: key}, Publishing: amqp.Publishing{MessageId: id}},
@@ -53,6 +57,7 @@ func newPending(id, key string) *pendingMessage {
 	}
 }
 
+// acceptMessages adds a message with the routing key "q" to the tracker for each ID.
 func accept(tr *confirmTracker, ids ...string) {
 	for _, id := range ids {
 		tr.accept(newPending(id, "q"))
@@ -128,8 +133,8 @@ func TestRequeuedInOrder(t *testing.T) {
 	}, events.settled)
 }
 
-// Confirms become overdue after the confirm timeout, which grows with each stall and does not run while the
-// connection is blocked.
+// Confirms become overdue after the confirm timeout. The timeout grows with each consecutive session that
+// stalls, and does not run while the connection is blocked.
 func TestOverdueConfirmsAreDetected(t *testing.T) {
 	tr, _ := newTestTracker(10)
 	accept(tr, "0")
@@ -175,6 +180,7 @@ func TestConfirmTimeoutExcludesWriting(t *testing.T) {
 	require.Equal(t, keepChannel, step(now.Add(testConfirmTimeout)))
 	require.Equal(t, confirmsOverdue, step(now.Add(testConfirmTimeout+1)))
 
+	// Repeat the check for the first message of a replacement session, which has a much shorter timeout.
 	tr.confirm(m, true, nil, now)
 	tr.next(0, now)
 	tr.requeue(errors.New("lost"))
@@ -289,6 +295,7 @@ func TestTrackerInvariants(t *testing.T) {
 				}
 			},
 			"block": func(t *rapid.T) { tr.setBlocked(rapid.Bool().Draw(t, "blocked"), now) },
+			// rapid runs the action with the empty name after every other action, to check the invariants.
 			"": func(t *rapid.T) {
 				require.LessOrEqual(t, tr.sent.length, window)
 				require.Equal(t, accepted, tr.window.length+len(events.settled))
@@ -305,9 +312,12 @@ func TestTrackerInvariants(t *testing.T) {
 	})
 }
 
-// A message that is the only one in flight during a channel exception is the cause. If a whole shared
-// connection is closed instead, that must happen to the message twice.
+// If the broker raises an exception while only one message is in flight, that message is the cause and
+// fails. However, if the exception closes a whole shared connection, another user may have caused it, so
+// the message fails only when this happens a second time.
 func TestCulpritOnASharedConnection(t *testing.T) {
+	// exceptions maps true to an exception that closes only the channel, and false to an exception that closes
+	// the connection.
 	closes := map[bool]error{
 		true:  &amqp.Error{Code: amqp.NotFound, Server: true, Recover: true},
 		false: &amqp.Error{Code: amqp.NotImplemented, Server: true},
@@ -330,8 +340,9 @@ func TestCulpritOnASharedConnection(t *testing.T) {
 	}
 }
 
-// A message may already be stored when its channel closes. If its exchange is then deleted, the next
-// attempt causes an exception, but the outcome of the first attempt remains unknown.
+// Two messages are in flight when a channel exception occurs, so either may already be stored. The first is
+// then resent alone and causes the exception again, for example because its exchange has been deleted. It
+// fails with ErrChannelException, but the outcome of its first attempt must remain unknown.
 func TestCulpritMayBeStored(t *testing.T) {
 	tr, events := newTestTracker(10)
 	accept(tr, "0", "1")
@@ -345,8 +356,9 @@ func TestCulpritMayBeStored(t *testing.T) {
 	require.True(t, culprit.unknown)
 }
 
-// Even a nack proves that a message did not cause the channel exception, so a nacked suspect does not delay
-// other messages.
+// All messages in flight during a channel exception are suspected of causing it, and are resent one at a
+// time. A nack clears a suspect just as an ack does, so new messages are sent together again without
+// waiting for the retries.
 func TestNackedSuspectIsCleared(t *testing.T) {
 	tr, _ := newTestTracker(10)
 	accept(tr, "0", "1", "2", "3")
@@ -381,7 +393,9 @@ func TestRefusedByAnExchange(t *testing.T) {
 	require.LessOrEqual(t, times, 8)
 }
 
-// Switching nodes with no messages in flight does not start a probation, so later messages stay in order.
+// Moving to another node with no messages in flight does not start a probation, so later messages are sent
+// in order. If a message is still in flight, the new session is on probation and sends only one message per
+// routing key.
 func TestMoveKeepsTheOrder(t *testing.T) {
 	for inFlight, want := range map[int][]string{0: {"1", "2", "3"}, 1: {"0", "3"}} {
 		tr, _ := newTestTracker(10)
@@ -409,6 +423,8 @@ func TestSessionWithOnlyNacksIsReplaced(t *testing.T) {
 		tr.shared = shared
 		accept(tr, "0")
 		now := epoch
+		// nackAfter advances the time, sends the message, nacks it and queues it again. It returns the recovery
+		// step that the tracker requests.
 		refuse := func(after time.Duration) recovery {
 			now = now.Add(after)
 			require.Len(t, sendAll(tr, now), 1)
@@ -436,8 +452,9 @@ func TestSessionWithOnlyNacksIsReplaced(t *testing.T) {
 	}
 }
 
-// An unresponsive destination does not delay other destinations for long while the session is waiting to be
-// replaced.
+// Before a session is replaced because of nacks, sending stops until the outstanding confirms have arrived.
+// If one queue never confirms, the replacement is cancelled after minDrainTimeout, so that messages to
+// healthy queues are not delayed any longer.
 func TestSessionStaysIfADestinationIsSilent(t *testing.T) {
 	tr, events := newTestTracker(10)
 	tr.begin(epoch, 0, epoch)
@@ -446,6 +463,7 @@ func TestSessionStaysIfADestinationIsSilent(t *testing.T) {
 	now := epoch
 	for tr.nacks.recovery == keepChannel {
 		sendAll(tr, now)
+		// Nack the second message in flight, which is "full". The first, "silent", never gets a confirm.
 		tr.confirm(tr.sent.front.links[inStage].next, false, nil, now)
 		tr.retry(events.delayed[len(events.delayed)-1])
 		now = now.Add(minNackTimeout / 2)

@@ -74,7 +74,7 @@ func (p *parser) dropInternalUserEntries() {
 	p.entries = slices.DeleteFunc(p.entries, belongsToInternalUser)
 }
 
-// names returns the sorted names of the entries of one kind in a virtual host.
+// definedNames returns the sorted names of the entries of one kind in a virtual host.
 func (p *parser) names(kind Kind, vhost string) []string {
 	var names []string
 	for id := range p.seen {
@@ -86,6 +86,7 @@ func (p *parser) names(kind Kind, vhost string) []string {
 	return names
 }
 
+// isDefined reports whether the definitions files contain an entry with the given ID.
 func (p *parser) has(id ID) bool {
 	_, ok := p.seen[id]
 	return ok

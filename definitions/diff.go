@@ -141,7 +141,8 @@ func diffUser(
 	diffs := slices.DeleteFunc(differences(want, existing), func(d Difference) bool {
 		return d.Property == KeyPasswordHash
 	})
-	// A Restore must be the last change, because its request also contains the tags.
+	// A Restore must come after any Update of the same user, because the request that resets the password also
+	// sets the tags.
 	var restore []Change
 	if hash := existing.Text(KeyPasswordHash); !samePassword(want, hash, existing.Text(KeyHashing), passwords) {
 		// The hashes are not shown, because a hash is almost as sensitive as the password.
@@ -286,9 +287,9 @@ func (o Owned) Add(id ID, hashes map[string]string) {
 	}
 }
 
-// AfterPlan returns the record as it is after a plan has been applied. It contains the definitions from the
-// files that now exist, and those that have yet to be removed. The skipped changes were not applied, and
-// hashes contains password hashes by user name.
+// AfterPlan returns the record as it is after a plan has been applied. The result contains the definitions
+// from the files that now exist, and the definitions that have yet to be removed. The skipped argument
+// lists the changes that were not applied, and hashes contains password hashes by user name.
 func (o Owned) AfterPlan(plan Plan, skipped []Change, hashes map[string]string) Owned {
 	owned := Owned{}
 	for _, id := range plan.Present {

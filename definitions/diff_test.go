@@ -27,7 +27,7 @@ func parse(t *testing.T, text string) *definitions.Application {
 	return app
 }
 
-// shop contains a definition of every kind.
+// shopDefinitions is a definitions file that contains a definition of every kind.
 const shop = `
 vhosts:
   - name: shop
@@ -72,6 +72,7 @@ global_parameters:
   - {name: region, value: {name: north}}
 `
 
+// loadExport reads the definitions in testdata that were exported from a real cluster of the given series.
 func loadExport(t *testing.T, series string) *definitions.Application {
 	t.Helper()
 	loaded, err := os.ReadFile("testdata/definitions-" + series + ".json")
@@ -103,6 +104,7 @@ func TestDefinitionsAreCreatedInDependencyOrder(t *testing.T) {
 		assert.Equal(t, definitions.Create, change.Verb)
 		position[change.String()] = i
 	}
+	// In each pair, the first definition must be created before the second.
 	for _, order := range [][2]string{
 		{"vhost shop", "vhost limits shop"}, {"user orders", "permission orders in vhost shop"},
 		{"exchange orders in vhost shop", "topic permission orders on orders in vhost shop"},
@@ -179,7 +181,7 @@ func TestOnlyOwnedDefinitionsAreRemoved(t *testing.T) {
 	assert.Equal(t, []string{"binding e -> queue old in vhost /", "queue old in vhost /",
 		"exchange e in vhost /"}, removed)
 
-	// A definition stays owned until it has actually been removed.
+	// A definition stays owned until it has actually been removed. Skip the removal of the queue "old".
 	skipped := plan.WithVerb(definitions.Remove)[1:2]
 	owned = owned.AfterPlan(plan, skipped, nil)
 	assert.Equal(t, []definitions.ID{
@@ -198,6 +200,8 @@ func TestOwnedSurvivesJSON(t *testing.T) {
 	assert.ErrorContains(t, json.Unmarshal([]byte(`{"version":2}`), &decoded), "version 2")
 }
 
+// Each case compares the same desired user with a different cluster and a different record of earlier
+// declarations. The recorded fingerprint shows whether a password was changed in the stack or manually.
 func TestUsers(t *testing.T) {
 	id := definitions.ID{Kind: definitions.User, Name: "orders"}
 	desired := parse(t, "users: [{name: orders}]")
@@ -236,7 +240,8 @@ func TestUsers(t *testing.T) {
 			assert.NotContains(t, plan.Changes[0].Differences, stackHash)
 		})
 	}
-	// Changing the password manually does not protect tags that were changed at the same time.
+	// An operator has manually changed both the password and the tags. Only the password needs a Restore. The
+	// tags are reverted with an ordinary Update.
 	escalated := parse(t, "users: [{name: orders, tags: administrator, password_hash: '"+otherHash+
 		"', hashing_algorithm: rabbit_password_hashing_sha256}]")
 	plan := definitions.Diff(desired, escalated, definitions.Owned{id: definitions.Fingerprint(stackHash)},
@@ -283,6 +288,7 @@ func TestExportsAreRead(t *testing.T) {
 			})
 			require.NoError(t, err)
 			assert.Empty(t, definitions.Diff(filled, actual, nil, nil).Changes, "%s", text)
+			// A password variable that is unset is rejected, and so is one that is set but empty.
 			for _, set := range []bool{false, true} {
 				_, err = reparsed.ExpandSecrets(func(string) (string, bool) { return "", set })
 				assert.ErrorContains(t, err, "not set or empty: SH_DEST_PASSWORD")
@@ -325,6 +331,7 @@ func TestIncompleteExportsOfNewerSeries(t *testing.T) {
 
 	text, err := definitions.Render(actual.Portable(nil, topology.ManagedTag))
 	require.NoError(t, err)
+	// The first rendered item is the default virtual host, which the desired definitions do not list.
 	assert.Equal(t, withoutPositions(desired), withoutPositions(parse(t, string(text)))[1:], "%s", text)
 }
 
@@ -347,6 +354,8 @@ func TestRenderAndParseRoundTrip(t *testing.T) {
 	assert.Equal(t, withoutPositions(app), withoutPositions(parse(t, string(text))), "%s", text)
 }
 
+// withoutPositions returns the items of an application without their file positions, so that definitions
+// from different files can be compared.
 func withoutPositions(app *definitions.Application) []definitions.Item {
 	var items []definitions.Item
 	for _, item := range app.Items {

@@ -32,7 +32,7 @@ func FromExport(definitions, vhosts, exchanges []byte) (*Application, error) {
 		}
 		var entries []map[string]any
 		decoder := json.NewDecoder(bytes.NewReader(text))
-		// A float64 would round a large limit.
+		// Decode numbers as json.Number, because a float64 would round a large limit.
 		decoder.UseNumber()
 		if err := decoder.Decode(&entries); err != nil {
 			return nil, fmt.Errorf("reading the cluster's %s: %w", s.Key, err)
@@ -270,13 +270,16 @@ func keyRank(key string) int {
 	return len(keyOrder)
 }
 
+// addLimits adds the limits of the named user or virtual host, if it has any, to the properties of its
+// entry.
 func addLimits(properties map[string]any, a *Application, kind Kind, name string) {
 	if limits, limited := a.Find(ID{Kind: kind, Name: name}); limited {
 		properties[KeyLimits] = limits.Object(KeyLimits)
 	}
 }
 
-// passwordVariables maps the environment variables that a rendered file refers to, to their passwords.
+// passwordVariables maps the name of each environment variable in a rendered file to the password that it
+// stands for.
 type passwordVariables map[string]string
 
 // hide replaces the passwords in the URIs of a parameter with ${NAME} placeholders.

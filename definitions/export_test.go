@@ -9,8 +9,8 @@ import (
 	"warren/definitions"
 )
 
-// The file contains parameters with the same name but different passwords, and a parameter whose name
-// starts with a digit.
+// Render must generate a distinct, valid variable name for each distinct password. The file contains
+// parameters with the same name but different passwords, and a parameter whose name starts with a digit.
 func TestEachPasswordHasAVariable(t *testing.T) {
 	const file = `
 vhosts: [{name: a}, {name: b}]

@@ -99,13 +99,14 @@ type importer struct {
 	old, existing *Application
 	target        Target
 	kept          map[ID]Item
-	// users maps each old user name to its new name, or to "" if the user is not imported.
+	// newUserNames maps each old user name to its new name, or to "" if the user is not imported.
 	users map[string]string
 	// policies and operatorPolicies are the policies of the old cluster. newPolicies are the policies that
 	// will apply to the queues after the import.
 	policies, operatorPolicies, newPolicies policies
 }
 
+// note adds a note about an item to the result.
 func (m *importer) note(item Item, format string, args ...any) {
 	m.Notes = append(m.Notes, Note{Subject: item.String(), Text: fmt.Sprintf(format, args...)})
 }
@@ -122,6 +123,8 @@ func (m *importer) skip(item Item, reason string) bool {
 	return false
 }
 
+// willExist reports whether a definition will exist after the import, because it has been imported, already
+// exists in the target, or is built into RabbitMQ.
 func (m *importer) has(id ID) bool {
 	_, kept := m.kept[id]
 	_, exists := m.existing.Find(id)
@@ -203,6 +206,8 @@ func (m *importer) convert(item *Item) bool {
 	return true
 }
 
+// convertUser adapts a user's name and password to the target, and reports whether the user should be
+// imported.
 func (m *importer) convertUser(user *Item) bool {
 	properties := user.Properties
 	name := user.Name
@@ -264,6 +269,7 @@ func (m *importer) convertUserReference(item *Item) bool {
 	return true
 }
 
+// convertPolicy removes the obsolete keys from a policy, and reports whether the policy should be imported.
 func (m *importer) convertPolicy(policy *Item) bool {
 	definition := policy.Object(keyDefinition)
 	var obsolete []string
@@ -313,7 +319,8 @@ func (m *importer) convertQueue(queue Item) {
 	}
 	oldPolicy := m.policies.match(queue.ID, queueType)
 	if queueType == topology.ClassicQueue {
-		// A queue that overrides a default of quorum was made classic on purpose.
+		// If the old virtual host defaulted to quorum queues, a queue whose type is explicitly classic was made
+		// classic on purpose.
 		deliberate := queue.QueueType() == topology.ClassicQueue && oldDefault == topology.QuorumQueue
 		queueType = m.chooseQueueType(queue, oldPolicy, newDefault == topology.QuorumQueue && !deliberate)
 	}
@@ -382,7 +389,9 @@ func (m *importer) chooseQueueType(queue, policy Item, defaultsToQuorum bool) (q
 		return topology.ClassicQueue
 	}
 
-	// RabbitMQ compares x-delivery-limit only when an application explicitly declares a quorum queue.
+	// Keep the classic queue's unlimited redeliveries by setting x-delivery-limit to -1. RabbitMQ compares
+	// this argument only if an application redeclares the queue as a quorum queue, so it is not added where
+	// applications get a quorum queue by default. Their declarations would be rejected.
 	suffix := ""
 	if !defaultsToQuorum && m.target.Series.LimitsDeliveries() {
 		queue.Object("arguments")["x-delivery-limit"] = int64(-1)

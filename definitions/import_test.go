@@ -15,11 +15,14 @@ import (
 
 // Each case covers one difficulty in an export. The result must always be a valid definitions file.
 func TestImport(t *testing.T) {
+	// md5Hash is a password hash in the format that RabbitMQ used before 3.6.
 	digest := md5.Sum([]byte("saltold"))
 	oldHash := base64.StdEncoding.EncodeToString(append([]byte("salt"), digest[:]...))
 	const mirror = `"policies": [{"name": "ha", "pattern": "^(?!amq\\.)", "definition": {"ha-mode": "all"}}]`
 	const rights = `"configure": ".*", "write": ".*", "read": ".*"`
 	for name, test := range map[string]struct {
+		// export is the content of the export's top-level JSON object, existing contains the definitions that the
+		// stack already has, and vhost is the virtual host that is passed to ParseExport.
 		export, existing, vhost string
 		// want is the expected definitions file, and note is a substring of the expected notes.
 		want, note string

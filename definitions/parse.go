@@ -40,6 +40,8 @@ type Target struct {
 // is also available as a separate plugin that uses the same parameters.
 const federationPlugin = "rabbitmq_federation"
 
+// isReservedUser reports whether a user name belongs to the stack, so that an application must not declare
+// it.
 func (t Target) reserves(user string) bool {
 	return slices.Contains(t.Reserved, user) || user == topology.AgentUsername
 }
@@ -101,7 +103,9 @@ type parser struct {
 	notes   []Note
 }
 
-// tolerate reports a problem, or in lenient mode adds a note that describes the problem and the fallback.
+// tolerate handles a problem that RabbitMQ's own import tolerates. Normally it reports the problem with the
+// remedy. In lenient mode it adds a note instead, in which fallback describes what was done about the
+// problem.
 func (p *parser) tolerate(position Position, subject, problem, remedy, fallback string) {
 	if p.lenient {
 		p.notes = append(p.notes, Note{Subject: subject, Text: problem + ": " + fallback})
@@ -110,7 +114,7 @@ func (p *parser) tolerate(position Position, subject, problem, remedy, fallback 
 	p.add(position, subject, problem, remedy)
 }
 
-// add reports a problem with a subject such as "queue orders".
+// addProblem reports a problem with a subject such as "queue orders".
 func (p *parser) add(position Position, subject, problem, remedy string) {
 	p.problems = append(p.problems,
 		topology.Problem{File: position.File, Line: position.Line, Key: subject, Description: problem,

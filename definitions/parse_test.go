@@ -121,6 +121,8 @@ func TestJSONIsReadAsJSON(t *testing.T) {
 }
 
 func TestWarnings(t *testing.T) {
+	// Each case is a definitions file and a substring of the expected warnings. An empty substring means that
+	// there must be no warnings.
 	for _, test := range [][2]string{
 		{"users: [name: guest]", "app.yaml:1: user guest is RabbitMQ's well-known default user"},
 		{"queues: [{name: q, arguments: {x-max-lengt: 5}}]", `did you mean "x-max-length"?`},

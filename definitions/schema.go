@@ -344,7 +344,8 @@ func normalizeVHost(item Item) []Item {
 	for _, key := range []string{"metadata", "tracing", "cluster_state"} {
 		delete(p, key)
 	}
-	// Warren never turns off deletion protection. Only an operator does that.
+	// Drop the property unless it is true, so that it is not compared. Warren never turns off deletion
+	// protection, because that is left to the operator.
 	if p[KeyProtected] != true {
 		delete(p, KeyProtected)
 	}
@@ -380,6 +381,7 @@ func limitMap(limits any) map[string]any {
 	return result
 }
 
+// limitsItem returns the separate item that represents the limits of a user or a virtual host.
 func limitsItem(owner Item, kind Kind, limits map[string]any) Item {
 	return Item{
 		ID: ID{Kind: kind, Name: owner.Name}, Position: owner.Position,

@@ -31,10 +31,11 @@ const (
 	maxValues = 10_000_000
 )
 
-// reader converts the YAML nodes of one file to values.
+// yamlReader converts the YAML nodes of one file to values.
 type reader struct {
 	*parser
-	file  string
+	file string
+	// valueCount is the number of values that have been read from the file so far.
 	count *int
 }
 

@@ -273,7 +273,7 @@ func collectFailures(t *testing.T, interval time.Duration, try func() error) (fa
 	}
 }
 
-// greet sends the AMQP protocol header to a local port, and returns an error if no node responds.
+// probeAMQP sends the AMQP protocol header to a local port, and returns an error if no node responds.
 func greet(port int) error {
 	// A node on a busy machine may respond late. If the node is down, the connection is refused immediately.
 	const timeout = 10 * time.Second
@@ -292,8 +292,8 @@ func greet(port int) error {
 	return err
 }
 
-// get sends an HTTP GET request with basic authentication, and returns the status and the body. The status
-// is 0 if there is no response.
+// httpGet sends an HTTP GET request with basic authentication, and returns the status and the body. The
+// status is 0 if there is no response.
 func get(ctx context.Context, url, user, password string) (int, []byte) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

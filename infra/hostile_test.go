@@ -45,12 +45,14 @@ func TestHostileCallersAndNames(t *testing.T) {
 	address := net.JoinHostPort(ip, strconv.Itoa(topology.AgentPort))
 	flood(t.Context(), address, false)
 	flood(t.Context(), address, true)
+	// VmHWM is the peak memory use in KiB of process 1, which is the agent.
 	peak, err := strconv.Atoi(strings.Fields(docker("exec", node, "grep", "VmHWM", "/proc/1/status"))[1])
 	require.NoError(t, err)
 	t.Logf("the agent used at most %d KiB of memory", peak)
 	assert.Less(t, peak, 64<<10)
 	assert.Equal(t, before, countDownEvents(), "HAProxy must not mark a server as down during the flood")
 
+	// Declare queues and streams with unusual names, in virtual hosts with unusual names.
 	queues := 0
 	for vhost, names := range map[string][]string{
 		"/":  {".", "..", "%2F", "-q", "a\x00\x01b", `"'\`, strings.Repeat("x", 255), "plain"},
@@ -73,6 +75,7 @@ func TestHostileCallersAndNames(t *testing.T) {
 		}
 		require.NoError(t, conn.Close())
 	}
+	// Delete the node's container and volume. The deployment must give every queue a new replica on that node.
 	docker("rm", "-f", node)
 	docker("volume", "rm", node+"-data")
 	start := time.Now()

@@ -34,7 +34,8 @@ import (
 const (
 	// ordersQueue is a quorum queue that should have a replica on every node.
 	ordersQueue = "orders"
-	// backlog is the number of messages in ordersQueue between two steps.
+	// backlog is the number of messages that are left in ordersQueue after each step, and must survive the
+	// next.
 	backlog = 100
 
 	upCommand    = "warren up"
@@ -43,8 +44,8 @@ const (
 
 // TestRunbooks follows docs/day-two.md and docs/recovery.md on one stack. Each step begins and ends with a
 // healthy three-node cluster, and must preserve the messages that were confirmed before it. You can
-// therefore select steps with -run, but all of them need the first step. Stacks with several hosts are
-// tested in test/hosts, and operations under traffic in test/daytwo.
+// therefore select steps with -run, but always include the first step, which upgrades the cluster. Stacks
+// with several hosts are tested in test/hosts, and operations under traffic in test/daytwo.
 func TestRunbooks(t *testing.T) {
 	// Warren has no images for two consecutive release series. The older image is therefore the default image,
 	// patched to report version 4.2. That tests Warren's part of an upgrade, but not RabbitMQ's.
@@ -79,8 +80,8 @@ func TestRunbooks(t *testing.T) {
 		{"new volume", replaceVolume},
 		{"maintenance", maintain},
 		{"stop the whole cluster", stopAndStart},
-		// From here until the cluster is lost, the stack's configuration file contains secrets, which Configure
-		// would drop.
+		// From here until moveAndRebuild, the steps must not call Configure. It would drop the secrets that they
+		// write to the stack's configuration file.
 		{"new passwords and certificates", rotateSecrets},
 		{"new cookie", rotateCookie},
 		{"a deleted queue", restoreQueue},
@@ -110,6 +111,8 @@ func TestRunbooks(t *testing.T) {
 	r.AssertNothingLeft()
 }
 
+// upgradeSeries upgrades the cluster from 4.2 to 4.3 while it stays available, and checks that a downgrade
+// is refused.
 func upgradeSeries(r *operator) {
 	c := r.connect()
 	var plainPorts []int
@@ -131,6 +134,8 @@ func upgradeSeries(r *operator) {
 	r.Configure(map[string]any{"warren:image": r.repository + ":4.3"})
 }
 
+// upgradeMovedTag points the stack's image tag at a new image. The nodes must only switch to that image
+// with --upgrade.
 func upgradeMovedTag(r *operator) {
 	before := r.NodeIDs()
 	const image = "docker inspect --format '{{.Image}}' warren-prod-rabbit1"
@@ -149,6 +154,8 @@ func upgradeMovedTag(r *operator) {
 	assert.NotContains(r.t, r.run(image), old)
 }
 
+// correctFailedRestart deploys a setting with which nodes cannot start, with and without the trial node,
+// and then corrects it.
 func correctFailedRestart(r *operator) {
 	t := r.t
 	before := r.NodeIDs()
@@ -172,6 +179,7 @@ func correctFailedRestart(r *operator) {
 	assert.Equal(t, before[1:], r.NodeIDs()[1:])
 }
 
+// replaceContainers removes some containers, and checks that a deployment succeeds afterwards.
 func replaceContainers(r *operator) {
 	r.Remove("rabbit2", "rabbit3-join", "reconcile", "haproxy")
 	r.MustUp()
@@ -205,6 +213,7 @@ func checkProtection(r *operator) {
 	assert.Regexp(t, "Stash application created", result.StdOut)
 }
 
+// scale adds a fourth node and removes it again.
 func scale(r *operator) {
 	before := r.NodeIDs()
 	r.Configure(map[string]any{"warren:nodes": 4})
@@ -217,10 +226,12 @@ func scale(r *operator) {
 	assert.NotContains(r.t, volumes, "warren-"+r.Name+"-rabbit4-data")
 }
 
+// replaceVolume deletes the container and the data of a node, and deploys the node again.
 func replaceVolume(r *operator) {
 	r.runDocumented("docker rm -f warren-prod-rabbit2 && docker volume rm warren-prod-rabbit2-data", upCommand)
 }
 
+// maintain stops one node, consumes and publishes while it is down, and starts it again.
 func maintain(r *operator) {
 	r.runDocumented("warren stop rabbit2")
 	c := r.connect()
@@ -235,6 +246,8 @@ func stopAndStart(r *operator) {
 	r.runDocumented("warren start --all")
 }
 
+// rotateSecrets changes two passwords and renews the certificates. That must neither replace a node nor
+// close a connection.
 func rotateSecrets(r *operator) {
 	t := r.t
 	before := r.connect()
@@ -274,6 +287,8 @@ func rotateSecrets(r *operator) {
 	}
 }
 
+// rotateCookie changes the Erlang cookie, which is refused until the containers of all nodes have been
+// removed.
 func rotateCookie(r *operator) {
 	const cookie = "THESECONDCOOKIEOFTHISCLUSTER0123456789"
 	r.SetSecret("warren:erlangCookie", cookie)
@@ -283,6 +298,8 @@ func rotateCookie(r *operator) {
 	r.Run("rabbit3", "grep", "-q", cookie, topology.DataCookiePath)
 }
 
+// restoreQueue takes a backup, deletes two queues, and restores one from the backup and the other from the
+// definitions.
 func restoreQueue(r *operator) {
 	r.runDocumented("warren backup prod.warren --key backup.key",
 		"warren backup --check prod.warren --key backup.key")
@@ -294,12 +311,15 @@ func restoreQueue(r *operator) {
 	assert.Contains(r.t, r.runDocumented("warren dead-letters list"), "No matching messages")
 }
 
+// recoverSingleNode deletes two of the three nodes with their data, and recovers the cluster from the
+// third.
 func recoverSingleNode(r *operator) {
 	r.requireRefused("warren recover --key backup.key --yes", "a majority of the nodes has its data")
 	r.run("docker rm -f warren-prod-rabbit{2,3}", "docker volume rm warren-prod-rabbit{2,3}-data")
 	r.run("warren recover --key backup.key --yes")
 }
 
+// importState exports Pulumi's state, deletes it, and imports it again.
 func importState(r *operator) {
 	before := r.NodeIDs()
 	r.runDocumented("warren pulumi stack export --stack prod --file prod-state.json",
@@ -316,9 +336,9 @@ func importState(r *operator) {
 	r.UpExpectingNoChanges()
 }
 
-// moveAndRebuild migrates the messages to a new stack, as an operator would after losing the state. That
-// ends with the removal of the old cluster. To the old stack's state, this looks like the loss of the whole
-// cluster, so the stack is then rebuilt.
+// moveAndRebuild migrates the messages to a new stack, as an operator would after losing the state, and
+// then removes the old cluster with Docker commands. The old stack's state still exists, and its whole
+// cluster is now lost. The step uses that situation to test rebuilding a stack with --lost.
 func moveAndRebuild(r *operator) {
 	t := r.t
 	old := r.Outputs()
@@ -368,7 +388,8 @@ type operator struct {
 	repository string
 }
 
-// run runs commands that must succeed, and returns their output.
+// run runs shell commands that must succeed, and returns their output. The stack name "prod" in the
+// commands is replaced with the name of the test's stack.
 func (r *operator) run(commands ...string) string {
 	r.t.Helper()
 	output, err := r.Shell(commands...)

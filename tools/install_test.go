@@ -75,7 +75,7 @@ func TestInstallUsesTheOfficialDownload(t *testing.T) {
 	if err != nil {
 		t.Skip("needs curl")
 	}
-	// Only the mirror can be reached.
+	// This fake curl serves only file:// URLs, so that only the local release directory can be reached.
 	p.fakeProgram("curl", `[[ $* == *file://* ]] && exec `+curl+` "$@"; exit 6`)
 	p.withGo(fakeBuild)
 	p.env = []string{"PULUMI_RELEASES=file://" + release}

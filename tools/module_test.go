@@ -9,8 +9,8 @@ import (
 )
 
 func TestModulePathIsChanged(t *testing.T) {
-	// @ stands for the module path, which is "burrow" at first. That word must not change where it means
-	// something else.
+	// In these files, @ stands for the module path, which is initially "burrow". Each literal "burrow" is
+	// something else, such as a command or an image name, and tools/module must leave it unchanged.
 	files := map[string]string{
 		"go.mod":         "module @\n\nrequire @/clients v0.1.0\n\nreplace @/clients => ./clients\n",
 		"clients/go.mod": "module @/clients\n",

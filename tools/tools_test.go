@@ -18,8 +18,9 @@ import (
 type project struct {
 	t   *testing.T
 	dir string
-	// PATH consists of these two directories, which contain fake programs and links to the system's tools.
-	// They are separate so that writing a fake can never follow a link and overwrite a real tool.
+	// fakes and tools are the two directories on PATH. fakes contains fake programs, and tools contains links
+	// to the system's real tools. They are separate so that writing a fake can never follow a link and
+	// overwrite a real tool.
 	fakes, tools string
 	env          []string
 }

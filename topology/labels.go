@@ -26,7 +26,8 @@ const (
 	LabelOwner = "warren.owner"
 	// LabelArchive identifies the backup archive that a volume was restored from.
 	LabelArchive = "warren.archive"
-	// LabelOpenFiles is the open file limit of a node's container, or 0 if that limit was only a guess.
+	// LabelOpenFiles is the open file limit of a node's container. It is 0 if the limit that the container was
+	// created with was only a guess.
 	LabelOpenFiles = "warren.open-files"
 	// LabelDistribution records how a node communicates with other nodes. Its value is DistributionTLS or
 	// DistributionPlain.

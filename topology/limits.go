@@ -97,9 +97,10 @@ func (c *Cluster) LoadBalancerMemory() int64 {
 const (
 	// DefaultWALSize is RabbitMQ's default size limit for the write-ahead log, 512 MiB.
 	DefaultWALSize = 512 << 20
-	// walsInMemory is the ratio between a node's memory high watermark and the size of its write-ahead log.
-	// One log is being written while the previous log is flushed to the queues' segment files. In addition, an
-	// idle node uses 130 MiB, which is a fifth of the watermark with a memory limit of 1 GiB.
+	// watermarkToWALRatio is the ratio between a node's memory high watermark and the size of its write-ahead
+	// log. Two logs can be in memory at once, because one is being written while the previous log is flushed
+	// to the queues' segment files. In addition, an idle node uses 130 MiB, which is a fifth of the watermark
+	// with a memory limit of 1 GiB.
 	walsInMemory = 5
 )
 
@@ -108,8 +109,8 @@ const (
 //
 // Quorum queues and the metadata store keep the log's contents in memory until it is flushed. With the
 // default size, a node with little memory could reach its high watermark while the log is only half full.
-// The alarm would never clear, because blocked publishers cannot fill the log (observed with 1 GiB of
-// memory and 64 KiB messages).
+// The memory alarm would then never clear, because the log is flushed only when it is full, and blocked
+// publishers cannot fill it (observed with 1 GiB of memory and 64 KiB messages).
 func (c *Cluster) WALSize() int64 {
 	size := int64(float64(c.MemoryLimit.Bytes()) * c.MemoryHighWatermark / walsInMemory)
 	if size >= DefaultWALSize {

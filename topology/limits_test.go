@@ -13,7 +13,7 @@ func TestWALSize(t *testing.T) {
 		watermark float64
 		want      int64
 	}{
-		{0, 0.6, 0},
+		{0, 0.6, 0}, // Without a memory limit, RabbitMQ's default is kept.
 		{1 << 30, 0.5, 1 << 30 / 10},
 		{8 << 30, 0.6, 0}, // RabbitMQ's default is small enough.
 	} {

@@ -50,13 +50,14 @@ func (m Monitor) Peers() []Monitor {
 	return slices.DeleteFunc(m.Cluster.Monitors(), func(other Monitor) bool { return other.Host == m.Host })
 }
 
-// HasGrafana reports whether the stack's Grafana runs next to this monitor, which is true only for the first.
+// HasGrafana reports whether the stack's Grafana runs on this monitor's host. Only the first monitor has a
+// Grafana.
 func (m Monitor) HasGrafana() bool {
 	return m.Cluster.HasGrafana() && m.Host == m.Cluster.MonitoringHosts[0]
 }
 
-// Name returns the name that a program on the monitor's host has within the stack, such as "prometheus-h1".
-// The program is [PrometheusHost], [AlertmanagerHost] or [GrafanaHost].
+// Name returns the name within the stack of one of the monitor's programs, such as "prometheus-h1". The
+// program argument is [PrometheusHost], [AlertmanagerHost] or [GrafanaHost].
 func (m Monitor) Name(program string) string { return strings.TrimSuffix(program+"-"+m.Host, "-") }
 
 // ContainerName returns the name of the container that runs a program. See [Monitor.Name].
@@ -94,8 +95,8 @@ func (m Monitor) Output() MonitorOutput {
 // MonitoringVolumeName returns the name of the data volume of a monitoring container.
 func MonitoringVolumeName(container string) string { return container + VolumeSuffix }
 
-// MonitorOutput describes how to reach a [Monitor]. The user of its web pages is Outputs.Username, and the
-// password is Outputs.StatsPassword.
+// MonitorOutput describes how to reach a [Monitor]. To log in to its web UIs, use Outputs.Username and
+// Outputs.StatsPassword.
 type MonitorOutput struct {
 	Host            string `json:"host,omitempty"`
 	PrometheusURL   string `json:"prometheusUrl"`

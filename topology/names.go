@@ -59,7 +59,7 @@ const (
 	AlertmanagerClusterPort = 9094
 	// GrafanaWebPort serves Grafana's web UI.
 	GrafanaWebPort = 3000
-	// These are the TLS counterparts of the first four ports.
+	// These are the TLS counterparts of AMQPPort, ManagementPort, StatsPort and PrometheusPort.
 	AMQPTLSPort       = 5671
 	ManagementTLSPort = 15671
 	StatsTLSPort      = 8443
@@ -93,7 +93,8 @@ func MetricsPorts(tls bool) (node, balancer int) {
 // StatsPath is the URL path of the load balancer's statistics page on StatsPort.
 const StatsPath = "/stats"
 
-// Every name includes the name of the stack, so that any number of stacks can share a Docker engine.
+// The name of every Docker object includes the name of its stack, so that any number of stacks can share a
+// Docker engine.
 
 // namePrefix is the prefix of the names of all objects that Warren creates on a Docker engine.
 const namePrefix = "warren-"
@@ -144,8 +145,8 @@ func EngineResource(host string) string { return "engine-" + host }
 
 // Environment variables.
 const (
-	// LostVariable is read by the Pulumi program. If it is "1", a new, empty cluster may replace a cluster of
-	// which no trace can be found.
+	// LostVariable is read by the Pulumi program. If it is "1", the program may create a new, empty cluster
+	// even though it can find no trace of the cluster that was deployed earlier.
 	LostVariable = "WARREN_LOST"
 	// UpgradeVariable is read by the Pulumi program. If it is "1", the images that the stack's tags currently
 	// point to are deployed instead of the images recorded in the state.
@@ -168,10 +169,10 @@ const (
 	LogFormatVariable = "WARREN_LOG_FORMAT"
 )
 
-// UnreachableEngine is the placeholder address for the Docker provider of a host that does not respond.
-// Regardless of its settings, the provider pings every engine that is not reached over SSH. If the ping
-// fails, it fails even for unchanged resources (see provider/image.go in pulumi-docker 4.10). The
-// placeholder cannot be resolved, so no other engine can be modified by accident.
+// UnreachableEngine is the placeholder address for the Docker provider of a host that does not respond. It
+// is an ssh:// address because the provider always pings an engine that is reached in any other way, and a
+// failed ping makes the provider fail even for unchanged resources (see provider/image.go in pulumi-docker
+// 4.10). The placeholder cannot be resolved, so no other engine can be modified by accident.
 const UnreachableEngine = "ssh://host-was-unreachable.run-pulumi-up-first.invalid"
 
 // The queue types, and the queue argument that selects the type.

@@ -95,9 +95,9 @@ type Outputs struct {
 // the state.
 const ClusterType = "warren:index:Cluster"
 
-// AddressesVariable is an environment variable that can name a file to which the Pulumi program writes its
-// outputs, without secrets. This saves querying Pulumi for them, which would take a sixth of the time of a
-// deployment without changes.
+// AddressesVariable is an environment variable. If it is set, the Pulumi program writes the stack outputs,
+// without secrets, to the file that it names. Reading that file is faster than querying Pulumi for the
+// outputs, which would take a sixth of the time of a deployment that changes nothing.
 const AddressesVariable = "WARREN_ADDRESSES"
 
 // HasTLS reports whether the URLs and ports refer to TLS listeners.

@@ -47,8 +47,9 @@ const (
 	RunPath = "/run/warren"
 	// JobStatusPath is the file in which a job reports what it is waiting for and what it refuses to do.
 	JobStatusPath = RunPath + "/job.json"
-	// TrialRequestsPath contains the requests, if any, to send to a trial node. TrialAnswersPath receives the
-	// reason for each request that the node rejected.
+	// TrialRequestsPath contains the management API requests, if any, to send to a trial node.
+	// TrialAnswersPath is where the results are written: for each request, the reason why the node rejected
+	// it, or an empty string.
 	TrialRequestsPath = UploadPath + "/requests.json"
 	TrialAnswersPath  = RunPath + "/answers.json"
 	// PauseSocketPath is the socket through which a backup requests that the agent stop RabbitMQ temporarily.

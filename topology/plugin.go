@@ -16,8 +16,8 @@ import (
 // not apply.
 var PluginDirs = []string{"/usr/lib/rabbitmq/plugins", "/opt/rabbitmq/plugins"}
 
-// firstZipYear is the earliest year that a ZIP archive can represent. An entry without a date appears to be
-// older.
+// firstZipYear is the earliest year that a ZIP archive can represent. Package zip reports an earlier year
+// for an entry that has no date.
 const firstZipYear = 1980
 
 var (

@@ -13,10 +13,12 @@ import (
 func TestPluginsPublishTheirProtocols(t *testing.T) {
 	plugins := []string{"rabbitmq_shovel", "rabbitmq_stream_management", "rabbitmq_mqtt"}
 	for _, test := range []struct {
-		name         string
-		config       topology.Config
+		name   string
+		config topology.Config
+		// mqtt and stream are the expected ports of the three nodes for each protocol.
 		mqtt, stream []int
-		published    int
+		// published is the expected number of client ports that each node publishes.
+		published int
 	}{
 		{"no plugin", topology.Config{}, nil, nil, 2},
 		{"plain text", topology.Config{Plugins: plugins}, []int{1884, 1885, 1886}, []int{5553, 5554, 5555}, 4},
@@ -36,6 +38,7 @@ func TestPluginsPublishTheirProtocols(t *testing.T) {
 			assert.NotContains(t, ports, "stomp")
 			assert.Len(t, c.ClientPorts(c.Nodes[1]), test.published)
 			if test.mqtt != nil {
+				// The load balancer's port comes immediately before the first node's port.
 				assert.Equal(t, test.mqtt[0]-1, c.Outputs(sampleSecrets).LoadBalancer.ProtocolPorts["mqtt"])
 			}
 		})

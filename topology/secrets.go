@@ -34,7 +34,7 @@ func (s Secrets) AgentPassword() string { return s.derivePassword("warren agent'
 
 // UserPassword returns the default password of an application user. It is derived from the Erlang cookie,
 // because anyone with the cookie already controls the cluster, and because the cookie stays the same when
-// the passphrase changes.
+// the stack's Pulumi passphrase changes.
 func (s Secrets) UserPassword(user string) string {
 	return s.derivePassword("password of user " + user)
 }

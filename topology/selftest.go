@@ -103,11 +103,11 @@ func CheckOTPForData(written, next int) error {
 		"OTP %d", written, next)
 }
 
-// CheckOTPForRollingRestart is [CheckOTPForData] for a cluster of the given series whose nodes change one
-// at a time, so that both versions run together.
+// CheckOTPForRollingRestart is like [CheckOTPForData], but for a rolling restart of a cluster of the given
+// series, during which nodes with the running and the next Erlang/OTP version must work together.
 //
-// Erlang nodes can communicate across two major versions (https://www.erlang.org/doc/system/misc.html). With
-// Khepri, RabbitMQ 4.3 and older do not support a rolling upgrade from OTP 27 to a later version
+// Erlang nodes can communicate across two major versions (https://www.erlang.org/doc/system/misc.html).
+// With Khepri, RabbitMQ 4.3 and older do not support a rolling upgrade from OTP 27 to a later version
 // (https://www.rabbitmq.com/docs/which-erlang).
 func CheckOTPForRollingRestart(running, next int, series Series) error {
 	const lastOTPBeforeBreak = 27

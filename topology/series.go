@@ -51,8 +51,8 @@ func matchSeries(pattern *regexp.Regexp, s string) (Series, bool) {
 // String returns the series as RabbitMQ writes it, such as "4.3".
 func (s Series) String() string { return strconv.Itoa(s.Major) + "." + strconv.Itoa(s.Minor) }
 
-// Compare returns a negative number when s is older than other, 0 when they are the same, a positive one when
-// it is newer.
+// Compare returns a negative number if s is older than other, 0 if they are the same series, and a positive
+// number if s is newer.
 func (s Series) Compare(other Series) int {
 	return cmp.Or(cmp.Compare(s.Major, other.Major), cmp.Compare(s.Minor, other.Minor))
 }
@@ -94,8 +94,9 @@ func (s Series) HasRAMNodes() bool { return !s.NewClustersUseKhepri() }
 // only to Mnesia; 4.3 accepts the key and ignores it.
 func (s Series) HasPartitionHandling() bool { return s.HasMnesia() }
 
-// HasBackups reports whether Warren can back up and restore the messages of a series. It needs Khepri, and
-// internal functions that older series do not have. The self-test decides whether a given image has them.
+// HasBackups reports whether Warren can back up and restore messages on this series. Backups need Khepri,
+// and internal RabbitMQ functions that older series do not have. The self-test checks whether a given image
+// has these functions.
 func (s Series) HasBackups() bool { return s.atLeast(4, 3) }
 
 // HasRaftChaos reports whether the series includes the rabbit_chaos module, which makes a node kill its own

@@ -211,7 +211,8 @@ type Reach struct {
 	Local []string `json:"near"`
 	// TLSPortOffset is the difference between a published TLS port and the corresponding plain-text port.
 	TLSPortOffset int `json:"tlsPortOffset"`
-	// ServerName is the name to expect in the nodes' certificates. If it is empty, the address is expected.
+	// ServerName is the name to expect in the nodes' certificates. If it is empty, a certificate must be valid
+	// for the address that the agent connects to.
 	ServerName string `json:"serverName,omitempty"`
 }
 

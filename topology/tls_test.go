@@ -17,6 +17,7 @@ import (
 
 var tlsSecrets = topology.Secrets{AdminPassword: "a", StatsPassword: "b", ErlangCookie: "c"}
 
+// clusterWithTLS returns the default cluster with the given TLS mode.
 func withTLS(t *testing.T, mode topology.TLS) *topology.Cluster {
 	t.Helper()
 	c, err := stackconfig.New("test", topology.Config{TLS: mode})
@@ -48,8 +49,11 @@ func TestPortsWithTLS(t *testing.T) {
 func TestMetricsPortsArePublishedOnlyWithHosts(t *testing.T) {
 	for name, test := range map[string]struct {
 		config topology.Config
-		node   int
-		want   []string
+		// node is the metrics port that the nodes must publish.
+		node int
+		// want lists the load balancer's ports other than its client ports, each as "address:port
+		// usedByOtherHosts".
+		want []string
 	}{
 		"one engine": {config: topology.Config{TLS: topology.TLSRequired}},
 		"hosts": {topology.Config{Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99"},
@@ -70,6 +74,7 @@ func TestMetricsPortsArePublishedOnlyWithHosts(t *testing.T) {
 			assert.Equal(t, test.want, got)
 			if c.HasHosts() {
 				assert.Contains(t, c.HostPorts(), test.node)
+				// Subtracting the expected metrics port from the sum of the two yields the other metrics port.
 				assert.NotContains(t, c.HostPorts(),
 					topology.PrometheusPort+topology.PrometheusTLSPort-test.node,
 					"only one of the two metrics ports may be published")

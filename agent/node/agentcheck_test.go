@@ -44,6 +44,8 @@ func TestAgentCheckResponses(t *testing.T) {
 	}
 }
 
+// A load balancer is identified by its IP address. It counts as uninformed until it has received the given
+// state, or until it has sent no check for balancerTimeout.
 func TestAgentCheckTracksLoadBalancers(t *testing.T) {
 	handler := newAgentCheckHandler(nil)
 	now := time.Now()

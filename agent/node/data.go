@@ -22,8 +22,8 @@ type nodeData struct {
 // directory returns RabbitMQ's data directory for the node.
 func (d nodeData) directory() string { return filepath.Join(d.home, "mnesia", d.node) }
 
-// identityFile returns the path of the file that records which cluster the data belongs to. It is used
-// while RabbitMQ is not running.
+// identityFile returns the path of the file that records which cluster the data belongs to. The agent needs
+// this record while RabbitMQ is not running and so cannot be queried.
 func (d nodeData) identityFile() string { return filepath.Join(d.home, topology.IdentityFile) }
 
 // serialFile returns the path of the file in which RabbitMQ counts its boots.
@@ -47,9 +47,9 @@ func (d nodeData) initialized() bool {
 }
 
 // wasReset reports whether the files are the remains of a node that was up and was then reset with
-// `rabbitmqctl reset`. A reset deletes the serial file, but so does a migration from Mnesia to Khepri. In
-// series that support that migration, the message stores must therefore be missing too, as they are after a
-// reset with Mnesia.
+// `rabbitmqctl reset`. The sign of a reset is a missing serial file. However, a migration from Mnesia to
+// Khepri deletes that file too. In a release series that supports the migration, wasReset therefore also
+// requires the message stores to be missing, as they are after a reset with Mnesia.
 func (d nodeData) wasReset() bool {
 	series, wasUp := plan.SeriesOf(d.origin().Version)
 	if !wasUp || !isMissing(d.serialFile()) {
@@ -113,8 +113,9 @@ func (d nodeData) setAside(now time.Time) (string, error) {
 }
 
 // discardFirstBoot moves away the files left by an incomplete first boot, so that the next boot starts from
-// scratch. A node that was killed while creating its files may never be able to boot with them. The
-// destination is always the same, because a misconfigured node fails repeatedly.
+// scratch. A node that was killed while creating its files may never be able to boot with them. Each call
+// overwrites the same destination, so that a misconfigured node that fails repeatedly does not pile up
+// copies.
 //
 // It returns the destination, or an empty string if there were no files or the data is initialized.
 func (d nodeData) discardFirstBoot() (string, error) {

@@ -17,6 +17,7 @@ var series43 = topology.Series{Major: 4, Minor: 3}
 
 func emptyVolume(t *testing.T) nodeData { return nodeData{home: t.TempDir(), node: "rabbit@rabbit1"} }
 
+// writeData creates the node's data directory with one file in it, named "msg".
 func writeData(t *testing.T, d nodeData) {
 	t.Helper()
 	require.NoError(t, os.MkdirAll(d.directory(), 0o700))
@@ -35,6 +36,7 @@ func TestAnEmptyVolumeHasNoData(t *testing.T) {
 func TestUnreadableDirectoryCountsAsData(t *testing.T) {
 	d := emptyVolume(t)
 	require.NoError(t, os.MkdirAll(filepath.Dir(d.directory()), 0o700))
+	// Put a regular file where the directory should be, so that reading the directory fails.
 	require.NoError(t, os.WriteFile(d.directory(), nil, 0o600))
 	assert.True(t, d.exists())
 }
@@ -73,7 +75,8 @@ func TestFailedFirstBootIsDiscarded(t *testing.T) {
 	require.NoError(t, err)
 	assert.Empty(t, destination, "there is nothing to move")
 
-	for range 2 { // The boot may fail repeatedly.
+	// A node can fail its first boot repeatedly, so discarding must also work a second time.
+	for range 2 {
 		writeData(t, d)
 		require.NoError(t, os.WriteFile(flags, nil, 0o600))
 		assert.False(t, d.initialized())
@@ -86,7 +89,7 @@ func TestFailedFirstBootIsDiscarded(t *testing.T) {
 	require.NoError(t, os.WriteFile(flags, nil, 0o600))
 	_, err = d.discardFirstBoot()
 	require.NoError(t, err)
-	assert.NoFileExists(t, flags, "3.x writes the flags before anything else")
+	assert.NoFileExists(t, flags, "a lone flags file, which 3.x writes first, must be moved too")
 
 	writeData(t, d)
 	require.NoError(t, os.WriteFile(filepath.Join(d.directory(), "rabbit_serial"), []byte("1.\n"), 0o600))
@@ -148,6 +151,8 @@ func TestOnlyAnEmptyFileOfFlagsIsDropped(t *testing.T) {
 // RabbitMQ 4.0 to 4.2 can use either Mnesia or Khepri, and only a feature flag records which.
 func TestFlagsFileIsKeptIfItSelectsTheMetadataStore(t *testing.T) {
 	d := emptyVolume(t)
+	// removesEmptyFile creates an empty feature flags file, and reports whether it is removed on RabbitMQ
+	// 4.minor.
 	drops := func(minor int) bool {
 		require.NoError(t, os.WriteFile(d.directory()+flagsSuffix, nil, 0o600))
 		removed, err := d.removeEmptyFlagsFile(topology.Series{Major: 4, Minor: minor})
@@ -155,7 +160,7 @@ func TestFlagsFileIsKeptIfItSelectsTheMetadataStore(t *testing.T) {
 		return removed
 	}
 	writeData(t, d)
-	assert.True(t, drops(2), "a first boot has no data")
+	assert.True(t, drops(2), "during a first boot, there is no data to protect")
 	require.NoError(t, d.recordIdentity(rabbitmq.Identity{ClusterID: "id-1", Version: "4.2.9"}))
 	assert.False(t, drops(2), "in 4.2, the flag selects the metadata store")
 	assert.True(t, drops(3), "4.3 always uses Khepri")
@@ -165,7 +170,8 @@ func TestInstalledFilesAreForOneAccountOnly(t *testing.T) {
 	dir := t.TempDir()
 	from, to := filepath.Join(dir, "from"), filepath.Join(dir, "to")
 	require.NoError(t, os.WriteFile(from, []byte("secret"), 0o400))
-	for range 2 { // The file already exists when a container restarts.
+	// Install twice, because the destination already exists when a container restarts.
+	for range 2 {
 		require.NoError(t, install(from, to, account{os.Getuid(), os.Getgid()}))
 	}
 	info, err := os.Stat(to)

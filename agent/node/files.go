@@ -39,8 +39,8 @@ func rabbitmqAccount() (account, error) {
 // PrepareFiles gives the rabbitmq user access to the container's volume, its Erlang cookie, and any
 // definitions and certificates. It must run as root.
 //
-// The volume has a different owner when it is new or the image has changed. Files uploaded through the
-// Docker engine belong to root, and RabbitMQ rejects a cookie that other users can read.
+// The volume belongs to another user if it is new or if the container image has changed. Files uploaded
+// through the Docker engine belong to root, and RabbitMQ rejects a cookie that other users can read.
 func PrepareFiles() error {
 	owner, err := rabbitmqAccount()
 	if err != nil {
@@ -69,7 +69,8 @@ func PrepareFiles() error {
 // if the stack uses TLS. The certificates are uploaded to the job, because the job's container can be
 // replaced while the node keeps running.
 func prepareCertificate(owner account) error {
-	if _, err := os.Stat(topology.UploadedInterNodePath); err == nil { // The reconcile job has no shared volume.
+	// The reconcile job gets certificates but has no shared volume, so the directory has to be created.
+	if _, err := os.Stat(topology.UploadedInterNodePath); err == nil {
 		if err := os.MkdirAll(topology.TLSPath, 0o700); err != nil {
 			return err
 		}
@@ -104,8 +105,9 @@ func prepareCertificate(owner account) error {
 	return nil
 }
 
-// removeStaleFile removes a file that a previous join job installed and the current one does not have. It
-// does nothing in a node's own container, which has no uploaded certificates.
+// removeStaleFile removes a certificate file that a previous join job installed, but that was not uploaded
+// to the current job. It does nothing in a node's own container, to which no certificates are ever
+// uploaded.
 func removeStaleFile(file string) error {
 	_, err := os.Stat(topology.UploadedCertificatePath)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -120,14 +122,15 @@ func removeStaleFile(file string) error {
 	return nil
 }
 
-// firstMissingFile returns the first file in a directory that is referenced by the configuration files but
-// does not exist. It returns an empty string if they all exist.
+// firstMissingFile searches RabbitMQ configuration files for paths inside directory, and returns the first
+// such path that does not exist. It returns an empty string if they all exist.
 func firstMissingFile(directory string, configurations ...string) string {
 	reference := regexp.MustCompile(regexp.QuoteMeta(directory) + `/[A-Za-z0-9._-]+`)
 	for _, configuration := range configurations {
 		text, err := os.ReadFile(configuration)
 		if err != nil {
-			continue // Some files are optional, and RabbitMQ reports a required one that is missing.
+			// Some configuration files are optional. If a required one is missing, RabbitMQ reports that itself.
+			continue
 		}
 		for _, file := range reference.FindAllString(string(text), -1) {
 			if _, err := os.Stat(file); err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+// Whatever a pulse contains, the response to HAProxy must be a single line with a known state.
 func FuzzEveryPulseGivesOneLine(f *testing.F) {
 	f.Add([]byte(`{"tickSeconds":60,"members":3,"present":1,"draining":false,"lost":["quorum_queues"]}`))
 	f.Add([]byte(`{"tickSeconds":-1,"members":0,"present":-1}`))
@@ -33,6 +34,7 @@ func TestAgentCheckLimitsTrackedLoadBalancers(t *testing.T) {
 		handler.recordResponse(fmt.Sprint(i), stateReady, now)
 	}
 	require.Len(t, handler.balancers, maxBalancers)
+	// By this time all earlier entries have expired, so they are dropped to make room for the new one.
 	handler.recordResponse("later", stateReady, now.Add(2*balancerTimeout))
 	require.Len(t, handler.balancers, 1)
 }

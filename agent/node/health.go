@@ -13,7 +13,8 @@ import (
 	"warren/topology"
 )
 
-// health guards the pulse tracker from which the load balancers' checks are answered.
+// health protects the pulse tracker with a mutex. The agent answers the load balancers' checks from this
+// tracker. See readiness.go for what a pulse is.
 type health struct {
 	mu      sync.Mutex
 	tracker pulseTracker

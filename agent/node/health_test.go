@@ -23,7 +23,8 @@ func sendPulse(t *testing.T, text string) {
 	conn, err := net.Dial("udp4", fmt.Sprintf("127.0.0.1:%d", topology.AgentPort))
 	require.NoError(t, err)
 	defer conn.Close()
-	_, _ = conn.Write([]byte(text)) // This fails until the agent is listening.
+	// Ignore the error, because the write can fail until the agent is listening.
+	_, _ = conn.Write([]byte(text))
 }
 
 func TestReadinessFollowsThePulses(t *testing.T) {
@@ -31,6 +32,7 @@ func TestReadinessFollowsThePulses(t *testing.T) {
 	go a.receivePulses(t.Context())
 	assert.Equal(t, stateReady, a.readiness().State, "a node is ready until its first pulse")
 
+	// awaitState keeps sending a pulse until the node's readiness is want.
 	awaitState := func(want readinessState, text string) {
 		t.Helper()
 		assert.Eventually(t, func() bool {
@@ -52,6 +54,7 @@ func TestStoppingNodeWaitsForLoadBalancers(t *testing.T) {
 	a := New(plan.Desired{Self: "rabbit@rabbit1"}, "COOKIE", slog.New(slog.DiscardHandler))
 	server := httptest.NewServer(a.handler())
 	defer server.Close()
+	// sendCheck sends an agent check as a load balancer does.
 	ask := func() {
 		conn, err := net.Dial("tcp", server.Listener.Addr().String())
 		require.NoError(t, err)

@@ -19,6 +19,9 @@ import (
 // when the engine restarts the container.
 func CheckDataLocation() error { return checkDataLocation(topology.NodeVolumePath, topology.DataPath) }
 
+// checkDataLocation implements CheckDataLocation. If the node keeps its data in a host directory, that
+// directory is mounted at data and the node's volume is mounted at volume. Otherwise the volume is mounted
+// at data, and the path volume does not exist.
 func checkDataLocation(volume, data string) error {
 	usesDirectory := !isMissing(volume)
 	if !usesDirectory {

@@ -18,9 +18,11 @@ func TestCheckDataLocation(t *testing.T) {
 	write := func(directory, name, text string) {
 		require.NoError(t, os.WriteFile(filepath.Join(directory, name), []byte(text), 0o600))
 	}
-	require.NoError(t, checkDataLocation(noVolume, data), "a node that has never had a directory")
+	require.NoError(t, checkDataLocation(noVolume, data), "the node keeps its data on its volume")
+	// A host directory is mounted, but the volume has no record of it.
 	require.ErrorContains(t, checkDataLocation(volume, data), "was moved")
 
+	// From here on, the volume records a host directory, and the token that this directory must contain.
 	location, err := json.Marshal(topology.DataLocation{Directory: "/mnt/rabbit1", Token: "current"})
 	require.NoError(t, err)
 	write(volume, topology.LocationFile, string(location))

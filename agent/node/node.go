@@ -91,8 +91,9 @@ func New(desired plan.Desired, cookie string, log *slog.Logger) *Agent {
 	return a
 }
 
-// errNotUp is returned if the agent is stopped before RabbitMQ has booted. The data may have been written
-// by another version, so the container's exit status must not suggest that this version has run on it.
+// errNotUp is returned if the agent is stopped before RabbitMQ has booted. The node's data may have been
+// written by another RabbitMQ version. The container must exit with a failure, because a successful exit
+// would suggest that the version in this container has run on that data.
 var errNotUp = errors.New("stopped before RabbitMQ was up")
 
 // errRestoring is returned if the volume contains an unfinished restore.
@@ -160,8 +161,8 @@ func (a *Agent) discardFirstBoot() {
 	}
 }
 
-// start follows the planner until RabbitMQ has started. It returns nil without starting RabbitMQ if stop is
-// closed first.
+// start runs the planner's actions until RabbitMQ has started. It returns nil without starting RabbitMQ if
+// stop is closed first.
 func (a *Agent) start(ctx context.Context, stop <-chan struct{}) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -212,6 +213,8 @@ func (a *Agent) awaitCertificate(ctx context.Context) bool {
 	}
 }
 
+// loop returns a control loop that observes the cluster and carries out the planner's actions from inside
+// this node's container.
 func (a *Agent) loop(desired func() plan.Desired) *reconcile.Loop {
 	return &reconcile.Loop{
 		Observer: observe.New(a.rabbit, localFirst{a}, a.desired.Names()),
@@ -339,8 +342,9 @@ func (a *Agent) stop(ctx context.Context) {
 		a.stopServer(ctx, start)
 		return
 	}
-	// The other nodes may be asked to stop slightly later. In that case, interrupt whatever this node is
-	// doing, because an observation or a drain can hang for a minute once the majority is gone.
+	// The other nodes may be asked to stop slightly later than this node. Keep checking for that, and skip the
+	// rest of the drain if it happens, because an observation or a drain can hang for a minute once the
+	// majority is gone.
 	drainCtx, interrupt := context.WithCancelCause(ctx)
 	defer interrupt(nil)
 	go func() {
@@ -361,7 +365,8 @@ func (a *Agent) stop(ctx context.Context) {
 
 var errAllStopping = errors.New("all nodes stopping together: skipping the drain")
 
-// drainAndStop follows the planner until RabbitMQ has stopped. Its deadlines are measured from start.
+// drainAndStop runs the planner's actions until RabbitMQ has stopped. Its deadlines are measured from
+// start, the time at which the stop was requested.
 func (a *Agent) drainAndStop(ctx context.Context, start time.Time) error {
 	a.awaitLoadBalancers(ctx)
 	ctx, cancel := context.WithDeadline(ctx, start.Add(StopTimeout-shutdownTime))

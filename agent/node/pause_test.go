@@ -9,6 +9,8 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
+// In each case, a backup sends keepalives for an hour, and then something happens that must end the pause.
+// wantDelay is how much longer the pause lasts after the last keepalive.
 func TestPauseEndsAutomatically(t *testing.T) {
 	for name, test := range map[string]struct {
 		then  func(backup net.Conn, stop chan struct{})
@@ -23,6 +25,7 @@ func TestPauseEndsAutomatically(t *testing.T) {
 			began := time.Now()
 			stop := make(chan struct{})
 			go func() {
+				// Read the agent's notification that RabbitMQ has stopped.
 				_, _ = backup.Read(make([]byte, 1))
 				for range 60 {
 					time.Sleep(time.Minute)

@@ -14,7 +14,7 @@ import (
 	"warren/topology"
 )
 
-// electionInterval is how often an agent checks whether it should be the one that exports the cluster's
+// exporterCheckInterval is how often an agent checks whether it is responsible for exporting the cluster's
 // metrics.
 const electionInterval = 5 * time.Second
 
@@ -97,8 +97,9 @@ func (a *Agent) allStopping(ctx context.Context) bool {
 	if !a.announceStop(ctx, a.desired.Names()) {
 		return false
 	}
-	// RabbitMQ can take a minute to list the members while some of them are shutting down. In that case, only
-	// the seeds are considered.
+	// The configuration only lists the seeds and this node, so query RabbitMQ for the other members. That can
+	// take a minute while some of them are shutting down. If the query times out, only the seeds are
+	// considered.
 	const membersTimeout = time.Second
 	listCtx, cancel := context.WithTimeout(ctx, membersTimeout)
 	defer cancel()
@@ -118,9 +119,12 @@ func (a *Agent) announceStop(ctx context.Context, nodes []plan.NodeName) bool {
 				return
 			}
 			if status.Node != nil && status.Node.Booting && time.Since(status.Since) < StopTimeout {
-				a.peerBooting.Store(true) // Never reset, because its replicas may still be catching up after the boot.
+				// The flag is never cleared, because that node's replicas may still be catching up after it has booted.
+				a.peerBooting.Store(true)
 			}
-			a.setPeerStopping(node, status.Phase == peer.Stopping) // A node in any other phase has restarted.
+			// If a node was stopping earlier and now reports another phase, it has restarted and no longer counts as
+			// stopping.
+			a.setPeerStopping(node, status.Phase == peer.Stopping)
 		})
 	}
 	wg.Wait()

@@ -59,8 +59,8 @@ type healthState struct {
 	Silence time.Duration
 	// ProbeFailed is true if the node has also failed to respond to an AMQP probe since the last pulse.
 	ProbeFailed bool
-	// MinorityFor and LostFor are the durations for which consecutive pulses have reported a minority or a
-	// lost Raft system.
+	// MinorityFor is how long consecutive pulses have reported that the node is in a minority. LostFor is how
+	// long they have reported that a Raft system is no longer running.
 	MinorityFor, LostFor time.Duration
 }
 
@@ -82,8 +82,8 @@ func (p pulseReport) timeout() time.Duration {
 // queuesStopped reports whether the node is running while its queues have stopped.
 func (s healthState) queuesStopped() bool { return s.LostFor >= lostThreshold }
 
-// readinessOf decides whether a node should get clients. A node is only taken out for a known problem,
-// because removing a healthy node is worse than keeping an unhealthy one.
+// readinessOf decides whether a node should get clients. A node is only taken out of service for a known
+// problem, because taking out a healthy node is worse than keeping an unhealthy one in service.
 func readinessOf(s healthState) readiness {
 	switch {
 	case s.Stopping:

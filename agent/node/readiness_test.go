@@ -15,7 +15,8 @@ func healthy() healthState {
 		Silence: 100 * time.Millisecond}
 }
 
-// Each check is tested with an input that fails it, and with the nearest input that passes.
+// Each condition in readinessOf is tested with a state that triggers it, and with a similar state that does
+// not.
 func TestReadinessOf(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -106,6 +107,7 @@ func TestPulseTrackerMeasuresDurations(t *testing.T) {
 func TestPulseTrackerProbesSilentNode(t *testing.T) {
 	start := time.Now()
 	var m pulseTracker
+	// With a net_ticktime of 4 s, the pulse timeout is 5 s. Probing starts after half of that.
 	m.addPulse(pulseReport{TickSeconds: 4}, start)
 	assert.False(t, m.needsProbe(start.Add(2500*time.Millisecond)))
 	assert.True(t, m.needsProbe(start.Add(2501*time.Millisecond)))

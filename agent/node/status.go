@@ -95,9 +95,12 @@ func (a *Agent) status() peer.Status {
 	return status
 }
 
-// localFirst queries other agents over the network, and the agent's own status directly. The two differ for
-// the files of an interrupted first boot. Other nodes treat such a node as empty, so that they do not wait
-// for it, but the node itself continues with those files.
+// localFirst returns the status of agents. It queries other agents over the network, and reads this agent's
+// own status directly.
+//
+// The local status differs in one way from the status that other agents get: the files of an interrupted
+// first boot count as data. Other nodes treat such a node as empty, so that they do not wait for it, but
+// the node itself continues its boot with those files.
 type localFirst struct{ *Agent }
 
 // Status returns the status of the agent on a host.

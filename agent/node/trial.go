@@ -33,7 +33,8 @@ func (a *Agent) Trial(ctx context.Context, cookie string) error {
 	if err := os.RemoveAll(missingPluginsPath); err != nil { // The file may be left over from a previous run.
 		return err
 	}
-	// The node makes this call at startup, because a command-line tool would need a second Erlang VM.
+	// Have the node list its missing plugins from a startup script. Querying it with a command-line tool would
+	// need a second Erlang VM.
 	script, err := erlang.StartupScript(erlang.Node("write_missing_plugins", missingPluginsPath))
 	if err != nil {
 		return err
@@ -82,8 +83,9 @@ func (a *Agent) Trial(ctx context.Context, cookie string) error {
 	return a.runRequests(context.WithoutCancel(ctx), self)
 }
 
-// runRequests sends the management API requests that were uploaded for the trial. It writes a file with the
-// reason why the node rejected each request, or an empty string for a request that succeeded.
+// runRequests sends the management API requests that were uploaded for the trial. It writes a JSON array to
+// [topology.TrialAnswersPath] with one string for each request. The string is the reason why the node
+// rejected the request, or is empty if the request succeeded.
 func (a *Agent) runRequests(ctx context.Context, node string) error {
 	var requests []rabbitmq.Request
 	text, err := os.ReadFile(topology.TrialRequestsPath)

@@ -106,6 +106,7 @@ func (e *Executor) do(ctx context.Context, action plan.Action, state plan.State)
 	}
 }
 
+// onHost carries out an action that is only possible inside the node's own container.
 func (e *Executor) onHost(ctx context.Context, verb plan.Verb) error {
 	if e.Host == nil {
 		return fmt.Errorf("the action %s can only run in the node's own container", verb)

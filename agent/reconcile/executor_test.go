@@ -20,7 +20,7 @@ const rabbit1, rabbit2 = "rabbit@rabbit1", "rabbit@rabbit2"
 // callRecorder records every call that the executor makes.
 type callRecorder struct {
 	calls []string
-	// failPrefix makes the calls fail whose description starts with it.
+	// failPrefix, if not empty, makes a call fail if its description starts with this prefix.
 	failPrefix string
 }
 
@@ -90,6 +90,9 @@ func twoNodeState(version string) plan.State {
 	return v
 }
 
+// Each case lists an action, the RabbitMQ version of the cluster if that matters, and the one call that
+// callRecorder must record. A call that starts with "eval" uses a command-line tool instead of the
+// management API.
 func TestEveryActionIsOneCall(t *testing.T) {
 	queue := plan.QueueID{VHost: "/", Name: "q"}
 	quorum := plan.Action{Node: rabbit1, Queue: queue, QueueType: plan.Quorum}
@@ -99,6 +102,7 @@ func TestEveryActionIsOneCall(t *testing.T) {
 	}
 	stream, dots, nonMember := quorum, quorum, quorum
 	nonMember.Node = "rabbit@left"
+	// The name ".." cannot be used in a URL of the management API.
 	dots.Queue.Name = ".."
 	stream.QueueType = plan.Stream
 	for _, test := range []struct {

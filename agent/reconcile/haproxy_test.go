@@ -11,8 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// startFakeHAProxy responds to runtime API commands on a socket. The returned function stops it and returns
-// the commands that it has received.
+// startFakeHAProxy serves HAProxy's runtime API on a Unix socket. responses maps the first word of a
+// command to the response. The returned function stops the server and returns the commands that it has
+// received.
 func startFakeHAProxy(t *testing.T, answers map[string]string) (socket string, received func() []string) {
 	t.Helper()
 	socket = filepath.Join(t.TempDir(), "s")
@@ -42,6 +43,8 @@ func startFakeHAProxy(t *testing.T, answers map[string]string) (socket string, r
 	}
 }
 
+// handleCommand reads one command from conn, responds to it, and returns the command. A command that
+// contains "<<" has a payload, which ends with an empty line.
 func handleCommand(conn net.Conn, answers map[string]string) string {
 	defer conn.Close()
 	reader := bufio.NewReader(conn)

@@ -17,9 +17,9 @@ import (
 )
 
 // stallTimeout is how long a job may run without progress. Progress means a new action, a new condition to
-// wait for, or more data copied to a replica. The timeout is many times as long as a node with a lot of
-// data takes to start. The total run time is not limited, because 1,000 queues get their replicas one at a
-// time.
+// wait for, or more data copied to a replica. The timeout is many times longer than the start of a node
+// with a lot of data. The total run time is not limited, because adding replicas to 1,000 queues, one at a
+// time, can take a long time.
 const stallTimeout = 15 * time.Minute
 
 var (
@@ -124,8 +124,8 @@ func newWatchdog(stalled func()) *watchdog {
 	return &watchdog{timer: time.AfterFunc(stallTimeout, stalled), steps: map[string]bool{}}
 }
 
-// recordStep records an action or a wait. Only its first occurrence counts as progress, because a job may
-// be going in circles.
+// recordStep records an action or a wait. Only the first occurrence of each description counts as progress,
+// because a job may be repeating the same steps forever.
 func (w *watchdog) recordStep(description string) {
 	if !w.steps[description] {
 		w.steps[description] = true

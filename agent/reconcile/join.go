@@ -15,7 +15,8 @@ import (
 	"warren/topology"
 )
 
-// join makes a node a member of its cluster that has all its replicas and is serving clients.
+// join runs a join job. It returns once the node is a member of the cluster, has all its replicas and is
+// serving clients.
 func (j *job) join(ctx context.Context) error {
 	var announcements sync.WaitGroup
 	defer announcements.Wait()
@@ -62,9 +63,9 @@ func (j *job) retry(ctx context.Context, goal string, try func(context.Context) 
 // announceAddress sends the address of this node's host to all serving nodes. The calls continue in the
 // background.
 //
-// The other nodes' containers still have the address from when they were created, and are only replaced
-// after this node has joined. However, this node cannot finish joining without its stream replicas, and to
-// create those, each stream's leader connects to this node by name.
+// If this node has moved, the other nodes' containers still have its old address, and they are only
+// replaced after this node has joined. However, this node cannot finish joining without its stream
+// replicas, and to create those, each stream's leader connects to this node by name.
 func (j *job) announceAddress(ctx context.Context, calls *sync.WaitGroup) {
 	address, err := netip.ParseAddr(j.desired.Address)
 	if err != nil || !address.Is4() {

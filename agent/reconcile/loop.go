@@ -17,14 +17,15 @@ const (
 	// observeTimeFactor limits the share of time spent observing. The pause is at least this many times as
 	// long as the last observation, up to longestPause.
 	observeTimeFactor = 2
-	// waitTimeDivisor makes the pause grow, up to longestPause, while the loop keeps waiting for the same
-	// conditions. Otherwise, many agents that are waiting for the same node would slow it down.
+	// waitTimeDivisor makes the pause grow while the loop keeps waiting for the same conditions. The pause is
+	// at least the time waited so far divided by this number, up to longestPause. Otherwise, the observations
+	// of many agents that are waiting for the same node would slow that node down.
 	waitTimeDivisor = 20
 	longestPause    = 5 * time.Second
 )
 
-// pause returns the time to wait before the next observation, given how long the last observation took and
-// how long the decision has been unchanged.
+// nextPause returns the time to sleep before the next observation. observeTime is how long the last
+// observation took, and waitedSoFar is how long the loop has been waiting for the same conditions.
 func pause(observeTime, waitTime time.Duration) time.Duration {
 	return max(shortestPause, min(max(observeTimeFactor*observeTime, waitTime/waitTimeDivisor), longestPause))
 }
@@ -88,7 +89,8 @@ func (l *Loop) Run(ctx context.Context, finalVerbs ...plan.Verb) (plan.Decision,
 		}
 		if !planNow {
 			delay := pause(observeTime, time.Since(l.unchangedSince))
-			// The Docker engine kills a container that takes too long to stop.
+			// Keep the pause short while a node is stopping, because the Docker engine kills a container that takes
+			// too long to stop.
 			if l.Desired().Scope == plan.ScopeStop {
 				delay = shortestPause
 			}
@@ -129,9 +131,9 @@ func needsQueues(c plan.Condition) bool {
 // execute runs actions in order, and checks the preconditions of each against a fresh observation. After an
 // action is skipped or fails, only the actions for other queues are run.
 //
-// The result planNow reports whether to plan again without a pause. That is the case if all actions
-// succeeded, or if an action was skipped because the cluster had changed, but not twice in a row. The
-// result finished reports whether an action with one of the finalVerbs has succeeded.
+// The result planNow reports whether to plan again without a pause. It is false if there were no actions,
+// if an action failed, or if actions were skipped in two consecutive calls. The result finished reports
+// whether an action with one of the finalVerbs has succeeded.
 func (l *Loop) execute(
 	ctx context.Context, actions []plan.Action, state plan.State, finalVerbs []plan.Verb,
 ) (planNow, finished bool) {
@@ -193,8 +195,8 @@ func countLeadingTransfers(actions []plan.Action) int {
 	return n
 }
 
-// transfer runs several leadership transfers in one call. If a transfer fails, Raft elects a new leader
-// shortly afterwards, when the node drains.
+// transfer runs several leadership transfers in one call. A failure is only logged, because Raft elects a
+// new leader anyway when the node drains shortly afterwards.
 func (l *Loop) transfer(ctx context.Context, actions []plan.Action, state plan.State) {
 	var valid []plan.Action
 	for _, action := range actions {

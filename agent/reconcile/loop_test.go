@@ -17,17 +17,21 @@ import (
 
 const r1, r2, r3 = "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"
 
-// world is a fake cluster of three nodes that implements both Observer and Actor.
+// fakeCluster is a cluster of three nodes that implements both Observer and Actor.
 type world struct {
-	state            plan.State
-	done             []plan.Verb
-	fail             map[plan.Verb]int
+	state plan.State
+	// attempted records the verb of every action that the loop has run, including actions that failed.
+	done []plan.Verb
+	// failuresLeft is the number of times that actions with each verb will fail before they succeed.
+	fail map[plan.Verb]int
+	// fullObservations counts the calls of Observe, and nodeObservations counts the calls of ObserveNodes.
 	fullObservations int
 	nodeObservations int
 	// onRefresh, if not nil, changes the state just before an action's preconditions are checked.
 	onRefresh func(*plan.State)
 }
 
+// servingCluster returns a cluster in which all three nodes are serving.
 func serving() *world {
 	w := &world{fail: map[plan.Verb]int{}}
 	w.state = plan.State{ClusterID: "id", QueuesKnown: true, LostReplicasKnown: true}
@@ -67,6 +71,7 @@ func (w *world) Refresh(context.Context, plan.State, plan.QueueID) plan.State {
 	return w.copy()
 }
 
+// copyState returns a copy of the state that later changes to the nodes do not affect.
 func (w *world) copy() plan.State {
 	v := w.state
 	v.Nodes = append([]plan.Node(nil), v.Nodes...)
@@ -98,6 +103,7 @@ func (w *world) Transfer(_ context.Context, actions []plan.Action) error {
 	return nil
 }
 
+// loop returns a loop that runs against this cluster. It adds the three nodes to the desired state.
 func (w *world) loop(d plan.Desired) *reconcile.Loop {
 	for _, n := range []plan.NodeName{r1, r2, r3} {
 		d.Nodes = append(d.Nodes, plan.DesiredNode{Name: n, Type: "disc", Seed: true})
@@ -175,6 +181,7 @@ func TestWaitingLoopPauses(t *testing.T) {
 
 func TestARefusalEndsTheLoop(t *testing.T) {
 	w := serving()
+	// rabbit4 is not part of the stack and has to be removed, but it has the only copy of a durable queue.
 	w.state.Nodes = append(w.state.Nodes,
 		plan.Node{Name: "rabbit@rabbit4", State: plan.Serving, Member: plan.Known(true)})
 	w.state.Queues = []plan.Queue{{

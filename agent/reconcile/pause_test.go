@@ -7,7 +7,9 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// The pause grows with the time already spent waiting, and extends a long wait by at most a twentieth.
+// The pause between two observations is twice the duration of the last observation, or a twentieth of the
+// time that the loop has already waited, whichever is longer. It always stays between shortestPause and
+// longestPause.
 func TestPause(t *testing.T) {
 	for _, test := range []struct{ observeTime, waitTime, pause time.Duration }{
 		{0, 0, shortestPause},

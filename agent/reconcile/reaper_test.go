@@ -25,9 +25,11 @@ func TestRegisteredProcessIsNotReaped(t *testing.T) {
 func TestAnInheritedProcessIsReaped(t *testing.T) {
 	var c Reaper
 	cmd := exec.CommandContext(t.Context(), "true")
-	require.NoError(t, cmd.Start()) // The process is not registered with the reaper.
+	// Start the process without the reaper, so that the reaper treats it as an inherited orphan.
+	require.NoError(t, cmd.Start())
 	require.Eventually(t, func() bool { return peekExitedChild() == cmd.Process.Pid }, 10*time.Second,
 		time.Millisecond)
 	assert.True(t, c.reapOne())
+	// Wait fails, because the reaper has already collected the exit status.
 	assert.Error(t, cmd.Wait())
 }

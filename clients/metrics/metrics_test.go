@@ -31,6 +31,7 @@ func scrape(t *testing.T, c *Collector) string {
 
 func TestCountersAreExportedByName(t *testing.T) {
 	m := NewCollector()
+	// Add two producers with the same name, whose statistics must be summed.
 	for _, negative := range []int64{2, 3} {
 		m.producers.add("orders", func() clients.ProducerStats {
 			return clients.ProducerStats{NegativeConfirms: negative, InFlight: 1}
@@ -82,6 +83,8 @@ func TestHistogramsCountUpToEachBound(t *testing.T) {
 	}
 }
 
+// The producer's histogram counts only confirmed messages. The consumer's histogram also counts handlers
+// that fail.
 func TestOnlyConfirmsAreTimed(t *testing.T) {
 	m := NewCollector()
 	m.TimeConfirms(t.Context(), nil)(errors.New("nacked"))

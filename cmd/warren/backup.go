@@ -195,7 +195,8 @@ func (o *options) checkArchive(cmd *cobra.Command, a *backup.Archive, flags back
 	return nil
 }
 
-// describeArchive prints where an archive comes from, and the image and plugins that it would run.
+// describeArchive prints whether an archive is signed, which stack and nodes it was taken from, and the
+// RabbitMQ image and plugins that a restore would run.
 func describeArchive(out io.Writer, a *backup.Archive) {
 	signature := "signed"
 	if !a.Signed {
@@ -270,7 +271,9 @@ func (o *options) writeBackup(cmd *cobra.Command, c *cluster.Cluster, name strin
 		printManifest(out, m)
 		return nil
 	})
-	if flags.keep > 0 { // This comes before the success is recorded, so that a failure leads to an alert.
+	// Delete old archives before the backup is recorded as successful, so that a failure to delete them leads
+	// to an alert.
+	if flags.keep > 0 {
 		if err := directory.prune(name, flags.keep, cmd.ErrOrStderr()); err != nil {
 			return fmt.Errorf("the archive is complete, but older ones cannot be deleted: %w", err)
 		}

@@ -57,7 +57,8 @@ func (d archiveDirectory) newFile(now time.Time) string {
 	return filepath.Join(d.path, d.stack+"-"+now.UTC().Format(archiveTimeLayout)+archiveSuffix)
 }
 
-// files returns the paths of the stack's archives whose names are followed by suffix, oldest first.
+// files returns the paths of the stack's archives, oldest first. If suffix is not empty, it returns the
+// files that are named like an archive followed by that suffix, such as partial files.
 func (d archiveDirectory) files(suffix string) ([]string, error) {
 	entries, err := os.ReadDir(d.path)
 	if err != nil {
@@ -87,9 +88,9 @@ func (d archiveDirectory) newest() (string, error) {
 	return files[len(files)-1], nil
 }
 
-// prune deletes the oldest archives until keep remain. It also deletes the partial files of killed backups
-// that are older than written, the archive that was just created. That archive is always kept, even if the
-// clock was set back.
+// prune deletes the oldest archives until only keep archives remain. written is the path of the archive
+// that was just created. It is always kept, even if the clock was set back. prune also deletes the partial
+// files that killed backups left behind, if they are older than written.
 func (d archiveDirectory) prune(written string, keep int, out io.Writer) error {
 	archives, err := d.files("")
 	if err != nil {

@@ -17,8 +17,8 @@ func TestRetentionDeletesOnlyTheOldestArchivesOfTheStack(t *testing.T) {
 	const written = "prod-20260103T030000Z.warren"
 	kept := []string{
 		written,
-		"prod-20270101T030000Z.warren",         // It was written while the clock was ahead.
-		"prod-20260104T030000Z.warren.partial", // Another backup is running.
+		"prod-20270101T030000Z.warren",         // This archive was written while the clock was ahead.
+		"prod-20260104T030000Z.warren.partial", // This newer file belongs to a backup that is still running.
 		"prod-eu-20250101T030000Z.warren", "prod-before-upgrade.warren", "prod.warren", "notes.txt",
 	}
 	deleted := []string{
@@ -40,6 +40,7 @@ func TestADirectoryWithoutArchivesHasNothingToCheck(t *testing.T) {
 
 func TestClustersWithTheSameNameCannotShareADirectory(t *testing.T) {
 	d := archiveDirectory{t.TempDir(), "prod"}
+	// "first" and "second" are the owner IDs of two different clusters.
 	require.NoError(t, d.claim("first"))
 	require.NoError(t, d.claim("first"))
 	require.ErrorContains(t, d.claim("second"), "another cluster named prod")

@@ -59,8 +59,9 @@ func (f *archiveFlags) givenKey() (backup.Key, error) {
 	return backup.KeyOf(identities...), nil
 }
 
-// backupKey returns the key for a backup to the file archive. current is the stack's key, which only
-// --change-key replaces. A new key is created only for a stack's first backup, or with that flag.
+// backupKey returns the key to encrypt a backup with. archive is the path that the backup will be written
+// to. current is the key that the stack already has, if any, and is only replaced with --change-key. A new
+// key is created only for a stack's first backup, or with that flag.
 func (f *archiveFlags) backupKey(out io.Writer, current backup.Key, archive string) (backup.Key, error) {
 	given, err := f.givenKey()
 	if err != nil {
@@ -97,7 +98,8 @@ func (f *archiveFlags) keepKey(current, given backup.Key) (backup.Key, error) {
 			matching[public] = secret
 		}
 	}
-	// A key file may also contain old keys, and the default key file may belong to another stack.
+	// One matching key is enough, because a key file may also contain old keys. A mismatch is only an error if
+	// --key was given, because the default key file may belong to another stack.
 	differs := f.key != "" && len(given) > 0 && len(matching) == 0
 	if len(f.recipients) > 0 {
 		differs = !slices.Equal(given.PublicKeys(), current.PublicKeys())
@@ -109,6 +111,8 @@ func (f *archiveFlags) keepKey(current, given backup.Key) (backup.Key, error) {
 	return current.With(matching), nil
 }
 
+// isArchiveForOtherKey reports whether the named file is an existing archive that is encrypted to a
+// different key.
 func isArchiveForOtherKey(name string, key backup.Key) bool {
 	info, err := os.Stat(name)
 	if name == "-" || err != nil || !info.Mode().IsRegular() {
@@ -122,9 +126,10 @@ func isArchiveForOtherKey(name string, key backup.Key) bool {
 	return key.IsForOtherKey(file)
 }
 
-// recoveryKey returns the key for the archive of `warren recover`, which has to read that archive back. If
-// the key file is not on this machine, recoveryKey creates a key for this archive only, and points f at it.
-// In either case, the stack's key can decrypt the archive and remains the key for later backups.
+// recoveryKey returns the key for the archive that `warren recover` writes. That command has to decrypt the
+// archive again, so it needs a private key. If the key file is not on this machine, recoveryKey creates a
+// key for this archive only, and sets f.key to the new file. In either case, the stack's key can decrypt
+// the archive and remains the key for later backups.
 func (f *archiveFlags) recoveryKey(
 	out io.Writer, current backup.Key, archive string,
 ) (backup.Key, error) {
@@ -150,7 +155,8 @@ func (f *archiveFlags) recoveryKey(
 
 // createKey writes a new private key into a file that does not exist yet.
 func createKey(name string) (backup.Key, error) {
-	if _, err := os.Lstat(name); err == nil { // It may be a link to a disk that is not mounted.
+	// Use Lstat, because the name may be a symbolic link to a key on a disk that is not mounted.
+	if _, err := os.Lstat(name); err == nil {
 		return nil, fmt.Errorf("%s already exists, and was not replaced with a new key", name)
 	}
 	identity, err := age.GenerateX25519Identity()

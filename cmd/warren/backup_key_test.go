@@ -16,13 +16,15 @@ import (
 func TestAStackKeepsItsBackupKey(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("HOME", t.TempDir())
+	// The stack's first backup creates its key, in the file "first".
 	current, err := (&archiveFlags{key: "first"}).backupKey(io.Discard, nil, "archive")
 	require.NoError(t, err)
-	// The default key file belongs to another stack.
+	// Create a second key in the default key file, as the first backup of another stack would.
 	other, err := (&archiveFlags{}).backupKey(io.Discard, nil, "archive")
 	require.NoError(t, err)
 	otherFile := filepath.Join(os.Getenv("HOME"), ".warren", "backup.key")
 
+	// Later backups keep using the stack's key, and do not need its key file.
 	for name, flags := range map[string]archiveFlags{
 		"the key file exists": {key: "first"}, "the key was moved": {key: "moved"}, "no flag": {},
 		"its public key": {recipients: current.PublicKeys()},
@@ -33,6 +35,7 @@ func TestAStackKeepsItsBackupKey(t *testing.T) {
 	}
 	assert.NoFileExists(t, "moved")
 
+	// A different key is rejected unless --change-key is given.
 	for _, flags := range []archiveFlags{{key: otherFile}, {recipients: other.PublicKeys()}} {
 		_, err := flags.backupKey(io.Discard, current, "archive")
 		assert.ErrorContains(t, err, "add --change-key")
@@ -42,10 +45,12 @@ func TestAStackKeepsItsBackupKey(t *testing.T) {
 		assert.Equal(t, other.PublicKeys(), key.PublicKeys())
 	}
 
+	// The stack has only stored the public key, and the matching key file is now available.
 	key, err := (&archiveFlags{key: "first"}).backupKey(io.Discard, backup.Key{current.String(): ""}, "archive")
 	require.NoError(t, err)
 	assert.Equal(t, current, key, "a stack that only had the public key gains the signing secret")
 
+	// Without the key file, `warren recover` creates a second key, and encrypts its archive to both keys.
 	flags := archiveFlags{key: "moved"}
 	key, err = flags.recoveryKey(io.Discard, current, "survivors")
 	require.NoError(t, err)

@@ -124,7 +124,7 @@ func (c *consumeFlags) handler(out io.Writer, stop func()) clients.Handler {
 	}
 }
 
-// printConsumerSummary prints the outcomes of all deliveries, as a sum.
+// printConsumerSummary prints the number of deliveries, broken down by outcome.
 func printConsumerSummary(out io.Writer, s clients.ConsumerStats, seconds float64) error {
 	_, err := fmt.Fprintf(out, "\ndelivered %d = handled %d + failed %d + dead-lettered %d + duplicates %d\n"+
 		"%d redelivered, %d acknowledgements lost with their connection, %d reconnects, in %.1f s: %.0f handled "+

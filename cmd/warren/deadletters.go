@@ -34,7 +34,8 @@ type deadLetterFlags struct {
 	all                  bool
 }
 
-// deadLetterFunc implements a dead-letters subcommand. Only list receives more than one queue.
+// deadLetterFunc implements a dead-letters subcommand. queues contains exactly one queue, except for the
+// list subcommand.
 type deadLetterFunc = func(cmd *cobra.Command, queues []deadletters.Queue,
 	selection deadletters.Selection) error
 
@@ -404,6 +405,7 @@ func (o *options) resendDeadLetters(
 	return errors.Join(problems...)
 }
 
+// printTransfer prints the result of resending or dropping messages, such as "Resent 3 messages."
 func (o *options) printTransfer(cmd *cobra.Command, result messages.Result, verb string, count int) error {
 	return o.print(cmd.OutOrStdout(), result, func() error {
 		_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s %s.\n", verb, english.Plural(count, "message"))

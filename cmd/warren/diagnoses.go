@@ -38,8 +38,8 @@ func printDiagnoses(out io.Writer, diagnoses []doctor.Diagnosis) error {
 	return err
 }
 
-// groupDiagnoses groups the diagnoses that have the same name and explanation, preserving their order. It
-// returns causes and consequences separately.
+// groupDiagnoses groups the diagnoses that have the same name and explanation, preserving their order.
+// Groups that are only a consequence of another problem are returned separately from the root causes.
 func groupDiagnoses(diagnoses []doctor.Diagnosis) (causes, consequences [][]doctor.Diagnosis) {
 	type key struct {
 		name, means string
@@ -64,6 +64,8 @@ func groupDiagnoses(diagnoses []doctor.Diagnosis) (causes, consequences [][]doct
 	return causes, consequences
 }
 
+// writeDiagnosis writes a group of diagnoses as one entry, with their findings, their shared explanation
+// and the commands that fix them.
 func writeDiagnosis(text *strings.Builder, group []doctor.Diagnosis) {
 	var findings, fix []string
 	omitted := 0

@@ -13,8 +13,8 @@ import (
 	"warren/topology"
 )
 
-// Healing kills the nodes to move them off faulty disks. They must be started again even after an
-// interrupt.
+// `warren doctor --heal` kills the nodes to move them off faulty disks. This test interrupts the command
+// while it is healing, and checks that it still starts every node again.
 func TestInterruptDoesNotCutRepairsShort(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{

@@ -110,7 +110,8 @@ func TestCommandsInTheDocumentationAreValid(t *testing.T) {
 	checked := 0
 	for _, page := range pages {
 		if filepath.Base(page) == "commands.md" {
-			continue // It is generated from the examples that the other tests check.
+			// That page is generated from the help texts, whose examples the other tests check.
+			continue
 		}
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
@@ -131,5 +132,6 @@ func TestCommandsInTheDocumentationAreValid(t *testing.T) {
 			}
 		}
 	}
+	// Guard against patterns that no longer match anything.
 	assert.Greater(t, checked, 200)
 }

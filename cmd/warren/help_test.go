@@ -17,6 +17,7 @@ func TestFlagPlaceholdersAreValid(t *testing.T) {
 			assert.Empty(t, placeholderProblem(f), "%s --%s", cmd.CommandPath(), f.Name)
 		})
 	})
+	// Check that placeholderProblem detects a bad description.
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.Bool("heal", false, "undo what `warren verify` has left")
 	assert.NotEmpty(t, placeholderProblem(flags.Lookup("heal")))
@@ -51,6 +52,7 @@ func placeholderProblem(f *pflag.Flag) string {
 	return ""
 }
 
+// eachCommand calls visit for cmd and all its subcommands, recursively.
 func eachCommand(cmd *cobra.Command, visit func(*cobra.Command)) {
 	visit(cmd)
 	for _, sub := range cmd.Commands() {

@@ -168,8 +168,8 @@ func printNotes(w io.Writer, notes []definitions.Note) {
 	printNoteSection(w, "Needs your attention", true, notes)
 }
 
-// printNoteSection prints either the notes that need action or the informational ones under a heading. If
-// many notes have the same text, the surplus is summarized in one line.
+// printNoteSection prints a heading, followed by either the notes that need action or the informational
+// notes. It lists at most ten notes with the same text, and prints a count of the rest.
 func printNoteSection(w io.Writer, heading string, needsAction bool, notes []definitions.Note) {
 	notes = slices.DeleteFunc(slices.Clone(notes),
 		func(n definitions.Note) bool { return n.NeedsAction != needsAction })

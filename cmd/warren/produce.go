@@ -246,7 +246,7 @@ func sampleMessage(n, size int) []byte {
 	return marshal()
 }
 
-// printProducerSummary prints the outcomes of all messages, as a sum.
+// printProducerSummary prints the number of requested messages, broken down by outcome.
 func printProducerSummary(out io.Writer, s *traffic.Summary) error {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	row := func(label string, n int64) { fmt.Fprintf(table, "%s\t%d\t\n", label, n) }

@@ -23,6 +23,7 @@ func TestTutorialMessage(t *testing.T) {
 		require.Equal(t, "Cluster message #7", message["text"])
 		require.Contains(t, message, "timestamp")
 		require.Contains(t, message, "priority")
+		// The smaller sizes are less than the length of the message without padding.
 		if size >= 150 {
 			require.Len(t, body, size)
 		}
@@ -39,6 +40,7 @@ func TestEndpointFlags(t *testing.T) {
 	require.Nil(t, resolved, "--url must not read the stack outputs")
 	_, _, err = (&endpointFlags{urls: []string{"amqp://a"}, direct: true}).resolve(context.Background(), opts)
 	require.ErrorContains(t, err, "cannot be used together")
+	// Without --url, the URLs come from the outputs file, which does not exist yet.
 	_, _, err = (&endpointFlags{}).resolve(context.Background(), opts)
 	require.Error(t, errors.Unwrap(err))
 

@@ -120,7 +120,9 @@ func (f renewFlags) prepare(
 			"will reinstall the old certificate.\n", project.StackFile(stack))
 		renewal.Own = newPair
 		renewal.Force = true
-	case usesOwnCertificate: // An earlier run may have stored a certificate without reaching every host.
+	// Install the stored certificate again, because an earlier run may have stored it without reaching every
+	// host.
+	case usesOwnCertificate:
 		stored, err := s.OwnCertificate(ctx)
 		if err != nil {
 			return renewal, err

@@ -16,7 +16,8 @@ import (
 
 // These limits keep the status short. They do not apply with --queues.
 const (
-	// fewQueues is the largest number of queues that are all listed. With more, only those with a problem are.
+	// fewQueues is the number of queues up to which the status lists every queue. If there are more, it lists
+	// only the queues that have a problem.
 	fewQueues = 10
 	// maxListedQueues is the maximum number of rows in the list of queues.
 	maxListedQueues = 20

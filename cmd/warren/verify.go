@@ -217,8 +217,9 @@ func (v *verifyFlags) run(ctx context.Context, out io.Writer) error {
 	return v.finish(ctx, out, run, err)
 }
 
-// openHealed opens the cluster and heals any faults that a killed run left behind. This must happen first,
-// because a host that is still switched off cannot report which faults it supports.
+// openHealed opens the cluster and heals any faults that a killed run left behind. Healing must come before
+// the faults for this run are selected, because a host that is still switched off cannot report which
+// faults it supports.
 func (v *verifyFlags) openHealed(ctx context.Context) (c *cluster.Cluster, done func(), err error) {
 	c, done, err = v.openForFaults(ctx)
 	if err != nil {

@@ -17,15 +17,16 @@ import (
 	"warren/verify/traffic"
 )
 
-// addRemoteFlags describe a cluster that is only reached through its AMQP addresses, and how to inject a
-// fault into it.
+// remoteFlags contains the flags for verifying a remote cluster, which is a cluster that Warren can only
+// reach through its AMQP URLs. They specify those URLs, and the shell commands that inject and heal a
+// fault.
 type remoteFlags struct {
 	urls         []string
 	inject, heal string
 	noFaults     bool
 }
 
-// isRemote reports whether the flags select such a cluster.
+// isRemote reports whether the flags select a remote cluster.
 func (f *remoteFlags) isRemote() bool { return len(f.urls) > 0 || f.inject != "" || f.noFaults }
 
 func (f *remoteFlags) addRemoteFlags(cmd *cobra.Command) {

@@ -71,7 +71,8 @@ func TestVerifyRejectsInvalidFlags(t *testing.T) {
 	}
 }
 
-// A queue that receives no message during a fault would pass without being tested.
+// The rate must be high enough to keep every queue busy. A queue that receives no message during a fault
+// would pass without being tested.
 func TestRateMustKeepEveryQueueActive(t *testing.T) {
 	verify := func(args ...string) error {
 		_, err := execute(t, append([]string{"verify", "--list", "--workload", "many-queues"}, args...)...)
@@ -83,7 +84,8 @@ func TestRateMustKeepEveryQueueActive(t *testing.T) {
 	assert.ErrorContains(t, verify("--rate", "1"), "at least --rate 20")
 }
 
-// The ten quiet minutes of --alerts would exceed most values of --duration.
+// With --alerts, a run normally includes ten minutes without faults (history.Nothing). A random schedule
+// omits that period, because it is longer than most values of --duration.
 func TestRandomScheduleOmitsTheQuietPeriod(t *testing.T) {
 	assert.Contains(t, fault.Names((&verifyFlags{alerts: true}).defaultFaults()), history.Nothing)
 	assert.NotContains(t, fault.Names((&verifyFlags{alerts: true, random: 3}).defaultFaults()), history.Nothing)
@@ -102,7 +104,8 @@ func TestSoakRejectsInvalidFlags(t *testing.T) {
 	}
 }
 
-// A single unavailable fault would cause the whole schedule to be skipped.
+// A random schedule must only contain faults that the cluster supports, because a single unavailable fault
+// would cause the whole schedule to be skipped. Of the three faults here, only leader-killed is available.
 func TestRandomScheduleUsesOnlyAvailableFaults(t *testing.T) {
 	c, err := cluster.Open(topology.Outputs{
 		ManagementURL: "http://127.0.0.1:15671", Nodes: make([]topology.NodeOutput, 3),
@@ -123,7 +126,8 @@ func TestRandomScheduleUsesOnlyAvailableFaults(t *testing.T) {
 	assert.ErrorContains(t, err, "majorities-ring: needs 5 nodes, but the stack has 3")
 }
 
-// If a requested fault were skipped, the run would still count as passed.
+// An unavailable fault that was requested with --fault is an error. If it were only skipped, the run would
+// still count as passed.
 func TestAFaultAskedForByNameMustBeAvailable(t *testing.T) {
 	c, err := cluster.Open(topology.Outputs{
 		ManagementURL: "http://127.0.0.1:15671", Nodes: make([]topology.NodeOutput, 3),
@@ -136,14 +140,16 @@ func TestAFaultAskedForByNameMustBeAvailable(t *testing.T) {
 	_, err = v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, faults)
 	assert.ErrorContains(t, err, "majorities-ring: needs 5 nodes, but the stack has 3")
 
+	// Without --fault, the same faults cause no error, and each gets a scenario.
 	v.faults = nil
 	scenarios, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, faults)
 	require.NoError(t, err)
 	assert.Len(t, scenarios, 2)
 }
 
-// Without the image, only the scenarios without a real fault would run: the restart that measures the
-// machine's speed, and the quiet minutes of --alerts. Passing those proves nothing.
+// `warren verify --storage` must fail if the container image with the disk tools is missing. Otherwise,
+// only the scenarios without a real fault would run: the restart that measures the machine's speed, and the
+// quiet minutes of --alerts. Passing those proves nothing.
 func TestDiskFaultsRequireTheirImage(t *testing.T) {
 	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{"GET /images/": enginetest.NotFound}}
 	engine.Start(t)
@@ -155,7 +161,8 @@ func TestDiskFaultsRequireTheirImage(t *testing.T) {
 	}
 }
 
-// If faults were dropped because of an engine error, the same seed would produce a different schedule.
+// If the Docker engine fails to report whether a fault is available, the run must fail. If the fault were
+// dropped instead, the same seed would produce a different schedule.
 func TestEngineErrorDoesNotSkipFaults(t *testing.T) {
 	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"GET /images/": func(w http.ResponseWriter, _ *http.Request) {

@@ -79,7 +79,7 @@ func (s *State) InUse(ctx context.Context, ids []definitions.ID) ([]error, error
 	return s.findInUse(ctx, removals, idsOf(removals))
 }
 
-// removals returns a removal for each of the given definitions that exists.
+// removeChangesFor returns a Remove change for each of the given definitions that exists.
 func (s *State) removals(ids []definitions.ID) []definitions.Change {
 	var changes []definitions.Change
 	for _, id := range ids {

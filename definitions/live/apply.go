@@ -158,7 +158,7 @@ func (r *applier) apply(
 	return skipped, r.removeAll(ctx, removals)
 }
 
-// creations returns a Create change for each item.
+// createChangesFor returns a Create change for each item.
 func creations(items []definitions.Item) (changes []definitions.Change) {
 	for _, item := range items {
 		changes = append(changes, definitions.Change{ID: item.ID, Verb: definitions.Create, Want: item})
@@ -295,7 +295,9 @@ func (r *applier) recordResults(ctx context.Context) error {
 			hash, wasOwned := r.state.Owned[result.ID]
 			owned.Add(result.ID, r.hashes)
 			if wasOwned && result.Kind == definitions.User && !definitions.HasPassword(result.Differences) {
-				owned[result.ID] = hash // The password may have been changed outside Warren.
+				// Keep the recorded fingerprint, so that a password that was changed outside Warren is still detected
+				// as such.
+				owned[result.ID] = hash
 			}
 		case Removed:
 			delete(owned, result.ID)

@@ -22,7 +22,8 @@ func declare(t *testing.T, b *fakeBroker, app *definitions.Application) error {
 	return err
 }
 
-// One declaration is rejected while another is still in progress. The slow request must not be canceled.
+// The broker rejects the declaration of the queue "refused" while the declaration of the queue "slow" is
+// still in progress. The request for "slow" must not be canceled.
 func TestFailureDoesNotCancelRunningRequests(t *testing.T) {
 	started := make(chan struct{})
 	refused := make(chan struct{})
@@ -36,6 +37,7 @@ func TestFailureDoesNotCancelRunningRequests(t *testing.T) {
 		case saveOwnedRequest:
 			return http.StatusCreated
 		}
+		// This is the request for "slow". Keep it open until shortly after the other request has been rejected.
 		close(started)
 		<-refused
 		select {
@@ -80,7 +82,8 @@ func TestAppliedChangesAreRecordedAfterAFailure(t *testing.T) {
 	}
 }
 
-// The application has more queues than are declared or removed concurrently.
+// The broker fails every request. The application has more queues than are declared or removed
+// concurrently, so the requests for some queues must never be sent.
 func TestNoRequestStartsAfterAFailure(t *testing.T) {
 	app := &definitions.Application{}
 	for _, name := range "abcdefghijklmnopqrstuvwxyz" {
@@ -98,11 +101,13 @@ func TestNoRequestStartsAfterAFailure(t *testing.T) {
 	assert.Less(t, len(b.changes), len(app.Items))
 }
 
-// The declaration of a quorum queue fails after RabbitMQ has stored the queue's metadata.
+// The declaration of a quorum queue fails after RabbitMQ has stored the queue's metadata. Apply must delete
+// the queue only if the failure was a server error and no replica is running.
 func TestAFailureLeavesNoQueueWithoutReplicas(t *testing.T) {
 	const record = `{"vhost":"/","name":"q","type":"quorum","state":"running","leader":"rabbit@rabbit1",
 		"members":["rabbit@rabbit1"],"online":["rabbit@rabbit1"]}`
 	for name, test := range map[string]struct {
+		// status is the response to the declaration, and replica is the Raft state of the queue's only replica.
 		status  int
 		replica string
 		deleted bool
@@ -153,7 +158,8 @@ parameters:
 	assert.NotContains(t, err.Error(), "s3cret")
 }
 
-// The virtual host "shop" was created by a different administrator.
+// The administrator has no permissions in the virtual host "shop", as if a different administrator had
+// created it. Apply must grant them before it changes anything in that virtual host.
 func TestTheAdministratorGetsPermissionsFirst(t *testing.T) {
 	actual := parse(t, `
 vhosts: [{name: mine}, {name: shop}]
@@ -197,7 +203,8 @@ func TestPasswordsChangeEvenIfOtherChangesAreRefused(t *testing.T) {
 	assert.NotEmpty(t, state.Owned[id])
 }
 
-// The existing queue has a different type than the file specifies.
+// The existing queue has a different type than the file specifies. The error must suggest `warren
+// move-queue`, unless the existing queue is a stream.
 func TestUnchangeableErrorExplainsTheRemedy(t *testing.T) {
 	refusal := func(existingType string) string {
 		const file = "vhosts: [{name: shop}]\nqueues: [{name: orders, vhost: shop, type: "

@@ -30,17 +30,19 @@ type fakeBroker struct {
 	responses map[string]string
 	// unauthorized makes every GET request return 401.
 	unauthorized bool
-	// withoutStatistics is the number of initial GET requests during which the node has no statistics yet.
+	// getsWithoutStatistics is the number of initial GET requests during which the node responds as if it had
+	// not collected any statistics yet.
 	withoutStatistics int32
-	// onChange, if set, is called for every request other than GET. It returns the response status.
+	// onChange, if set, is called for every request other than GET, and returns the response status. The
+	// change argument has the same format as the entries of changes.
 	onChange func(r *http.Request, change string) int
-	// reason is included in the response to every change, if it is set.
+	// errorReason, if set, is sent as the "reason" in the response to every request other than GET.
 	reason string
 
 	// getCount is the number of GET requests received.
 	getCount atomic.Int32
 	mutex    sync.Mutex // guards changes
-	// changes records the requests other than GET.
+	// changes records the requests other than GET as a method and a path, such as "PUT queues/%2F/q".
 	changes []string
 }
 
@@ -50,6 +52,7 @@ func (b *fakeBroker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		answer, exists := b.responses[path]
 		count := b.getCount.Add(1)
 		if count <= b.withoutStatistics && strings.HasPrefix(path, "nodes/") {
+			// Without statistics, only the node's name is known. RabbitMQ encodes an object without fields as [].
 			answer = "[]"
 			if strings.Contains(r.URL.Query().Get("columns"), "name") {
 				answer = `{"name": "rabbit@rabbit1"}`
@@ -70,7 +73,8 @@ func (b *fakeBroker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	b.mutex.Lock()
 	b.changes = append(b.changes, change)
 	b.mutex.Unlock()
-	// The server notices a canceled request only after it has read the body.
+	// Read the body, because net/http cancels the context of an abandoned request only after its body has been
+	// read.
 	_, _ = io.Copy(io.Discard, r.Body)
 	if b.onChange != nil {
 		w.WriteHeader(b.onChange(r, change))
@@ -80,7 +84,9 @@ func (b *fakeBroker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// state starts b and the other brokers, and returns a State for the cluster that they form.
+// startCluster starts b and the other brokers, and returns a State for the cluster that they form. The
+// State sends its requests to b, and contains the given definitions as if it had read them from the
+// cluster.
 func (b *fakeBroker) state(t *testing.T, actual *definitions.Application, others ...*fakeBroker) *State {
 	t.Helper()
 	outputs := topology.Outputs{
@@ -134,6 +140,8 @@ func serveAMQP(t *testing.T) string {
 	return "amqp://" + listener.Addr().String()
 }
 
+// handleAMQP performs the server's side of the AMQP handshake, and then responds to the methods in
+// amqpReplies. It ignores all other frames.
 func handleAMQP(client net.Conn) {
 	defer client.Close()
 	in := bufio.NewReader(client)
@@ -145,6 +153,7 @@ func handleAMQP(client net.Conn) {
 	if _, err := io.ReadFull(in, make([]byte, len("AMQP\x00\x00\x09\x01"))); err != nil {
 		return
 	}
+	// Send connection.start.
 	send([]byte{0, 0}, "\x00\x0a\x00\x0a\x00\x09\x00\x00\x00\x00\x00\x00\x00\x05PLAIN\x00\x00\x00\x05en_US")
 	for {
 		head := make([]byte, 7) // the frame's type, channel and size

@@ -132,7 +132,8 @@ func readAndParse(t *testing.T, c *cluster.Cluster, file string) (*live.State, *
 	return state, app
 }
 
-// apply declares a file and returns the number of definitions with each outcome.
+// applyFile applies a definitions file to the cluster, and returns the number of definitions with each
+// outcome.
 func apply(
 	t *testing.T, c *cluster.Cluster, file string, options live.Options,
 ) (map[live.Outcome]int, error) {
@@ -150,7 +151,7 @@ func apply(
 	return count, err
 }
 
-// plan returns the changes that are needed to declare a file.
+// planFor returns the changes that are needed to apply a definitions file to the cluster.
 func plan(t *testing.T, c *cluster.Cluster, file string) definitions.Plan {
 	t.Helper()
 	state, app := readAndParse(t, c, file)
@@ -279,7 +280,8 @@ func testDrift(t *testing.T, c *cluster.Cluster, file string) {
 	requireLoginRefused(t, c, "u1", "pass-1", "v0")
 }
 
-// testRefusedChange tries to change the type of a queue.
+// testRefusedChange applies a file that changes the type of a queue, which is impossible, and a virtual
+// host limit, which is possible. Neither change may be applied.
 func testRefusedChange(t *testing.T, c *cluster.Cluster, file string) {
 	other := strings.Replace(file, "name: q005, vhost: v2, arguments: {x-queue-type: classic",
 		"name: q005, vhost: v2, arguments: {x-queue-type: quorum", 1)
@@ -292,7 +294,9 @@ func testRefusedChange(t *testing.T, c *cluster.Cluster, file string) {
 	assert.Empty(t, plan(t, c, file).Changes, "the valid changes must not be applied either")
 }
 
-// testPrune removes three queues from the file, of which one contains a message and another has a consumer.
+// testPrune removes three queues and a topic permission from the file. The queue q003 contains a message
+// and q010 has a consumer, so pruning must be refused until both are unused. The queue q016 is unused from
+// the start.
 func testPrune(t *testing.T, c *cluster.Cluster, file string) {
 	var kept []string
 	for line := range strings.Lines(file) {
@@ -336,6 +340,7 @@ func testPrune(t *testing.T, c *cluster.Cluster, file string) {
 	assert.NotContains(t, err.Error(), "q016")
 	assert.Len(t, plan(t, c, smaller).WithVerb(definitions.Remove), 7, "nothing was removed")
 
+	// Empty q003 and disconnect the consumer of q010. Pruning succeeds once the statistics show these changes.
 	_, err = channel.QueuePurge("q003", false)
 	require.NoError(t, err)
 	require.NoError(t, v1.Close())
@@ -362,6 +367,8 @@ func testPrune(t *testing.T, c *cluster.Cluster, file string) {
 
 // testExportAndRestore exports the definitions, removes them all, and declares the export.
 func testExportAndRestore(t *testing.T, c *cluster.Cluster, file string) {
+	// First delete the queue that testDrift declared manually, because it would prevent pruning its virtual
+	// host.
 	callAPI(t, c,
 		func(api *rabbithole.Client) (*http.Response, error) { return api.DeleteQueue("v0", "theirs") })
 	state, _ := readAndParse(t, c, "")

@@ -54,7 +54,8 @@ func TestBindingsMayFormACycle(t *testing.T) {
 	assert.Equal(t, 3, chainLengths(map[string][]string{"a": {"b"}, "b": {"a"}}, 3)["a"])
 }
 
-// Fifty fully connected exchanges have far too many paths to enumerate.
+// Fifty exchanges that are all bound to each other form far too many chains of bindings to enumerate. The
+// test would time out if chainLengths tried to.
 func TestDenselyBoundExchangesAreOrderedQuickly(t *testing.T) {
 	destinations := map[string][]string{}
 	for from := range 50 {

@@ -115,8 +115,8 @@ func isLocalSource(uri any, vhost string) bool {
 }
 
 // usesOfQueue returns the reasons why a queue cannot be removed. It queries both the queue itself and its
-// statistics, because only the statistics count unacknowledged messages. The given number of shovels is
-// subtracted from the consumer count.
+// statistics, because only the statistics count unacknowledged messages. The shovels argument is the number
+// of the queue's consumers that are shovels and are being removed too. They do not prevent the removal.
 func (s *State) usesOfQueue(
 	ctx context.Context, inspector *queueInspector, id definitions.ID, shovels int,
 ) ([]string, error) {

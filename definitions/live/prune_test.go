@@ -20,8 +20,9 @@ func removalsOf(app *definitions.Application) []definitions.Change {
 	return removals
 }
 
-// The cases contain the management API's responses for queues with and without a leader. Over AMQP, all of
-// these queues appear to be empty.
+// Each case is the management API's response for a queue with or without a leader. Over AMQP, all of these
+// queues appear to be empty, but only those with a known message count may be pruned. A classic queue is
+// the exception, because it has no leader that it could lose.
 func TestQueuesWithoutALeaderAreNotAssumedEmpty(t *testing.T) {
 	for name, test := range map[string]struct {
 		queue string
@@ -41,7 +42,8 @@ func TestQueuesWithoutALeaderAreNotAssumedEmpty(t *testing.T) {
 			removals := removalsOf(actual)
 			refusals, err := s.findInUse(t.Context(), removals, idsOf(removals))
 			require.NoError(t, err)
-			// The queue is inspected again immediately before it is deleted.
+			// removeAll inspects a replicated queue again immediately before deleting it, so it must come to the
+			// same result.
 			err = (&applier{state: s}).removeAll(t.Context(), removals)
 			if test.empty {
 				assert.Empty(t, refusals)
@@ -57,7 +59,8 @@ func TestQueuesWithoutALeaderAreNotAssumedEmpty(t *testing.T) {
 	}
 }
 
-// Other topic permissions may have been added since the state was read. Removing them would be dangerous,
+// The DELETE request must name the exchange, or RabbitMQ would delete all of the user's topic permissions
+// in the virtual host, including any that were added since the state was read. That would be dangerous,
 // because a user without topic permissions may use all topics.
 func TestOnlyTheNamedTopicPermissionIsRemoved(t *testing.T) {
 	actual := parse(t, `
@@ -94,6 +97,8 @@ bindings: [{source: e, vhost: v, destination: mine}, {source: e, vhost: v, desti
 		require.NoError(t, err)
 		return ofExchange, ofVHost
 	}
+	// First remove everything except the queue "theirs" and its binding, which represent definitions that were
+	// never in the files.
 	for _, item := range actual.Items {
 		removing[item.ID] = item.Name != "theirs" && item.Properties["destination"] != "theirs"
 	}
@@ -101,6 +106,7 @@ bindings: [{source: e, vhost: v, destination: mine}, {source: e, vhost: v, desti
 	assert.Equal(t, []string{"has 1 binding not declared by the definitions files"}, ofExchange)
 	assert.Equal(t, []string{"has 1 queue not declared by the definitions files",
 		"has 1 binding not declared by the definitions files"}, ofVHost)
+	// Once they are removed too, nothing prevents the removal of the exchange and the virtual host.
 	for id := range removing {
 		removing[id] = true
 	}
@@ -109,8 +115,8 @@ bindings: [{source: e, vhost: v, destination: mine}, {source: e, vhost: v, desti
 	assert.Empty(t, ofVHost)
 }
 
-// The virtual host contains a server-named queue, and an exclusive queue that the exported definitions
-// omit.
+// Clients have declared a server-named queue and an exclusive queue in the virtual host. The exported
+// definitions omit the exclusive queue and its binding, but both queues must prevent pruning.
 func TestClientQueuesPreventPruning(t *testing.T) {
 	actual := parse(t, "vhosts: [{name: v}]\nexchanges: [{name: e, vhost: v, type: topic}]")
 	b := &fakeBroker{responses: map[string]string{
@@ -128,12 +134,14 @@ func TestClientQueuesPreventPruning(t *testing.T) {
 	require.EqualError(t, refusals[1], "vhost v cannot be removed: it has 1 exclusive queue owned by connected "+
 		"clients, and has 1 queue not declared by the definitions files")
 
-	// A client may create a binding between the check and the removal.
+	// The DELETE request must be conditional, because a client may create a binding between the check and the
+	// removal.
 	require.NoError(t, s.remove(t.Context(), exchange, nil))
 	assert.Equal(t, []string{"DELETE exchanges/v/e?if-unused=true"}, b.changes)
 }
 
-// A client redeclares a queue after it has been pruned.
+// A client redeclares a queue after the queue has been pruned, but before its virtual host is deleted. The
+// virtual host must not be deleted while the queue exists.
 func TestNewQueuePreventsPruningItsVirtualHost(t *testing.T) {
 	actual := parse(t, "vhosts: [{name: v}]\nqueues: [{name: q, vhost: v}]")
 	b := &fakeBroker{responses: map[string]string{"queues/v": `[{"name":"q"}]`}}
@@ -183,7 +191,8 @@ parameters:
 }
 
 // Each shovel reads from a queue with the same name as the pruned queue, but possibly in another virtual
-// host or cluster.
+// host or cluster. Only a shovel that is certain to read from the pruned queue may be subtracted from its
+// consumer count.
 func TestOnlyShovelsWithALocalSourceAreDiscounted(t *testing.T) {
 	for uri, want := range map[string]int{
 		"'amqp:///v'": 1, "amqp:///other": 0, "'amqp://'": 0, "amqp://north/v": 0, "amqp://u@north:5672/v": 0,

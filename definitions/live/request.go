@@ -148,8 +148,8 @@ func declareRequests(
 	return append([]request{{method: method, path: itemPath(item), body: settings}}, followUps...)
 }
 
-// hasNoPath reports whether an exchange, a queue or a binding has a name that cannot be used in a path,
-// because the path would refer to a different resource.
+// hasUnaddressableName reports whether an exchange, a queue or a binding has a name such as "..", which
+// cannot be used in a path because the path would refer to a different resource.
 func hasNoPath(item definitions.Item) bool {
 	isQueueOrBinding := slices.Index(definitions.Kinds, item.Kind) >= slices.Index(definitions.Kinds,
 		definitions.Queue)
@@ -235,7 +235,9 @@ func (s *State) remove(ctx context.Context, item definitions.Item, removing map[
 		// host.
 		suffix = "/" + url.PathEscape(cmp.Or(item.Text("exchange"), defaultExchange))
 	case definitions.Exchange:
-		suffix = "?if-unused=true" // Its bindings have already been removed.
+		// The exchange's own bindings have already been removed, so any remaining binding is new and must prevent
+		// the deletion.
+		suffix = "?if-unused=true"
 	case definitions.Queue:
 		if item.QueueType() == "" || item.QueueType() == topology.ClassicQueue {
 			suffix = "?if-empty=true&if-unused=true" // Only classic queues support these conditions.

@@ -10,6 +10,7 @@ import (
 	"warren/topology"
 )
 
+// parse parses a definitions file that is expected to be valid.
 func parse(t *testing.T, file string) *definitions.Application {
 	t.Helper()
 	app, err := definitions.Parse(definitions.Target{

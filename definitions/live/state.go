@@ -28,7 +28,7 @@ const (
 	changeTimeout = 30 * time.Second
 )
 
-// unknown represents a count that RabbitMQ does not currently report.
+// unknownCount represents a count that RabbitMQ does not currently report.
 const unknown = -1
 
 // Cluster provides access to a running cluster. Package operate/cluster implements it.
@@ -164,12 +164,12 @@ func (s *State) Export() ([]byte, error) {
 	return definitions.Render(s.Actual.Portable(s.reservedUsers(), topology.ManagedTag))
 }
 
-// maxListed is the number of names that are listed. Further names are only counted.
+// maxListed is the number of names that [State.Foreign] lists. Further names are only counted.
 const maxListed = 5
 
-// Foreign lists the cluster's definitions that are missing from own or differ from it, and that may
-// therefore belong to another application. The result is empty for a new cluster, and for a cluster that
-// contains only a subset of own.
+// Foreign lists the cluster's definitions that are missing from the given application or differ from it,
+// and that may therefore belong to another application. The result is empty for a new cluster, and for a
+// cluster that contains only a subset of the given application.
 func (s *State) Foreign(own *definitions.Application) []string {
 	same := map[definitions.ID]bool{{Kind: definitions.VHost, Name: "/"}: true}
 	for _, id := range definitions.Diff(own, s.Actual, s.Owned, nil).Present {

@@ -9,8 +9,8 @@ import (
 	"warren/definitions"
 )
 
-// `make up` declares the application, so this is where a manual change to the administrator is first
-// noticed.
+// If the administrator's password was changed manually, Read is the first step of `make up` that fails, so
+// its error must explain the cause.
 func TestRejectedAdministratorIsReported(t *testing.T) {
 	refusing := &fakeBroker{unauthorized: true}
 	_, err := Read(t.Context(), refusing.state(t, nil).cluster)
@@ -43,6 +43,9 @@ func TestReadWaitsUntilTheNodeReportsItsPlugins(t *testing.T) {
 	assert.Equal(t, []string{"rabbitmq_shovel"}, state.Plugins)
 }
 
+// An export must be valid as a definitions file even if the cluster has unusual definitions: the guest
+// user, references to a missing exchange, and a queue named "..". The migration's user must be left out.
+// The topic permission and the queue can only be declared through the import endpoint (POST definitions).
 func TestExportCanBeDeclared(t *testing.T) {
 	actual := parse(t, `
 users: [{name: guest}, {name: warren-migration}]

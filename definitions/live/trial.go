@@ -104,7 +104,8 @@ func probesFor(items []definitions.Item, known []*definitions.Application) (prob
 		represented[sent.ID] = append(represented[sent.ID], item)
 	}
 	ordered := definitions.New(maps.Values(toSend)).Items
-	// Virtual host limits are sent last, so that the extra queue of the trial cannot exceed them.
+	// Virtual host limits are sent last. Otherwise a queue limit could make RabbitMQ reject the extra queue
+	// "warren-trial", to which the bindings are redirected.
 	for _, limitsPass := range []bool{false, true} {
 		for _, item := range ordered {
 			if (item.Kind == definitions.VHostLimits) != limitsPass {
@@ -145,6 +146,7 @@ func dependencies(item definitions.Item) []definitions.ID {
 	return ids
 }
 
+// localVHostURI matches a JSON-encoded AMQP URI without a host, and captures its virtual host.
 var localAddress = regexp.MustCompile(`"amqp://(?:[^"/]*@)?/([^"?]+)`)
 
 // rejectedItems returns a problem for each item whose probe was rejected, unless one of the item's

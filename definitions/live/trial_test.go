@@ -9,6 +9,10 @@ import (
 	"warren/definitions"
 )
 
+// The trial must send only one of the two identical queues, must leave out the unused virtual host, and
+// must not send the password. The test then simulates the rejection of the exchange, the queue and the
+// binding. Both queues must be reported, but not the binding, which fails only because its exchange was
+// rejected.
 func TestTrialSendsMinimalProbesAndReportsRootCauses(t *testing.T) {
 	app, err := parse(t, `
 vhosts: [{name: v}, {name: unused}]
@@ -20,6 +24,8 @@ bindings: [{source: e, vhost: v, destination: a}]
 parameters: [{component: federation-upstream, name: u, value: {uri: 'amqp://u:${P}@h'}}]`).
 		ExpandSecrets(func(string) (string, bool) { return "s3cret", true })
 	require.NoError(t, err)
+	// The first two items are the virtual hosts. They are left out, so that they are sent only as
+	// dependencies.
 	probes := probesFor(app.Items[2:], []*definitions.Application{app})
 	var paths, answers []string
 	for _, p := range probes {

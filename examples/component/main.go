@@ -14,7 +14,7 @@ import (
 	"warren/topology"
 )
 
-// orders is the Erlang script that the shop's service runs.
+// ordersScript is the Erlang script that the shop's service runs.
 //
 //go:embed orders.escript
 var orders string
@@ -62,9 +62,9 @@ func shop(ctx *pulumi.Context) error {
 	return nil
 }
 
-// newOrders declares the service. Its container is attached to the cluster's network. Because it uses the
-// cluster's URL, it only starts once the cluster is ready. `pulumi up` succeeds when the cluster has
-// confirmed the first order.
+// newOrdersService declares the service that publishes orders. The service's container is attached to the
+// cluster's network. Because the container uses the cluster's URL, it only starts once the cluster is
+// ready. `pulumi up` succeeds when the cluster has confirmed the first order.
 func newOrders(ctx *pulumi.Context, cluster *component.Cluster, reference string) (*docker.Container, error) {
 	// The RabbitMQ image includes Erlang and RabbitMQ's Erlang client. The first path is the location of the
 	// client in the official image, and the second is its location in Debian's package.

@@ -66,8 +66,8 @@ var architectures = map[string]string{
 	"s390x":   "s390x", "riscv64": "riscv64",
 }
 
-// Get writes the agent to a subdirectory of dir, unless it is already up to date. machine is the
-// architecture name that the engine reports.
+// Get writes the agent binary to a subdirectory of dir, unless the file there is already up to date.
+// machine is the architecture name that the Docker engine reports, such as "x86_64".
 func Get(ctx context.Context, dir, machine string) (Binary, error) {
 	source := filepath.Join(agentDir, "linux-"+architectures[machine])
 	file := filepath.Join(dir, source)
@@ -236,7 +236,8 @@ func (b builder) overlay(ctx context.Context, dir string) (string, error) {
 	replace := map[string]string{}
 	for file := range strings.FieldsFuncSeq(string(files), func(r rune) bool { return r == '\n' }) {
 		if strings.Contains(file, "@v") {
-			// Go does not allow overlays in the module cache. Comments there only change with a new version anyway.
+			// Go does not allow overlays for files in the module cache. The comments in those files only change with
+			// a new version of Warren anyway.
 			continue
 		}
 		text, err := os.ReadFile(file)
@@ -262,6 +263,7 @@ func (b builder) overlay(ctx context.Context, dir string) (string, error) {
 	return overlay, os.WriteFile(overlay, text, 0o600)
 }
 
+// erlangComments matches the comment lines and blank lines in Erlang source code.
 var erlangComments = regexp.MustCompile(`(?m)^[ \t]*(%.*)?\n`)
 
 // minify returns Go source code on a single line, without comments. Only compiler directives keep their own

@@ -26,8 +26,9 @@ func TestBuild(t *testing.T) {
 	assert.Empty(t, libraries, "the agent must be statically linked")
 }
 
-// A change of the hash restarts all nodes.
+// A new hash restarts all nodes, so changes that do not affect the agent's behavior must keep the hash.
 func TestTheHashOnlyChangesWithTheAgentsBehavior(t *testing.T) {
+	// hashWith builds a tiny agent that imports a package with the given source, and returns the agent's hash.
 	hashWith := func(library string) string {
 		dir := t.TempDir()
 		require.NoError(t, os.CopyFS(dir, fstest.MapFS{

@@ -128,7 +128,8 @@ func (d *deployment) planApplication(ctx *pulumi.Context) error {
 		return warn(desired.Warnings(d.Topology.Series, desired.Items)...)
 	}
 
-	// Until the cluster has been queried, any item may need a change.
+	// Until the cluster has been queried, any item may need a change, so each is listed with a question mark.
+	// This list is what the deployment shows if the query fails.
 	for _, item := range d.app.Items {
 		d.changes = append(d.changes, "? "+item.String())
 	}
@@ -225,9 +226,10 @@ func describeChanges(changes []definitions.Change) (lines []string) {
 	return lines
 }
 
-// declareApplication declares a resource that represents the application's definitions. The resource
-// changes whenever the definitions change, and a hook applies them to the cluster before Pulumi records the
-// change. As a result, the next deployment retries after a failure, and --target skips the definitions.
+// declareApplication declares a resource that represents the application's definitions, and is created
+// after the resource predecessor. The resource changes whenever the definitions change, and a hook applies
+// them to the cluster before Pulumi records the change. As a result, the next deployment retries after a
+// failure, and --target skips the definitions.
 func (d *deployment) declareApplication(ctx *pulumi.Context, last pulumi.Resource) (*pulumi.Stash, error) {
 	name := d.name("application")
 	count := english.Plural(len(d.changes), "change")

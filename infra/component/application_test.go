@@ -89,7 +89,8 @@ func permissionsFor(users ...string) string {
 	return section
 }
 
-// It makes no difference whether a user's password is configured or generated.
+// The stack's AMQP URLs contain the credentials of the first user in the definitions files who has
+// permissions and no password hash.
 func TestTheStacksEndpointsAreForTheFirstUser(t *testing.T) {
 	for name, test := range map[string]struct {
 		files []string
@@ -131,6 +132,7 @@ permissions: [{user: orders, vhost: shop, configure: a, write: a, read: a}]`)
 	assert.Len(t, users["orders"].AMQPURLs, 3)
 	assert.NotEqual(t, secrets.UserPassword("orders"), secrets.UserPassword("mail"))
 
+	// Invalid values of warren:userPasswords are reported without revealing the password.
 	for name, test := range map[string]struct {
 		text      string
 		encrypted []string

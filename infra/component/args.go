@@ -60,6 +60,8 @@ type ClusterArgs struct {
 func ParseArgs(settings map[string]string, encrypted func(key string) bool) *ClusterArgs {
 	a := &ClusterArgs{}
 	a.Settings, a.parseProblems = stackconfig.Decode(settings)
+	// secret returns the value of a setting that must be encrypted, and records a problem if it is stored in
+	// plain text or is empty. An empty remedy selects the default advice.
 	secret := func(key, remedy string) string {
 		value, set := settings[key]
 		if set && !encrypted(key) {
@@ -113,7 +115,8 @@ func (a *ClusterArgs) resolve(now time.Time) (*topology.Cluster, error) {
 	if a.AlertReceivers != "" {
 		err = joinProblems(err, stackconfig.ValidateReceivers(a.AlertReceivers))
 	}
-	// The placeholders stand for secrets that will be generated, and are always valid.
+	// Secrets that are not configured will be generated later. Until then, valid placeholders stand in for
+	// them, so that only the configured secrets are validated.
 	placeholders := topology.Secrets{AdminPassword: "-", StatsPassword: "-", ErlangCookie: "-"}
 	return cluster,
 		joinProblems(err, problems.Err(), stackconfig.ValidateSecrets(withDefaults(a.Secrets, placeholders)))
@@ -155,7 +158,7 @@ func withDefaults(s, defaults topology.Secrets) topology.Secrets {
 	}
 }
 
-// joinProblems joins errors, and merges all that are of type [topology.Problems] into a single list.
+// joinProblems is like errors.Join, but merges the errors of type [topology.Problems] into a single list.
 func joinProblems(errs ...error) error {
 	var problems topology.Problems
 	var others []error

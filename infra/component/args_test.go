@@ -31,7 +31,8 @@ func TestTwoClustersInOneProgram(t *testing.T) {
 	assert.Equal(t, []string{"make-way-for-payments-rabbit1"}, containers["payments-rabbit1"].BeforeCreate)
 }
 
-// A different name would create new volumes, and delete the old volumes with all their messages.
+// Renaming a deployed cluster is refused. The new name would create new volumes, and Pulumi would delete
+// the old volumes with all their messages.
 func TestClustersKeepTheirNames(t *testing.T) {
 	deploy := func(name string) error {
 		docker := &enginetest.Fake{Volumes: 3, VolumeLabels: map[string]string{topology.LabelOwner: "this state"}}
@@ -44,9 +45,11 @@ func TestClustersKeepTheirNames(t *testing.T) {
 	assert.ErrorContains(t, deploy("renamed"), "this cluster was deployed under the name test")
 }
 
-// Pulumi only recreates a container if its generation label changes.
+// Pulumi does not notice that a container was removed. The missing container must therefore get a new
+// generation label, which makes Pulumi recreate it.
 func TestAMissingContainerIsRecreated(t *testing.T) {
 	docker := deployedEngine()
+	// Remove the container of rabbit3.
 	docker.Containers = docker.Containers[:2]
 	r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
 	require.NoError(t, deployWith(t, r, docker, nil))
@@ -66,9 +69,9 @@ func TestClusterArgsAreOptional(t *testing.T) {
 }
 
 // Pulumi's Docker provider may use a different engine from the one that Warren inspected, for example if
-// the provider comes from a resource option or from the parent. Pulumi would then replace all volumes on
-// that engine. The deployment must be refused even if another cluster has left resources on the inspected
-// engine.
+// the provider comes from a resource option or from the parent. Warren would find no volumes, and Pulumi
+// would replace all volumes on the provider's engine. The deployment must be refused even if another
+// cluster has left resources on the inspected engine.
 func TestNothingIsDeclaredOnAnEngineThatWasNotInspected(t *testing.T) {
 	deploy := func(docker *enginetest.Fake) error {
 		r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}

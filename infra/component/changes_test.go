@@ -25,7 +25,8 @@ func TestContainersReplacedByAChange(t *testing.T) {
 	for _, tc := range []struct {
 		name          string
 		before, after topology.Config
-		want          string
+		// want lists the names of the replaced containers, separated by spaces.
+		want string
 	}{
 		{"the heartbeat", topology.Config{}, topology.Config{HeartbeatSeconds: 30}, nodes},
 		{"the memory limit", topology.Config{},

@@ -186,8 +186,8 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 //	rolling:   node 1 ─ join 1 ─▶ node 2 ─ join 2 ─▶ node 3 ─ join 3 ─▶ reconcile
 //
 // A group is only changed after all nodes of the previous group have rejoined the cluster. If they fail to
-// rejoin, the group is left alone. A cluster that is serving clients is changed one node at a time. Nodes
-// that are missing or down may need each other in order to start, so they form a single group.
+// rejoin, the later group is not changed. A cluster that is serving clients is changed one node at a time.
+// Nodes that are missing or down may need each other in order to start, so they form a single group.
 func (d *deployment) declareNodes(
 	ctx *pulumi.Context, order []preflight.Group, hosts map[string]*dockerHost,
 ) (all []pulumi.ResourceArrayOutput, err error) {
@@ -220,8 +220,9 @@ var SecretOutputs = []string{
 // deployment read them. The outputs depend only on the arguments, so they describe the stack even if the
 // deployment fails halfway.
 //
-// If nodes or hosts are being removed, or nodes are moving, the outputs wait for the reconcile job. The job
-// may still refuse the change, and in that case the old outputs remain correct.
+// If nodes or hosts are being removed, or nodes are moving, the outputs are only recorded once the
+// reconcile job has succeeded. The job may still refuse the change, and in that case the old outputs remain
+// correct.
 func (d *deployment) export(ctx *pulumi.Context) error {
 	c := d.cluster
 	out := d.outputs

@@ -109,8 +109,8 @@ func TestTheReconcileJobAndTheLoadBalancerComeAfterTheNodes(t *testing.T) {
 	}
 }
 
-// Replacing a volume also replaces its container, and a new volume makes its node count as a member.
-// Volumes must therefore follow the same order as nodes.
+// Replacing a node's volume also replaces the node's container, and a node counts as a member as soon as it
+// has a volume. In a rolling restart, each volume must therefore wait until the previous node has joined.
 func TestVolumesWaitForThePreviousNode(t *testing.T) {
 	volumes := declare(t, servingEngine(),
 		topology.Config{Nodes: topology.NodesConfig{Count: 5}}).Of(pulumitest.Volume)
@@ -130,7 +130,8 @@ func TestAllResourcesHaveOwnerAndStackLabels(t *testing.T) {
 }
 
 // Version 3.x of the Docker provider removes a stopped container that has mustRun set, even during a
-// preview.
+// preview. Warren therefore leaves mustRun unset, and replaces a stopped container by incrementing its
+// generation label.
 func TestStoppedContainersAreReplacedByTheProgramNotByTheProvider(t *testing.T) {
 	docker := servingEngine()
 	docker.Containers[1].State, docker.Containers[1].Status = "exited", "Exited (0) 1 minute ago"
@@ -245,7 +246,8 @@ func TestPortsAreBound(t *testing.T) {
 	}, published)
 }
 
-// If a job ran again when its engine restarts, it would undo an operator's manual changes.
+// Jobs have no restart policy. If a job ran again when the Docker engine restarts, it would undo an
+// operator's manual changes.
 func TestOnlyADeploymentRunsJobs(t *testing.T) {
 	containers := declare(t, &enginetest.Fake{}, topology.Config{}).Of(pulumitest.Container)
 	for _, job := range []string{"rabbit2-join", "reconcile", "haproxy-config"} {
@@ -255,7 +257,8 @@ func TestOnlyADeploymentRunsJobs(t *testing.T) {
 		"the join job must run again when its node gets a new container")
 }
 
-// Pulumi only deletes removed nodes if the program succeeds, even with --continue-on-error.
+// A failed job must fail the whole Pulumi program. Pulumi only deletes removed nodes if the program
+// succeeds, even with --continue-on-error, so the failure keeps their data.
 func TestAJobThatFailsFailsTheProgram(t *testing.T) {
 	docker := &enginetest.Fake{States: []enginetest.State{{Exited: true, ExitCode: 1}}}
 	r := &pulumitest.Recorder{}
@@ -298,7 +301,7 @@ func TestNodesRestartWithTheEngine(t *testing.T) {
 	}
 }
 
-// desiredOf returns the desired state that is passed to the agent in a container.
+// desiredStateOf returns the desired state that is passed to the agent in a container.
 func desiredOf(t *testing.T, container string, config topology.Config) (desired plan.Desired) {
 	t.Helper()
 	r := declare(t, &enginetest.Fake{}, config)
@@ -312,8 +315,8 @@ func desiredOf(t *testing.T, container string, config topology.Config) (desired 
 	return desired
 }
 
-// A RAM node must be given its type so that it does not form a new cluster, in which it would become a disc
-// node.
+// The agent of a RAM node must be given the node's type. Otherwise the node could form a new cluster, in
+// which it would become a disc node.
 func TestARAMNodeIsGivenItsType(t *testing.T) {
 	desired := desiredOf(t, "rabbit2", topology.Config{
 		Image: "rabbitmq:3.10", NodeTypes: map[string]topology.NodeType{"rabbit2": topology.RAM},
@@ -322,8 +325,8 @@ func TestARAMNodeIsGivenItsType(t *testing.T) {
 	assert.Equal(t, topology.RAM, desired.Nodes[1].Type)
 }
 
-// Agents need the addresses of the load balancers in order to export the expiry times of their certificates
-// to Prometheus.
+// Agents need the addresses of the load balancers in order to export the expiry times of the load
+// balancers' certificates to Prometheus.
 func TestAgentsAreGivenTheLoadBalancersWithCertificates(t *testing.T) {
 	assert.Equal(t, map[string]string{"haproxy-h1": "haproxy", "haproxy-h2": "192.0.2.2"},
 		desiredOf(t, "rabbit1", topology.Config{Hosts: threeHosts(), TLS: topology.TLSOptional}).LoadBalancers)
@@ -387,4 +390,5 @@ func run(t *testing.T, pulumiCtx pulumi.RunFunc) *pulumitest.Recorder {
 	return r
 }
 
+// mapKeys returns the keys of a map in no particular order.
 func names[V any](m map[string]V) []string { return slices.Collect(maps.Keys(m)) }

@@ -21,8 +21,8 @@ import (
 var (
 	// lowCPUShares is the CPU weight of jobs and monitoring containers. Nodes have Docker's default of 1024. A
 	// job runs RabbitMQ's CLI tools, each of which is an Erlang VM, just when a node is rejoining and all
-	// nodes are busy. The low weight slows down those tools instead of the publisher confirms of the other
-	// nodes.
+	// nodes are busy. With the low weight, a shortage of CPU slows down those tools instead of delaying
+	// publisher confirms.
 	lowCPUShares = pulumi.Int(256)
 	// stopGrace is the stop timeout for containers whose process exits immediately on SIGTERM. Most of it is a
 	// margin for busy machines.
@@ -33,8 +33,10 @@ var (
 type labels map[string]pulumi.StringInput
 
 // resourceLabels returns the labels of a Docker object, sorted by key. They identify its stack, owner, role
-// and generation, followed by any extra labels. An empty role or generation is omitted. A lost object, or a
-// job that has work to do, is given a new generation, which makes Pulumi recreate it.
+// and generation, and include any extra labels. An empty role or generation is omitted.
+//
+// The generation is a label whose only purpose is to make Pulumi recreate the object when the value
+// changes. A lost object, or a job that has work to do, is given a new generation.
 func (h *dockerHost) resourceLabels(
 	role, generation string, extra labels,
 ) iter.Seq2[pulumi.String, pulumi.StringInput] {
@@ -74,7 +76,7 @@ func attachToNetwork(network pulumi.StringInput, host string) docker.ContainerNe
 	}}
 }
 
-// publish publishes a container port on the host's address, or on the stack's bind address.
+// publishPort publishes a container port on the host's address, or on the stack's bind address.
 func publish(cluster *topology.Cluster, host string, containerPort, hostPort int) docker.ContainerPortArgs {
 	return docker.ContainerPortArgs{
 		Internal: pulumi.Int(containerPort),
@@ -227,7 +229,7 @@ func noCapabilities() docker.ContainerCapabilitiesArgs {
 	return docker.ContainerCapabilitiesArgs{Drops: pulumi.ToStringArray([]string{"ALL"})}
 }
 
-// onlyCapabilities drops Docker's default capabilities and adds the named ones.
+// onlyCapabilities drops all of Docker's default capabilities, and adds only those in names.
 func onlyCapabilities(names ...string) docker.ContainerCapabilitiesArgs {
 	capabilities := noCapabilities()
 	capabilities.Adds = pulumi.ToStringArray(names)

@@ -26,10 +26,12 @@ var ErrReported = errors.New("the deployment failed: see the other errors for th
 
 // newContainer declares a container on the host, and starts it once it has been created.
 //
-// Whatever the reason for a replacement, Pulumi creates the new container before it deletes the old one. A
-// hook that runs before the creation calls the before function, which can refuse the replacement, and then
-// removes the old container. A deletion hook would achieve the same, but `pulumi destroy` refuses to run if
-// the state contains one. The before function may be nil, and is also called during a preview.
+// Whatever the reason for a replacement, Pulumi creates the new container before it deletes the old one. To
+// free the container's name, a hook that runs before the creation removes the old container. A deletion
+// hook would achieve the same, but `pulumi destroy` refuses to run if the state contains one.
+//
+// The hook first calls beforeCreation, which can refuse the replacement by returning an error. That function
+// may be nil, and is also called during a preview.
 func (h *dockerHost) newContainer(
 	ctx *pulumi.Context, name string, args *docker.ContainerArgs, before func() error,
 	opts ...pulumi.ResourceOption,
@@ -67,9 +69,9 @@ func (h *dockerHost) newStoppedContainer(
 		return nil, err
 	}
 
-	// With these options, the provider only creates the container, and later removes it if it still exists. The
-	// provider does not try to stop a container that it has attached to, and attaching to a container that has
-	// not been started returns immediately.
+	// With these options, the provider only creates the container, and later removes it if it still exists.
+	// Attach is set because the provider never tries to stop a container that it has attached to. Attaching
+	// does not block, because the container has not been started.
 	args.Start = pulumi.Bool(false)
 	args.Attach = pulumi.Bool(true)
 	args.MustRun = pulumi.Bool(false)
@@ -120,8 +122,8 @@ func errIrreplaceable(description string) error {
 }
 
 // comparedProperties lists the container properties that the provider compares with the state. The provider
-// never fills them in with the engine's defaults when it reads them back, and it updates the last four
-// without replacing the container.
+// never fills them in with the engine's defaults when it reads them back. It can update memory, memorySwap,
+// cpuShares and restart without replacing the container.
 var comparedProperties = []string{
 	"name", "image", "envs", "labels", "volumes", "networksAdvanced",
 	"memory", "memorySwap", "cpuShares", "restart",
@@ -178,7 +180,8 @@ func formatDigests(values map[string]any, key string) (string, error) {
 }
 
 // unsetField matches a null field in JSON, or the comma before a field, in which case group 2 captures the
-// field name. Removing these keeps the digests stable when a newer SDK adds optional fields.
+// field name. Replacing each match with group 2 removes the null fields and the commas between fields. That
+// keeps the digests stable when a newer SDK adds optional fields.
 var unsetField = regexp.MustCompile(`(,?"\w+":null)|,("\w+":)`)
 
 // await returns a dependency on a container that resolves when the container has reached its goal. If it
@@ -190,7 +193,8 @@ func (h *dockerHost) await(ctx *pulumi.Context, c *docker.Container, g goal) pul
 	return c.ID().ApplyT(func(pulumi.ID) ([]pulumi.Resource, error) {
 		show := func(text string) { _ = ctx.Log.Info(text, &pulumi.LogArgs{Resource: c, Ephemeral: true}) }
 		if g.rerun != nil && g.rerun() {
-			_ = h.engine.Start(h.waitCtx, g.container) // awaitGoal reports it if the job does not start.
+			// The error is ignored, because awaitGoal reports a job that does not start.
+			_ = h.engine.Start(h.waitCtx, g.container)
 		}
 		err := awaitGoal(h.waitCtx, h.engine, g, func(condition string) { show("waiting: " + condition) })
 		if err != nil {

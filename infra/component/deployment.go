@@ -122,8 +122,8 @@ func (d *deployment) run(ctx *pulumi.Context) (*Cluster, error) {
 
 // register declares the component itself.
 func (d *deployment) register(ctx *pulumi.Context) (err error) {
-	// The hook checks the state instead of the outputs, because a first deployment that was killed leaves no
-	// outputs.
+	// The hook looks for the resource in the state instead of checking the stack outputs, because a first
+	// deployment that was killed has resources but no outputs.
 	d.protectIdentity, err = beforeCreate(ctx, "keep-"+d.name("secrets"), func(urn pulumi.URN) error {
 		exists, err := preflight.InState(ctx, urn)
 		if err != nil {
@@ -359,7 +359,8 @@ func (d *deployment) agentBinaries(ctx context.Context) (map[string]agentbinary.
 }
 
 // openFiles returns the open file limit for a node. If the engine's limit could not be measured, it returns
-// the lowest limit with which the node works, because a container with too high a limit does not start.
+// the lowest limit with which the node works, because a container does not start if its limit exceeds the
+// engine's.
 func (d *deployment) openFiles(n topology.Node) int {
 	return cmp.Or(d.report.OpenFiles[n.Host], d.Topology.OpenFiles())
 }

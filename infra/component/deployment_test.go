@@ -86,6 +86,7 @@ func TestOutputs(t *testing.T) {
 	run(t, func(ctx *pulumi.Context) error {
 		c, err := newCluster(ctx, "orders", args, &enginetest.Fake{})
 		require.NoError(t, err)
+		// An output must be marked as secret if, and only if, it contains a password.
 		for name, output := range c.Outputs {
 			pulumi.ToOutput(output).ApplyT(func(value any) error {
 				assert.Equal(t, strings.Contains(fmt.Sprint(value), "s3cret"), slices.Contains(SecretOutputs, name), name)
@@ -121,6 +122,7 @@ func newCluster(
 	return d.run(ctx)
 }
 
+// passSelfTest is a replacement for the self-test that passes for every image.
 func passSelfTest(
 	context.Context, *engine.Client, string, topology.Series, func(),
 ) (topology.SelfTest, error) {
@@ -132,8 +134,8 @@ var testAgent = agentbinary.Binary{Source: "agent", Hash: "hash"}
 
 func getTestAgent(context.Context, string, string) (agentbinary.Binary, error) { return testAgent, nil }
 
-// parse returns the arguments for a development stack with the given settings. The keys in encrypted count
-// as stored encrypted.
+// parseDevArgs returns the arguments for a development stack with the given settings. The keys in encrypted
+// count as stored encrypted.
 func parse(settings map[string]string, encrypted ...string) *ClusterArgs {
 	args := ParseArgs(settings, func(key string) bool { return slices.Contains(encrypted, key) })
 	args.Name = enginetest.Stack

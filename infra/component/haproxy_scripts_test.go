@@ -98,6 +98,7 @@ func (s sandbox) events() string {
 	return string(content)
 }
 
+// requireEvents waits until the fake HAProxy has recorded exactly the given events.
 func (s sandbox) requireEvents(want string) {
 	s.t.Helper()
 	written := func() bool { return s.events() == want }
@@ -136,8 +137,8 @@ func TestHAProxyRestartsWithTheConfigurationInTheVolume(t *testing.T) {
 	s.requireEvents("run one\nrun two\n")
 }
 
-// A copy of the container that does not have the volume runs with the configuration that it was copied
-// with.
+// If the HAProxy container is copied without its volume, the copy runs with the configuration file in the
+// container's own file system.
 func TestHAProxyStartsWithAnEmptyVolume(t *testing.T) {
 	s := newSandbox(t)
 	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "conf/haproxy.cfg"), []byte("copied"), 0o600))
@@ -157,6 +158,7 @@ func TestScriptsAndGoUseTheSamePaths(t *testing.T) {
 // refers to it.
 func TestCertificates(t *testing.T) {
 	s := newSandbox(t)
+	// The fake agent records its subcommand and the certificate in the shared volume as an event.
 	const agent = "#!/bin/sh\n" +
 		`echo "$1 $(cat "$(dirname "$0")/../var/certificate.pem")" >>"$(dirname "$0")/../bin/notes"` + "\n"
 	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "etc/agent"), []byte(agent), 0o755))
@@ -172,6 +174,7 @@ func TestCertificates(t *testing.T) {
 	text, err := os.ReadFile(trusted)
 	require.NoError(t, err)
 	assert.Equal(t, "root", string(text))
+	// Upload a new certificate, and no longer upload the CA certificate.
 	uploadCertificate("second")
 	require.NoError(t, os.Remove(authority))
 	require.NoError(t, s.runConfigJob("global"))

@@ -164,7 +164,8 @@ func (h *dockerHost) newNetwork(ctx *pulumi.Context, name string) (*docker.Netwo
 	// resumed.
 	opts := append(slices.Clip(h.resourceOpts), noReplace, pulumi.DependsOn(h.stashes), ignoreNetworkDefaults)
 	// A lost network is replaced by changing its labels. The new network has a different ID, so Pulumi can
-	// delete the old one afterwards.
+	// delete the old network afterwards. A network that is not lost has no renewal token, and its labels are
+	// ignored.
 	if renewal == "" {
 		opts = append(opts, ignoreLabels)
 	}
@@ -202,8 +203,9 @@ func (h *dockerHost) newVolume(
 	if err != nil {
 		return nil, err
 	}
-	// The ID of a volume is its name, so a lost volume has the same ID as its replacement. It must therefore
-	// be deleted first. This also removes the containers that used it from the state.
+	// The ID of a volume is its name, so a lost volume has the same ID as its replacement. Pulumi must
+	// therefore delete the lost volume before it creates the replacement. That also removes the containers
+	// that used the volume from the state.
 	renew := pulumi.DeleteBeforeReplace(true)
 	if renewal == "" {
 		renew = ignoreLabels

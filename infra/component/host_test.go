@@ -88,8 +88,9 @@ func TestContainersAreReachedFromOtherHosts(t *testing.T) {
 	assert.Equal(t, map[string]string{"rabbit2": "192.0.2.2", "rabbit3": "192.0.2.3"}, hosts("reconcile"))
 }
 
-// The jobs and the load balancers get the files that they need to reach nodes on other hosts over TLS. The
-// nodes' own containers do not, so that changing the CA does not restart any node.
+// The jobs and the load balancers get the files that they need to reach nodes on other hosts over TLS.
+// These files are not uploaded to the nodes' own containers, so that changing the CA does not restart any
+// node.
 func TestNodesOnOtherHostsAreReachedOverTLS(t *testing.T) {
 	containers := declare(t, &enginetest.Fake{},
 		topology.Config{Hosts: threeHosts(), TLS: topology.TLSRequired}).Of(pulumitest.Container)
@@ -157,8 +158,9 @@ func assertUnchanged(t *testing.T, host string, want map[string]bool, nodes ...p
 	}
 }
 
-// Resources on an unreachable host are left unchanged. A node that is down on another host is brought back.
-// Whether a serving node may be replaced is only decided when Pulumi is about to replace it.
+// Resources on an unreachable host are left unchanged. A node that is down on a reachable host may be
+// changed, so that it is brought back. A serving node is not excluded here either, because whether it may
+// be replaced is only decided when Pulumi is about to replace it.
 func TestResourcesOnAnUnreachableHostAreLeftUnchanged(t *testing.T) {
 	assertUnchanged(t, "h3", map[string]bool{
 		"rabbit1": false, "rabbit1-data": false, "rabbit1-join": false, // This node is serving.

@@ -40,7 +40,8 @@ func previousOutputs() map[string]any {
 	}
 }
 
-// previousStashes returns the owner and secrets that the same deployment stored in the state.
+// previousStashes returns the owner and secrets that the deployment of the cluster on deployedEngine stored
+// in the state.
 func previousStashes() map[string]any {
 	return map[string]any{"owner": "0123", "secrets": map[string]any{
 		"adminPassword": "admin's", "statsPassword": "stats'", "erlangCookie": "COOKIE",
@@ -90,7 +91,8 @@ func TestChangingTheCookieIsRefused(t *testing.T) {
 	assert.Empty(t, r.Of(pulumitest.Container))
 }
 
-// Another clone has its own state, even if it uses the same passphrase.
+// Another clone of the repository has its own Pulumi state, even if it uses the same passphrase. It must
+// not take over the cluster that is already on the engine.
 func TestAnotherCloneIsRefused(t *testing.T) {
 	r := &pulumitest.Recorder{}
 	require.ErrorContains(t, deployWith(t, r, deployedEngine(), nil), "another")
@@ -107,7 +109,8 @@ func TestANewStateDoesNotAdoptResourcesWithoutAnOwner(t *testing.T) {
 	assert.Empty(t, r.Of(pulumitest.Container))
 }
 
-// Either the deployment runs on the wrong machine, or the whole stack was deleted.
+// The state contains a deployed stack, but the engine has none of its resources. Either the deployment is
+// running on the wrong machine, or the whole stack was deleted.
 func TestADeployedStackThatIsMissingFromTheEngineIsRefused(t *testing.T) {
 	r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
 	require.ErrorContains(t, deployWith(t, r, &enginetest.Fake{Unused: true}, nil), "nothing of stack test")

@@ -15,8 +15,8 @@ import (
 	"warren/topology"
 )
 
-// A host may hold the virtual address if its HAProxy responds, and gives it up if HAProxy has no available
-// node.
+// keepalived runs two checks to decide which host holds the virtual address. The check "answers" passes if
+// HAProxy responds at all. The check "takes-clients" passes only if HAProxy also has an available node.
 func TestKeepalivedCheckScript(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	require.NoError(t, err)

@@ -76,8 +76,8 @@ type goal struct {
 	container, failure string
 	// job is true for a job. A job needs no timeout, because it exits by itself if it makes no progress.
 	job bool
-	// subject is the name of the container that a job works on, if any. The wait fails if the subject keeps
-	// crashing.
+	// subject is the name of the container that a job works on, if any, such as the node of a join job. The
+	// wait fails if that container keeps crashing.
 	subject string
 	// rerun reports whether a job has to run even though Pulumi may not have replaced it. It may be nil.
 	rerun func() bool

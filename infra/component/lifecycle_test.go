@@ -55,8 +55,10 @@ func TestAwaitGoal(t *testing.T) {
 	for name, test := range map[string]struct {
 		goal goal
 		// runtime is how long a job runs before it exits.
-		runtime         time.Duration
-		states          states
+		runtime time.Duration
+		// states lists the results of successive inspections of a container.
+		states states
+		// status is the content of the job's status file.
 		status, wantErr string
 	}{
 		"a job succeeds":          {job, time.Minute, states{done}, "", ""},

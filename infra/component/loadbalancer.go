@@ -13,9 +13,9 @@ import (
 )
 
 // LoadBalancer is an HAProxy in front of a cluster. Changing a node never replaces the load balancer,
-// because it does not use any property of the node resources. Changing its configuration does not replace
-// the container either, because that would close every connection. Instead, HAProxy receives the
-// configuration through a volume and reloads it.
+// because the load balancer does not use any property of the node resources. Changing HAProxy's
+// configuration does not replace the container either, because that would close every connection. Instead,
+// HAProxy receives the configuration through a volume and reloads it.
 type LoadBalancer struct {
 	pulumi.ResourceState
 

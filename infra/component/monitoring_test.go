@@ -13,6 +13,7 @@ import (
 	"warren/topology/monitoring"
 )
 
+// monitoredConfig contains the settings of a stack with monitoring.
 var monitored = topology.Config{Monitoring: topology.MonitoringConfig{Enabled: true}}
 
 func TestMonitoringIsOffByDefault(t *testing.T) {
@@ -80,6 +81,7 @@ func TestMonitoringRevealsNoSecret(t *testing.T) {
 			for _, upload := range value.ArrayValue() {
 				content := upload.ObjectValue()["content"]
 				text := fmt.Sprint(pulumitest.Plain(content))
+				// "$2a$" is the prefix of a bcrypt password hash.
 				secret := strings.Contains(text, "s3cret-s") || strings.Contains(text, "$2a$")
 				assert.Equalf(t, secret, content.IsSecret(), "%s of %s", upload.ObjectValue()["file"].StringValue(), name)
 			}

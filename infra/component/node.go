@@ -68,8 +68,9 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 	})
 	dependencies := append(slices.Clip(args.dependsOn), created(args.trial))
 	if args.Live.Moves(args.Topology, args.node) {
-		// When a node moves, Pulumi deletes the old volume, and with it the old container, before it calls any
-		// hook. The node is therefore shut down by a dependency instead.
+		// When a node moves to another host, Pulumi deletes the old volume, and with it the old container, before
+		// it calls any hook. A hook would be too late to stop the node gracefully, so removeOld runs as a
+		// dependency of the node's resources instead.
 		inputs := []any{args.trial.ID()}
 		for _, dependency := range dependencies {
 			inputs = append(inputs, dependency)
@@ -246,7 +247,8 @@ func dataMounts(volume *docker.Volume, directory string) docker.ContainerVolumeA
 		}
 	}
 	// With this kind of bind mount, the container starts even if the disk is not mounted. The agent then
-	// exits, and the engine keeps restarting it. The engine would not retry a container that failed to start.
+	// exits, and the engine keeps restarting the container until the disk is back. The engine would not retry
+	// a container that failed to start.
 	return docker.ContainerVolumeArray{
 		docker.ContainerVolumeArgs{
 			HostPath: pulumi.String(directory), ContainerPath: pulumi.String(topology.DataPath),
@@ -292,7 +294,8 @@ func desiredAtStart(cluster *topology.Cluster, node topology.Node, hadData bool)
 }
 
 // nodesFor returns the cluster's nodes for the agent of one node. All other nodes are listed as disc nodes.
-// The agent does not need their real types, and a change to them would replace its container.
+// The agent does not need their real types, and changing the type of one node would otherwise replace the
+// containers of the other nodes.
 func nodesFor(cluster *topology.Cluster, node topology.Node) []plan.DesiredNode {
 	nodes := preflight.Nodes(cluster.Nodes)
 	for i, n := range nodes {

@@ -17,6 +17,7 @@ import (
 // A plugin file is uploaded to every node, but its contents are not stored in Pulumi's state.
 func TestPluginFilesAreUploadedToEveryNode(t *testing.T) {
 	hashes := map[string]bool{}
+	// Three deployments with two different versions of the plugin must produce two different hashes.
 	for _, version := range []string{"1.0", "1.1", "1.1"} {
 		file := pulumitest.PluginArchive(t, "our_plugin-1.ez", "our_plugin", version)
 		r, err := deploy(t, &enginetest.Fake{}, map[string]string{

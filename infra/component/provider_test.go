@@ -20,8 +20,9 @@ func fullConfig() topology.Config {
 	return config
 }
 
-// The provider version that Pulumi downloads fails when it stops a container that no longer exists, waits
-// for at most 20 minutes, and mistakes the engine's defaults for changes.
+// Warren stops containers and waits for them itself. The provider version that Pulumi downloads fails when
+// it stops a container that no longer exists, waits for at most 20 minutes, and mistakes the engine's
+// defaults for changes.
 func TestTheProviderOnlyCreatesAndRemoves(t *testing.T) {
 	roles := map[string]bool{}
 	for name, c := range declare(t, &enginetest.Fake{}, fullConfig()).Of(pulumitest.Container) {

@@ -34,7 +34,8 @@ func (h *dockerHost) newTrial(ctx *pulumi.Context, name string) (*docker.Contain
 	container.Hosts = docker.ContainerHostArray{
 		docker.ContainerHostArgs{Host: pulumi.String(node.Name), Ip: pulumi.String("127.0.0.1")},
 	}
-	tmpfs := pulumi.StringMap{topology.DataPath: pulumi.String("exec")} // Plugins are unpacked there.
+	// The tmpfs must allow execution, because plugins are unpacked in the data directory.
+	tmpfs := pulumi.StringMap{topology.DataPath: pulumi.String("exec")}
 	if singleNode.HasTLS() {
 		tmpfs[topology.TLSPath] = pulumi.String("rw")
 		container.Uploads = append(container.Uploads.(docker.ContainerUploadArray),
@@ -46,9 +47,9 @@ func (h *dockerHost) newTrial(ctx *pulumi.Context, name string) (*docker.Contain
 	return h.newStoppedContainer(ctx, name, container, nil, h.resourceOpts...)
 }
 
-// runTrial boots the trial node on the node's host, unless the same settings have already run, and then
-// validates the definitions on a temporary node. It does this at most once per deployment. A new cluster
-// without custom settings needs no trial.
+// runTrial boots the trial node on the node's host, unless a node has already booted with the same
+// settings, and then validates the definitions on a temporary node. It does this at most once per
+// deployment. A new cluster without custom settings needs no trial.
 func (a nodeArgs) runTrial(ctx context.Context, pulumiCtx *pulumi.Context) error {
 	c := a.Topology
 	hasCustomSettings := len(c.RabbitMQConf) > 0 || len(c.AdvancedConfig) > 0 || len(c.Plugins) > 0 ||

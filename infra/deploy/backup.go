@@ -32,7 +32,8 @@ const (
 // Save returns the files that [PlanUnpack] and [RestoreTarget] need to recreate the stack, keyed by
 // relative path. It also returns a description of everything that these files omit.
 func (s *Stack) Save(ctx context.Context) (files map[string][]byte, omissions []string, err error) {
-	if err := s.CheckRestored(); err != nil { // Some messages may not be in their queues yet.
+	// A backup during an unfinished restore could miss messages that are not in their queues yet.
+	if err := s.CheckRestored(); err != nil {
 		return nil, nil, err
 	}
 

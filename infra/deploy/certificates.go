@@ -35,7 +35,8 @@ func (s *Stack) Authority(ctx context.Context) (*certificate.Authority, error) {
 		}
 		var stored struct{ Certificate, Key string }
 		plaintext := stash.object("outputs").object("output").text("plaintext")
-		if err := json.Unmarshal([]byte(plaintext), &stored); err != nil { // The error may quote the key.
+		// The parse error is not included in the message, because it may quote the private key.
+		if err := json.Unmarshal([]byte(plaintext), &stored); err != nil {
 			return nil, fmt.Errorf("the CA in the state of stack %s cannot be read", s.name)
 		}
 		return certificate.ReadAuthority(certificate.Pair{Chain: stored.Certificate, Key: stored.Key})

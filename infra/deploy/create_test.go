@@ -62,7 +62,8 @@ func TestNewProjectUsesProductionDefaults(t *testing.T) {
 	require.NoError(t, err)
 	app, err := definitions.Parse(definitions.Target{Series: c.Series}, definitions.Source{Text: text})
 	require.NoError(t, err)
-	assert.Empty(t, app.OfKind(definitions.VHost), "a default type of quorum would lose delayed jobs")
+	assert.Empty(t, app.OfKind(definitions.VHost),
+		"the template must declare no vhost, because a default queue type of quorum would lose delayed jobs")
 	for _, queue := range app.OfKind(definitions.Queue) {
 		assert.Equal(t, topology.QuorumQueue, queue.QueueType(), queue.Name)
 	}

@@ -19,15 +19,16 @@ import (
 	"warren/topology"
 )
 
-// directoryRecord lists the data directories of a stack that is being destroyed. Pulumi removes them from
-// its state without deleting them, so a file keeps the list until they are deleted.
+// directoryRecord lists the data directories of a stack that is being destroyed. A destroy removes the
+// resources that name these directories from Pulumi's state, but does not delete the directories. The list
+// is therefore kept in a file until Warren has deleted them.
 type directoryRecord struct {
 	Owner       string          `json:"owner"`
 	Directories []nodeDirectory `json:"directories"`
 }
 
-// nodeDirectory is the data directory of a node. Image is an image on the same host, which is used to
-// delete the directory.
+// nodeDirectory is the data directory of a node. Image is an image on the same host, from which Warren
+// starts the container that deletes the directory.
 type nodeDirectory struct {
 	Host  topology.Host `json:"host"`
 	Path  string        `json:"path"`
@@ -178,8 +179,8 @@ func checkDirectories(ctx context.Context, c *topology.Cluster, engines engine.G
 		"starts the nodes with that data, and no restore is needed", errors.Join(problems...))
 }
 
-// deleteDirectoriesOf removes the containers that use the volume of a node, and deletes the directories that
-// the volume refers to.
+// deleteDirectoriesOf deletes the data directories that are recorded in a node's volume. It first removes
+// the containers that use the volume.
 func deleteDirectoriesOf(ctx context.Context, host datadir.Host, volume string) error {
 	directories, err := host.Directories(ctx, volume)
 	if err != nil || len(directories) == 0 {

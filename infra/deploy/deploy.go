@@ -320,8 +320,8 @@ func (s *Stack) prepareFiles() error {
 	return s.copyFiles()
 }
 
-// copyFiles copies Pulumi.yaml and the stack file into the working directory. A missing file is copied as
-// an empty file.
+// copyFiles copies Pulumi.yaml and the stack file into s.workDir. A missing file is copied as an empty
+// file.
 func (s *Stack) copyFiles() error {
 	if err := os.MkdirAll(s.workDir, 0o700); err != nil {
 		return err

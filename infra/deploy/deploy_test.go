@@ -19,7 +19,8 @@ import (
 
 // testProject is a temporary project, with fakes for the programs that the package runs.
 type testProject struct {
-	t         *testing.T
+	t *testing.T
+	// dir is the project directory, and binDir is the directory on PATH that contains the fake programs.
 	dir, path string
 }
 
@@ -77,6 +78,7 @@ func (p *testProject) read(name string) string {
 	return string(content)
 }
 
+// calls returns the command lines with which the fake pulumi has been run, one per line.
 func (p *testProject) calls() string {
 	content, _ := os.ReadFile(p.file("calls"))
 	return string(content)

@@ -106,7 +106,7 @@ func (s *Stack) buildImages(ctx context.Context, docker *engine.Client, referenc
 	return build.Run()
 }
 
-// reachableHosts returns the stack's hosts whose engines respond, and the names of the other hosts.
+// reachableHosts returns the stack's hosts whose engines respond, and the names of the unreachable hosts.
 func (s *Stack) reachableHosts(ctx context.Context) (hosts []topology.Host, unreachable []string, err error) {
 	hosts, err = s.settings.hosts()
 	unreachable = preflight.Unreachable(ctx, hosts)

@@ -11,7 +11,8 @@ import (
 	"warren/test/enginetest"
 )
 
-// builtImages returns the images that images/build is asked to build for the stack dev.
+// builtImages returns the images that are passed to images/build for the stack dev, on an engine that has
+// no images. The fake script just prints its arguments.
 func (p *testProject) builtImages(config ...string) []string {
 	p.t.Helper()
 	(&enginetest.Fake{Handlers: map[string]http.HandlerFunc{

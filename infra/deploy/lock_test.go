@@ -18,6 +18,7 @@ import (
 // devLockFile is the path of a lock on the stack dev in Pulumi's file backend.
 const devLockFile = ".warren/state/.pulumi/locks/organization/warren/dev/1.json"
 
+// lock writes a Pulumi lock on the stack dev that is held by the given process.
 func (p *testProject) lock(pid int, host string) {
 	p.t.Helper()
 	p.write(devLockFile,

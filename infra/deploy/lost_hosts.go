@@ -95,7 +95,8 @@ func (s *Stack) forgetHosts(ctx context.Context, st state, hosts []string) (forg
 	}
 
 	for _, r := range st.resources() {
-		// A replacement on another host has the same URN, and dependencies on it must stay.
+		// A resource that has been replaced on another host is still in the state under the same URN.
+		// Dependencies on that URN must be kept.
 		delete(urns, r.text("urn"))
 	}
 	isForgotten := func(urn any) bool { return urns[urn] }

@@ -80,8 +80,8 @@ esac`)
 	assert.Contains(t, p.calls(), "--config warren:nodes=3\n", "the preview uses the deployment's settings")
 }
 
-// After an unfinished deployment, the state has the outputs of the previous deployment, but also providers
-// for the new hosts.
+// After an unfinished deployment, the state has the outputs of the previous deployment, but also Docker
+// providers for the new hosts. Those hosts must be found through their providers.
 func TestHostsOfAnUnfinishedDeploymentAreKnown(t *testing.T) {
 	text := strings.ReplaceAll(threeHostState, "engine-h3\", \"type\": \"pulumi:providers:docker\"",
 		"engine-h4\", \"type\": \"pulumi:providers:docker\", \"inputs\": {\"host\": \"unix:///nosuch4\"}")

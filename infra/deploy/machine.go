@@ -11,7 +11,8 @@ import (
 	"warren/topology"
 )
 
-// The Pulumi program makes the checks in this file too, but it does not run during a refresh or a destroy.
+// The Pulumi program also performs the checks in this file. They are repeated here because the program does
+// not run during a refresh or a destroy.
 
 // checkDockerContext returns an error if a Docker context is selected, because Pulumi's Docker provider
 // would use it.
@@ -21,8 +22,8 @@ func (s *Stack) checkDockerContext() error {
 	return engine.CheckContext(values["docker:context"], values[engineKey], len(hosts) > 0)
 }
 
-// checkMachine applies to a single-engine stack whose state contains volumes. It returns an error if the
-// current engine is not the one that the stack was deployed to. verb is "up" or "down".
+// checkMachine returns an error if the current engine is not the one that the stack was deployed to. It
+// only checks a single-engine stack whose state contains volumes. verb is "up" or "down".
 func (s *Stack) checkMachine(ctx context.Context, st state, verb string) error {
 	last := st.lastDeployment()
 	if len(last.Hosts) > 0 || !st.hasVolumes() {
@@ -35,7 +36,9 @@ func (s *Stack) checkMachine(ctx context.Context, st state, verb string) error {
 			err = json.Unmarshal(text, &host)
 		}
 		if err != nil && !strings.Contains(err.Error(), "not found") {
-			return nil // An unreadable docker:host most likely names the same engine on every machine.
+			// Skip the check. A docker:host that is set but cannot be read most likely names the same engine on
+			// every machine.
+			return nil
 		}
 	}
 	docker, err := engine.Connect(topology.Host{Engine: host.Value})

@@ -35,8 +35,9 @@ func startEngineWithVolumes(t *testing.T, volumes string) string {
 	return strings.Replace(server.URL, "http://", "tcp://", 1)
 }
 
-// On the wrong machine, up would create a second, empty cluster, and down would remove a running cluster
-// from the state. A stack with the same name from another clone would lose its volumes.
+// On the wrong machine, `warren up` would create a second, empty cluster, and `warren down` would remove a
+// running cluster from the state. If another clone has a stack with the same name on that machine, its
+// volumes would be deleted.
 func TestAStackOnAnotherMachineIsLeftAlone(t *testing.T) {
 	const volume = `{"Name": "warren-dev-rabbit1-data", "Labels": {"warren.owner": "%s"}}`
 	for name, c := range map[string]struct {
@@ -77,7 +78,8 @@ func TestAStackOnAnotherMachineIsLeftAlone(t *testing.T) {
 	}
 }
 
-// A killed destroy may have deleted the last volume without recording that in the state.
+// A killed destroy may have deleted the last volume without recording that in the state. The engine without
+// volumes must then not be mistaken for the wrong machine.
 func TestDownResumesAfterBeingKilled(t *testing.T) {
 	t.Setenv(topology.LostVariable, "")
 	t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, ""))

@@ -40,6 +40,8 @@ func TestDestroyNeedsProtectFalseInTheStackFile(t *testing.T) {
 }
 
 func TestDisruptingAProtectedStackNeedsYesWithoutATerminal(t *testing.T) {
+	// up deploys a protected stack whose preview shows the operation op on a container with the given role. It
+	// returns the output and the Pulumi commands that were run.
 	up := func(op, role string, yes bool) (output, calls string) {
 		p := newProject(t, `{"deployment": {"resources": [{"type": "`+containerType+`"}]}}`)
 		p.write("Pulumi.dev.yaml", "config: {}")

@@ -33,8 +33,8 @@ var noPromptFlags = []string{"--yes", "--skip-preview"}
 // stackSelectionFlag matches the Pulumi flags that select a stack or its settings.
 var stackSelectionFlag = regexp.MustCompile(`^(-[a-zA-Z]*[sCc]|--(stack|cwd|config|config-file|config-path)(=|$))`)
 
-// checkFlags rejects flags that would make Pulumi use a stack or settings other than those that were
-// checked.
+// checkFlags rejects flags that would make Pulumi use a different stack or different settings from those
+// that Warren has checked.
 func checkFlags(flags []string) error {
 	if len(flags) > 0 && !strings.HasPrefix(flags[0], "-") {
 		return fmt.Errorf("%s is not a Pulumi flag: select a stack with --stack", flags[0])

@@ -28,8 +28,8 @@ func (s *Stack) repair(ctx context.Context, st state) (err error) {
 	if err != nil {
 		return err
 	}
-	// A refresh needs every engine, so just drop the pending operations. The Pulumi program detects missing
-	// resources.
+	// A refresh needs every engine to be reachable. If one is not, just drop the pending operations. The
+	// Pulumi program detects missing resources by itself.
 	if len(unreachable) > 0 {
 		delete(st.deployment(), pendingOperations)
 		return s.importState(ctx, st)
@@ -85,7 +85,7 @@ func (st state) pendingCreates(resourceType string) (names []string) {
 	return names
 }
 
-// isOrphan reports whether a Docker object belongs to this state, but its ID is not recorded in the state.
+// isOrphan reports whether a Docker object is missing from the state, although no other state owns it.
 func (st state) isOrphan(id string, labels map[string]string) bool {
 	known := slices.ContainsFunc(st.resources(), func(r object) bool { return r.text("id") == id })
 	return !known && !preflight.IsForeign(labels, st.lastDeployment().Owner)

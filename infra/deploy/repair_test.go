@@ -54,7 +54,8 @@ type fakeEngine struct {
 	// owner is the owner label of all objects.
 	owner string
 	// status is the status of all containers.
-	status  string
+	status string
+	// events records the requests to stop or remove an object, such as "stopped c" or "container c".
 	removed []string
 }
 
@@ -102,7 +103,8 @@ func TestOnlyResourcesMissingFromTheStateAreRemoved(t *testing.T) {
 		output.String())
 }
 
-// The node may have joined the cluster and be serving clients by the time Pulumi runs again.
+// The node that a killed run created may have joined the cluster and be serving clients by the time Pulumi
+// runs again.
 func TestANodeThatServesIsStoppedBeforeItIsRemoved(t *testing.T) {
 	s, _ := newProject(t, emptyState).open("dev")
 	docker := &fakeEngine{
@@ -112,7 +114,8 @@ func TestANodeThatServesIsStoppedBeforeItIsRemoved(t *testing.T) {
 	assert.Equal(t, []string{"stopped c", "container c"}, docker.removed)
 }
 
-// The containers of another clone have the same names.
+// The containers of another clone have the same names as this stack's, and differ only in their owner
+// label.
 func TestResourcesOfAnotherStateAreNotRemoved(t *testing.T) {
 	for owner, removed := range map[string][]string{"0123": {"container c", "network n"}, "4567": nil,
 		"": {"container c", "network n"}} {

@@ -36,12 +36,13 @@ type RestoreTarget struct {
 	cluster *topology.Cluster
 	engines engine.Group
 
-	// IsFilled sets these fields. resuming reports whether an earlier run left the record.
+	// IsFilled sets these fields. resuming is true if an earlier, unfinished restore left its record.
 	volumes  []nodeVolume
 	record   restoreRecord
 	resuming bool
 
-	// Prepare sets these fields. recovering reports whether the caller named nodes to replace.
+	// Prepare sets these fields. recovering is true if the caller named nodes whose volumes are to be
+	// replaced.
 	archiveID  string
 	savedState state
 	secrets    map[string]string
@@ -152,7 +153,8 @@ func (t *RestoreTarget) Clear(ctx context.Context) error {
 	if err := t.stack.removeFromEngines(ctx, t.engines, t.cluster.Image); err != nil {
 		return err
 	}
-	// The old volumes are gone, so a later run must not assume that it may delete those of the same nodes.
+	// Clear the record's list of nodes to replace. Their old volumes are gone, and a later run must not take
+	// the list as permission to delete their new volumes.
 	return t.stack.writeRestoreRecord(restoreRecord{})
 }
 
@@ -197,8 +199,8 @@ func (t *RestoreTarget) Rollback(ctx context.Context) error {
 }
 
 // Commit imports the archive's secrets and CA into a new Pulumi state, and records that the volumes are
-// filled. If no node has been deployed on them by deployBy, the next run fills them again. checkpoint must
-// be JSON.
+// filled. If no node has been deployed on the volumes by the time deployBy, the next run fills them again.
+// checkpoint is the caller's progress, which Deploy returns. It must be JSON.
 func (t *RestoreTarget) Commit(ctx context.Context, deployBy time.Time, checkpoint []byte) error {
 	if err := t.stack.importIdentity(ctx, t.savedState, t.secrets); err != nil {
 		return err
@@ -338,7 +340,7 @@ func (s *Stack) nodeVolumes(ctx context.Context, engines engine.Group) ([]nodeVo
 	return result, nil
 }
 
-// savedSecretsFile returns the archive's values for the settings that are encrypted in the stack file.
+// savedSecrets returns the archive's values for the settings that are encrypted in the stack file.
 func (s *Stack) savedSecrets(stackFiles map[string][]byte) (map[string]string, error) {
 	file, err := os.ReadFile(filepath.Join(s.root, project.StackFile(s.name)))
 	if err != nil {
@@ -364,7 +366,8 @@ func (s *Stack) savedSecrets(stackFiles map[string][]byte) (map[string]string, e
 }
 
 // checkVolumes returns an error if one of the volumes contains data that must be kept. A volume may be
-// deleted if its node is in replace, or if the restore being resumed created it and has not deployed it.
+// deleted if its node is in replace, or if it was created by the restore that is being resumed and no node
+// has been deployed on it.
 func (s *Stack) checkVolumes(volumes []nodeVolume, replace []string, resuming bool) error {
 	for _, v := range volumes {
 		isUnfinished := resuming && v.archiveID != "" && !v.deployed
@@ -382,8 +385,9 @@ func (s *Stack) checkVolumes(volumes []nodeVolume, replace []string, resuming bo
 	return nil
 }
 
-// checkEmpty applies checkVolumes to the volumes and also to those on the hosts of the last deployment, which
-// may no longer be in the stack file. It also refuses if Pulumi's state shows a deployed cluster.
+// checkEmpty calls checkVolumes for the given volumes and for the volumes on the hosts of the last
+// deployment, which may no longer be in the stack file. It also returns an error if Pulumi's state shows a
+// deployed cluster.
 func (s *Stack) checkEmpty(ctx context.Context, volumes []nodeVolume, replace []string, resuming bool) error {
 	st, err := s.export(ctx)
 	if err != nil && !errors.Is(err, errNoStack) {
@@ -415,8 +419,9 @@ func (s *Stack) checkEmpty(ctx context.Context, volumes []nodeVolume, replace []
 	return nil
 }
 
-// removeFromEngines removes all of the stack's resources from the engines, including data directories and the
-// temporary nodes of a killed restore. The engines must have the image.
+// removeFromEngines removes all of the stack's resources from the engines, including data directories and
+// the temporary nodes of a killed restore. The directories are deleted by containers that run image, which
+// must be on every engine.
 func (s *Stack) removeFromEngines(ctx context.Context, engines engine.Group, image string) error {
 	var errs []error
 	for _, docker := range engines {

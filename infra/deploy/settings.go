@@ -31,6 +31,7 @@ type settings struct {
 	engineHidden bool
 }
 
+// engineKey is the setting that contains the address of the Docker engine.
 const engineKey = "docker:host"
 
 // readSettings reads the stack file, which may be missing, and applies overrides as `pulumi up --config

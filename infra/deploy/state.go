@@ -138,8 +138,8 @@ func (st state) hasVolumes() bool {
 	})
 }
 
-// export reads the stack's state. The stack must not be locked, because the pending operations of a run
-// that is still active disappear when it finishes.
+// export reads the stack's state. A caller that acts on the pending operations must make sure that the
+// stack is not locked, because the pending operations of an active run disappear when that run finishes.
 func (s *Stack) export(ctx context.Context) (st state, err error) {
 	text, err := s.pulumi(ctx, s.workDir, nil, "stack", "export", "--stack", s.name)
 	if err == nil {
@@ -155,8 +155,8 @@ func (s *Stack) export(ctx context.Context) (st state, err error) {
 const manifestField = "manifest"
 
 // importState replaces the stack's state with a modified copy. It fails if the state has changed since the
-// copy was exported, because another run would lose the resources that it has created. Pulumi checks the
-// integrity of the new state, and drops its pending operations.
+// copy was exported, because the import would discard the resources that another run has recorded. Pulumi
+// checks the integrity of the new state, and drops its pending operations.
 func (s *Stack) importState(ctx context.Context, st state) error {
 	current, err := s.export(ctx)
 	if err != nil {

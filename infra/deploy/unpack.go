@@ -198,7 +198,9 @@ func (u *UnpackPlan) findMissing(files map[string][]byte) error {
 	}
 	defer root.Close()
 	for _, name := range slices.Sorted(maps.Keys(files)) {
-		if _, err := os.Stat(filepath.Join(u.Root, name)); err == nil { // The user's own links may lead anywhere.
+		// A file that already exists is kept. os.Stat is used instead of root, because the user's own symbolic
+		// links may lead outside the project.
+		if _, err := os.Stat(filepath.Join(u.Root, name)); err == nil {
 			continue
 		}
 		_, err := root.Lstat(name)
@@ -222,6 +224,7 @@ func (u *UnpackPlan) addRisk(format string, args ...any) {
 }
 
 var (
+	// projectName matches the valid names of a Pulumi project, except for names that consist only of dots.
 	projectName = regexp.MustCompile(`^[A-Za-z0-9_.-]*[A-Za-z0-9_-][A-Za-z0-9_.-]*$`)
 	// defaultBackend matches the state directory that `warren init` chooses, in the home directory of any
 	// user.
@@ -266,6 +269,7 @@ func (u *UnpackPlan) reviewProject(archived project.File) error {
 }
 
 var (
+	// settingKey matches a key in a stack file, and captures its optional namespace and its name.
 	settingKey = regexp.MustCompile(`^(?:([A-Za-z0-9_.][A-Za-z0-9_.-]*):)?([A-Za-z][A-Za-z0-9]*)$`)
 	// builtImage matches the images that images/build creates.
 	builtImage = regexp.MustCompile(`^` + topology.ImagePrefix + `[a-z]+:[0-9][0-9.]*$`)
@@ -457,7 +461,8 @@ func (u *UnpackPlan) Write() error {
 		if err := root.MkdirAll(path.Dir(name), 0o755); err != nil {
 			return err
 		}
-		// A file gets its name only when it is complete, because a second run would keep it.
+		// Write to a temporary file and rename it. A second run keeps existing files, so it would not repair a
+		// partly written file.
 		temporary := name + "." + rand.Text() + ".partial"
 		if err := root.WriteFile(temporary, u.contents[name], 0o644); err != nil {
 			return errors.Join(err, root.RemoveAll(temporary))

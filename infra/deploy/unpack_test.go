@@ -38,6 +38,7 @@ func TestUnpackWritesMissingFilesAdaptedToThisMachine(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "app.yaml"), []byte("mine"), 0o600))
 	_, err := PlanUnpack(t.Context(), dir, "prod", saved, hosts[:2])
 	require.ErrorContains(t, err, "had 3 hosts, and --host names 2")
+	// The first run writes the missing files, and the second finds that none is missing.
 	for _, want := range [][]string{{".gitignore", "Pulumi.prod.yaml", "Pulumi.yaml"}, nil} {
 		u, err := PlanUnpack(t.Context(), dir, "prod", saved, hosts)
 		require.NoError(t, err)
@@ -73,6 +74,7 @@ func TestUnpackRefusesFilesThatABackupDoesNotSave(t *testing.T) {
 }
 
 func TestUnpackFollowsNoLinkOutOfTheProject(t *testing.T) {
+	// Each symbolic link is in the project and points to a path outside it.
 	for link, target := range map[string]string{"more": "", "app.yaml": "new.yaml"} {
 		dir := t.TempDir()
 		outside := t.TempDir()
@@ -85,6 +87,7 @@ func TestUnpackFollowsNoLinkOutOfTheProject(t *testing.T) {
 }
 
 func TestUnpackRefusesAProjectThatRunsOtherCode(t *testing.T) {
+	// Each edit replaces its first string with its second in the archive's Pulumi.yaml.
 	for _, edit := range [][2]string{
 		{"path: .warren", "path: /tmp"}, {"plugins:", "plugins:\n  providers: [{name: docker, path: .}]"},
 		{"backend:", "main: ../other\nbackend:"}, {"backend:", "packages: {x: example.com/x}\nbackend:"},
@@ -152,6 +155,8 @@ func TestUnpackFindsTheRisksOfNewFiles(t *testing.T) {
 		saved["project/Pulumi.prod.yaml"] = []byte(text)
 		assert.Contains(t, risks(saved), want)
 	}
+	// If the project already has a stack file, only its encrypted settings are risks, because their values
+	// come from the archive.
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "Pulumi.prod.yaml"),
 		[]byte("config: {'warren:image': mine, 'warren:logDriver': local, 'docker:host': {secure: x}}"), 0o600))

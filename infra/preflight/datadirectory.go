@@ -34,8 +34,8 @@ func (s *LiveState) DataRequest(cluster *topology.Cluster, n topology.Node) (dat
 	if r.Directory != "" {
 		return r, true
 	}
-	// Moving the data starts by removing the node's container, so an existing container always has the current
-	// data.
+	// A move of the data starts by removing the node's container. If the container still exists, no move has
+	// begun, and its label shows where the data is.
 	if c, exists := s.Containers[ObjectKey{n.Host, cluster.ContainerName(n)}]; exists {
 		return r, c.DataDirectory != ""
 	}
@@ -120,7 +120,9 @@ type placement struct {
 // validatePlacements returns the placements that are impossible or do not fit on the disk as problems, and
 // the suspicious placements as warnings.
 func validatePlacements(cluster *topology.Cluster, placements []*placement) (problems, warnings []string) {
-	incoming := map[string]int64{} // All nodes of a host have the same destination.
+	// incoming contains the number of bytes that are moved on each host. One total per host is enough, because
+	// all nodes of a host move their data to the same disk.
+	incoming := map[string]int64{}
 	for _, p := range placements {
 		incoming[p.node.Host] += p.plan.Bytes
 	}

@@ -47,10 +47,14 @@ func TestDescribeUnreachablePorts(t *testing.T) {
 }
 
 // Nothing listens on the stream ports while there are no streams, so it is not a problem if no host reaches
-// them. A new host that does not have the image cannot run the test.
+// them. The stack runs on h1 and h2, which cannot reach each other's stream port, and h3 is new. The ports
+// only count as blocked if h3 reaches them. If h3 does not have the image, it cannot run the test, and no
+// problem is reported.
 func TestIdlePortsOfARunningStack(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: threeHosts()})
 	require.NoError(t, err)
+	// engineWith returns an engine whose probe reports the given address as unreachable, and on which the
+	// stack publishes the given ports.
 	engineWith := func(unreachable string, published ...container.PortSummary) *enginetest.Fake {
 		docker := &enginetest.Fake{Run: enginetest.Prints(unreachable)}
 		if len(published) > 0 {

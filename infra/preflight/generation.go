@@ -14,7 +14,8 @@ import (
 )
 
 // AgentJobGeneration returns the generation of the join or reconcile job with the given host and container
-// name. See jobGeneration for when it changes.
+// name. A generation is a label value that Warren changes in order to make Pulumi replace a container. See
+// jobGeneration for when the generation of a job changes.
 func (s *LiveState) AgentJobGeneration(host, container string, desired plan.Desired) string {
 	return s.jobGeneration(ObjectKey{host, container}, s.hasWork(desired))
 }
@@ -41,7 +42,9 @@ func (s *LiveState) hasWork(desired plan.Desired) bool {
 func (s *LiveState) jobGeneration(key ObjectKey, hasWork bool) string {
 	c := s.Containers[key]
 	if c.ID == "" && len(s.networks) > 0 && !s.IsUnreachable(key.Host) {
-		return s.renewalToken // Even an interrupted first deployment may have recorded the job in the state.
+		// The job's container is missing, but the stack has a network, so a deployment has at least begun. Even
+		// an interrupted first deployment may have recorded the job in the state, so the generation must be new.
+		return s.renewalToken
 	}
 	return s.generation(key, hasWork || !c.Succeeded)
 }
@@ -59,9 +62,10 @@ func (s *LiveState) TrialGeneration(cluster *topology.Cluster, host string) stri
 	return s.generation(ObjectKey{host, cluster.TrialContainerName()}, false)
 }
 
-// SettingsHaveRun reports whether the settings of a host's trial node, whose container now has the given
-// ID, had already run before this deployment. They may have run in the trial node itself, or in a node that
-// was created after it.
+// SettingsHaveRun reports whether a node had already booted with the trial node's settings before this
+// deployment. That may have been the trial node itself, or a real node that was created after it. id is the
+// current ID of the trial node's container on the host. If this deployment has replaced that container, its
+// settings are new, and the result is false.
 func (s *LiveState) SettingsHaveRun(cluster *topology.Cluster, host, id string) bool {
 	trial := s.Containers[ObjectKey{host, cluster.TrialContainerName()}]
 	ran := trial.Succeeded

@@ -59,7 +59,9 @@ func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 		return live
 	}
 	for name, test := range map[string]struct {
-		change          func(*LiveState)
+		change func(*LiveState)
+		// join and reconcile are the expected generations of the two jobs. "3" means unchanged, "4" means
+		// incremented, and "99" is the renewal token for a missing container.
 		join, reconcile string
 	}{
 		"nothing to do": {func(*LiveState) {}, "3", "3"},

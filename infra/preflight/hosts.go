@@ -26,7 +26,8 @@ func Reachable(
 		return hosts, nil, nil
 	}
 	if !last.Deployed {
-		// The images have not been pulled yet, so some checks may not run. The next attempt repeats them.
+		// A first deployment needs all hosts. Also report the problems of the reachable hosts. The images have
+		// not been pulled yet, so some checks may not run, but the next attempt repeats them.
 		others, _, _ := machineProblems(ctx, machines, cluster, &LiveState{})
 		return nil, nil, &Error{append(problems, others...)}
 	}
@@ -169,7 +170,7 @@ func EngineID(ctx context.Context, host topology.Host) (string, error) {
 	return info.ID, err
 }
 
-// engineIDFunc is the type of [EngineID]. Tests replace that function.
+// engineIDFunc is the type of [EngineID], so that tests can pass a fake instead.
 type engineIDFunc func(context.Context, topology.Host) (string, error)
 
 // CheckHostChanges checks the hosts of the last deployment that are no longer in the stack, or whose name
@@ -251,9 +252,9 @@ func swappedHosts(cluster *topology.Cluster, last LastDeployment) (pairs [][2]st
 	return pairs
 }
 
-// newNameOf returns the new name of a host whose old name is no longer in the stack. It returns an empty
-// string if the host was really removed. The address must match as well as the engine ID, because machines
-// that were cloned from the same template share an engine ID.
+// newNameOf returns the new name of a host whose old name is no longer in the stack. id is the host's
+// engine ID. It returns an empty string if the host was really removed. The address must match as well as
+// the engine ID, because machines that were cloned from the same template share an engine ID.
 func newNameOf(
 	ctx context.Context, removed topology.Host, id string, cluster *topology.Cluster, last LastDeployment,
 	identify engineIDFunc,

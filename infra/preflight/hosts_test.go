@@ -77,8 +77,9 @@ func TestCheckHostChanges(t *testing.T) {
 	current := threeHosts() // h1 is at ssh://a, h2 at ssh://b, and h3 at ssh://c.
 	for name, c := range map[string]struct {
 		previous []topology.Host
-		ids      map[string]string
-		wantErr  string
+		// ids maps the addresses of the engines that respond to their engine IDs.
+		ids     map[string]string
+		wantErr string
 	}{
 		"nothing has changed": {previous: current},
 		"a removed host responds": {

@@ -42,7 +42,8 @@ func PullImages(
 	if len(pullProblems) == 0 {
 		return nil
 	}
-	// Checks that need no image can already find further problems. The next attempt runs all the others.
+	// Also run the checks that need no image, so that further problems are reported at once. The checks that
+	// need an image run in the next attempt.
 	machines, _, _ := inspectHosts(ctx, docker)
 	others, _, _ := machineProblems(ctx, machines, cluster, &LiveState{})
 	return &Error{append(pullProblems, others...)}

@@ -108,6 +108,7 @@ func (fixture *imageTestFixture) deploy() error {
 
 func TestTheSelfTestRunsWhenTheImageOrWarrensErlangChanges(t *testing.T) {
 	fixture := newImageTest(t)
+	// The state pins the image "old" for the only engine, whose host name is empty.
 	fixture.Pinned = map[string]string{"": "old"}
 	require.NoError(t, fixture.deploy())
 	assert.Equal(t, []string{"old", "old"}, fixture.tested,
@@ -145,6 +146,8 @@ func TestChangesOfOTPAreChecked(t *testing.T) {
 		}
 	}
 
+	// The last deployment tested an image with OTP 29, but the nodes have only run OTP 27. The version in the
+	// containers counts. If only the volumes are left, the recorded version counts instead.
 	fixture := newImageTest(t)
 	fixture.live.Last.SelfTest.OTP = 29
 	require.NoError(t, fixture.deploy(), "the last deployment failed before a node ran its image")

@@ -19,9 +19,11 @@ import (
 // limitedEngine is a fake engine that limits the number of open files.
 type limitedEngine struct {
 	*enginetest.Fake
+	// maxOpenFiles is the highest open file limit that the engine allows.
 	granted int64
 	// disk is the output of the disk probe on a remote engine.
-	disk    string
+	disk string
+	// created records the configuration of each probe container.
 	created []*container.HostConfig
 }
 
@@ -39,6 +41,8 @@ func newLimitedEngine(t *testing.T, local bool) *limitedEngine {
 	return l
 }
 
+// start simulates the start of a probe container. A remote engine prints the output of the disk probe. A
+// local engine prints the open file limit, or fails if the container requests more than maxOpenFiles.
 func (l *limitedEngine) start(w http.ResponseWriter, r *http.Request) {
 	if !l.Local {
 		l.Logs["probe"] = l.disk
@@ -75,7 +79,8 @@ func TestConnectionMaxAboveTheOpenFileLimitIsRefused(t *testing.T) {
 		"a check that cannot run must not block the deployment")
 }
 
-// A container that was created with too high a limit has never started, so its label cannot be trusted.
+// A node's container has a label with its open file limit. If the container is not running, that limit may
+// be too high for it to start, so the limit is measured again.
 func TestOnlyRunningNodesKeepTheirLimitOnOpenFiles(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Ports: livestack.FreePorts(t)})
 	require.NoError(t, err)

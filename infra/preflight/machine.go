@@ -25,7 +25,8 @@ const maxClockSkew = time.Second
 type machine struct {
 	*engine.Client
 	info system.Info
-	// clockOffset is the range by which the machine's clock is ahead of the local clock.
+	// clockOffset contains the lower and upper bounds of how far the machine's clock is ahead of the local
+	// clock.
 	clockOffset durationRange
 }
 
@@ -172,7 +173,7 @@ func (m machine) addressProblems(ctx context.Context, cluster *topology.Cluster)
 		"warren:hosts", address)}, nil
 }
 
-// publishes reports whether one of the containers publishes a port at an address.
+// publishesOn reports whether one of the containers publishes a port at an address.
 func publishes(containers []container.Summary, address string) bool {
 	return slices.ContainsFunc(containers, func(c container.Summary) bool {
 		return slices.ContainsFunc(c.Ports, func(p container.PortSummary) bool { return p.IP.String() == address })
@@ -240,9 +241,9 @@ func clockProblems(machines []machine) []string {
 	return problems
 }
 
-// openFiles returns the open file limit for the nodes of a host. Running nodes keep their limit if it is
-// high enough. Otherwise a probe container measures the limit that the engine allows. It is a problem if
-// the nodes need more than that for their connections.
+// openFileLimit returns the open file limit for the nodes of a host. Running nodes keep their limit if it is
+// high enough. Otherwise a probe container measures the limit that the engine allows. It returns a problem
+// if the nodes need a higher limit for their connections.
 func (m machine) openFiles(
 	ctx context.Context, cluster *topology.Cluster, live *LiveState,
 ) (limit int, problems []string, err error) {

@@ -51,10 +51,11 @@ type Container struct {
 	Generation string
 	// Running is true if the container is running, paused or being restarted.
 	Running bool
-	// Lost is true if the container no longer works and will not recover by itself. It was stopped or
-	// disconnected from its network, or it is a sidecar that fails its health check or keeps restarting.
+	// Lost is true if the container no longer works and will not recover by itself. That is the case if it is
+	// stopped or disconnected from its network. A container other than a node or a load balancer is also lost
+	// if it fails its health check or keeps restarting.
 	Lost bool
-	// SettingsHaveRun is true if RabbitMQ has run in the node's container.
+	// HasRun is true if RabbitMQ has run in the node's container.
 	HasRun bool
 	// HadData is true if the stack already had data when the node's container was created.
 	HadData bool
@@ -184,9 +185,9 @@ func parseContainer(c container.Summary) Container {
 }
 
 // queryAgents asks the nodes' agents to observe the cluster and the stack's other nodes, starting with the
-// node named first. An agent may be cut off from the others, so agents are queried until one of them sees
-// every node whose container is running. If none does, the view with the most running nodes is returned. If
-// no agent responds, the result is empty.
+// agent of preferredNode. An agent may be cut off from the others, so agents are queried until one of them
+// sees every node whose container is running. If none does, the view with the most running nodes is
+// returned. If no agent responds, the result is empty.
 func queryAgents(
 	ctx context.Context, engines map[string]*engine.Client, cluster *topology.Cluster,
 	containers []container.Summary, first string,
@@ -244,8 +245,8 @@ func nodeOf(c container.Summary) plan.NodeName {
 	return plan.NodeName(topology.Node{Name: c.Labels[topology.LabelNode]}.NodeName())
 }
 
-// missesRunningNode reports whether c is the running container of a node that a view omits or does not see
-// running.
+// missesRunningNode reports whether c is the running container of a node, although the view omits that node
+// or shows its state as down or unknown.
 func missesRunningNode(view plan.State, c container.Summary) bool {
 	if c.Labels[topology.LabelRole] != topology.RoleNode || c.State != container.StateRunning {
 		return false
@@ -254,8 +255,8 @@ func missesRunningNode(view plan.State, c container.Summary) bool {
 	return !known || n.State == plan.Down || n.State == plan.StateUnknown
 }
 
-// runningNodeContainers returns the containers of the running nodes, starting with that of the node named
-// first.
+// runningNodeContainers returns the containers of the running nodes, starting with the container of
+// preferredNode.
 func runningNodeContainers(containers []container.Summary, first string) []container.Summary {
 	var preferred, others []container.Summary
 	for _, c := range containers {
@@ -341,20 +342,23 @@ func addEngineFactsToNode(
 	v := slices.IndexFunc(volumes, func(v volume.Volume) bool {
 		return v.Labels[topology.LabelRole] == topology.RoleNode && v.Labels[topology.LabelNode] == host
 	})
-	// A running node without a volume may be on a host that is being removed from the stack.
+	// A node without a volume has no data, unless it is running. A running node may have its volume on a host
+	// that is being removed from the stack, whose volumes are not listed.
 	if v < 0 && !n.Running() {
 		n.HasData = plan.Known(false)
 		n.ClusterID = plan.Known("")
 	}
 }
 
-// hasRun reports whether RabbitMQ has evidently run in a container. If it has, the container's label shows
-// which version wrote the data. A container that keeps exiting may be rejecting data that another version
-// wrote. Its agent can determine that version, and checks it before it starts RabbitMQ.
+// hasRun reports whether RabbitMQ has evidently run in a container. If it has, the container's series label
+// shows which version wrote the data. The label of a container that keeps exiting proves nothing, because
+// the node may be rejecting data that another version wrote. In that case the agent determines the version
+// of the data, and checks it before it starts RabbitMQ.
 func hasRun(c container.Summary) bool {
 	return strings.Contains(c.Status, "(healthy)") || succeeded(c)
 }
 
+// succeeded reports whether a container has exited with status 0.
 func succeeded(c container.Summary) bool {
 	return c.State == container.StateExited && strings.HasPrefix(c.Status, "Exited (0)")
 }

@@ -95,7 +95,8 @@ func TestTheSeriesLabelOnlyCountsIfRabbitMQHasRun(t *testing.T) {
 	}
 }
 
-// The containers and volumes of two nodes were removed, and the third node is stopped.
+// The containers and volumes of two nodes were removed, and the third node is stopped. The deployment is
+// refused, because the two recreated nodes would be a majority without any data.
 func TestEmptyNodesCannotOutvoteTheOnlyNodeWithData(t *testing.T) {
 	nodes := enginetest.Nodes("", "", "")[:1]
 	nodes[0].State, nodes[0].Status = container.StateExited, "Exited (0) 1 minute ago"
@@ -128,8 +129,8 @@ func TestTheAgentsViewOverridesTheHealthCheck(t *testing.T) {
 	assert.Equal(t, "rabbitmq", docker.Execs[0].User)
 }
 
-// A node that has not been created yet is missing from every agent's view, so querying more agents would
-// not help. Each query starts a process that contacts all nodes.
+// A node that has not been created yet is not running in any agent's view, so querying more agents would
+// not help. Unnecessary queries are expensive, because each starts a process that contacts all nodes.
 func TestNewNodesCauseNoExtraQueries(t *testing.T) {
 	five, err := stackconfig.New(enginetest.Stack, topology.Config{Nodes: topology.NodesConfig{Count: 5}})
 	require.NoError(t, err)
@@ -155,6 +156,7 @@ func TestNewNodesCauseNoExtraQueries(t *testing.T) {
 
 func TestContainersGetAnotherGenerationWhenTheyAreStopped(t *testing.T) {
 	cluster := threeNodeCluster(t)
+	// Each key is the container's state followed by its status. Each value is the expected generation.
 	for status, want := range map[string]string{
 		"running Up 5 minutes (healthy)":          "7",
 		"running Up 5 minutes (unhealthy)":        "7", // The node is merely busy.

@@ -19,8 +19,8 @@ type Group struct {
 }
 
 // Order returns the groups of nodes in the order in which a deployment changes them. Each group is changed
-// once the previous group is ready. It returns an error if the planner refuses the deployment. Refusals
-// because of the secrets or the owner are left to [Check], because these may not be known yet.
+// once the previous group is ready. It returns an error if the planner refuses the deployment. It does not
+// compare the Erlang cookie or the owner, because they may not be known yet. [Check] does that.
 func (s *LiveState) Order(cluster *topology.Cluster) ([]Group, error) {
 	if err := s.checkNodeMoves(cluster); err != nil {
 		return nil, err

@@ -74,6 +74,7 @@ func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 		require.NoError(t, err)
 		return live
 	}
+	// In the last deployment, rabbit2 was on host h9.
 	moved := map[string]string{"rabbit2": "h9"}
 	assert.True(t, observe(nil, moved).Moves(cluster, cluster.Nodes[1]))
 	assert.False(t, observe(nodes[1:], moved).Moves(cluster, cluster.Nodes[1]),
@@ -115,7 +116,9 @@ func TestReorderingHostsIsRefused(t *testing.T) {
 	}
 }
 
-// A node that is moving away from a host that is still running is serving, and has its data.
+// rabbit3 moves from host h9, which is no longer in the stack but is still running. None of the stack's
+// engines has the node's container or volume, but the agents see it serving, so it must count as having its
+// data.
 func TestANodeThatMovesHasItsData(t *testing.T) {
 	cluster := threeHostCluster(t)
 	docker := &enginetest.Fake{

@@ -115,11 +115,12 @@ const wrongEngineAdvice = "If the stack runs on another machine, run this comman
 
 // CheckMachine returns an error if an engine has none of the containers and volumes of a stack whose state
 // contains volumes. The stack then most likely runs on another machine. A deployment would create a second,
-// empty cluster here, and the state would lose track of the first.
+// empty cluster on this engine, and the state would lose track of the original cluster.
 //
-// owner identifies the state. Resources that another state created here do not count. They have the same
-// names, so Pulumi would delete their volumes, and the command is refused even if lost confirms that the
-// stack is lost. verb is the command being run, either "up" or "down".
+// owner identifies the state. Resources that another state created on this engine do not count as the
+// stack's own. They have the same names, so Pulumi would delete their volumes, and the command is therefore
+// refused even if lost is true. lost is the operator's confirmation that the stack is lost. verb is the
+// command being run, either "up" or "down".
 func CheckMachine(ctx context.Context, docker *engine.Client, stack, owner, verb string, lost bool) error {
 	objects, err := listObjects(ctx, docker, stack)
 	if err != nil {

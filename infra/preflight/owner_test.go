@@ -18,7 +18,8 @@ func TestResourcesOfAnotherStateAreRefused(t *testing.T) {
 	for name, tc := range map[string]struct {
 		last LastDeployment
 		// owner is the label on the volumes and containers.
-		owner   string
+		owner string
+		// refused is the node that the refusal must name. It is empty if the deployment is allowed.
 		refused string
 	}{
 		"another owner, new stack":            {notDeployed, otherOwner, "rabbit1"},
@@ -99,9 +100,10 @@ func TestAnEngineWithoutTheNetworkIsRefused(t *testing.T) {
 		"the loss has already been confirmed")
 }
 
-// The network stays in Pulumi's state, which lets CheckEngine detect a wrong engine. It is only recreated
-// if the operator confirms the loss, or if other resources of the cluster show that the engine is the right
-// one. Another cluster with the same name is no such evidence.
+// A missing network is normally not recreated, because its old ID in Pulumi's state is what lets
+// CheckEngine detect a wrong engine. It is only recreated if the operator confirms the loss, or if other
+// resources of the cluster show that the engine is the right one. The resources of another cluster with the
+// same name do not show that.
 func TestTheNetworkIsOnlyRenewedOnTheClustersEngine(t *testing.T) {
 	cluster := threeNodeCluster(t)
 	last := LastDeployment{Deployed: true}

@@ -91,7 +91,8 @@ func portProblems(
 		switch {
 		case host != "" && port.address == address:
 			remedy = "stop it, or give the host another address"
-		// This port is fixed, on the loopback address of every host.
+		// This port cannot be configured, and is published on the loopback address, so the only remedy is to stop
+		// whatever uses it.
 		case port.number == topology.BalancerMetricsPort:
 			remedy = "stop it"
 		}

@@ -31,7 +31,7 @@ func observeNewStack(t *testing.T, docker engine.Group, cluster *topology.Cluste
 	return Observe(t.Context(), reached, cluster, LastDeployment{})
 }
 
-// check runs the preflight checks for a new stack with the given settings.
+// runPreflight runs the preflight checks for a new stack with the given settings.
 func check(t *testing.T, docker *enginetest.Fake, config topology.Config) error {
 	t.Helper()
 	cluster, err := stackconfig.New(enginetest.Stack, config)

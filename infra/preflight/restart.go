@@ -21,10 +21,10 @@ func (s *LiveState) CheckReplace(cluster *topology.Cluster, n topology.Node) err
 
 // AwaitSafeToStop waits until the cluster can do without a node. It is called immediately before the node's
 // container is stopped, because a rolling restart takes minutes, and another node or replica may have
-// failed since it began.
+// failed since the rolling restart began.
 //
-// It returns an error if the node was down together with the rest of its group and is now serving, because
-// the whole group would be stopped at once.
+// It returns an error if the node belongs to a group of nodes that were down, and is now serving. Such a
+// group is replaced all at once, which is only safe while its nodes are down.
 func (s *LiveState) AwaitSafeToStop(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, group Group, n topology.Node,
 ) error {

@@ -112,8 +112,8 @@ func TestADrainedNodeThatIsNeededIsNotChanged(t *testing.T) {
 	})
 }
 
-// Nodes that were down are changed together. If they have come back in the meantime, that would stop them
-// all at once.
+// Nodes that were down are replaced together. If they have come back in the meantime, the deployment must
+// fail instead of stopping several serving nodes at once.
 func TestNodesThatCameUpAreNotStoppedTogether(t *testing.T) {
 	cluster := threeNodeCluster(t)
 	docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(),
@@ -129,7 +129,8 @@ func TestNodesThatCameUpAreNotStoppedTogether(t *testing.T) {
 		"rabbit2 was down when the deployment began, but is serving now. Run `pulumi up` again")
 }
 
-// The first agent is cut off from the others, so the view of the majority must be used.
+// The agent of rabbit1 is queried first. It is cut off from the other nodes, and reports both as down. The
+// second agent only reports rabbit1 as down. That view must be used, because it has more running nodes.
 func TestTheViewOfTheMajorityIsUsed(t *testing.T) {
 	nodes := enginetest.Nodes("healthy", "healthy", "healthy")
 	docker := &enginetest.Fake{
@@ -139,8 +140,8 @@ func TestTheViewOfTheMajorityIsUsed(t *testing.T) {
 	assert.Equal(t, [][]string{{"rabbit1"}, {"rabbit2"}, {"rabbit3"}}, orderOf(t, docker, threeNodeCluster(t)))
 }
 
-// A firewall on a host is not visible from that host, so the agent of the node that is restarted next is
-// queried first.
+// Only a node's own agent shows which peers its host can reach, for example through a firewall. The agent
+// of the node that is restarted next is therefore queried first.
 func TestTheAgentOfTheNextNodeIsQueriedFirst(t *testing.T) {
 	assert.Equal(t, "rabbit2-id", runningNodeContainers(healthyNodes(), "rabbit2")[0].ID)
 }

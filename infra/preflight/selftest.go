@@ -28,10 +28,10 @@ type ImageTester func(
 type ImageTest struct {
 	Engines engine.Group
 	Cluster *topology.Cluster
-	// Pinned maps host names to the ID of the RabbitMQ image that the state has pinned for the cluster's image
-	// reference.
+	// Pinned maps host names to the image ID that Pulumi's state has pinned for the cluster's RabbitMQ image.
 	Pinned map[string]string
-	Test   ImageTester
+	// Test runs the self-test of one image.
+	Test ImageTester
 	// Progress reports when a temporary node has to be booted.
 	Progress progress.Func
 }
@@ -145,8 +145,8 @@ func (s *LiveState) checkOTP(ctx context.Context, t ImageTest, next int) error {
 			"OTP %d, or deploy a new stack and move the messages with `warren migrate`", t.Cluster.Image, cause,
 			current)}}
 	}
-	// The last deployment may have failed before any node ran its image, so the images of the containers are
-	// checked first.
+	// The last deployment may have failed before any node ran its image. The images of the existing containers
+	// are therefore checked, and the recorded OTP version is only used if no container has run.
 	var checked []ObjectKey
 	for key, c := range s.Containers {
 		image := ObjectKey{key.Host, c.Image}

@@ -22,8 +22,8 @@ import (
 // [Run]. It writes its port to out, and serves the Pulumi engine at the given address until that engine
 // exits or ctx is canceled.
 //
-// `runtime: go` can also run a compiled program, but its plugin fails if Go is not on PATH. See
-// GetRequiredPackages in pulumi-language-go.
+// Warren has its own runtime because `runtime: go`, which can also run a compiled program, fails if Go is
+// not on PATH. See GetRequiredPackages in pulumi-language-go.
 func ServeLanguage(ctx context.Context, engine string, out io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

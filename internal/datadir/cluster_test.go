@@ -38,6 +38,7 @@ func TestAnInterruptedMoveLosesNothing(t *testing.T) {
 		assert.NoError(t, docker.RemoveVolume(context.Background(), volume))
 		assert.NoError(t, docker.Close())
 	})
+	// The data moves between three locations. The empty string stands for the volume.
 	directories := []string{"", filepath.Join(parents[0], volume), filepath.Join(parents[1], volume)}
 	runIn := func(directory, script string) string {
 		m, inside := place{volume, directory}.mount("/place")
@@ -53,6 +54,7 @@ echo secret >.erlang.cookie; chmod 400 .erlang.cookie; ln -s 1 mnesia/quorum/lin
 		return h.Place(ctx, Request{Volume: volume, Directory: directories[to]}, nil)
 	}
 
+	// Time a complete move, in order to choose when to interrupt the later moves.
 	start := time.Now()
 	require.NoError(t, move(t.Context(), 1))
 	moveDuration := time.Since(start)
@@ -66,6 +68,7 @@ echo secret >.erlang.cookie; chmod 400 .erlang.cookie; ln -s 1 mnesia/quorum/lin
 		err := move(ctx, next)
 		cancel()
 		t.Logf("move from %d to %d: %v", current, next, err)
+		// Usually complete the interrupted move. Every third time, request the old location instead.
 		if i%3 != 0 {
 			current = next
 		}
@@ -90,6 +93,7 @@ echo secret >.erlang.cookie; chmod 400 .erlang.cookie; ln -s 1 mnesia/quorum/lin
 	require.NoError(t, os.Mkdir(other, 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(other, topology.OwnerFile),
 		[]byte("OTHER warren-other-rabbit1"), 0o644))
+	// A manual copy under another name has no owner, and must not be deleted.
 	runIn(directories[1], `cp -a . "$1.bak"`)
 	deleted, err := h.DeleteAll(t.Context(), parents[0])
 	require.NoError(t, err)

@@ -1,10 +1,13 @@
 // Package datadir creates, moves and deletes the directories in which nodes store their data on their
 // hosts.
 //
-// The file [topology.LocationFile] in a node's volume is the only record of where the node's data is. A
-// move first records its destination as a leftover, then copies the data, atomically switches the record,
-// and finally deletes the source. A move can therefore be interrupted at any time, and the next call
-// completes or undoes it.
+// The file [topology.LocationFile] in a node's volume is the only record of where the node's data is. The
+// record contains a random token, which is also stored next to the data and distinguishes it from older
+// copies. The record can also name a leftover, which is a location whose contents are to be deleted.
+//
+// A move first records its destination as the leftover, and copies the data. It then atomically switches
+// the record, which makes the source the leftover, and finally deletes the source. A move can therefore be
+// interrupted at any time, and the next call completes or undoes it.
 package datadir
 
 import (
@@ -37,8 +40,9 @@ type Request struct {
 	Volume string
 	// Directory is the node's own directory. If it is empty, the data is stored in the volume.
 	Directory string
-	// LastToken identifies the data that the node had in its last deployment. A node whose volume is lost
-	// adopts only that data. With an older copy, it would vote with an outdated Raft log.
+	// LastToken identifies the data that the node had in its last deployment. If the node's volume is lost, a
+	// directory is only adopted if it has this token. With an older copy of its data, the node would vote with
+	// an outdated Raft log.
 	LastToken string
 	// HadOwnDisk reports whether Directory was on a different file system from Docker's volumes in the last
 	// deployment.

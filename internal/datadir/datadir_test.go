@@ -22,6 +22,8 @@ func TestDecide(t *testing.T) {
 	inA := topology.DataLocation{Directory: a, Token: "T"}
 	movingToB := topology.DataLocation{Directory: a, Token: "T", Leftover: new(b)}
 	for name, test := range map[string]struct {
+		// The unkeyed fields of observed are the recorded location, and the contents of the volume, of the
+		// recorded location and of the requested location.
 		observed observation
 		request  Request
 		want     Action

@@ -108,6 +108,9 @@ type contents struct {
 	free   int64
 }
 
+// inspectScript prints four lines about the directory $2 under the mount point $1. The first contains the
+// number of entries, the device and the free bytes. The others are the owner, the token and the location
+// record.
 const inspectScript = `entries "$2"
 echo "${#found[@]} $(stat -c %d "$1") $(($(stat -f -c '%a * %S' "$1")))"
 owner_of "$2"; show "$2/$token"; show "$2/$location"`
@@ -174,6 +177,7 @@ func (h Host) size(ctx context.Context, p place) (int64, error) {
 	return kibibytes << 10, nil
 }
 
+// recordScript replaces the location record in the directory $1 with $2.
 const recordScript = `cd "$1"
 printf %s "$2" >"$location.new"
 sync -f .
@@ -193,8 +197,9 @@ func (h Host) writeLocation(ctx context.Context, volume string, location topolog
 	return nil
 }
 
-// copyScript writes the owner file first and the token file last. If the destination is a volume, the token
-// is empty and neither file is written.
+// copyScript copies the data from $1 to $2, and marks the copy with the owner $3 and the token $4. It
+// writes the owner file first and the token file last, so only a complete copy has a token. If the
+// destination is a volume, the token is empty and neither file is written.
 const copyScript = `from=$1 to=$2
 if [[ $4 ]]; then
   mkdir -p "$to"
@@ -225,8 +230,9 @@ func (h Host) clearVolume(ctx context.Context, volume string) error {
 	return err
 }
 
-// deleteScript removes the token first and the owner file last. If it is interrupted, the remains are never
-// mistaken for complete data, and can still be deleted.
+// deleteScript implements Host.delete, with the name, the owner and the token in use as its arguments. It
+// removes the token first and the owner file last. If it is interrupted, the remains are never mistaken for
+// complete data, and can still be deleted.
 const deleteScript = `cd /parent
 for directory in warren-*; do
   [[ -z $1 || $directory == "$1" ]] || continue

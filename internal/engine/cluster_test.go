@@ -67,8 +67,9 @@ func TestProbesOfTheEngine(t *testing.T) {
 	}
 }
 
-// An exec hijacks its connection, and each transport implements that differently. The test also checks that
-// the current client library can decode the responses of an older engine.
+// Running a command in a container takes over the HTTP connection to the engine, and each transport
+// implements that differently. The test also checks that the current client library can decode the
+// responses of an older engine.
 func TestEveryTransport(t *testing.T) {
 	local, err := Connect(topology.Host{})
 	require.NoError(t, err)
@@ -89,6 +90,7 @@ func TestEveryTransport(t *testing.T) {
 	}
 }
 
+// exerciseContainer starts a container, runs a command in it, and calls the client's query methods.
 func exerciseContainer(t *testing.T, docker *Client) {
 	ctx, stack := t.Context(), "test-engine-"+strings.ToLower(rand.Text())
 	defer func() { assert.NoError(t, docker.RemoveStack(ctx, stack)) }()

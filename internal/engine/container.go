@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// removalTimeout limits the wait for a removal that another process has started, and a removal that
-	// continues after its context was canceled.
+	// removalTimeout limits how long Remove waits for a removal that another process has started. It is also
+	// the timeout of Discard.
 	removalTimeout = time.Minute
 	// removalInterval is how often Remove checks whether a removal by another process has finished.
 	removalInterval = 100 * time.Millisecond

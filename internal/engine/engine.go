@@ -126,8 +126,8 @@ func ConnectAll(cluster *topology.Cluster, setting func(name string) string) (Gr
 }
 
 // On returns the client for a host. If the host is not in the group, for example because it is unreachable,
-// On returns the first client. That client will not find any of the host's resources, because their names
-// are unique across the stack.
+// On returns the group's first client instead. That client will not find any of the missing host's
+// resources, because resource names are unique across the stack.
 func (g Group) On(host string) *Client {
 	return g[max(0, slices.IndexFunc(g, func(c *Client) bool { return c.Host == host }))]
 }

@@ -80,7 +80,9 @@ func (c *Client) HasAddress(ctx context.Context, image, address string) (bool, e
 	if err != nil {
 		return false, err
 	}
-	port := network.MustParsePort("1/tcp") // Any port will do. The engine chooses the host port.
+	// Any container port will do. The engine chooses the host port, and fails to bind it if the machine does
+	// not have the address.
+	port := network.MustParsePort("1/tcp")
 	_, err = c.Run(ctx,
 		&container.Config{Image: image, Entrypoint: []string{"true"}, ExposedPorts: network.PortSet{port: {}}},
 		&container.HostConfig{PortBindings: network.PortMap{port: {{HostIP: ip}}}})

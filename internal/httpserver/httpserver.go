@@ -85,10 +85,13 @@ func (l *evictingListener) Accept() (net.Conn, error) {
 	}
 }
 
-// add registers c. If that exceeds the limit, it returns the connection to close, which is the oldest
-// connection of the address that has the most. If that is the address of c, and all its connections are
-// within the grace period, it returns c itself. Closing a connection without reading from it is cheapest,
-// so a health check does not wait long behind a flood in the kernel's accept queue.
+// add registers c, and returns the connection that must be closed to stay within maxConnections, or nil if
+// there is room.
+//
+// That is normally the oldest connection of the IP address with the most connections. However, if c comes
+// from that address and even its oldest connection is within the grace period, add returns c itself.
+// Closing a new connection without reading from it is cheapest, so during a flood a health check does not
+// wait long in the kernel's accept queue.
 func (l *evictingListener) add(c *conn) *conn {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -26,11 +26,13 @@ func TestBodiesAndLargeHeadersAreRefusedWhileConnectionsAreHeld(t *testing.T) {
 		fmt.Fprint(c, text)
 		return c
 	}
+	// Open more connections than the limit allows, and hold them open with an incomplete request.
 	for range 2 * maxConnections {
 		send("GET /")
 	}
 	// Once this request has completed, the server has accepted all earlier connections.
 	_, _ = io.ReadAll(send("GET / HTTP/1.0\r\n\r\n"))
+	// Wait until the held connections are old enough to be evicted.
 	time.Sleep(gracePeriod)
 	for header, status := range map[string]string{
 		"Connection: close": "404", "Content-Length: 1": "413", "Transfer-Encoding: chunked": "413",
@@ -44,6 +46,8 @@ func TestBodiesAndLargeHeadersAreRefusedWhileConnectionsAreHeld(t *testing.T) {
 	}
 }
 
+// Each case fills the listener with two connections from unrelated clients, followed by connections from
+// addressOf(i). One more connection must then evict the connection at evictedIndex.
 func TestBusiestAddressLosesItsOldestConnection(t *testing.T) {
 	for name, test := range map[string]struct {
 		from         func(i int) netip.Addr

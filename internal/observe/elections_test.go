@@ -25,6 +25,7 @@ func clusterWithElectingStream() *world {
 	return w
 }
 
+// electStreamLeader completes the election of the stream "q", with the first node as its new leader.
 func electStreamLeader(w *world) {
 	w.streams[streamName] = []rabbitmq.StreamReplica{{Node: r1, Running: true, IsLeader: true},
 		{Node: r2, Running: true},
@@ -61,6 +62,7 @@ func TestQueueWithoutMajorityIsNotElecting(t *testing.T) {
 		member(r3, "noproc", "", -1, -1)}
 	w.statuses = [][]rabbitmq.Replica{gone}
 	assert.False(t, oneQueue(t, w.observer()).Electing)
+	// With two of its three replicas running, the queue can elect a leader.
 	gone[0].State, gone[1].State = "candidate", "follower"
 	assert.True(t, oneQueue(t, w.observer()).Electing)
 }

@@ -213,7 +213,8 @@ func (t *problemCounts) add(info rabbitmq.Queue, nodes int) {
 		return
 	case q.Down():
 		t.down++
-	// 3.10 does not list a stream's replicas.
+	// Skip queues that are not replicated. Also skip running streams on RabbitMQ 3.10, which does not list a
+	// stream's replicas.
 	case !q.Replicated(), len(q.Replicas) == 0 && info.State.IsRunning():
 		return
 	case !q.HasLeader():
@@ -249,7 +250,8 @@ func (e Exporter) summarizeQueues(ctx context.Context, listTimeout time.Duration
 		problems := problemCounts{}
 		leaderCounts := map[string]int64{}
 		for _, q := range listed {
-			if q.Type == topology.QuorumQueue { // Streams do not depend on the node's Raft system.
+			// Only quorum queues are corrected, because streams do not depend on the node's Raft system.
+			if q.Type == topology.QuorumQueue {
 				q.Online = onlineReplicas(q, probes)
 				leaderCounts[q.Leader]++
 			}
@@ -274,7 +276,8 @@ func (e Exporter) summarizeQueues(ctx context.Context, listTimeout time.Duration
 func onlineReplicas(q rabbitmq.Queue, probes map[string]Probe) []string {
 	q.Online = slices.DeleteFunc(slices.Clone(q.Online),
 		func(n string) bool { return probes[n].QueuesStopped() })
-	// Without a majority, the listed leader may be out of date.
+	// Only trust a booting leader if the queue has a majority. Without one, the listed leader may be out of
+	// date.
 	if probes[q.Leader].isBooting() && listedGroup(q).HasMajority() {
 		return append(q.Online, q.Leader)
 	}

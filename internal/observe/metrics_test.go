@@ -21,6 +21,8 @@ import (
 
 var allNodes = []string{r1, r2, r3}
 
+// listedQuorumQueue returns a quorum queue as the management API lists it. It has replicas on all three
+// nodes, of which the given ones are online.
 func listedQuorum(leader string, online ...string) rabbitmq.Queue {
 	return rabbitmq.Queue{Type: "quorum", Leader: leader, Members: allNodes, Online: online}
 }
@@ -59,9 +61,11 @@ func TestProblemCounts(t *testing.T) {
 	}
 }
 
-// fakeCluster is a cluster whose nodes can report different lists of queues.
+// fakeExporterCluster is a fake cluster that implements the interfaces that an [Exporter] uses. Its nodes
+// can report different lists of queues.
 type fakeCluster struct {
-	tasks        map[topology.Task]rabbitmq.TaskRecord
+	tasks map[topology.Task]rabbitmq.TaskRecord
+	// queues contains the list that each node reports. A node without an entry refuses connections.
 	queues       map[string][]rabbitmq.Queue
 	certificates map[string][]*x509.Certificate
 	// frozen lists the nodes that accept requests but never respond.
@@ -147,7 +151,8 @@ func pollGauges(t *testing.T, f *fakeCluster) map[string]float64 {
 	return gaugeValues(t, metrics)
 }
 
-// gaugeValues returns the value of each gauge, keyed by its name followed by its label values.
+// gaugeValues returns the value of each gauge. The key is the gauge's name directly followed by its label
+// values, such as "warren_quorum_queues_ledrabbit1".
 func gaugeValues(t *testing.T, metrics []prometheus.Metric) map[string]float64 {
 	t.Helper()
 	registry := prometheus.NewRegistry()
@@ -235,8 +240,8 @@ func TestFrozenNodesDelayOnlyOnePoll(t *testing.T) {
 	}
 }
 
-// While a node is unresponsive, a slow listing may only mean that the other nodes waited for it. It must
-// not delay the next poll as much.
+// The pause between polls grows with the time that listing the queues takes. While a node is unresponsive,
+// a slow listing may only mean that the other nodes waited for that node, so the pause must grow less.
 func TestPauseIsShorterWhileANodeIsUnresponsive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
@@ -249,7 +254,8 @@ func TestPauseIsShorterWhileANodeIsUnresponsive(t *testing.T) {
 	})
 }
 
-// The list timeout must grow, because no queue alert can fire without a list of queues.
+// If listing the queues takes longer than the initial timeout, the timeout must grow, because no queue
+// alert can fire without a list of queues.
 func TestSlowListsGetMoreTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, end := context.WithTimeout(t.Context(), time.Hour)

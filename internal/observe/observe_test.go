@@ -21,10 +21,11 @@ const r1, r2, r3 = "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"
 
 var errRefused = errors.New("connection refused")
 
-// world is a fake cluster that implements [RabbitMQ] and [Peers].
+// fakeObservedCluster is a fake cluster that implements [RabbitMQ] and [Peers].
 type world struct {
-	// versions contains the version of each running node. listens marks the nodes that accept clients, and vms
-	// marks the nodes whose Erlang VM is running.
+	// versions contains the RabbitMQ version of each node that responds, and clusterIDs contains the ID of
+	// each node's cluster. listens marks the nodes that accept clients, and vms marks the nodes whose Erlang
+	// VM is running.
 	versions map[string]string
 	cluster  map[string]string
 	listens  map[string]bool
@@ -300,6 +301,8 @@ func TestNodeStates(t *testing.T) {
 	}
 }
 
+// A silent node is a node whose Erlang VM is running, but that only responds on its distribution port. It
+// counts as starting for bootGracePeriod, and is then queried with a command-line tool.
 func TestSilentNodeIsQueriedWithTool(t *testing.T) {
 	w := threeNodes()
 	w.stop(r3)
@@ -353,8 +356,8 @@ func TestSlowNodeIsQueriedLessOften(t *testing.T) {
 	assert.Equal(t, 2, w.commands)
 }
 
-// A drain continues even if it cannot mark its node as drained. A scale-in must not wait for that node to
-// serve again.
+// RabbitMQ goes on with a drain even if it fails to mark the node as being drained. The observer must still
+// detect maintenance mode, or a scale-in would wait for that node to serve again.
 func TestANodeThatIsDrainedAndNotMarked(t *testing.T) {
 	w := threeNodes()
 	delete(w.versions, r3)
@@ -453,11 +456,15 @@ func TestQueuesAreUnknownWithoutPermissions(t *testing.T) {
 	assert.False(t, w.observer().Observe(t.Context()).QueuesKnown)
 }
 
+// raftMember returns a replica of a quorum queue. state is its Raft state, or "noproc" if it is not
+// running. written and committed are its last written index and its commit index.
 func member(node, state, membership string, written, committed rabbitmq.Index) rabbitmq.Replica {
 	return rabbitmq.Replica{Node: node, State: state, Membership: membership, LastWritten: written,
 		CommitIndex: committed}
 }
 
+// quorumQueue returns the quorum queue "q", which has replicas on all three nodes and its leader on the
+// first.
 func quorum() rabbitmq.Queue {
 	return rabbitmq.Queue{
 		VHost: "/", Name: "q", Type: "quorum", Durable: true, State: "running", Node: r1, Leader: r1,
@@ -476,6 +483,7 @@ func oneQueue(t *testing.T, o *Observer) plan.Queue {
 func TestVoterAndCaughtUpFlags(t *testing.T) {
 	w := threeNodes()
 	w.queues = []rabbitmq.Queue{quorum()}
+	// The status is queried twice, because the followers appear to lag in the first response.
 	w.statuses = [][]rabbitmq.Replica{
 		{member(r1, "leader", "voter", 100, 100), member(r2, "follower", "voter", 90, 80),
 			member(r3, "follower", "promotable", 5, 5)},
@@ -516,7 +524,7 @@ func TestReplicaIsLostAfterBeingMissingFromServingNode(t *testing.T) {
 		"its node's queues have stopped, and a restart brings them back")
 }
 
-// slowThird is a cluster whose third node reports its identity after a delay.
+// slowThirdNode is a cluster whose third node reports its identity after a delay.
 type slowThird struct {
 	*world
 	delay time.Duration
@@ -619,7 +627,8 @@ func TestRecoveringReplicaIsNotLost(t *testing.T) {
 	assert.False(t, oneQueue(t, o).Replicas[2].Lost)
 }
 
-// RabbitMQ 4.0 cannot report the status of a queue that has a replica on a stopped node.
+// RabbitMQ 4.0 cannot report the status of a queue that has a replica on a stopped node. The observer must
+// then use a command-line tool.
 func TestFallbackWhenQuorumStatusFails(t *testing.T) {
 	w := threeNodes()
 	w.stop(r3)

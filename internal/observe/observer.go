@@ -70,20 +70,22 @@ type Observer struct {
 	outside bool
 
 	mu sync.Mutex
-	// silentSince records since when each node has responded only on its distribution port.
+	// silentSince records when each silent node became silent. A node is silent if its Erlang VM is running,
+	// but it responds only on its distribution port.
 	silentSince map[plan.NodeName]time.Time
 	// nextToolQuery records when a command-line tool may next query each silent node.
 	nextToolQuery map[plan.NodeName]time.Time
 	// silentState caches the state of each silent node between those queries.
 	silentState map[plan.NodeName]plan.NodeState
 	selfReport  map[plan.NodeName]cachedSelfReport
-	// closedSince records since when each node has been running without accepting clients.
+	// closedSince records when each running node was first seen with its client listeners closed.
 	closedSince map[plan.NodeName]time.Time
-	// servingSince records since when each node has been serving.
+	// servingSince records when each serving node was first seen serving.
 	servingSince map[plan.NodeName]time.Time
-	// missingSince records since when each replica has been missing from a serving node.
+	// missingSince records when each replica was first found to be missing from a serving node.
 	missingSince map[replicaID]time.Time
-	// leaderlessSince records since when each queue has had no leader although it could elect one.
+	// leaderlessSince records when each queue was first seen without a leader but with enough replicas to
+	// elect one.
 	leaderlessSince map[plan.QueueID]time.Time
 	// lastElection is the last time at which one of those queues elected a leader.
 	lastElection time.Time
@@ -415,8 +417,8 @@ func (o *Observer) silentNodeState(ctx context.Context, p *probedNode, listedAsR
 	return o.silentState[name]
 }
 
-// updateTimestamps records since when a node has been serving or not accepting clients, and drops cached
-// results that are out of date.
+// updateTimestamps records when a node was first seen serving or with its listeners closed, and drops
+// cached results that are out of date.
 func (o *Observer) updateTimestamps(p *probedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

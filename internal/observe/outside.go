@@ -39,9 +39,10 @@ func FromOutside(ctx context.Context, r RabbitMQ, probes []Probe, detail Detail)
 	}
 	state := plan.State{ClusterID: plan.MainCluster(nodesOf(all))}
 
-	// All nodes give the same results as long as they are connected to each other. Prefer a node whose list of
-	// members matches that of most other nodes, because a node that was removed from the cluster is not aware
-	// of it. Among those, prefer the node that reports the most running members.
+	// Choose the node to query. All nodes give the same results as long as they are connected to each other.
+	// Prefer a node whose list of members matches the lists of most other nodes, because a node that was
+	// removed from the cluster still lists itself as a member. Among those nodes, prefer the one that reports
+	// the most running members.
 	sources := slices.DeleteFunc(slices.Clone(all), func(p *probedNode) bool {
 		return !p.isRunning() || state.ClusterID != "" && !p.node.ClusterID.Is(state.ClusterID)
 	})
@@ -129,9 +130,9 @@ func quickScan(r RabbitMQ, node string) *scan {
 	return &scan{Observer: newOutside(r), source: node, state: &plan.State{}, quick: true}
 }
 
-// BulkQueryThreshold is the number of queues from which their messages and replicas are queried in a single
-// call. That call starts an Erlang VM for a command-line tool, which costs about as much as querying this
-// many queues individually. It is a variable so that tests can change it.
+// BulkQueryThreshold is the number of queues at or above which all message counts and replicas are queried
+// in a single call. That call starts an Erlang VM for a command-line tool, which costs about as much as
+// querying this many queues individually. It is a variable so that tests can change it.
 var BulkQueryThreshold = 100
 
 // queuesWithCounts returns all non-exclusive queues with their message and consumer counts, sorted by
@@ -173,7 +174,8 @@ func (s *scan) queuesWithCounts(ctx context.Context) ([]plan.Queue, error) {
 	}
 
 	for i, info := range listed {
-		// A new queue has not reported any messages yet.
+		// A running queue that is missing from the result of the bulk query is new, and has not reported a count
+		// yet. It counts as empty.
 		if n, reported := messages[info.FullName()]; reported || s.groups != nil && info.State.IsRunning() {
 			queues[i].Messages = plan.Known(n)
 		}

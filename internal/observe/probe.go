@@ -121,10 +121,12 @@ func (o *Observer) probe(ctx context.Context, name plan.NodeName) Probe {
 }
 
 // identify queries which cluster a node is in. The result vm reports whether the node's Erlang VM is
-// running. If the node is slow to respond, the VM is checked in parallel.
+// running. If the node is slow to respond, identify checks the distribution port in parallel to find that
+// out.
 func (o *Observer) identify(ctx context.Context, name string) (id rabbitmq.Identity, vm bool, err error) {
 	const slowAfter = time.Second
-	// The port check has its own timeout. If ctx cancelled it, a running node would be reported as down.
+	// The port check ignores the cancellation of ctx and relies on its own timeout. Otherwise a running node
+	// could be reported as down.
 	listens := func() bool {
 		return o.rabbit.Listens(context.WithoutCancel(ctx), name, topology.DistributionPort)
 	}

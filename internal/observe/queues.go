@@ -40,7 +40,8 @@ func (o *Observer) readCluster(ctx context.Context, source plan.NodeName, state 
 	o.pruneMissing(state)
 }
 
-// scan is a single pass over a cluster's state, made through the node source.
+// scan holds the intermediate results of a single observation of a cluster. Its cluster-wide queries are
+// sent to the node named by source.
 type scan struct {
 	*Observer
 	source string
@@ -119,8 +120,9 @@ func (s *scan) readMetadata(ctx context.Context) {
 	}
 }
 
-// khepriCaughtUp queries a node again that appeared to lag. It may only have been queried earlier than the
-// node that was ahead.
+// khepriCaughtUp repeats the query of a node whose Khepri replica appeared to lag, and reports whether the
+// replica has reached the committed index. The apparent lag may only mean that this node was queried before
+// the node that was ahead.
 func (s *scan) khepriCaughtUp(ctx context.Context, node plan.NodeName, committed rabbitmq.Index) bool {
 	groups, err := s.rabbit.Raft(ctx, string(node))
 	return err == nil && groups.Khepri != nil && groups.Khepri.Stored >= committed

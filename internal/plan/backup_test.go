@@ -8,6 +8,8 @@ import (
 	"warren/internal/plan"
 )
 
+// In each case, nodes, sources, down and interrupted are the expected fields of the [plan.BackupPlan].
+// Nodes are identified by their numbers, and queues by their names.
 func TestABackupCopiesFewNodes(t *testing.T) {
 	leaderless := quorum("leaderless", 1, 2, 3)
 	leaderless.Leader = ""

@@ -12,14 +12,17 @@ import (
 	"warren/test/model"
 )
 
-// missedSeeds is a schedule with a single kind of fault: seeds that start at the same time fail to reach
-// each other. This has happened with three nodes using TLS on a busy machine.
+// missedSeeds makes the choices for a model run with a single kind of fault: seeds that start at the same
+// time fail to find each other, and form separate clusters. This has happened with three nodes using TLS on
+// a busy machine.
 type missedSeeds struct{ *rand.Rand }
 
 func (m missedSeeds) Choose(label string, n int) int {
 	switch label {
+	// A seed always misses the running cluster.
 	case "missed":
 		return n - 1
+	// The control loops take their steps in random order.
 	case "loop":
 		return m.IntN(n)
 	case "discovers": // Peer discovery is slow.
@@ -43,10 +46,13 @@ func TestSeedsThatMissedEachOtherAreMerged(t *testing.T) {
 	assert.Positive(t, split, "at least one schedule must form a second cluster")
 }
 
-// This is a regression test. A first deployment was interrupted after a node had formed a cluster. While
-// that node was down, another node was inserted before it in the stack, so it was no longer a seed. The new
-// seed did not query it, and could form a second cluster.
+// This is a regression test. A first deployment was interrupted after one of the seeds had formed a
+// cluster. While that seed was down, a new node was inserted before it in the stack's list of nodes. The
+// new node became a seed, and the previous seed (node 4 here) no longer was one. The new seed therefore did
+// not query it, and could form a second cluster.
 func TestNewSeedDoesNotFormASecondCluster(t *testing.T) {
+	// mayBootstrap plans a deployment in which only the numbered nodes already have containers, and reports
+	// whether the nodes may form a new cluster.
 	mayBootstrap := func(previousSeedData plan.Maybe[bool], created ...int) bool {
 		state := withoutData(&plan.State{Nodes: serving(4).Nodes}, 1, 2, 3, 4)
 		for i := range state.Nodes {

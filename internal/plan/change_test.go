@@ -32,8 +32,8 @@ func TestChangeDoesNotWaitForUnreachableHosts(t *testing.T) {
 	assert.Empty(t, unmetOf(t, state, desired, first))
 }
 
-// A queue that has permanently lost its majority does not block a rolling restart. A queue whose nodes may
-// still come back does.
+// A queue that has no majority even though all its nodes are serving does not block a rolling restart,
+// because waiting would not help. The queue does block the restart if its replicas may still come back.
 func TestChangeDoesNotWaitForBrokenQueue(t *testing.T) {
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	state := serving(3, quorum("broken", 1, 2, 3))

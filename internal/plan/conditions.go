@@ -168,8 +168,9 @@ func (p *planner) enableFlags() Action {
 	return Action{Verb: EnableFeatureFlags, Preconditions: []Condition{requires(SameVersion, "")}}
 }
 
-// changeNodes changes the containers of the given nodes. If a node is serving when its turn comes, it is
-// only changed if that breaks no rule.
+// changeNodes returns the action that creates, replaces or starts the containers of the given nodes. Its
+// preconditions only restrict nodes that are up when the action runs. A node that is down is changed
+// regardless of the other nodes.
 func (p *planner) changeNodes(nodes ...NodeName) Action {
 	a := Action{Verb: ChangeNodes, Nodes: nodes}
 	for _, n := range nodes {

@@ -11,7 +11,8 @@ import (
 
 // The tests in this file cover states in which a deployment once waited forever or was refused repeatedly.
 
-// A node that was removed from the cluster during a partition keeps running with outdated data.
+// A node that was removed from the cluster during a partition keeps running with outdated data. Its join
+// job must restart it, so that it sets that data aside and joins as a new member.
 func TestRemovedNodeRestartsAsNewMember(t *testing.T) {
 	removedNode := func(nodeState plan.NodeState) *plan.State {
 		state := serving(3, quorum("orders", 1, 2, 3))
@@ -40,8 +41,8 @@ func TestRemovedNodeRestartsAsNewMember(t *testing.T) {
 		"the node must not be restarted while there is no cluster to join")
 }
 
-// A volume without a container cannot be read. It may contain data that the other nodes need in order to
-// start.
+// A volume without a container (node 1 here) cannot be read. It may contain data that the other nodes need
+// in order to start, so it must not be counted as empty.
 func TestAVolumeThatCannotBeReadMayHoldData(t *testing.T) {
 	state := withNodeState(withAllStopped(serving(3)), plan.AppStopped, 2)
 	for _, number := range []int{1, 3} {
@@ -114,8 +115,8 @@ func TestStartingLeavingNodeCountsTowardsMajority(t *testing.T) {
 	}})
 }
 
-// A node that has lost its data is removed from the cluster before it rejoins. Its queues need a majority
-// for that.
+// A node that has lost its data is removed from the cluster before it rejoins. That removal is only
+// possible if every queue with a replica on the node has a majority.
 func TestANodeDoesNotRejoinWithoutAMajority(t *testing.T) {
 	newState := func() *plan.State { return withoutData(serving(5, quorum("orders", 5, 1, 2)), 1) }
 	checkScenarios(t, []scenario{{
@@ -141,7 +142,8 @@ func TestANodeDoesNotRejoinWithoutAMajority(t *testing.T) {
 	assert.Contains(t, d.Refusals[0].Text(), `docker exec warren-dev-rabbit2 rabbitmqctl delete_queue --vhost / -- single`)
 }
 
-// The refusal must not suggest deleting a queue that still has one replica with messages.
+// If a queue has lost its majority but one replica with messages survives, the refusal must suggest
+// shrinking the queue to that replica. It may only suggest deleting a queue that has no surviving replica.
 func TestRefusalSuggestsShrinkingToSurvivingReplica(t *testing.T) {
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	state := withoutData(serving(3, quorum("orders", 1, 2), quorum("größe", 1, 3), quorum("single", 1)), 1)
@@ -185,8 +187,8 @@ func TestNodeInAnotherClusterIsNotAMember(t *testing.T) {
 	}
 }
 
-// The remaining majority may depend on a drained node. It is therefore changed after the nodes that are
-// down have come back, not together with them.
+// The cluster's remaining majority may depend on a drained node. That node is therefore changed after the
+// nodes that are down have come back, not together with them.
 func TestADrainedNodeIsChangedWhenTheOthersAreBack(t *testing.T) {
 	checkScenarios(t, []scenario{{
 		name:    "one of two is drained, the other is down",
@@ -239,9 +241,10 @@ func TestDeploymentIsRetriedIfNoNodeCameUp(t *testing.T) {
 	}})
 }
 
-// This is a regression test. A node that had been reset or had lost its data was started in its existing
-// Erlang VM while no cluster was running. It then voted when the other nodes came up. Another node joined
-// it, and a hanging reset removed it again, together with one of the two replicas of a queue.
+// This is a regression test. A join job used to start RabbitMQ inside the existing Erlang VM of a node that
+// had been reset or had lost its data, even while no cluster was running. That empty node then voted when
+// the other nodes came up. Another node joined it. A reset that was still hanging in the VM then took
+// effect, and removed one of the two replicas of a queue. Restarting the whole container avoids this.
 func TestStoppedNodeIsStartedByRestartingItsContainer(t *testing.T) {
 	join := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3)
 	empty := func(state *plan.State) *plan.State {

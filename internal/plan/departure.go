@@ -25,8 +25,9 @@ func (p *planner) refuseDeparting() bool {
 // be changed. Leaving nodes are only started after the remaining nodes are up, so they do not count towards
 // that majority.
 func (p *planner) refuseMinority(leaving []Node) {
-	// In a cluster of two, the reconcile job may have stopped one member in order to remove it. That cannot be
-	// the case at the start of a deployment.
+	// In a cluster of two, the reconcile job may itself have stopped the leaving node in order to remove it.
+	// The remaining node can then complete the removal alone. This exception cannot apply at the start of a
+	// deployment.
 	peerCanRemove := p.Desired.Scope == ScopeReconcile && slices.ContainsFunc(leaving, func(n Node) bool {
 		return p.ClusterHasMajority(n.Name)
 	})
@@ -35,9 +36,10 @@ func (p *planner) refuseMinority(leaving []Node) {
 	}
 }
 
-// afterRecovery returns the state expected once the recoverable nodes are back. These are the stack's nodes
-// that may have data, and booting nodes that may only be waiting for them. If includeLeaving is true,
-// leaving nodes on which only RabbitMQ is stopped count as well.
+// afterRecovery returns the state that is expected once all recoverable nodes are serving again. A node is
+// recoverable if it may have data, and is either part of the stack, so that the deployment starts it, or is
+// booting and may only be waiting for other nodes. If includeLeaving is true, leaving nodes whose Erlang VM
+// is running without RabbitMQ are recoverable too.
 func (p *planner) afterRecovery(includeLeaving bool) State {
 	s := p.State
 	recovered := map[NodeName]bool{}
@@ -61,9 +63,9 @@ func (p *planner) afterRecovery(includeLeaving bool) State {
 	return s
 }
 
-// refuseRejoining refuses to restore a node that has lost its data while it is still a voter in a queue
-// without a majority. The queue's other nodes are not part of the stack, so the deployment would not start
-// them first.
+// refuseRejoining refuses the deployment if a node that has lost its data cannot rejoin, because it is
+// still a voter in a queue without a majority. This happens if the nodes that could restore that majority
+// are not part of the stack, so the deployment would not start them first.
 func (p *planner) refuseRejoining() {
 	e := NewEvaluator(p.afterRecovery(false), p.Desired)
 	for _, want := range p.Desired.Nodes {
@@ -133,6 +135,8 @@ func (p *planner) refuseUnsafeRemovals(leaving []Node) {
 	}
 }
 
+// refuseQueues adds a refusal for a node if queues is not empty. others lists the nodes that would have to
+// be started to resolve it.
 func (p *planner) refuseQueues(
 	kind RefusalKind, rule Rule, node NodeName, queues []QueueID, others ...NodeName,
 ) {

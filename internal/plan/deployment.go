@@ -31,8 +31,8 @@ func (p *planner) deployment() {
 	}
 }
 
-// destroy deletes all nodes. The model uses it to test that the next deployment copes with an interrupted
-// destroy.
+// destroy deletes all nodes. Only the simulated cluster in test/model uses it, to test that the next
+// deployment copes with an interrupted destroy.
 func (p *planner) destroy() {
 	for _, n := range p.Nodes {
 		p.add(p.deleteNode(n.Name))
@@ -51,7 +51,7 @@ func (p *planner) destroy() {
 //  6. The reconcile job, followed by the deletion of the nodes that have left.
 //
 // If no node is serving or known to have data, all nodes are changed together and may form a new cluster.
-// They may not if a new seed could form one without querying a node that may have data.
+// The exception is described at mayBootstrapTwice.
 func (p *planner) orderChanges() {
 	var all, missing, emptied, drained, up, added []NodeName
 	for _, want := range p.Desired.Nodes {
@@ -238,7 +238,8 @@ func (p *planner) refuseBootstrap() {
 	var unreadable, emptied int
 	keepsMember := false
 	for _, n := range p.Nodes {
-		// If the members are unknown, every node that may have data counts.
+		// Check whether the stack keeps at least one member. If the members are unknown, any node that may have
+		// data counts as one.
 		if p.Desired.Contains(n.Name) && (n.Member.Is(true) || len(p.Members) == 0 && !n.HasData.Is(false)) {
 			keepsMember = true
 		}
@@ -250,8 +251,9 @@ func (p *planner) refuseBootstrap() {
 			unreadable++ // A volume without a container cannot be read.
 		case n.HasContainer.Is(true) && n.StackHadData.Is(false): // The node has not come up yet.
 		case n.Deployed.Is(true) || !n.Deployed.Is(false) && !n.HasContainer.Is(true):
-			// If it is unknown whether an empty node was deployed, a node with a container is assumed not to have
-			// come up yet. A node without a container may have been deleted.
+			// The node has lost its data. This includes an empty node of which it is unknown whether it was
+			// deployed, provided that it has no container, because it may have been deleted. With a container, such
+			// a node is assumed not to have come up yet.
 			emptied++
 		}
 	}
@@ -287,8 +289,8 @@ func (p *planner) refuseTypes() {
 	}
 }
 
-// refuseDepartures refuses a scale-in that would lose data. Nodes of the stack that are down count as
-// running, because they are started before any node is removed.
+// refuseDepartures refuses a scale-in that would lose data. For this check, the stack's nodes count as
+// running even if they are down, because the deployment starts them before it removes any node.
 func (p *planner) refuseDepartures() {
 	if p.refuseUnknownMembers() || len(p.Members) == 0 {
 		return
@@ -299,7 +301,8 @@ func (p *planner) refuseDepartures() {
 	p.refuseDeparting()
 }
 
-// refuseStrays refuses to delete nodes that are running in another cluster, where they have data or peers.
+// refuseStrays refuses to delete a node that is running in another cluster, if it has queues or that
+// cluster has other members.
 func (p *planner) refuseStrays() {
 	for _, n := range p.Nodes {
 		if p.Desired.Contains(n.Name) || !n.Running() || !p.InOtherCluster(n) {

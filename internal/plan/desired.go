@@ -64,7 +64,8 @@ type Desired struct {
 
 	// The remaining fields apply to deployments. Series also applies to [ScopeStart].
 
-	// Series is the RabbitMQ series of the stack's image.
+	// Series is the RabbitMQ release series, such as 4.3, of the container image that the stack is configured
+	// to run.
 	Series topology.Series `json:"series"`
 	// Distribution specifies how the nodes communicate with each other, as a value of
 	// topology.LabelDistribution.

@@ -177,8 +177,8 @@ func (s *State) HalfDeleted(q *Queue) bool {
 // Leaderless reports whether the queue has no leader and cannot elect one.
 func (q *Queue) Leaderless() bool { return q.Leader == "" && !q.HasMajority() }
 
-// isAboutToStop reports whether a node is about to stop. A node is always put into maintenance mode before
-// it is stopped, so that the other nodes can see this.
+// isAboutToStop reports whether a node is in maintenance mode. A node always enters that mode before it
+// stops, so that the other nodes can see that it is about to stop.
 func (e *Evaluator) isAboutToStop(node NodeName) bool { return e.Node(node).State == Maintenance }
 
 // isDurable reports whether the queue outlives a restart of its node and the connection that declared it.

@@ -10,7 +10,10 @@ import (
 	"warren/test/model"
 )
 
+// In a simulated cluster, every call for one queue fails. The replicas of all other queues must still be
+// restored.
 func TestFailingQueueDoesNotBlockOthers(t *testing.T) {
+	// giveUp is a faulty replacement for RemainingAfterFailure that drops all remaining actions.
 	giveUp := func(plan.Action, []plan.Action) []plan.Action { return nil }
 	for seed := range uint64(4) {
 		r := model.RunWithFailingQueue(randomChooser{rand.New(rand.NewPCG(seed, 0))}, plan.Plan,
@@ -36,6 +39,8 @@ func TestPendingRemovalDoesNotBlockOtherQueuesFromGrowing(t *testing.T) {
 	state.Nodes = append(state.Nodes,
 		plan.Node{Name: "rabbit@gone", State: plan.Down, Member: plan.Known(false)})
 	gone := plan.Replica{Node: "rabbit@gone", Online: plan.Known(false), Voter: yes}
+	// The first queue has an extra replica on a node that has left, and the second queue is missing a replica.
+	// Their names are ".." and ".".
 	for i, on := range [][]plan.Replica{append(replicas[:3:3], gone), replicas[:2]} {
 		state.Queues = append(state.Queues, plan.Queue{QueueID: plan.QueueID{VHost: "/", Name: ".."[i:]},
 			Type: plan.Quorum, Group: plan.Group{Leader: "rabbit@a", Replicas: on}})

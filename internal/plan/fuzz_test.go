@@ -13,9 +13,11 @@ import (
 	"warren/topology"
 )
 
-// The model only produces states that a real cluster can reach. This file generates arbitrary states, with
-// contradictory nodes, replicas on unknown nodes, and any combination of unknown values.
+// The simulated cluster in test/model only produces states that a real cluster can reach. This file
+// generates arbitrary states, with contradictory nodes, replicas on unknown nodes, and any combination of
+// unknown values.
 
+// maybe draws either one of the given values or an unknown value.
 func maybe[T comparable](t *rapid.T, label string, values ...T) plan.Maybe[T] {
 	if i := rapid.IntRange(-1, len(values)-1).Draw(t, label); i >= 0 {
 		return plan.Known(values[i])
@@ -112,6 +114,7 @@ func TestAnyStateGetsASoundDecision(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, string(before), string(after), "the planner must not modify the state")
 		for _, r := range append(decision.Refusals, decision.Notices...) {
+			// The generated queue names contain an escape character, which must not reach a terminal.
 			assert.NotContains(t, r.Text(), "\x1b")
 		}
 		for _, c := range decision.Waiting {

@@ -53,7 +53,9 @@ func (c voterCount) hasMajority() bool { return c.available >= majority(c.voters
 // situation.
 func (c voterCount) allAvailable() bool { return c.available == c.voters }
 
-// survivesPause reports whether one of the available voters may be stopped temporarily.
+// canSpareOneVoter reports whether one of the available voters may be stopped temporarily. That is allowed if
+// more than a bare majority remains. If all voters are available, waiting cannot help, so a bare majority
+// is accepted, and so is the loss of the majority in a group of one or two voters.
 func (c voterCount) survivesPause() bool {
 	remaining := c.available - 1
 	switch {

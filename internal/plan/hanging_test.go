@@ -11,9 +11,10 @@ import (
 	"warren/test/model"
 )
 
-// hangingCalls is a schedule in which seeds miss each other, so that nodes are reset, and in which calls
-// hang and take effect later. It also stops RabbitMQ on nodes, because a reset only works on a stopped
-// node.
+// hangingCalls makes the choices for a model run that provokes delayed resets. Seeds fail to find each
+// other and form separate clusters, so that the planner resets them. Calls often hang and take effect
+// later. RabbitMQ is also stopped on random nodes, because a hanging reset can only take effect on a
+// stopped node.
 type hangingCalls struct{ *rand.Rand }
 
 func (l hangingCalls) Choose(label string, n int) int {

@@ -7,6 +7,8 @@ import (
 	"warren/topology"
 )
 
+// rabbit returns the name of the node with the given number. The tests identify nodes by these numbers,
+// which start at 1.
 func rabbit(n int) plan.NodeName { return plan.NodeName(fmt.Sprintf("rabbit@rabbit%d", n)) }
 
 // serving returns the state of a cluster of the given size in which all nodes are serving.
@@ -75,11 +77,13 @@ func withoutData(state *plan.State, numbers ...int) *plan.State {
 	return state
 }
 
+// voter returns a replica on the numbered node that is online, has caught up and is a voter.
 func voter(number int) plan.Replica {
 	return plan.Replica{Node: rabbit(number), Online: plan.Known(true), Voter: plan.Known(true),
 		CaughtUp: plan.Known(true)}
 }
 
+// promotable returns a new replica on the numbered node that is still catching up and is not a voter yet.
 func promotable(number int) plan.Replica {
 	r := voter(number)
 	r.Voter, r.CaughtUp = plan.Known(false), plan.Known(false)
@@ -126,12 +130,16 @@ func desiredStack(scope plan.Scope, numbers ...int) plan.Desired {
 	return d
 }
 
+// withSelf returns d with the numbered node as the node that is being started, stopped or joined.
 func withSelf(d plan.Desired, number int) plan.Desired {
 	d.Self = rabbit(number)
 	return d
 }
 
-// verbs summarizes each action of a decision as its verb, its node numbers and its queue.
+// actionSummaries describes each action of a decision by the value of its [plan.Verb], followed by its node
+// numbers and its queue, such as "add-replica 2 orders". Most values resemble the name of their constant.
+// The exceptions are "form" (ReconcileCluster), "found" (BootstrapCluster) and "remember-replicas"
+// (RecordLostReplicas).
 func verbs(d plan.Decision) []string {
 	var words []string
 	for _, a := range d.Actions {
@@ -157,6 +165,7 @@ func refusalKinds(refused []plan.Refusal) []plan.RefusalKind {
 	return kinds
 }
 
+// waitDescriptions returns the text of each condition that a decision is waiting for.
 func waits(d plan.Decision) []string {
 	var texts []string
 	for _, c := range d.Waiting {

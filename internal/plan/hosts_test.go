@@ -11,6 +11,8 @@ import (
 // While a host is unreachable, a node is only changed if the remaining nodes have more than a bare
 // majority.
 func TestChangesWhileAHostIsUnreachable(t *testing.T) {
+	// lastUnreachable returns a desired deployment of the given number of nodes, in which the host of the last
+	// node is unreachable. changes lists the nodes whose containers would be replaced.
 	lastUnreachable := func(nodes int, changes ...plan.NodeName) plan.Desired {
 		numbers := make([]int, nodes)
 		for i := range numbers {
@@ -44,7 +46,8 @@ func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 	assert.Contains(t, text, "would be restarted")
 }
 
-// A node that moves to another host leaves its data behind.
+// A node that moves to another host leaves its data behind, so it must not have the only copy of a durable
+// queue.
 func TestANodeDoesNotMoveWithADurableClassicQueue(t *testing.T) {
 	moves := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	moves.MovedNodes = []plan.NodeName{moves.Nodes[1].Name}
@@ -62,7 +65,8 @@ func TestANodeDoesNotMoveWithADurableClassicQueue(t *testing.T) {
 	assert.NotEmpty(t, plan.Plan(*unlisted, moves).Waiting)
 }
 
-// A host that was removed from the stack may still be up, and only unreachable from this machine.
+// A host that was removed from the stack may still be up, and only unreachable from this machine. If its
+// node is still serving, a second node with the same name must not be created.
 func TestANodeThatServesElsewhereIsNotCreatedAgain(t *testing.T) {
 	state := serving(3)
 	nodeOf(state, 3).HasContainer = plan.Known(false)
@@ -90,7 +94,7 @@ func TestNodeDoesNotStartWhileItsNameIsInUse(t *testing.T) {
 }
 
 // A node may have joined through outgoing connections while it accepts no incoming ones. A restarting peer
-// could not connect to it.
+// could not connect to that node, so the node must be replaced before any other node restarts.
 func TestRollingRestartStopsAtUnreachableNode(t *testing.T) {
 	state := serving(3, quorum("orders", 1, 2, 3))
 	nodeOf(state, 2).Unreachable = true

@@ -26,8 +26,9 @@ func (s *State) Leaders() map[NodeName]int {
 	return leaderCounts
 }
 
-// spreadLeaders plans one transfer at a time. Each goes to the target that leads the fewest queues compared
-// to a node that can transfer a leader to it.
+// spreadLeaders plans leadership transfers to the target nodes, one at a time. Each time, it picks the
+// current leader and the target whose leader counts differ the most. It stops when no possible transfer
+// would make the counts more even.
 func spreadLeaders(s State, d Desired, targets []NodeName) map[NodeName][]Action {
 	p := &planner{Evaluator: NewEvaluator(s, d), rules: allRules}
 	type route struct{ from, to NodeName }

@@ -22,6 +22,7 @@ func ledBy(leaders ...int) []plan.Queue {
 	return queues
 }
 
+// In each case, node 3 has just rejoined. want is the number of leaders that it takes from each other node.
 func TestANodeThatCameBackTakesItsShareOfLeaders(t *testing.T) {
 	elsewhere := quorum("elsewhere", 1, 2)
 	behind := quorum("behind", 1, 2, 3)

@@ -13,7 +13,8 @@ import (
 )
 
 // randomChooser makes the choices of a schedule from a seeded random source, so that the schedule is
-// reproducible.
+// reproducible. A schedule is one run of the simulated cluster in test/model, with random configuration
+// changes, faults and interruptions.
 type randomChooser struct{ *rand.Rand }
 
 func (d randomChooser) Choose(_ string, n int) int { return d.IntN(n) }
@@ -22,8 +23,8 @@ func runSchedule(seed uint64, planner model.Planner) model.Result {
 	return model.Run(randomChooser{rand.New(rand.NewPCG(seed, 0))}, planner)
 }
 
-// TestEveryRuleIsNeeded checks that a planner without any one of the rules violates that rule within
-// mutantSchedules schedules.
+// TestEveryRuleIsNeeded disables each of the planner's rules in turn. The simulated cluster must then
+// detect a violation of that rule within mutantSchedules random schedules.
 func TestEveryRuleIsNeeded(t *testing.T) {
 	for rule, name := range map[plan.Rule]string{
 		plan.RuleMajority: "majority", plan.RuleReplicas: "replicas", plan.RuleDurableQueues: "durable",

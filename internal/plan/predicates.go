@@ -11,7 +11,7 @@ const (
 	Reachable Predicate = "Reachable"
 	// IsRunning holds if RabbitMQ is running on Node.
 	IsRunning Predicate = "Runs"
-	// MembersNotRunning holds if RabbitMQ is not yet running on Node, or is no longer running.
+	// NotRunning holds if RabbitMQ is not yet running on Node, or is no longer running.
 	NotRunning Predicate = "NotRunning"
 	// Stopped holds if RabbitMQ is known to be stopped on Node, so that nothing can reach its queues.
 	Stopped Predicate = "Stopped"
@@ -112,9 +112,9 @@ const (
 
 	// SameVersion holds if all members are running the same version.
 	SameVersion Predicate = "OneVersion"
-	// SeriesCompatible holds if the image can use Node's data, or if the version that wrote the data is
-	// unknown. That version comes from a label on the container. If there is no label, the node's agent checks
-	// the data before it starts RabbitMQ.
+	// SeriesCompatible holds if the desired RabbitMQ release series can use Node's data, or if the version
+	// that wrote the data is unknown. That version comes from a label on the container. If there is no label,
+	// the node's agent checks the data before it starts RabbitMQ.
 	SeriesCompatible Predicate = "SeriesFits"
 	// OwnedByStack holds if Node's volume was created from this stack's Pulumi state, or if there is no
 	// volume.
@@ -253,7 +253,8 @@ func (e *Evaluator) ClusterHasMajority(without NodeName) bool {
 	running, members := 0, 0
 	for i := range e.Nodes {
 		n := &e.Nodes[i]
-		if n.Name == without || n.Member.Is(false) { // A node whose membership is unknown counts.
+		// A node whose membership is unknown is counted as a member.
+		if n.Name == without || n.Member.Is(false) {
 			continue
 		}
 		members++
@@ -401,9 +402,9 @@ func noDataElsewhere(e *Evaluator, c Condition) bool {
 	return !slices.ContainsFunc(e.Nodes, func(n Node) bool { return n.Name != c.Node && n.HasData.Is(true) })
 }
 
-// noStrayCluster ignores nodes that do not respond, because they cannot be distinguished from nodes that
-// have not been created yet. It also ignores running nodes, because [MainCluster] has already chosen
-// between their clusters.
+// noStrayCluster implements [NoStrayCluster]. It ignores nodes that do not respond, because they cannot be
+// distinguished from nodes that have not been created yet. It also ignores running nodes, because
+// [MainCluster] has already chosen between their clusters.
 func noStrayCluster(e *Evaluator, _ Condition) bool {
 	return len(e.Members) > 1 || !slices.ContainsFunc(e.Nodes, func(n Node) bool {
 		return !n.Running() && n.HasData.Is(true) && n.ClusterID.Or("") != "" && e.InOtherCluster(n)

@@ -65,7 +65,8 @@ func (p *planner) awaitMembers() bool {
 		case node.Running() && p.InOtherCluster(node) && !node.Stopping:
 			p.rejoinMainCluster(node)
 		case node.State == AppStopped && node.Member.Is(false) && p.ClusterID != "" && !node.Stopping:
-			p.try(p.restartStopped(n.Name)) // Its reset was interrupted.
+			// A reset of this node was interrupted after RabbitMQ had stopped.
+			p.try(p.restartStopped(n.Name))
 		case node.State == Maintenance && node.Member.Is(true) && !node.Stopping:
 			p.try(p.revive(n.Name))
 		case node.State != Serving:
@@ -146,6 +147,7 @@ func (p *planner) grow() {
 	}
 }
 
+// growQueue adds one replica to a queue. load is the number of replicas on each node, and is updated.
 func (p *planner) growQueue(q *Queue, load map[NodeName]int) {
 	var candidates []NodeName
 	for _, n := range p.Desired.Nodes {

@@ -11,9 +11,9 @@ const (
 	// group of one or two voters loses its majority whenever a voter stops. Its node may still be restarted
 	// once all voters are available, because waiting would not help.
 	RuleMajority Rule = 1 + iota
-	// RuleReplicas limits the removal of replicas. A replica is only removed from a queue that requires it,
-	// one queue at a time, and only if the desired number of caught-up voters remains. An unhealthy queue is
-	// reported by name. It does not block unrelated work, and never causes a change to another queue.
+	// RuleReplicas limits the removal of replicas. A replica is only removed if its own queue needs that
+	// removal, one queue at a time, and only if the desired number of caught-up voters remains. An unhealthy
+	// queue is reported by name. It does not block unrelated work, and never causes a change to another queue.
 	RuleReplicas
 	// RuleDurableQueues allows a node to leave only if no durable queue exists only on that node. This is
 	// checked at a point where no new queue can be placed on the node.
@@ -30,8 +30,8 @@ const (
 	RuleRecordLost
 	// RuleRefusal requires that a refused deployment changes nothing.
 	RuleRefusal
-	// RuleOwner requires that a change that a rolling restart cannot apply is refused before anything is
-	// changed. Data is only deleted by an explicit destroy of the stack that created it, or after its node has
-	// been removed from the cluster.
+	// RuleOwner has two parts. First, if a change cannot be applied with a rolling restart, the deployment is
+	// refused before anything is changed. Second, a node's data is only deleted after the node has been
+	// removed from the cluster, or by an explicit destroy of the stack that created the data.
 	RuleOwner
 )

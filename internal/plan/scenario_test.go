@@ -11,7 +11,9 @@ import (
 	"warren/topology"
 )
 
-// scenario is a regression case. It contains an input that once caused a bug, and the expected decision.
+// scenario is a test case for the planner. It contains an observed state, a desired state, and the expected
+// parts of the decision. actions uses the notation of actionSummaries, in which "form" is the reconcile
+// job.
 type scenario struct {
 	name     string
 	state    *plan.State
@@ -22,6 +24,8 @@ type scenario struct {
 	notices  []plan.RefusalKind
 }
 
+// checkScenarios runs the planner on each scenario in a subtest, and compares the decision with the
+// expected one.
 func checkScenarios(t *testing.T, scenarios []scenario) {
 	t.Helper()
 	for _, s := range scenarios {
@@ -235,8 +239,8 @@ func TestStaleUsersAreDeleted(t *testing.T) {
 	})
 }
 
-// Regression: when its jobs were gone, a node assumed that the whole stack was being destroyed, and stopped
-// without draining.
+// Regression: when the containers of the stack's jobs had been removed, a stopping node assumed that the
+// whole stack was being destroyed, and stopped without draining.
 func TestOnlyAnExplicitDestroyStopsANodeAtOnce(t *testing.T) {
 	stop := withSelf(desiredStack(plan.ScopeStop, 1, 2, 3), 1)
 	destroy := stop
@@ -421,6 +425,8 @@ func TestEmptyNodesDoNotFormClusterWhileDataExists(t *testing.T) {
 // There were then two clusters with several members each, which only an operator could merge.
 func TestAnEmptyNodeDoesNotJoinOneThatWasReset(t *testing.T) {
 	start := withSelf(desiredStack(plan.ScopeStart, 1, 2, 3), 3)
+	// withSecondNode returns a state in which node 1 is serving alone, node 2 is as given, and node 3 is empty
+	// and about to start.
 	withSecondNode := func(second plan.Node) *plan.State {
 		state := serving(1)
 		second.Name, second.Member = rabbit(2), plan.Known(false)
@@ -461,6 +467,8 @@ func TestAnEmptyNodeDoesNotJoinOneThatWasReset(t *testing.T) {
 
 // Regression: replicas that could not be restored immediately were never restored.
 func TestLostReplicasStayRecordedUntilRestored(t *testing.T) {
+	// withLostRecord records that node 2 has lost its replicas of "orders", of the deleted queue "gone", and
+	// of any further queues.
 	withLostRecord := func(state *plan.State, more ...string) *plan.State {
 		state.LostReplicas = []plan.LostReplicas{{Node: rabbit(2),
 			Queues: []plan.QueueID{queueID("orders"), queueID("gone")}}}

@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// schedulesVariable is the environment variable that sets the number of random schedules.
+	// schedulesVariable is the environment variable that sets the number of random schedules. A schedule is
+	// one run of the simulated cluster in test/model.
 	schedulesVariable = "WARREN_SCHEDULES"
 	// defaultSchedules is the number of schedules if that variable is not set. They take a few seconds.
 	defaultSchedules = 300
@@ -49,8 +50,9 @@ func checkSchedules(t rapid.TB, planner model.Planner, onResult func(model.Resul
 	})
 }
 
-// onCommandLine returns the flags that were set on the command line. They are read before any test sets a
-// flag, because the two cannot be told apart afterwards.
+// onCommandLine returns the flags that were set on the command line. The result is computed once, before
+// any test calls flag.Set, because flag.Visit cannot distinguish flags set by a test from flags on the
+// command line.
 var onCommandLine = sync.OnceValue(func() map[string]bool {
 	given := map[string]bool{}
 	flag.Visit(func(f *flag.Flag) { given[f.Name] = true })

@@ -17,7 +17,7 @@ func SeriesOf(version string) (topology.Series, bool) {
 }
 
 // HasQuorumQueueAPI reports whether every running member has the management API endpoints for quorum queue
-// replicas.
+// replicas, which were added in RabbitMQ 3.13.
 func (s State) HasQuorumQueueAPI() bool {
 	for _, n := range s.Nodes {
 		series, known := SeriesOf(n.Version.Or(""))
@@ -28,8 +28,9 @@ func (s State) HasQuorumQueueAPI() bool {
 	return true
 }
 
-// SeriesCompatible reports whether the image can use a node's data. It returns true if the version that
-// wrote the data is unknown.
+// SeriesCompatible reports whether the desired RabbitMQ release series (Desired.Series) can start on a
+// node's existing data. It also returns true if the node has no data, if no series is desired, or if the
+// version that wrote the data is unknown.
 func (e *Evaluator) SeriesCompatible(n Node) bool {
 	from, known := e.SeriesOf(n)
 	return !known || e.Desired.Series == topology.Series{} || n.HasData.Is(false) ||
@@ -45,8 +46,11 @@ func (e *Evaluator) SeriesOf(n Node) (topology.Series, bool) {
 	return SeriesOf(version)
 }
 
-// AllOnSameSeries reports whether all nodes with a known version are on the same series. If they are not,
-// an upgrade was interrupted. It is allowed to continue, and enables its feature flags at the end.
+// AllOnSameSeries reports whether all nodes with a known version are on the same release series.
+//
+// Mixed series mean that a rolling upgrade was interrupted. In that case, refuseUpgrade does not refuse the
+// deployment because of disabled feature flags. The upgrade can then finish, and the reconcile job enables
+// the flags afterwards.
 func (e *Evaluator) AllOnSameSeries() bool {
 	first := topology.Series{}
 	for _, n := range e.Nodes {

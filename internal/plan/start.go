@@ -30,8 +30,8 @@ func (p *planner) start() {
 // copy, so the node starts on it and its join job decides what happens next.
 //
 // The node waits while the other members report a running node with its name. They may not have noticed yet
-// that it has stopped, or its host may have been replaced while it was off. Two nodes with the same name
-// would vote with different data.
+// that this node has stopped. It is also possible that this node's host was replaced while it was off, and
+// that a new node has taken over the name. Two nodes with the same name would vote with different data.
 func (p *planner) startWithData(self Node) {
 	setAside := p.setDataAside(self.Name)
 	switch unmet := p.Unmet(setAside); {

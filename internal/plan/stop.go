@@ -15,7 +15,8 @@ func (p *planner) stop() {
 	case p.Desired.Destroy:
 		p.add(stopAction)
 	case p.Desired.HasBooted && (self.State == StateUnknown || self.State == Starting):
-		// The node may be serving. It may also be drained, which takes a while to detect before RabbitMQ 3.11.
+		// The node has booted but its state is unclear. It may be serving, or it may be drained, which takes a
+		// while to detect before RabbitMQ 3.11.
 		if p.Desired.DeadlinePassed {
 			p.stopAnyway(stopAction)
 		} else {
@@ -42,6 +43,8 @@ func (p *planner) stopAnyway(stopAction Action) {
 	p.add(stopAction)
 }
 
+// stopServing plans the stop of a node that is still serving. Once the cluster can do without the node, it
+// transfers the node's leaders, drains it and stops it.
 func (p *planner) stopServing(self Node, stopAction Action) {
 	drain := p.drainToStop(self.Name)
 	if p.Desired.DeadlinePassed {

@@ -17,6 +17,7 @@ import (
 	"warren/internal/engine"
 )
 
+// passphraseFileVariable is the environment variable that contains the path of Pulumi's passphrase file.
 const passphraseFile = "PULUMI_CONFIG_PASSPHRASE_FILE"
 
 // ProgramVariable is the environment variable that contains the path of the warren executable. The language
@@ -30,7 +31,7 @@ func Home() string {
 	return filepath.Join(userHome, ".warren")
 }
 
-// Tools returns the directory that contains Warren's own copy of Pulumi. In a clone, this is where
+// ToolsDir returns the directory that contains Warren's own copy of Pulumi. In a clone, this is where
 // tools/install puts it. Otherwise it is the download directory.
 func Tools(root string) string {
 	if Read(root).Installed() {
@@ -132,8 +133,8 @@ func Activate(ctx context.Context, root string) (map[string]string, error) {
 	return env, nil
 }
 
-// Manages reports whether Warren deploys a stack in the environment of [Env], as opposed to a Pulumi
-// program that the user has written.
+// Manages reports whether a stack is deployed by Warren, in the environment that [Env] describes. It
+// returns false for a stack of a Pulumi program that the user has written.
 func Manages(ctx context.Context, root, stack string) bool {
 	if Read(root).Installed() {
 		return true
@@ -145,7 +146,7 @@ func Manages(ctx context.Context, root, stack string) bool {
 
 // dataDir returns the directory for Warren's own state and passphrase. It is chosen so that `git clean`
 // does not delete them. For a clone, it is inside the .git directory, unless the clone was deployed before
-// it became a git repository. In that case it is .warren.
+// it became a git repository. In that case it is the clone's .warren directory.
 func dataDir(ctx context.Context, root string) string {
 	if Read(root).Installed() {
 		return Home()

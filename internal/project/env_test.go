@@ -16,6 +16,7 @@ import (
 // cleanEnv unsets Pulumi's environment variables for the duration of a test.
 func cleanEnv(t *testing.T) {
 	t.Helper()
+	// Activate changes PATH. Setting it here makes the test restore it afterwards.
 	t.Setenv("PATH", os.Getenv("PATH"))
 	for _, name := range []string{
 		"PULUMI_BACKEND_URL", "PULUMI_CONFIG_PASSPHRASE", "PULUMI_CONFIG_PASSPHRASE_FILE", "PULUMI_HOME",
@@ -75,7 +76,7 @@ func TestGitCleanLeavesStateAndPassphrase(t *testing.T) {
 	assert.FileExists(t, env["PULUMI_CONFIG_PASSPHRASE_FILE"])
 }
 
-// The commands that the doctor and the alerts suggest must work when they are pasted into a shell.
+// The commands that `warren doctor` and the alerts suggest must work when they are pasted into a shell.
 func TestWarrenIsOnThePath(t *testing.T) {
 	root := t.TempDir()
 	assert.Contains(t, filepath.SplitList(project.Env(t.Context(), root)["PATH"]), filepath.Join(root, "bin"))

@@ -53,8 +53,8 @@ func Read(root string) (file File) {
 	return file
 }
 
-// Installed reports whether the project was created by `warren init`, and therefore works without a clone
-// of Warren.
+// IsStandalone reports whether the project was created by `warren init`, and therefore works without a
+// clone of Warren.
 func (f File) Installed() bool { return f.Runtime == Runtime }
 
 // HasCustomProgram reports whether the project contains the user's own Pulumi program, which Warren does

@@ -43,6 +43,7 @@ func TestPulumiIsDownloadedOnceIfItsChecksumIsKnown(t *testing.T) {
 	assert.NoDirExists(t, Home())
 	assert.Contains(t, checksums, requested[0], "the archive for this machine must have a pinned checksum")
 
+	// Accept the checksum of the fake archive. The second call must not download it again.
 	defer func(pinned string) { checksums = pinned }(checksums)
 	checksums = fmt.Sprintf("%x  %s\n", sha256.Sum256(archive.Bytes()), requested[0])
 	require.NoError(t, GetPulumi(t.Context(), io.Discard))
@@ -66,6 +67,7 @@ func TestAPulumiThatIsTooOldDoesNotPreventTheDownload(t *testing.T) {
 	install("v3.99.0")
 	assert.ErrorContains(t, GetPulumi(t.Context(), io.Discard), "cannot be downloaded")
 
+	// Once Warren has downloaded its own Pulumi, that comes before the old version on PATH.
 	root := t.TempDir()
 	installed := []byte("name: a\nruntime: warren")
 	require.NoError(t, os.WriteFile(filepath.Join(root, "Pulumi.yaml"), installed, 0o600))

@@ -25,8 +25,9 @@ import (
 // remoteNode is on a different host than the client, which is on the host of rabbit1.
 const remoteNode = "rabbit@rabbit2"
 
-// multiHostClient is a client on the first of three hosts. Every address leads to the same fake management
-// API. It uses TLS on the ports that a node publishes with TLS, and plain HTTP on all other ports.
+// multiHostClient is a client on the first of three hosts. Whichever address it dials, it reaches the same
+// fake management API. That API is served over TLS on the ports that a node publishes with TLS, and over
+// plain HTTP on all other ports.
 type multiHostClient struct {
 	*rabbitmq.Client
 	server *fakeAPI
@@ -35,6 +36,8 @@ type multiHostClient struct {
 	directory string
 }
 
+// newMultiHostClient returns a client that trusts authority. The fake API presents a certificate from that
+// CA for the given names.
 func newMultiHostClient(
 	t *testing.T, config topology.Config, authority *certificate.Authority, names ...string,
 ) *multiHostClient {
@@ -78,6 +81,7 @@ func newMultiHostClient(
 	return a
 }
 
+// write replaces one of the files that the client reads: "reach.json" or "ca.pem".
 func (a *multiHostClient) write(t *testing.T, name, text string) {
 	t.Helper()
 	require.NoError(t, os.WriteFile(filepath.Join(a.directory, name), []byte(text), 0o600))

@@ -56,7 +56,8 @@ func (c *Client) QuorumGroups(
 		}
 		groups[queue] = NewGroup(first).WithReplicas(second)
 	}
-	for _, count := range all.Counts { // A previous leader may still report a count.
+	// Use the highest count, because a queue's previous leader may still report a count of its own.
+	for _, count := range all.Counts {
 		messages[count.QueueName] = max(messages[count.QueueName], count.Messages)
 	}
 	return groups, messages, nil

@@ -11,6 +11,8 @@ import (
 )
 
 func TestQuorumGroups(t *testing.T) {
+	// The result of quorum_groups in warren_node.erl. "first" and "second" are two successive queries of the
+	// nodes r1 and r2. Each of their arrays has one element for each entry of "queues".
 	const result = `{
 		"queues":[{"vhost":"/","name":"a"},{"vhost":"/","name":"b"}],
 		"first":[{"node":"r1","commit_index":[6,2],"term":[1,3]},{"node":"r2","commit_index":[5,""],"term":[1,""]}],
@@ -59,8 +61,8 @@ func TestTransfersThatFailAreReported(t *testing.T) {
 		"some leadership transfers failed: {error,not_up_to_date}, late")
 }
 
-// Regression: restoring the agent's user failed, because RabbitMQ 4.3 does not let a tool read its input if
-// it has options.
+// Regression: restoring the agent's user failed, because a command-line tool of RabbitMQ 4.3 does not read
+// its standard input if the command line contains options.
 func TestACommandWithInputHasNoOptions(t *testing.T) {
 	args, env := rabbitmq.Command{Node: node, Args: []string{"add_user", "a"}, Input: "password"}.CommandLine()
 	assert.Equal(t, []string{"add_user", "a"}, args)

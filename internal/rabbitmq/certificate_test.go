@@ -109,8 +109,8 @@ func newCAPair(t *testing.T) certificate.Pair {
 	return pair
 }
 
-// If a node requests client certificates from a different CA, its own certificate must not be offered to
-// it.
+// If a node only accepts client certificates from a different CA than its own, the agent must connect
+// without a client certificate. Offering the node's certificate would make the handshake fail.
 func TestCertificateFromAnotherCAIsNotOffered(t *testing.T) {
 	own := newCAPair(t)
 	clients, err := certificate.NewAuthority("clients", time.Now())

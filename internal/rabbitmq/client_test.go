@@ -30,12 +30,16 @@ type fakeAPI struct {
 	mu         sync.Mutex
 	password   string
 	parameters map[string]json.RawMessage
-	permitted  []string
-	requests   []string
+	// permitted records the paths of the requests that granted permissions.
+	permitted []string
+	requests  []string
+	// detailedMetrics, aggregatedMetrics and users are the responses for /metrics/detailed, /metrics and
+	// /api/users.
 	metrics    string
 	aggregated string
 	users      string
-	imported   []string
+	// imported records the definitions that were imported.
+	imported []string
 }
 
 func (s *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -87,8 +91,9 @@ func (s *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 type fakeTools struct {
 	server   *fakeAPI
 	commands []rabbitmq.Command
-	fail     string
-	output   string
+	// failingCommand is the name of a command that fails, such as "add_user".
+	fail   string
+	output string
 }
 
 func (t *fakeTools) Run(_ context.Context, command rabbitmq.Command) (string, error) {
@@ -153,6 +158,7 @@ func TestTheAgentGetsPermissionsInEveryVirtualHost(t *testing.T) {
 	s := &fakeAPI{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword()}
 	client, _ := newTestClient(t, s)
 	require.NoError(t, client.GrantPermissions(t.Context(), node))
+	// The agent already has permissions in "/", so only the other virtual host needs a request.
 	assert.Equal(t, []string{"/api/permissions/a b/c/warren-agent"}, s.permitted)
 }
 
@@ -206,6 +212,8 @@ rabbitmq_identity_info{rabbitmq_node="rabbit@rabbit1",rabbitmq_cluster_permanent
 	assert.ErrorContains(t, err, "has not reported its cluster yet")
 }
 
+// The Raft metrics have a different prefix in different RabbitMQ versions. The test also checks that an
+// invalid line is skipped, and that special characters in a queue name are decoded.
 func TestRaftSupportsBothMetricNames(t *testing.T) {
 	const name = `queue \"q\\1\"\n, x=}{`
 	for _, prefix := range []string{"rabbitmq_detailed_raft_", "rabbitmq_detailed_raft_log_"} {
@@ -225,6 +233,8 @@ func TestRaftSupportsBothMetricNames(t *testing.T) {
 	}
 }
 
+// If the aggregated metrics include Khepri, the detailed metrics must not be read. They are invalid here,
+// so reading them would cause an error.
 func TestKhepriIsReadWithoutAllQueues(t *testing.T) {
 	client, _ := newTestClient(t, &fakeAPI{metrics: "not_to_be_read_index{\n",
 		aggregated: `rabbitmq_raft_commit_index{module="rabbit_khepri",ra_system="coordination"} 54.0` + "\n"})

@@ -1,6 +1,7 @@
 package rabbitmq
 
-// ForAgentWithFiles is like ForAgent, with custom paths for the reach file and the CA certificate.
+// ForAgentWithFiles is like ForAgent, but reads its two files from custom paths. reachPath describes how to
+// reach nodes on other hosts, and caPath contains the CA certificate that verifies them.
 func ForAgentWithFiles(cookie string, tools Tools, dial Dialer, reach, authority string) *Client {
 	return network{dial, reach, authority}.client(cookie, tools)
 }

@@ -30,6 +30,7 @@ func TestUnknownIndexIsDecodedAsMinusOne(t *testing.T) {
 }
 
 func TestReplicaOnline(t *testing.T) {
+	// Each Raft state maps to the expected results of Online: {online, known}.
 	for state, want := range map[string][2]bool{
 		"leader": {true, true}, "follower": {true, true}, "pre_vote": {true, true},
 		"noproc": {false, true}, "recover": {false, false}, "recovered": {false, false},

@@ -40,8 +40,9 @@ func (c *Client) DeleteUser(ctx context.Context, node, name string) error {
 // into a cluster only once.
 type UserDefinitions json.RawMessage
 
-// HasUsers reports whether these users have already been imported, which means that each exists and has all
-// its tags. A later manual change, such as a new password, does not affect the tags.
+// HasUsers reports whether the users in definitions have already been imported, which means that each
+// exists and has all its tags. Only the tags are compared, so a later manual change such as a new password
+// does not cause another import.
 func (c *Client) HasUsers(ctx context.Context, node string, definitions UserDefinitions) (bool, error) {
 	var wanted struct {
 		Users []User `json:"users"`

@@ -16,7 +16,8 @@ import (
 	"warren/topology"
 )
 
-// selfTestConf keeps the log short, because an error shows only the beginning of the log if RabbitMQ exits.
+// selfTestConf is the rabbitmq.conf of the self-test's node. It only logs errors, because the error that
+// Boot returns when RabbitMQ exits contains only the beginning of the log.
 const selfTestConf = "log.console = true\nlog.console.level = error\nlog.file = false\n"
 
 // SelfTest tests Warren's Erlang modules against the RabbitMQ version in an image, which must be on the
@@ -74,7 +75,7 @@ func runSelfTest(
 		{Path: topology.RabbitMQConfPath, Content: selfTestConf},
 		{Path: topology.EnabledPluginsPath, Content: "[].\n"},
 	}
-	// An image's own configuration may need the network, or declare queues.
+	// Ignore the image's own configuration files, which may need the network or declare queues.
 	env := []string{"RABBITMQ_CONFIG_FILES=/absent", "RABBITMQ_ADVANCED_CONFIG_FILE=/absent"}
 	err = node.Boot(ctx, BootOptions{Files: files, Env: env}, func(ctx context.Context) (err error) {
 		result, err = erlang.SelfTest(ctx, docker.Evaluator(node.ID), series)
@@ -100,13 +101,15 @@ func readResult(file string) (result topology.SelfTest, found bool) {
 	if err != nil {
 		return topology.SelfTest{}, false
 	}
-	if err := json.Unmarshal(text, &result); err != nil { // Another process may be writing it.
+	// A file that cannot be parsed counts as missing, because another process may still be writing it.
+	if err := json.Unmarshal(text, &result); err != nil {
 		return topology.SelfTest{}, false
 	}
 	return result, result.HasRun()
 }
 
-// writeResult ignores errors, because their only effect is that the test runs again.
+// writeResult stores a result in the cache. It ignores errors, because their only effect is that the test
+// runs again.
 func writeResult(file string, result topology.SelfTest) {
 	text, err := json.Marshal(result)
 	if file == "" || err != nil {

@@ -36,7 +36,7 @@ type Node struct {
 	ID, Name string
 
 	remove func() error
-	// exited receives the result of RabbitMQ's process.
+	// exited receives the error, or nil, with which RabbitMQ's process exits.
 	exited chan error
 }
 
@@ -81,12 +81,16 @@ func (n *Node) Close() error { return n.remove() }
 
 const (
 	startupScriptPath = "/tmp/warren-startup.erl"
-	// Nothing can connect to a temporary node, so its cookie need not be secret.
+	// prepareScript writes the Erlang cookie, and gives the data to the rabbitmq user. Nothing can connect to
+	// a temporary node, so its cookie need not be secret.
 	prepareScript = `cd ` + topology.DataPath + ` && rm -f .erlang.cookie && printf isolated >.erlang.cookie &&
 chmod 400 .erlang.cookie && chown -R rabbitmq: .`
-	// Erlang allocates memory for every file that it may open, and some engines allow a billion.
+	// serverScript runs RabbitMQ with the environment variables in its arguments. It lowers the open file
+	// limit, because Erlang allocates memory for every file that it may open, and some engines allow a
+	// billion.
 	serverScript = `ulimit -Sn 65536 2>/dev/null || ulimit -Sn hard
 exec env "$@" rabbitmq-server 2>&1`
+	// awaitDistributionScript exits when the node accepts connections on its Erlang distribution port.
 	awaitDistributionScript = `until (: </dev/tcp/127.0.0.1/25672) 2>/dev/null; do sleep 0.1; done`
 	// awaitDiskFullScript exits when less than 16 MiB is free.
 	awaitDiskFullScript = `while (($(stat -f -c '%a * %S >> 24' ` + topology.DataPath + `))); do sleep 0.5; done`
@@ -129,7 +133,8 @@ func (n *Node) Boot(ctx context.Context, o BootOptions, firstCall func(context.C
 		cancel(fmt.Errorf("RabbitMQ has exited: %.2000s", output))
 		n.exited <- err
 	}()
-	go func() { // Without this check, RabbitMQ would exit or hang without reporting the cause.
+	// Watch for a full disk. Without this check, RabbitMQ would exit or hang without reporting the cause.
+	go func() {
 		if n.Shell(bootCtx, awaitDiskFullScript) == nil {
 			cancel(fmt.Errorf("no space left on the disk of the engine at %s", n.Docker.DaemonHost()))
 		}

@@ -86,6 +86,8 @@ func TestUntilReportsTheLastError(t *testing.T) {
 	})
 }
 
+// If the timeout interrupts a check, the result must contain the error of the previous check, which is more
+// informative.
 func TestUntilIgnoresAnInterruptedCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first := true
@@ -134,6 +136,7 @@ func TestUntilPausesAfterACheckThatTakesLongerThanTheInterval(t *testing.T) {
 			}
 			return nil
 		}))
+		// Three checks take 3 s each, with two pauses of 1 s between them.
 		assert.Equal(t, 11*time.Second, time.Since(start))
 	})
 }
@@ -159,7 +162,8 @@ func TestWaitGivesUpWithoutProgress(t *testing.T) {
 	})
 }
 
-// Error messages differ from one attempt to the next, for example in the local port and the elapsed time.
+// A changed error message must not count as progress, because messages differ from one attempt to the next,
+// for example in the local port and the elapsed time.
 func TestDifferentErrorMessageIsNotProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -185,6 +189,7 @@ func TestRepeatedStageIsNotProgress(t *testing.T) {
 			return wait.AtStage(calls%3, errNotReady)
 		})
 		require.ErrorIs(t, err, context.DeadlineExceeded)
+		// The last of the three stages is first reached after 2 s, and the wait gives up 10 s later.
 		assert.Equal(t, 12*time.Second, time.Since(start))
 	})
 }

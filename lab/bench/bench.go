@@ -28,10 +28,11 @@ type Options struct {
 	// LoadTime is the duration of a throughput measurement. AlarmTime is how long the clusters are watched for
 	// false alarms.
 	LoadTime, AlarmTime time.Duration
-	// Cut is how long a leader is isolated from its peers, and how long each fault of many-queues lasts.
+	// FaultDuration is how long a leader is isolated from its peers in the outage comparisons, and how long
+	// each fault lasts in the many-queues comparison.
 	Cut time.Duration
-	// Queues lists the queue counts that many-queues measures. Faults is the subset of ManyQueuesFaults that
-	// it injects.
+	// Queues lists the queue counts that the many-queues comparison measures. Faults is the subset of
+	// ManyQueuesFaults that this comparison injects.
 	Queues []int
 	Faults []string
 	// Scale multiplies the message, connection and queue counts of the sizes benchmarks.
@@ -63,7 +64,7 @@ type Bench struct {
 
 	testedCluster *cluster.Cluster // the stack under test
 	release       func()           // releases the exclusive claim on the stack under test
-	scratch       *scratchStack
+	scratch       *scratchStack    // the temporary stack, or nil if none is deployed
 }
 
 // Run runs the comparisons in order, and then removes the scratch stack if it deployed one. If a side

@@ -77,8 +77,8 @@ func readSavedRun(t *testing.T, b *Bench) (run Run) {
 	return run
 }
 
-// fakeSide returns a side that records the next of values each time it is measured, and appends its name to
-// calls.
+// fakeSide returns a side whose first measurement records values[0], whose second records values[1], and so
+// on. Each measurement also appends the side's name to calls.
 func fakeSide(name string, calls *[]string, values ...float64) Side {
 	return Side{Name: name, Measure: func(_ context.Context, b *Bench) error {
 		*calls = append(*calls, name)
@@ -215,6 +215,7 @@ func TestRatiosCompareRowsOfTheSameSize(t *testing.T) {
 	for _, row := range r.Rows {
 		ratios = append(ratios, row.Ratio)
 	}
+	// The rows are now sorted by size. Each ratio is relative to the first row of the same size.
 	assert.Equal(t, []float64{1, 2, 1, 3}, ratios)
 }
 

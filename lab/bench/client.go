@@ -15,11 +15,11 @@ import (
 const outageRate = 50
 
 // client describes an application that runs while a fault is injected. It has its own queue, and a producer
-// and a consumer on every path to the cluster.
+// and a consumer on each of two paths: through the load balancer, and directly to the nodes.
 type client struct {
 	// peer selects go-rabbitmq instead of Warren's client library.
 	peer bool
-	// placement selects the first node to connect to on the path that lists all nodes.
+	// placement selects the node that the client tries first when it connects directly to the nodes.
 	placement placement
 }
 
@@ -61,7 +61,7 @@ func (c client) name() string {
 // queue returns the name of the client's queue in a scenario.
 func (c client) queue(scenario string) string { return scenario + "-" + c.name() }
 
-// path returns the name of one of the client's paths in the history.
+// path returns the name under which the history records one of the client's paths, such as history.AnyNode.
 func (c client) path(path string) string { return c.name() + ": " + path }
 
 // paths returns the client's two paths to the cluster: through the load balancer, and directly to the

@@ -14,6 +14,8 @@ import (
 	"warren/verify/traffic"
 )
 
+// A shell script stands in for the go-rabbitmq client (see peer/main.go). Its producer exits after one
+// message and must be restarted. Its consumer keeps running until Close stops it.
 func TestPeersAreRestartedAndStopped(t *testing.T) {
 	recorder := history.NewRecorder("test", "p")
 	const script = `#!/bin/sh
@@ -44,6 +46,8 @@ esac`
 	assert.Positive(t, exits)
 }
 
+// Unknown events and confirms without an attempt (p/9) are ignored. A message that failed (p/2) or has no
+// result (p/3) has an unknown outcome.
 func TestPeerOutputIsRecorded(t *testing.T) {
 	recorder := history.NewRecorder("test")
 	processes := &peers{recorder: recorder}

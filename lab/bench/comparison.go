@@ -66,7 +66,8 @@ type Sample struct {
 	Values map[string]float64
 	// Missing explains why this row could not be measured. It is empty if the row was measured.
 	Missing string
-	// Opinion is the tutorial's assessment of this row. If set, it is shown next to the measurements.
+	// Opinion is the original tutorial's assessment of the queue type in this row (see docs/tutorial.md). If
+	// set, it is shown next to the measurements.
 	Opinion string
 }
 

@@ -70,6 +70,8 @@ var stressors = []stressor{
 // pauseBetweenStressors gives the effects of one stressor time to appear before the next stressor starts.
 const pauseBetweenStressors = 10 * time.Second
 
+// watchForAlarms applies each stressor to the stack under test and to a cluster with stock settings at the
+// same time, and records the false alarms of both.
 func watchForAlarms(ctx context.Context, b *Bench) error {
 	stock, err := b.controlCluster(ctx)
 	if err != nil {
@@ -113,9 +115,9 @@ type alarmCounter struct {
 	target     fault.Target
 	recorder   *history.Recorder
 	clients    runningClient
-	floodQueue traffic.Queue
+	floodQueue traffic.Queue // the queue that overload floods with messages
 	began      time.Time
-	terms      map[string]float64
+	terms      map[string]float64 // the Raft term of each group at the start
 }
 
 // begin starts a steady flow of messages, and records the start time and the current Raft terms.
@@ -153,7 +155,7 @@ func (counter *alarmCounter) end(ctx context.Context) error {
 	return errors.Join(counter.clients.Close(ctx), counter.rig.Clear(ctx, counter.target))
 }
 
-// count returns the number of alarms of each kind since begin was called.
+// count returns the number of alarms of each kind since start was called.
 func (counter *alarmCounter) count(ctx context.Context) (map[string]float64, error) {
 	now := time.Now()
 	terms, err := raftTerms(ctx, counter.cluster)

@@ -42,7 +42,8 @@ func openFakeCluster(t *testing.T, handler http.HandlerFunc) *cluster.Cluster {
 	return c
 }
 
-// The container must exit and be removed on its own, because a benchmark run that is killed cannot stop it.
+// The container that keeps the CPUs busy must exit and be removed on its own, because a benchmark run that
+// is killed cannot stop it.
 func TestCPUBurnerStopsOnItsOwn(t *testing.T) {
 	var created struct {
 		Cmd        []string
@@ -70,7 +71,8 @@ func TestCPUBurnerStopsOnItsOwn(t *testing.T) {
 	assert.True(t, created.HostConfig.AutoRemove)
 }
 
-// Docker pauses the container even if the request has been cancelled in the meantime.
+// Docker pauses a container even if the request to pause it is cancelled midway. freeze must therefore
+// unpause the node even if it is interrupted during that request.
 func TestInterruptedFreezeLeavesNoNodeFrozen(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	var frozen atomic.Bool
@@ -95,6 +97,7 @@ func TestInterruptedFreezeLeavesNoNodeFrozen(t *testing.T) {
 	assert.False(t, frozen.Load())
 }
 
+// Each log contains several lines about the same event, and each pattern must match only one of them.
 func TestAlarmsInLogs(t *testing.T) {
 	//nolint:lll // test data
 	node := `2026-11-23T03:04:40Z 2026-11-23 03:04:40.630761+00:00 [info] <0.886.0> rabbit on node rabbit@rabbit2 down

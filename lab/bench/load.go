@@ -165,8 +165,9 @@ func (l load) start(ctx context.Context, group *errgroup.Group, c *cluster.Clust
 	}
 }
 
-// takeTurns unlocks the gate of each meter in turn, until every meter has counted for the total duration.
-// All gates must be locked when it is called, and are locked again when it returns.
+// takeTurns lets each load run in turn, by unlocking its meter's turnLock, until every meter has counted
+// for the total duration. All the locks must be held when takeTurns is called, and are held again when it
+// returns.
 func takeTurns(ctx context.Context, meters []*meter, total time.Duration) {
 	turn := turnTime
 	if len(meters) == 1 {

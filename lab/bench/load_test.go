@@ -11,8 +11,9 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// The broker slows down halfway through. Because the loads take turns, this affects both equally, and the
-// ratio between the two clients is still measured correctly.
+// Two simulated clients take 1 ms and 1.25 ms per message, so the ratio of their rates is 0.8. The broker
+// slows down partway through the measurement. Because the clients take turns, this affects both equally,
+// and the ratio is still measured correctly.
 func TestTakingTurnsCancelsOutBrokerSlowdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const total = 4 * time.Second

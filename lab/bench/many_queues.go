@@ -28,14 +28,14 @@ var (
 )
 
 const (
-	// maxKills is the number of times that a node is killed at each size, unless the user requests fewer
-	// repetitions.
+	// maxKills is the number of times that a node is killed at each queue count, unless the user requests
+	// fewer repetitions.
 	maxKills = 3
 	// ordinaryQueueCount is the largest number of queues at which Warren must fail over faster than stock
 	// settings, however busy the machine is.
 	ordinaryQueueCount = 2000
-	// saturatedCPUPercent is the CPU utilization at which a size above ordinaryQueueCount is considered too
-	// large for the machine.
+	// saturatedCPUPercent is the CPU utilization at which a queue count above ordinaryQueueCount is considered
+	// too large for the machine.
 	saturatedCPUPercent = 90
 )
 
@@ -75,16 +75,17 @@ func manyQueues(o Options) Comparison {
 				atMost(m, 1.1)
 			}
 		}
-		// Each term has at most two votes besides the candidate's own, so this limit allows five votes per lost
-		// leader.
+		// In a three-node cluster, each term has at most two votes besides the candidate's own. A limit of 250
+		// terms per 100 lost leaders therefore allows five votes per lost leader. The second target allows no
+		// lost messages.
 		c.Claims = append(c.Claims, Claim{Row: warren.row(n), Metric: termsPerLeader.Name, AtMost: 250},
 			Claim{Row: warren.row(n), Metric: lostMessages.Name})
 	}
 	return c
 }
 
-// failoverSide measures one failure detection setting. It deploys its own stack and adds queues to it to
-// reach each of the sizes, which are in ascending order.
+// failoverSide measures one failure detection setting. It deploys its own stack, and adds queues to that
+// stack to reach each of the queue counts in sizes, which are in ascending order.
 type failoverSide struct {
 	name      string
 	detection topology.FailureDetection
@@ -118,7 +119,7 @@ func (s failoverSide) measure(ctx context.Context, b *Bench) error {
 	return nil
 }
 
-// failoverRun injects the faults at one size, under continuous traffic.
+// failoverRun injects the faults at one queue count, under continuous traffic.
 type failoverRun struct {
 	bench    *Bench
 	stack    *scratchStack
@@ -225,6 +226,7 @@ func (r *failoverRun) kill(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		// The leaders were spread evenly, so the killed node hosted about a third of them.
 		r.record(termsPerLeader, 100*(after-before)/max(1, float64(r.workload.Queue.Count)/3))
 	}
 	return nil

@@ -27,6 +27,9 @@ func TestOutageIsTheLongestPauseOfAClientsPaths(t *testing.T) {
 			h.Deliveries = append(h.Deliveries, history.Delivery{ID: id, Path: path, At: at})
 		}
 	}
+	// Each path confirms a message every 100 ms, except from 200 to 700 ms on the direct path and from 100 to
+	// 900 ms through the load balancer. The message that is confirmed at 900 ms through the load balancer is
+	// never delivered. Neither are any messages of the go-rabbitmq client.
 	for i := range 10 {
 		at := time.Duration(i+1) * 100 * ms
 		if at < 300*ms || at > 600*ms {
@@ -46,7 +49,8 @@ func TestOutageIsTheLongestPauseOfAClientsPaths(t *testing.T) {
 	assert.NotContains(t, outageValues(checker.Check(h, nil), h, client{}, 0), afterRestart.Name)
 }
 
-// RabbitMQ may take minutes to redeliver messages that it sent to a consumer that has disappeared.
+// RabbitMQ may take minutes to redeliver messages that it sent to a consumer that has disappeared. Only
+// go-rabbitmq, which may lose messages, therefore gets the short drain timeout.
 func TestWarrenClientUsesFullDrainTimeout(t *testing.T) {
 	assert.Equal(t, scenario.DefaultLimits().Drain, client{}.limits().Drain)
 	assert.Equal(t, drainTimeout, client{peer: true}.limits().Drain)
@@ -59,6 +63,9 @@ func TestBalancerRecoveryTime(t *testing.T) {
 	assert.Zero(t, balancerRecoveryTime(history.History{}))
 }
 
+// The fault starts at 990 ms, and the last direct confirm before the outage is at 1,000 ms. A node notices
+// the failure at 1,040 ms, and the queue "q" elects a leader at 1,190 ms. The next confirms arrive at 1,200
+// ms directly and at 1,400 ms through the load balancer.
 func TestSplitOutageIntoPhases(t *testing.T) {
 	started := time.Date(2026, 11, 23, 3, 4, 40, 0, time.UTC)
 	logLine := func(ms int, text string) string {

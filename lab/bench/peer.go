@@ -38,7 +38,7 @@ var buildPeer = sync.OnceValues(func() (string, error) {
 	return program, nil
 })
 
-// These are the subcommands of the peer binary.
+// These are the subcommands of the go-rabbitmq client in lab/bench/peer.
 const (
 	produce = "produce"
 	consume = "consume"
@@ -51,8 +51,8 @@ const (
 	killDelay = 2 * time.Second
 )
 
-// peers supervises the processes of the peer binary and records the events that they print to standard
-// output. A process that exits on its own is restarted.
+// peerSupervisor runs processes of the go-rabbitmq client in lab/bench/peer, and records the events that
+// they print to standard output. A process that exits on its own is restarted.
 type peers struct {
 	program, queue string
 	recorder       *history.Recorder
@@ -147,7 +147,8 @@ func (p *peers) record(events io.Reader, name, path string) {
 	}
 }
 
-// StopProducers stops the producers. Publishes that they have not reported on keep an unknown outcome.
+// StopProducers stops the producers. The outcome of any message that they have not yet reported as
+// confirmed or failed remains unknown.
 func (p *peers) StopProducers(context.Context) error {
 	p.stopProducers()
 	p.producers.Wait()

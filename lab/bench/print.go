@@ -127,6 +127,7 @@ func formatRange(s Summary, unit Unit) string {
 	return fmt.Sprintf("(%s to %s)", format(s.Min, unit), format(s.Max, unit))
 }
 
+// outcome returns the word that the report shows for a target's result.
 func outcome(claim ClaimResult) string {
 	switch {
 	case claim.Unknown:

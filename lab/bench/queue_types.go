@@ -23,8 +23,8 @@ var (
 	lostWithDisk = Metric{Name: "lost with a disk", Unit: Percent}
 )
 
-// queueTypes measures the properties that the tutorial's table of queue types rates. Mirrored queues
-// require RabbitMQ 3.
+// queueTypes measures the speed and safety of each queue type, so that the results can be compared with the
+// ratings in the original tutorial (see docs/tutorial.md). Mirrored queues require RabbitMQ 3.
 func queueTypes() Comparison {
 	quorum := newQueueType(topology.QuorumQueue, "good speed, very safe, recommended")
 	stream := newQueueType(topology.StreamQueue, "not covered")
@@ -84,6 +84,8 @@ func queueTypesSide(series, image string, types ...queueType) Side {
 	return Side{Name: series, Measure: measure}
 }
 
+// measure measures the throughput of this queue type, its outage when the leader's node is killed, and the
+// share of its backlog that is lost when that node's volume is replaced.
 func (t queueType) measure(ctx context.Context, b *Bench, s *scratchStack) (map[string]float64, error) {
 	c := s.cluster
 	if t.mirrored {

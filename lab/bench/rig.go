@@ -19,8 +19,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// rig is a scenario.Rig that runs several clients at once. It heals the cluster in the same way as `warren
-// verify`.
+// rig is a scenario.Rig that provides the queues and traffic for several clients during one fault. It heals
+// the cluster in the same way as `warren verify`.
 type rig struct {
 	scenario.ClusterRig
 	clients         []client
@@ -200,7 +200,7 @@ const (
 	probeTimeout = 100 * time.Millisecond
 )
 
-// waitForHandshake calls greet repeatedly and returns nil as soon as one call succeeds. It starts new
+// waitForHandshake calls handshake repeatedly and returns nil as soon as one call succeeds. It starts new
 // attempts without waiting for earlier ones, because an attempt made slightly too early may hang while a
 // later attempt succeeds.
 func waitForHandshake(ctx context.Context, greet func(context.Context) error) error {

@@ -61,6 +61,7 @@ func TestWaitForHandshakeIgnoresHangingAttempts(t *testing.T) {
 				return
 			}
 			defer conn.Close()
+			// Respond only on the third connection, so that the first two handshakes hang.
 			if conns.Add(1) == 3 {
 				_, _ = conn.Write([]byte{1, 0, 0}) // the beginning of a method frame
 			}

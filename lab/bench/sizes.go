@@ -15,7 +15,7 @@ import (
 	"warren/verify/traffic"
 )
 
-// These are the metrics of the sizes benchmarks.
+// These are the metrics of the sizes/repairs and sizes/status comparisons.
 var (
 	peakMemory          = Metric{Name: "most memory of a node", Unit: Bytes}
 	timeToFill          = Metric{Name: "filled", Unit: Seconds}

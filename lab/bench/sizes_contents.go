@@ -25,6 +25,7 @@ import (
 // sizes/repairs comparison.
 type contents interface {
 	fmt.Stringer
+	// fill creates the messages, queues or connections in the cluster.
 	fill(context.Context, *cluster.Cluster, logFunc) error
 	// waitForClients waits until the clients have recovered.
 	waitForClients(context.Context) error
@@ -41,7 +42,7 @@ const smallMessage = 100
 // progressInterval is the time between progress reports of a long operation.
 const progressInterval = 30 * time.Second
 
-// sizeQueue is the quorum queue that backlog and connections publish to.
+// sizeQueue is the quorum queue that the types backlog and connections publish to.
 var sizeQueue = traffic.Queue{Name: queuePrefix + "size", Type: topology.QuorumQueue}
 
 // backlog is a single quorum queue that contains numbered messages and has no consumers.
@@ -137,7 +138,7 @@ func (b backlog) drain(ctx context.Context, endpoint string, awaited []bool, log
 // message with a new number every time it connects.
 type connections struct {
 	count int
-	open  atomic.Int64
+	open  atomic.Int64 // the number of clients that are currently connected
 
 	mu        sync.Mutex
 	confirmed []bool // indexed by message number

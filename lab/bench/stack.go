@@ -147,7 +147,7 @@ type scratchStack struct {
 	root string // the project directory
 	// settings apply to every deployment, for example "warren:image=warren/rabbitmq:4.3".
 	settings     []string
-	restartCount int
+	restartCount int    // the number of rolling restarts so far; see config
 	log          string // the file that receives the output of deployments
 
 	cluster *cluster.Cluster

@@ -13,8 +13,9 @@ import (
 	"warren/topology/certificate"
 )
 
-// Omitting the stack's image from a deployment would cause an upgrade. Omitting the last heartbeat setting
-// would cause another rolling restart.
+// Every deployment of the scratch stack must repeat its earlier settings. Omitting the image would cause an
+// upgrade, and omitting the heartbeat setting of the last rolling restart would cause another rolling
+// restart.
 func TestEveryDeploymentKeepsStackSettings(t *testing.T) {
 	const image = "warren:image=warren/rabbitmq:3.10"
 	s := scratchStack{settings: []string{image}}
@@ -39,8 +40,8 @@ func TestProtectedStackIsRejected(t *testing.T) {
 	assert.Nil(t, b.testedCluster)
 }
 
-// If the control cluster cannot match the stack under test, the side is skipped instead of comparing two
-// different setups.
+// The control cluster, which has stock failure detection, supports neither TLS nor several hosts. If the
+// stack under test uses either, the side is skipped instead of comparing two different setups.
 func TestControlIsSkippedWithTLSOrHosts(t *testing.T) {
 	ca, err := certificate.NewAuthority("dev", time.Now())
 	require.NoError(t, err)

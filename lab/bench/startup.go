@@ -183,8 +183,8 @@ func copyContainers(ctx context.Context, docker *engine.Client) (copies []contai
 	return copies, nil
 }
 
-// startByHand creates and starts all containers concurrently, and waits until the job containers have
-// exited.
+// startByHand recreates the copied containers through the Docker API, without Warren or Pulumi. It starts
+// all of them concurrently, and waits until the job containers have exited.
 func startByHand(ctx context.Context, docker *engine.Client, copies []containerCopy) error {
 	name := (&topology.Cluster{Stack: scratchName}).NetworkName()
 	labels := map[string]string{topology.LabelStack: scratchName}

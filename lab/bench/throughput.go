@@ -113,7 +113,7 @@ func withBare(loads ...namedLoad) []namedLoad {
 	return all
 }
 
-// sidesWithBare returns a separate side for each of the loads that withBare returns.
+// sidesWithBare returns a separate side for each load, and for its copy that uses plain amqp091-go.
 func sidesWithBare(loads ...namedLoad) []Side {
 	var all []Side
 	for _, l := range withBare(loads...) {

@@ -118,6 +118,8 @@ func TestLabLifecycle(t *testing.T) {
 func TestDownRemovesPartlyCreatedLab(t *testing.T) {
 	skipUnlessRoot(t)
 	const name = "labhalf"
+	// Simulate an Up that was killed partway through: the first host is running, and the second has only its
+	// network namespace.
 	l, err := reserveLab(t.Context(), name, netip.Prefix{}, 2)
 	require.NoError(t, err)
 	require.NoError(t, l.createNetwork(t.Context()))

@@ -70,6 +70,7 @@ func TestSelectProcessesFindsDaemonsAndDescendants(t *testing.T) {
 		proc(14, 13, "beam.smp"),
 		proc(15, 1, "sshd: /usr/sbin/sshd -D -e -f /var/lib/warren-hosts/lab/h1/sshd_config [listener]"),
 		proc(16, 1, "nsenter|--net=/run/netns/wh-lab-h1|dockerd"),
+		// The remaining processes belong to another host, another lab or the machine itself.
 		proc(20, 1, "dockerd|--config-file|/var/lib/warren-hosts/lab/h10/daemon.json"),
 		proc(21, 1, "dockerd|--config-file|/var/lib/warren-hosts/lab2/h1/daemon.json"),
 		proc(22, 1, "docker|-H|unix:///run/warren-hosts/lab/h1/docker.sock|ps"),
@@ -116,9 +117,12 @@ func TestConfig(t *testing.T) {
 `, l.Config())
 }
 
-// A Docker engine that receives a third signal exits without stopping its containers gracefully.
+// A Docker engine that receives a third signal exits without stopping its containers gracefully, so
+// signalAndWait must not repeat the signal while it waits.
 func TestEachProcessIsSignalledOnlyOnce(t *testing.T) {
 	signalLog := filepath.Join(t.TempDir(), "signalLog")
+	// This process appends a line to signalLog for every SIGTERM, and exits about half a second after the
+	// first.
 	slow := exec.CommandContext(t.Context(), "bash", "-c",
 		`trap 'echo >>"$0"' TERM; touch "$0"; until [ -s "$0" ]; do sleep 0.1; done; sleep 0.5`, signalLog)
 	require.NoError(t, slow.Start())

@@ -20,9 +20,9 @@ import (
 var errNotRoot = errors.New("simulated hosts require root, because they need network namespaces and their " +
 	"own Docker engines")
 
-// Up creates a lab of count hosts. If network is the zero value, Up chooses a free network. engines
-// configures the Docker engines of the first hosts, in order. If Up fails or ctx is cancelled, it removes
-// everything that it has created.
+// Up creates a lab of count hosts. If network is the zero value, Up chooses a free network. engines[i]
+// configures the Docker engine of host i, and any remaining hosts use the machine's Docker version. If Up
+// fails or ctx is cancelled, it removes everything that it has created.
 func Up(
 	ctx context.Context, name string, network netip.Prefix, count int, engines ...Docker,
 ) (_ *Lab, err error) {

@@ -5,7 +5,7 @@
 // use such a copy, Warren boots it in a temporary node without a network (a sandbox) and makes it continue
 // without the other nodes, as warren_replicas.erl describes. Every kind of restore begins that way.
 //
-// The entry points are [save], [Archive.RestoreStack], [Archive.RestoreQueues], [Archive.Rehearse] and
+// The entry points are [Save], [Archive.RestoreStack], [Archive.RestoreQueues], [Archive.Rehearse] and
 // [Recover].
 //
 // An archive is a tar file, compressed with zstd and encrypted with age. Its entries are, in this order:
@@ -149,6 +149,8 @@ func IsArchive(beginning []byte) bool {
 // checksums computes a checksum for each part of an archive. A part is a volume, or a file outside the
 // volumes.
 type checksums struct {
+	// sums maps each part to its checksum, part is the part that is being written or read, and bytes is the
+	// total size of all content so far.
 	sums  map[string]uint32
 	part  string
 	bytes int64
@@ -185,7 +187,8 @@ const bufferSize = 1 << 20
 // writer writes an archive.
 type writer struct {
 	tar *tar.Writer
-	// flush writes all buffered data, except for an incomplete chunk that age holds back.
+	// flush writes all buffered data to the destination, except for the last, incomplete chunk, which the age
+	// encryption keeps until it is full.
 	flush func() error
 	// closers close the compression, encryption and buffering layers, in that order.
 	closers []func() error
@@ -197,8 +200,8 @@ type writer struct {
 }
 
 // newAsyncWriter returns a writer that forwards each write in the background while the caller prepares the
-// next one, until ctx is done. An empty write waits for all earlier writes. This matters because writing to
-// a file takes as long as compressing and encrypting the data.
+// next one, until ctx is done. Overlapping the two saves time, because writing to a file takes as long as
+// compressing and encrypting the data. An empty write waits for all earlier writes.
 func newAsyncWriter(ctx context.Context, to io.Writer) io.Writer {
 	out, in := io.Pipe()
 	context.AfterFunc(ctx, func() { _ = out.CloseWithError(context.Cause(ctx)) })

@@ -16,6 +16,7 @@ func TestImageMustBeOfTheSameSeriesAndNotOlder(t *testing.T) {
 	}
 }
 
+// queueOn returns a replica of the named queue on a node, whose log ends at the given term and index.
 func queueOn(name, node string, term, index int64, messages int) Queue {
 	return Queue{
 		QueueID: plan.QueueID{VHost: "/", Name: name}, Node: node, Position: Position{term, index},
@@ -24,6 +25,11 @@ func queueOn(name, node string, term, index int64, messages int) Queue {
 }
 
 func TestRecoveryChoosesTheMostUpToDateReplica(t *testing.T) {
+	// Nodes a and b have survived, and b has the newer metadata. The queues are named after their situation:
+	//   - "longer": both logs end in the same term, and the log on a is longer.
+	//   - "newer": the log on b is shorter, but ends in a later term.
+	//   - "alone": only a has a replica, so a majority of the replicas is lost.
+	//   - "moved": the metadata on b no longer lists a as a member, so the replica on a cannot be used.
 	held := func(q Queue, members ...string) replica { return replica{Queue: q, Held: true, Members: members} }
 	base, queues, omissions := chooseReplicas(map[string]survey{
 		"a": {Metadata: Position{3, 90}, Queues: []replica{

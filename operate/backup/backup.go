@@ -34,8 +34,8 @@ import (
 
 // Options configures how an archive is written.
 type Options struct {
-	// Key returns the key to encrypt the archive to. It receives the stack's current key, which is empty before
-	// the first backup.
+	// Key returns the key to encrypt the archive to. Its argument is the stack's current key, which is empty
+	// before the first backup.
 	Key func(current Key) (Key, error)
 	// Partial allows a backup that is missing durable queues.
 	Partial bool
@@ -144,7 +144,7 @@ func (d *draft) addVolume(
 }
 
 // openVolume starts a container with read-only access to a node's data, which is either in a volume or in a
-// data directory.
+// data directory. It does not boot RabbitMQ.
 func openVolume(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nodeContainer container.InspectResponse,
 ) (*sandbox, error) {
@@ -255,8 +255,9 @@ func formatQueues(ids []plan.QueueID, limit int) string {
 	return strings.Join(texts, ", ")
 }
 
-// saveNode waits until a node can safely be stopped, stops RabbitMQ on it, and copies its volume. The
-// node's agent starts RabbitMQ again when the pause ends, which happens when saveNode returns.
+// saveNode waits until a node can safely be stopped, stops RabbitMQ on it, and copies its volume. To stop
+// RabbitMQ, it runs the agent's pause command in the node's container. The agent starts RabbitMQ again when
+// that command ends, which happens when saveNode returns.
 func (d *draft) saveNode(
 	ctx context.Context, c *cluster.Cluster, name string, state plan.State, p plan.BackupPlan,
 	progress progress.Func,
@@ -288,6 +289,8 @@ func (d *draft) saveNode(
 	if err := d.flush(); err != nil {
 		return err
 	}
+	// A drain stops the node's quorum replicas before its classic queues, so a message that a classic queue
+	// dead-letters in between would be missing from the copy. keep_replicating prevents that.
 	isLocalClassic := func(q Queue) bool { return q.Type == plan.Classic && q.Node == node.NodeName }
 	if slices.ContainsFunc(d.Queues, isLocalClassic) {
 		if err := c.Call(ctx, node, erlang.Replicas("keep_replicating", nil), nil); err != nil {
@@ -330,8 +333,8 @@ func (d *draft) saveNode(
 }
 
 // awaitTurn waits until the cluster can spare a node, and the node has every confirmed message of the
-// queues that the plan saves from it. It then adds these queues to the manifest. If state is not empty, it
-// is used as the first observation of the cluster.
+// queues that the plan copies from that node. It then adds these queues to the manifest. If state is not
+// empty, it is used as the first observation of the cluster.
 func (d *draft) awaitTurn(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, state plan.State, p plan.BackupPlan,
 ) error {
@@ -388,7 +391,7 @@ func awaitReturn(ctx context.Context, c *cluster.Cluster, name string) error {
 	if err := c.AwaitServing(ctx, node); err != nil {
 		return err
 	}
-	// The job's container may have been pruned.
+	// The join job's container may have been pruned, which is not an error.
 	if err := c.Start(ctx, node.JoinJob); err != nil && !cerrdefs.IsNotFound(err) {
 		return err
 	}

@@ -43,7 +43,8 @@ func (h Header) sandboxImage(
 }
 
 // defaultImage returns the exact image that the nodes ran if it is on the engine, or else the image that
-// now has the same name. An archive can only cause an official image to be pulled.
+// now has the same name. An archive is untrusted, so an image that would have to be pulled is accepted only
+// if it is an official RabbitMQ image.
 func (h Header) defaultImage(isOnEngine func(reference string) (bool, error)) (string, error) {
 	for _, reference := range []string{h.ImageID, h.Image} {
 		found, err := isOnEngine(reference)
@@ -158,7 +159,7 @@ func diskFreeLimitOn(ctx context.Context, docker *engine.Client) (int64, error) 
 }
 
 // checkCapacity returns an error unless the volumes of the nodes fit into the free space, in bytes. The
-// error has no subject, because the caller adds the engine.
+// error text starts with a verb, because the caller prefixes it with "the engine at ADDRESS".
 func (a *Archive) checkCapacity(free int64, nodes []string, diskFreeLimit int64) error {
 	var need int64
 	for _, node := range nodes {

@@ -131,8 +131,8 @@ func isSigned(files map[string][]byte, signatures []string, identities []age.Ide
 }
 
 // fingerprint is a digest of an archive's public keys. It is stored unencrypted in the age header, as a
-// stanza that other programs ignore. Without it, an archive's key could not be identified without the
-// private key.
+// stanza that other programs ignore. The fingerprint lets Warren recognize which key an archive is
+// encrypted to without having the private key.
 type fingerprint string
 
 const fingerprintStanza = "warren-key"

@@ -45,8 +45,10 @@ type layout struct {
 	nodes []string
 	// node is the node whose volume is being read, and directory is the current directory within that volume.
 	node, directory string
-	files           []string
-	fileBytes       int64
+	// files lists the entries outside the volumes that have been accepted so far, and fileBytes is their total
+	// size.
+	files     []string
+	fileBytes int64
 }
 
 // accept returns an error unless the entry is allowed at the current position in the archive.

@@ -65,6 +65,8 @@ func TestConfirmationListsQueuesThatLoseDeadLetteredMessages(t *testing.T) {
 	assert.ElementsMatch(t, []plan.QueueID{queueID("work"), queueID("bound"), queueID("alternate")},
 		slices.Collect(maps.Keys(s.atMostOnceTargets())))
 
+	// Place some of the queues on nodes. The plan restarts only node a, so "bound" is not affected. Only
+	// "safe" is durable.
 	homes := map[string]plan.NodeName{"work": "rabbit@a", "safe": "rabbit@a", "bound": "rabbit@b"}
 	for name, node := range homes {
 		s.state.Queues = append(s.state.Queues, plan.Queue{

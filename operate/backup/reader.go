@@ -42,7 +42,8 @@ type Archive struct {
 	files map[string][]byte
 	// volumeSizes is the disk space in bytes that each node's volume needs when it is unpacked.
 	volumeSizes map[string]int64
-	// reopen starts another pass over the archive, and reader is the pass that copyVolume is using.
+	// reopen starts another pass over the archive. reader is the unfinished pass that the next call of
+	// copyVolume can continue, or nil.
 	reopen func() (*reader, error)
 	reader *reader
 	// spool is the temporary copy of an archive that was read from a pipe.
@@ -193,7 +194,8 @@ func (a *Archive) copyVolume(node string, to io.Writer) error {
 	out := tar.NewWriter(to)
 	buffer := make([]byte, bufferSize)
 	for strings.HasPrefix(r.entry.Name, directory) {
-		// A new header drops whatever else tar can carry, such as extended attributes with capabilities.
+		// Build a new header instead of copying the entry's. This drops all other tar metadata, such as extended
+		// attributes that grant capabilities.
 		h := &tar.Header{
 			Typeflag: r.entry.Typeflag, Name: strings.TrimPrefix(r.entry.Name, directory), Size: r.entry.Size,
 			Mode: r.entry.Mode & 0o777, ModTime: r.entry.ModTime, Format: tar.FormatPAX,
@@ -229,6 +231,7 @@ func (a *Archive) copyVolume(node string, to io.Writer) error {
 type reader struct {
 	ctx   context.Context
 	input *errorRecorder
+	// plain is the decrypted and decompressed stream that tar reads from.
 	plain io.Reader
 	tar   *tar.Reader
 	// entry is the entry whose content Read returns.

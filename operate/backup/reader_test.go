@@ -64,12 +64,13 @@ func writeArchive(t *testing.T, key Key, content []byte, nodes ...string) []byte
 // checks.
 type forgery struct {
 	Manifest
-	// These are the entries before the volume, inside the volume, and after the manifest.
+	// files, volume and trailing are the entries before the volume, inside the volume, and after the manifest.
 	files, volume, trailing []tar.Header
 	// contents maps entry names to their content. Any other entry is filled with zeros up to its size.
 	contents map[string]string
 }
 
+// tar returns the forged archive as a plain tar file, before compression and encryption.
 func (f forgery) tar(t testing.TB) []byte {
 	var plain bytes.Buffer
 	out := tar.NewWriter(&plain)
@@ -107,6 +108,7 @@ func (f forgery) tar(t testing.TB) []byte {
 	return plain.Bytes()
 }
 
+// newForgery returns a minimal valid archive, for a test to modify.
 func newForgery() forgery { return forgery{Manifest: Manifest{Header: validHeader(), Base: "rabbit1"}} }
 
 func encrypt(t testing.TB, to age.Recipient, compressed []byte) *bytes.Reader {
@@ -125,6 +127,8 @@ func newCompressor(t testing.TB) func([]byte) []byte {
 	return func(plain []byte) []byte { return encoder.EncodeAll(plain, nil) }
 }
 
+// volumeEntries unpacks a node's volume, and returns "name: content" for each entry. For a link, the target
+// takes the place of the content.
 func volumeEntries(t *testing.T, a *Archive, node string) []string {
 	var volume bytes.Buffer
 	require.NoError(t, a.copyVolume(node, &volume))
@@ -147,6 +151,7 @@ func TestArchiveRoundTrip(t *testing.T) {
 		a, err := Open(t.Context(), from, identity)
 		require.NoError(t, err, name)
 		assert.Equal(t, map[string][]byte{"a": {'a'}}, a.StackFiles())
+		// The volumes can be unpacked in any order, and more than once.
 		for _, node := range []string{"b", "c", "a", "a", "c"} {
 			data := "mnesia/rabbit@" + node
 			assert.Equal(t, []string{data + ": ", data + "/1.segment: messages", data + "/2: 1.segment"},
@@ -180,6 +185,8 @@ func TestDamageIsDetected(t *testing.T) {
 	assert.ErrorContains(t, read(intact, newIdentity(t)), "another key")
 	assert.False(t, IsArchive([]byte("queues:\n  - name: größe\n")))
 
+	// Change a file after the checksums were computed. The encryption is intact, so only the checksums can
+	// detect the change.
 	f := newForgery()
 	f.files = []tar.Header{{Name: "stack/a"}}
 	f.contents = map[string]string{"stack/a": "before"}
@@ -281,6 +288,7 @@ func TestForgedArchivesAreRefused(t *testing.T) {
 	// This is a zstd frame that requests a window of 256 MiB.
 	assert.ErrorContains(t, open([]byte{0x28, 0xb5, 0x2f, 0xfd, 0, 18 << 3, 1, 0, 0}), "exceed")
 
+	// An age header that never ends must not be read forever.
 	endless := io.MultiReader(strings.NewReader("age-encryption.org/v1\n-> "), zeros{})
 	_, err := Open(t.Context(), endless, identity)
 	assert.ErrorIs(t, err, ErrDamaged)
@@ -325,7 +333,8 @@ func FuzzOpen(f *testing.F) {
 		f.Add(forged.tar(f))
 	}
 	f.Fuzz(func(t *testing.T, plain []byte) {
-		// First feed the input to the decompressor, and then to the tar reader.
+		// Use the input twice: as the compressed stream, to fuzz the decompressor, and then as the tar file, to
+		// fuzz the tar reader and the checks of its entries.
 		_, _ = Open(t.Context(), encrypt(t, identity.Recipient(), plain), identity)
 		a, err := Open(t.Context(), encrypt(t, identity.Recipient(), compress(repairChecksums(plain))), identity)
 		if err != nil {
@@ -398,6 +407,8 @@ func TestSigningNeedsThePrivateKey(t *testing.T) {
 	identity := newIdentity(t)
 	other := newIdentity(t)
 	public := identity.Recipient().String()
+	// The archive is written with the correct signing secret, with no secret, and with the secret of another
+	// key.
 	for secret, signed := range map[string]bool{
 		KeyOf(identity)[public]: true, "": false, KeyOf(other)[other.Recipient().String()]: false,
 	} {
@@ -447,6 +458,7 @@ func TestAnArchiveMustFitOnTheDisk(t *testing.T) {
 	archive := writeArchive(t, KeyOf(identity), make([]byte, 10<<20), "a", "b")
 	a, err := Open(t.Context(), bytes.NewReader(archive), identity)
 	require.NoError(t, err)
+	// This is enough space for one of the two volumes of 10 MiB, with 1 MiB to spare.
 	const free = bootSpace + 11<<20
 	assert.NoError(t, a.checkCapacity(free, []string{"a"}, 0))
 	assert.ErrorContains(t, a.checkCapacity(free+bootSpace, a.Nodes, 0), "unpacking the archive takes 289MB")

@@ -223,7 +223,7 @@ func (r *survivors) save(ctx context.Context, to io.Writer, o Options) error {
 	}
 	o.Progress.Printf("Stopping the surviving nodes. Without a majority, this takes up to 3 minutes.")
 	err = parallel.Each(r.running, func(n topology.NodeOutput) error {
-		// Canceling the request would not keep the engine from stopping the container.
+		// Ignore cancellation, because the engine would finish stopping the container anyway.
 		return c.DockerOn(n.Host).Stop(context.WithoutCancel(ctx), n.Container)
 	})
 	if err != nil {

@@ -44,8 +44,8 @@ type checkpoint struct {
 	// VHost is the temporary virtual host of the holding queues.
 	VHost string      `json:"vhost"`
 	Holds []heldQueue `json:"holds"`
-	// Declarations describe the classic queues that would have expired during the deployment. They were
-	// removed, and are declared again.
+	// Declarations contains the data needed to declare classic queues again. These queues have an expiry
+	// (x-expires) that would have elapsed during the deployment, so they were removed from the restored data.
 	Declarations []string `json:"declarations"`
 }
 
@@ -53,7 +53,7 @@ type checkpoint struct {
 type heldQueue struct {
 	plan.QueueID
 	Holding rabbitmq.QueueName `json:"holding"`
-	// Started is set while messages are leaving the holding queue, and Done once it is empty.
+	// Started is set while messages are leaving the holding queue, and Done is set once that queue is empty.
 	Started bool `json:"started,omitempty"`
 	Done    bool `json:"done,omitempty"`
 }
@@ -225,6 +225,9 @@ func awaitReady(ctx context.Context, broker *messages.Broker, name rabbitmq.Queu
 
 // keepQueuesAlive declares the queues that a sandbox removed. It keeps those and the given queues from
 // expiring until the result is closed or this process exits.
+//
+// The node renews the queues for as long as a marker file exists in its container. A shell creates that
+// file, and removes it when the shell's standard input is closed.
 func keepQueuesAlive(
 	ctx context.Context, c *cluster.Cluster, declarations []string, queues []plan.QueueID,
 ) (io.Closer, error) {

@@ -40,8 +40,8 @@ type Count struct {
 	// Discarded messages had expired and had no dead-letter target, or were older than a stream's retention
 	// allows.
 	Discarded int `json:"discarded"`
-	// Earlier messages were restored, dead-lettered or discarded by a previous run that was killed before it
-	// could record the outcome.
+	// Earlier counts the messages that were restored, dead-lettered or discarded by a previous run that was
+	// killed before it could record the outcome.
 	Earlier int `json:"earlier,omitempty"`
 	// Waiting messages are safe, but have not been moved back to the queue.
 	Waiting int `json:"waiting,omitempty"`
@@ -121,8 +121,9 @@ func (r *Report) recordDeleted(knownToBase []replica) {
 }
 
 // compareWithManifest checks the copy of a queue against the manifest. The queue was in use for a few
-// seconds after its messages were counted, so the copy may contain fewer messages, but only if the copy
-// itself shows why.
+// seconds after its messages were counted, so the copy may contain fewer messages. That is accepted only if
+// the copy contains evidence for the difference: a count recorded at shutdown, later Raft log entries, or a
+// retention limit. Otherwise it is reported as a problem.
 func compareWithManifest(listed Queue, actual replica) Count {
 	c := Count{Queue: listed, Saved: actual.Messages}
 	fewer := listed.Messages - actual.Messages

@@ -64,6 +64,7 @@ func TestFewerMessagesThanInTheManifestNeedEvidence(t *testing.T) {
 func TestAMissingQueueOrADroppedMessageFailsTheReport(t *testing.T) {
 	q := savedQueue(plan.Quorum, 10, 5)
 	report := Report{Manifest: Manifest{Queues: []Queue{q}}}
+	// The replica is not marked as Held, so the archive does not contain the queue's messages.
 	report.addNode("rabbit1", survey{Queues: []replica{{Queue: q}}})
 	assert.ErrorContains(t, report.Err(), `"q" in /`)
 
@@ -132,6 +133,8 @@ func TestCheckpointSurvivesJSONRoundTrip(t *testing.T) {
 }
 
 func TestExpiringMessagesMustReachTheirPreviousTargets(t *testing.T) {
+	// At the time of the backup, the queue dead-lettered through the exchange "retry" to two queues. Each call
+	// passes the exchange and the targets that the queue has in the running cluster.
 	q := sourceQueue{deadLetterExchange: new("retry"), deadLetterTargets: []string{"audit", "work"}}
 	assert.NoError(t, q.checkTargets(new("retry"), []string{"audit", "new", "work"}))
 	assert.NoError(t, q.checkTargets(new("other"), []string{"new"}))

@@ -222,7 +222,8 @@ func checkDeadLetterTargets(
 // exchange and reached are the queue's dead-letter exchange and targets in the running cluster.
 func (q sourceQueue) checkTargets(exchange *string, reached []string) error {
 	redirected := exchange != nil && q.deadLetterExchange != nil && *exchange != *q.deadLetterExchange
-	// The queue has deliberately been given other targets.
+	// A different exchange that routes to some queue means that the operator has changed the targets on
+	// purpose.
 	if redirected && len(reached) > 0 {
 		return nil
 	}

@@ -44,7 +44,8 @@ type replica struct {
 
 	// Only a sandbox reports the other fields.
 
-	// Held reports whether this node is the queue's home.
+	// Held reports whether this node is the queue's home, so that the queue's messages are restored from this
+	// replica.
 	Held bool
 	// Home is the node that keeps the queue's only replica.
 	Home string
@@ -52,12 +53,13 @@ type replica struct {
 	Members []string
 	// Bytes is the total size of the messages.
 	Bytes int64
-	// Due reports whether a message would expire before the horizon. Expiring reports whether a message would
-	// expire at any time.
+	// Due reports whether a message would expire before the horizon, the time by which the restored cluster
+	// will be complete. Expiring reports whether a message would expire at any time.
 	Due, Expiring bool
 	// Overflowing reports whether a length limit would drop messages.
 	Overflowing bool
-	// Declaration is set for a classic queue that would itself expire before the horizon.
+	// Declaration is set for a classic queue that would itself expire before the horizon. It contains the data
+	// that keepQueuesAlive needs to declare the queue again.
 	Declaration string
 	// PendingDeadLetters is the number of messages that are waiting for at-least-once dead-lettering. Messages
 	// includes them.
@@ -72,7 +74,8 @@ type replica struct {
 	TrackingEntries int
 }
 
-// needsHolding reports whether the queue would lose messages while the restored cluster starts.
+// needsHolding reports whether the queue would lose messages while the restored cluster starts. The
+// messages of such a queue wait in a holding queue; see checkpoint.
 func (q replica) needsHolding() bool {
 	return q.Held && q.Messages > 0 && (q.Due || q.Overflowing || q.Declaration != "")
 }

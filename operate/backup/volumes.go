@@ -194,7 +194,8 @@ func (r *checkpoint) recordSealed(atBoot, sealed []replica, isBase bool) {
 		count.Discarded = q.Truncated
 	}
 	for _, q := range atBoot {
-		// The queue may have expired before the base node was copied, so each node reports its own queues too.
+		// The base node reports all queues that it knows. A queue that expired before the base node was copied is
+		// known only to its home node, so the other nodes' own queues are recorded too.
 		if q.Declaration != "" && (isBase || q.Held) {
 			r.Declarations = append(r.Declarations, q.Declaration)
 		}

@@ -38,12 +38,12 @@ func (c *Cluster) DialAMQP(
 // greetTimeout is how long a broker may take to respond to the AMQP protocol header.
 const greetTimeout = time.Second
 
-// Greet returns nil if a node accepts AMQP clients. See [rabbitmq.CheckAMQP].
+// CheckAMQP returns nil if a node accepts AMQP clients. See [rabbitmq.CheckAMQP].
 func (c *Cluster) Greet(ctx context.Context, node topology.NodeOutput) error {
 	return c.greet(ctx, c.amqpAddress(node))
 }
 
-// GreetBalanced is like Greet, but connects through the load balancer.
+// CheckBalancerAMQP is like [Cluster.CheckAMQP], but connects through the load balancer.
 func (c *Cluster) GreetBalanced(ctx context.Context) error {
 	return c.greet(ctx, c.balancedAMQPAddress())
 }

@@ -47,8 +47,9 @@ func TestFollowersCallElectionsAtOnce(t *testing.T) {
 }
 
 // A node dies while its consumers hold unacknowledged messages. Other consumers must receive those messages
-// before the node returns. The control queue waits almost as long as RabbitMQ 4.3 does by default, so its
-// message must not arrive first.
+// before the node returns. As a control, one queue is configured to wait 45 seconds for a disconnected
+// consumer, almost as long as RabbitMQ 4.3 does by default. That queue's message must not be among the
+// first two to be redelivered.
 func TestConsumersOfADeadNodeAreReplaced(t *testing.T) {
 	c := livetest.Open(t)
 	open := func(node int) *amqp.Channel {
@@ -85,6 +86,8 @@ func TestConsumersOfADeadNodeAreReplaced(t *testing.T) {
 	} {
 		arguments[topology.QueueTypeArgument] = topology.QuorumQueue
 		livetest.Queue(t, c, queue, arguments)
+		// The consumer on the node that will be killed receives a message and never acknowledges it. A second
+		// consumer then waits on a surviving node.
 		consume(dying, queue)
 		require.NoError(t, dying.Publish("", queue, false, false, amqp.Publishing{}))
 		require.Equal(t, queue, next())

@@ -26,5 +26,6 @@ func TestHostsOfMonitoringContainers(t *testing.T) {
 		assert.Equal(t, monitor.Host, hosts[monitor.ContainerName(topology.PrometheusHost)])
 		assert.Equal(t, monitor.Host, hosts[monitor.ContainerName(topology.AlertmanagerHost)])
 	}
+	// The stack has no Grafana, so its container name is empty.
 	assert.NotContains(t, hosts, "", "there is no Grafana")
 }

@@ -9,7 +9,7 @@ import (
 	"warren/internal/rabbitmq"
 )
 
-// Reading and modifying requests report errors in the same way.
+// GET requests and modifying requests report an unsuccessful status in the same way.
 func TestStatusErrorsIncludeRequestAndReason(t *testing.T) {
 	c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {

@@ -90,7 +90,8 @@ func TestMajorityLeader(t *testing.T) {
 		want    string
 	}{
 		{[]Queue{a, a, a}, "rabbit@a"},
-		{[]Queue{a, b, b}, "rabbit@b"}, // a is partitioned and reports itself as the leader.
+		// Node a is partitioned and still reports itself as the leader.
+		{[]Queue{a, b, b}, "rabbit@b"},
 		{[]Queue{b, none, b}, "rabbit@b"},
 		{[]Queue{a, b, none}, ""},
 		{[]Queue{none, none, none}, ""},
@@ -190,8 +191,9 @@ func serve(t *testing.T, handler http.HandlerFunc) (*Cluster, topology.NodeOutpu
 	return c, node
 }
 
-// The test lists one queue of each type. The quorum queue is busy: a follower lags at the first query, and
-// by the second query it has everything that was committed at the first.
+// The test lists one queue of each type. The quorum queue is busy, so its follower is always a few entries
+// behind. By the second status request, the follower has everything that was committed at the first
+// request, so it must not be reported as lagging.
 func TestQueuesAreQueriedIndividuallyOnlyForReplicaState(t *testing.T) {
 	requests := map[string]int{}
 	var mu sync.Mutex // guards requests
@@ -274,6 +276,8 @@ func TestManyQueuesAreQueriedInBulk(t *testing.T) {
 			fmt.Fprint(w, "[]")
 		}
 	})
+	// The bulk query runs rabbitmqctl in the node's container. This cluster has no container, so the error
+	// shows that the bulk query was attempted.
 	_, err := c.Queues(t.Context(), node)
 	require.ErrorContains(t, err, "rabbitmqctl")
 }

@@ -26,7 +26,8 @@ import (
 // screenshotsVariable is the environment variable that names a directory for screenshots of the page.
 const screenshotsVariable = "WARREN_SCREENSHOTS"
 
-// waveSource is a Source that returns up to three sine waves. The second one has a gap.
+// waveSource is a Source that returns a sine wave for each of three nodes, or a single wave if the
+// expression is not about nodes. The wave of rabbit2 has a gap.
 type waveSource struct{ alerts []prometheus.Alert }
 
 func (waveSource) Range(
@@ -273,7 +274,7 @@ func TestUnresponsiveHostDoesNotDelayAlerts(t *testing.T) {
 		<-ctx.Done()
 		return Picture{}, ctx.Err()
 	}
-	// This flag keeps the browser open.
+	// The debugging port keeps headless Chromium open after the page has loaded.
 	browser := chromiumCommand(t, s.Handler(), "", "--remote-debugging-port=0")
 	browser.Cancel = func() error { return browser.Process.Signal(os.Interrupt) }
 	require.NoError(t, browser.Start())
@@ -281,6 +282,7 @@ func TestUnresponsiveHostDoesNotDelayAlerts(t *testing.T) {
 		assert.NoError(t, browser.Cancel())
 		_ = browser.Wait() // The browser was interrupted, so an error is expected.
 	}()
+	// Observe never returns, but the page must keep polling the alerts.
 	for range 2 {
 		select {
 		case <-requested:
@@ -318,7 +320,8 @@ func saveScreenshots(t *testing.T, s Server, name string) {
 	}
 }
 
-// The page looks up its key numbers by panel title and legend, so rewording either one must not break it.
+// page.js looks up its key numbers, such as the confirm rate, by panel title and legend. This test fails if
+// a title or a legend is reworded without updating the script.
 func TestKeyNumbersReferToExistingSeries(t *testing.T) {
 	var series []string
 	for _, dashboard := range monitoring.Dashboards(monitoring.Stack{}) {

@@ -25,7 +25,8 @@ type Node struct {
 	Host string `json:"host,omitempty"`
 	// State is the result of [doctor.NodeStatus.Describe], such as "serving" or "memory alarm".
 	State string `json:"state"`
-	Good  bool   `json:"good"`
+	// Good is true if the node is serving clients normally.
+	Good bool `json:"good"`
 	// Leaders is the number of queues that the node leads, and Connections is the number of its clients.
 	Leaders     int `json:"leaders"`
 	Connections int `json:"connections"`

@@ -108,6 +108,8 @@ func TestFailingPanelDoesNotAffectOthers(t *testing.T) {
 
 // The rate window must grow with the step, or an outage between two points would be invisible.
 func TestRateWindowCoversTheWholeStep(t *testing.T) {
+	// The source fails on queries that contain the expected window, so an error shows that this window was
+	// used.
 	for minutes, window := range map[string]string{"15": "[30s]", "360": "[90s]"} {
 		failing := testServer
 		failing.Source = fakeSource{failOn: window}

@@ -80,5 +80,6 @@ func TestAResentMessageKeepsItsBCCKeys(t *testing.T) {
 		return messages.Message{RoutingKeys: keys, Death: &messages.Death{RoutingKeys: []string{"key", "cc"}}}
 	}
 	assert.Equal(t, []string{"key", "cc", "bcc"}, keysAtDeath(deadLettered("key", "cc", "bcc")))
+	// The queue has replaced the message's keys with its dead-letter routing key, so the BCC keys are gone.
 	assert.Equal(t, []string{"key", "cc"}, keysAtDeath(deadLettered("dead")), "the queue has replaced the keys")
 }

@@ -52,8 +52,9 @@ func (r route) mayUse(b binding) bool {
 	return b.Source != "" && (r.key == nil || b.RoutingKey == "" || strings.ContainsAny(b.RoutingKey, "#*"))
 }
 
-// deadLetterQueues returns the queues in which dead-lettered messages accumulate. Other queues dead-letter
-// into them, and they do not forward the messages after a delay.
+// deadLetterQueues returns the queues in which dead-lettered messages accumulate. These are the dead-letter
+// targets of other queues, except for streams and for delay queues, which dead-letter the messages again
+// after a TTL.
 func deadLetterQueues(queues []rabbitmq.Queue, bindings []binding) []rabbitmq.QueueName {
 	routes := map[route]bool{}
 	for _, q := range queues {

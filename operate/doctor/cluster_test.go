@@ -196,8 +196,9 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		assert.Contains(t, diagnosis.Found, follower.Name)
 		runDockerFixes(t, diagnosis)
 		assert.NotContains(t, strings.Join(diagnosis.Fix, "\n"), "reset")
-		// As the diagnosis warns, the node's replicas still have to be restored. Which queues are missing a
-		// replica depends on what the node recovered by itself.
+		// As the diagnosis warns, the node's replicas still have to be restored, so this wait tolerates
+		// too-few-replicas problems. Which queues are missing a replica depends on what the node recovered by
+		// itself.
 		require.NoError(t, wait.Until(contextWithTimeout(t), time.Second, "the node to be back",
 			func(ctx context.Context) error {
 				status, err := doctor.Observe(ctx, c)

@@ -61,8 +61,9 @@ var hostileNames = []string{
 	"\xff\xfe", strings.Repeat("x", 255), strings.Repeat("'", 255), "\t\r\n", "=x", "%2F",
 }
 
-// commandsForQueue causes every kind of queue problem for the given name, and returns the suggested
-// commands that contain the name.
+// commandsForQueue diagnoses four queues that have the given name and various problems, and returns the
+// suggested commands that contain the name. The queues are in the virtual hosts vhost, vhost+"2", vhost+"3"
+// and vhost+"4".
 func commandsForQueue(vhost, name string) []string {
 	e := healthyExamination()
 	nodes := e.Status.Queues[0].Members

@@ -51,7 +51,9 @@ func healthyExamination() examinationFixture {
 	return e
 }
 
-// takeDownRabbit2 makes rabbit2 unresponsive, with the given container state.
+// takeDownRabbit2 makes rabbit2 unresponsive, with the given container state, and updates its peers, the
+// queue and the load balancer to match. vmListening specifies whether the node's Erlang VM still accepts
+// connections.
 func takeDownRabbit2(e *examinationFixture, state string, runtime bool) {
 	const i = 1
 	n := &e.Status.Nodes[i]
@@ -379,6 +381,7 @@ func TestHostsThatAreOff(t *testing.T) {
 
 func TestNodeDownDiagnosisMentionsALostMajority(t *testing.T) {
 	e := healthyExamination()
+	// Stop the nodes one after another. From the second node on, the majority is lost.
 	for i, means := range []string{monitoring.RunbookNodeDown, "Without a majority", "Without a majority"} {
 		setUnresponsive(&e.Status.Nodes[i], "exited", false, false)
 		assert.Contains(t, findDiagnosis(t, e.diagnose(), "node-down", "rabbit1").Means, means)
@@ -427,6 +430,7 @@ func TestEveryKindOfProblemIsTested(t *testing.T) {
 	}
 }
 
+// loseMajority removes the containers and volumes of all nodes except the first.
 func loseMajority(e *examinationFixture) {
 	for i := 1; i < len(e.Status.Nodes); i++ {
 		n := &e.Status.Nodes[i]
@@ -456,7 +460,8 @@ func TestCausesComeBeforeTheirConsequences(t *testing.T) {
 	assert.True(t, findDiagnosis(t, diagnoses, "server-wrongly-up", "rabbit2").Consequence)
 }
 
-// A load balancer that has stopped does not come back when a certificate is renewed.
+// Renewing a certificate does not start a stopped load balancer. Only the failure of a running load
+// balancer is therefore a consequence of its rejected certificate.
 func TestStoppedLoadBalancerIsNotBlamedOnItsCertificate(t *testing.T) {
 	for state, isConsequence := range map[string]bool{"running": true, "exited": false} {
 		e := healthyExamination()

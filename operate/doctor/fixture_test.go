@@ -11,7 +11,8 @@ import (
 	"warren/internal/rabbitmq"
 )
 
-// fixture describes a cluster for a test. Its queues pass through the real observer, by way of fakeBroker.
+// statusFixture describes a cluster for a test. fakeBroker serves its queues to the real observer, which
+// converts them into the queues of a Status.
 type fixture struct {
 	Status
 	Queues []queue

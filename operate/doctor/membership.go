@@ -51,9 +51,10 @@ func (e *Examination) diagnoseMembership(problems []Problem) []Diagnosis {
 	return diagnoses
 }
 
-// disputedNode returns the node that causes the membership problem reported for subject. Both are host
-// names. The result is subject itself unless a majority counts it as a member. Otherwise it is a node that
-// is missing from subject's member list and that no majority counts as a member.
+// disputedNode returns the node to blame for the membership problem that was reported for subject. Both are
+// host names. If no majority counts subject as a member, subject is to blame. Otherwise the result is a
+// node that is missing from subject's member list and that no majority counts as a member, or subject if
+// there is no such node.
 func disputedNode(status Status, subject string) string {
 	i := slices.IndexFunc(status.Nodes, func(n NodeStatus) bool { return n.Name == subject })
 	if i < 0 {

@@ -94,7 +94,7 @@ func TestNodeWithQueuesOfItsOwnIsNeverReset(t *testing.T) {
 	}
 }
 
-// A node that is down may have the only copy of the data (see scenario D8 in internal/plan).
+// A node that is down may have the only copy of the data.
 func TestNodeThatDoesNotRunIsNeverReset(t *testing.T) {
 	for _, deployed := range []bool{true, false} {
 		e := healthyExamination()
@@ -164,7 +164,8 @@ func TestMemberThatMayLeave(t *testing.T) {
 	assert.Equal(t, "docker exec warren-test-rabbit1 rabbitmqctl forget_cluster_node rabbit@rabbit9", d.Fix[0])
 }
 
-// Two of the stack's three nodes are down.
+// Two of the stack's three nodes are down, so the cluster has no majority that could remove the stray
+// member.
 func TestMemberCannotLeaveAMinority(t *testing.T) {
 	e := healthyExamination()
 	addStrayMember(&e, false)

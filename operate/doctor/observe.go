@@ -31,8 +31,8 @@ func Observe(ctx context.Context, c *cluster.Cluster) (Status, error) {
 	return observeStatus(ctx, c, observe.Quick, true)
 }
 
-// observeStatus implements [Observe]. Publishers are optional, because their statistics are expensive to
-// collect and several seconds old.
+// observeStatus implements [Observe]. withPublishers specifies whether to count the publishing channels,
+// whose statistics are expensive to collect and several seconds old.
 func observeStatus(
 	ctx context.Context, c *cluster.Cluster, detail observe.Detail, withPublishers bool,
 ) (Status, error) {
@@ -290,7 +290,8 @@ type Publishers struct {
 type channel struct {
 	Confirms    bool `json:"confirm"`
 	Outstanding int  `json:"messages_unconfirmed"`
-	// IdleSince is set once the channel has been idle for a second or more.
+	// IdleSince is set once the channel has been idle for a second or more. Reductions measures the CPU work
+	// of the channel's Erlang process.
 	IdleSince  any  `json:"idle_since"`
 	Reductions rate `json:"reductions_details"`
 	Stats      struct {
@@ -322,12 +323,14 @@ func observePublishers(ctx context.Context, c *cluster.Cluster, node topology.No
 
 func countPublishers(channels []channel) (p Publishers) {
 	for _, c := range channels {
-		// A single message may have been in flight when the sample was taken, so it does not count as waiting.
+		// The channel is waiting for confirms if it publishes at least one message per second, or if it has
+		// unconfirmed messages and is either still publishing or idle. A lower rate alone does not count, because
+		// a single message may have been in flight when the statistics were sampled.
 		published := c.Stats.Published.Rate
 		waiting := published >= 1 || c.Outstanding > 0 && (published > 0 || c.IdleSince != nil)
 		// A channel that is blocked in a call to a queue stops reporting statistics, so only its totals are
-		// reliable. The totals alone prove nothing, because every message that was ever rejected also makes them
-		// differ.
+		// reliable. More publishes than confirms prove nothing by themselves, because every message that was ever
+		// rejected also adds to that difference.
 		blocked := c.IdleSince == nil && c.Reductions.Rate == 0
 		stalled := c.Stats.Publish > c.Stats.Confirm && c.Stats.Confirmed.Average == 0 &&
 			(blocked || c.Outstanding > 0)

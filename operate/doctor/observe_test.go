@@ -42,6 +42,9 @@ func TestProbeDistinguishesCookiesWithoutRevealingThem(t *testing.T) {
 }
 
 func TestCountPublishers(t *testing.T) {
+	// Each key is a channel as the management API lists it, and each value is {Active, Unconfirmed}. The two
+	// constants are unterminated JSON fragments: a publish rate of 20 messages per second, and the start of a
+	// channel that has counted more publishes than confirms.
 	const publishes = `"message_stats":{"publish_details":{"rate":20}`
 	const behind = `{"confirm":true,"message_stats":{"publish":1058,"confirm":930`
 	for listed, want := range map[string]Publishers{
@@ -72,7 +75,8 @@ func TestProbeQueriesTheAgent(t *testing.T) {
 	defer agent.Close()
 	_, port, err := net.SplitHostPort(agent.Listener.Addr().String())
 	require.NoError(t, err)
-	// The script exits with an error because there is no cookie, but it still prints the other lines.
+	// The agent's port also stands in for the distribution port, and nothing listens on the AMQP port, 2. The
+	// script exits with an error because there is no cookie, but it still prints the other lines.
 	output, _ := exec.CommandContext(t.Context(), "bash", "-c", probeScript, os.DevNull, "", port, "2",
 		port).Output()
 	var result observe.Probe

@@ -451,6 +451,7 @@ func TestMinorityNodeMayBeKeptFromClients(t *testing.T) {
 
 func TestNodeWithMoreSessionsMayGetNoConnections(t *testing.T) {
 	status := healthyStatus()
+	// Each NodeSpread contains a node, its sessions before the test, and the test connections that reached it.
 	status.Spread = &Spread{6, []NodeSpread{{"rabbit1", 0, 3}, {"rabbit2", 9, 0}, {"rabbit3", 0, 3}}}
 	assert.Empty(t, status.Problems())
 	status.Spread = &Spread{6, []NodeSpread{{"rabbit1", 5, 0}, {"rabbit2", 5, 1}, {"rabbit3", 0, 5}}}
@@ -481,6 +482,7 @@ func TestFormatBytes(t *testing.T) {
 }
 
 func TestSlightlyUnevenLeadersAreTolerated(t *testing.T) {
+	// An even share of 2002 queues is 668, and a node may lead 20% plus one more than that, which is 802.
 	for led, warnings := range map[int]int{672: 0, 802: 0, 803: 1} {
 		s := Status{Nodes: make([]NodeStatus, 3), Queues: slices.Repeat(Queues{{Type: plan.Quorum}}, 2002)}
 		for i := range led {

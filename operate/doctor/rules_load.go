@@ -34,7 +34,8 @@ var nodeWarnings = []rule[NodeStatus]{
 		},
 	},
 	{
-		// The high watermark is a fraction of the container's memory limit, so it is reached first.
+		// MemoryLimit is RabbitMQ's high watermark. That is a fraction of the container's memory limit, so the
+		// node reaches the watermark first.
 		kind: "memory-low", warning: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(!n.MemoryAlarm && Usage{n.MemoryUsed, n.MemoryLimit}.nearLimit(),

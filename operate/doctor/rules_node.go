@@ -157,8 +157,8 @@ var nodeRules = []rule[NodeStatus]{
 				"the management API rejects user %q with the password from the stack outputs", s.Username)
 		},
 		explain: func(e *Examination, n NodeStatus) (string, []string) {
-			// Users are shared by the whole cluster. Using the first affected node gives every node the same
-			// commands.
+			// Users are shared by the whole cluster, so the fix must run only once. Naming the first affected node
+			// makes the commands identical in the diagnoses of all nodes.
 			for _, node := range e.Status.Nodes {
 				if node.LoginRejected {
 					n = node

@@ -56,8 +56,8 @@ var classicRules = []rule[*plan.Queue]{
 // replicaRules apply to quorum queues and streams.
 var replicaRules = []rule[*plan.Queue]{
 	{
-		// Deleting such a queue discards any data that its replicas still have on disk. The fix warns about this,
-		// because the replicas may have stopped for a reason other than a deletion.
+		// Deleting a half-deleted queue discards any data that its replicas still have on disk. The fix warns
+		// about this, because the replicas may have stopped for a reason other than a deletion.
 		kind: "queue-half-deleted", final: true,
 		check: func(s *Status, q *plan.Queue) string {
 			return reportIf(len(q.Replicas) > 0 && s.state.HalfDeleted(q),

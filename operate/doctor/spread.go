@@ -26,7 +26,7 @@ type NodeSpread struct {
 	Node string `json:"node"`
 	// Before is the number of sessions that the node had before the test, according to the load balancer.
 	Before int `json:"before"`
-	// Landed is the number of test connections that reached the node, according to the management API.
+	// Received is the number of test connections that reached the node, according to the management API.
 	Landed int `json:"landed"`
 }
 

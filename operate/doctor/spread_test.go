@@ -32,5 +32,6 @@ func TestConnectionsAreOpenedWhereSessionsAreCounted(t *testing.T) {
 	_, err = dialFirstBalancer(t.Context(), c, "test")
 	require.Error(t, err, "the listener does not speak AMQP")
 	require.NoError(t, balancer.Close())
+	// Accept succeeded, so the connection went to the first load balancer.
 	assert.NoError(t, <-accepted)
 }

@@ -12,6 +12,8 @@ import (
 )
 
 func TestFatalProblemAbortsTheWait(t *testing.T) {
+	// A problem that is not fatal is waited for until the one-minute timeout. A fatal problem ends the wait at
+	// once.
 	for kind, want := range map[Kind]time.Duration{"node-not-up": time.Minute, NodeWithoutQueues: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()

@@ -63,6 +63,7 @@ func TestLongLineIsReassembled(t *testing.T) {
 			log.WriteString(enginetest.Frame(stdcopy.Stderr, "2026-01-02T00:00:02Z a warning\n"))
 		}
 	}
+	// Two more lines have no final newline: one is interrupted by the next line, and one ends the log.
 	log.Write(engineLog(t, "2026-01-02T00:00:03Z killed while it wr", "2026-01-02T00:00:04Z started\n",
 		"2026-01-02T00:00:05Z no end").Bytes())
 	lines, failures := mergeAll(t, newSource(t.Context(), "rabbit1", log))
@@ -119,6 +120,8 @@ func TestContainersOfAStack(t *testing.T) {
 	outputs := config.Outputs(topology.Secrets{})
 	all, err := Containers(outputs, "")
 	require.NoError(t, err)
+	// Three nodes, their three join jobs, the reconcile job, HAProxy and its config job, Prometheus and
+	// Alertmanager.
 	assert.Len(t, all, 3+3+1+2+2)
 
 	one, err := Containers(outputs, "rabbit2")

@@ -223,8 +223,8 @@ func (m Maintenance) containerState(
 	return state, nil
 }
 
-// observeCluster returns the cluster state from the first agent that can list the queues. It tries the
-// given node first.
+// observeCluster returns the cluster state from the first agent that can list the queues. It starts with
+// the agent of the preferred node.
 func (m Maintenance) observeCluster(ctx context.Context, first topology.NodeOutput) (plan.State, error) {
 	isFirst := func(n topology.NodeOutput) bool { return n.Name == first.Name }
 	nodes := append([]topology.NodeOutput{first}, slices.DeleteFunc(slices.Clone(m.Cluster.Nodes()), isFirst)...)
@@ -332,9 +332,12 @@ func (m Maintenance) awaitReplicas(ctx context.Context, nodes []topology.NodeOut
 }
 
 // balanceLeaders transfers leadership of queues until the planner proposes no more transfers, and returns
-// the number of leaders on each node. It queries the node first before any other.
+// the number of leaders on each node. It observes the cluster from the preferred node if that node
+// responds.
 func (m Maintenance) balanceLeaders(ctx context.Context, first topology.NodeOutput) (map[string]int, error) {
-	const batch = 100 // A call must finish within the timeout of the command-line tools.
+	// Transfers are requested in batches, because each call must finish within the timeout of the command-line
+	// tools.
+	const batch = 100
 	leaders := map[string]int{}
 	err := wait.WhileProgressing(ctx, stallTimeout, time.Second, "balanced leaders",
 		func(ctx context.Context) error {

@@ -48,7 +48,8 @@ func alertsOfNode(
 		containers[i] = regexp.QuoteMeta(name)
 	}
 	matchers = append(matchers, prometheus.Matcher{Label: "container", Pattern: strings.Join(containers, "|")})
-	if hasClassicQueues { // This alert counts queues, and does not name their node.
+	// The QueueDown alert counts queues and has no node label, so it must be selected by name.
+	if hasClassicQueues {
 		matchers = append(matchers, prometheus.Matcher{Label: "alertname", Pattern: "QueueDown"})
 	}
 	return matchers

@@ -33,6 +33,7 @@ func OnCluster(c *cluster.Cluster) *Broker {
 			return nil, wait.Abort(err)
 		}
 		return cluster.FirstAnswer(ctx, nodes, func(node topology.NodeOutput) (*session, error) {
+			// Rotate the list, so that the next connection starts with the node after this one.
 			nodes = slices.Concat(nodes[1:], nodes[:1])
 			return openSession(ctx, c.DockerOn(node.Host), node.Container)
 		})

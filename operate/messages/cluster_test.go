@@ -52,6 +52,7 @@ func TestTransfers(t *testing.T) {
 type testNode struct {
 	t      *testing.T
 	docker *engine.Client
+	// id is the ID of the node's container.
 	id     string
 	broker *Broker
 	// connection is an ordinary AMQP connection, and channel is the current test's channel on it.
@@ -71,7 +72,7 @@ func startNode(t *testing.T, image string) *testNode {
 	t.Cleanup(func() { assert.NoError(t, errors.Join(release(), docker.Close())) })
 	n := &testNode{t: t, docker: docker, id: id, broker: InContainer(docker, id)}
 	n.hasMessageContainers = image != "warren/rabbitmq:3.10"
-	// The server exits with the container.
+	// Start RabbitMQ in the background. It exits when the container is removed.
 	go func() { _ = n.run("bash", "-c", "rabbitmq-server >/tmp/log 2>&1") }()
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -131,7 +132,8 @@ func (n *testNode) declareQueue(name, queueType string, arguments amqp.Table) ra
 	return rabbitmq.QueueName{VHost: "/", Name: name}
 }
 
-// publish publishes copies of a message to a queue, with the routing key "user.created".
+// publish publishes count copies of a message to a queue, with the routing key "user.created" and the
+// message IDs 0, 1, and so on. It waits for the confirms.
 func (n *testNode) publish(queue rabbitmq.QueueName, count int, m amqp.Publishing) {
 	require.NoError(n.t, n.channel.QueueBind(queue.Name, "", "amq.fanout", false, nil))
 	var confirms []*amqp.DeferredConfirmation
@@ -239,6 +241,7 @@ func testMessagesMoveUnchanged(n *testNode, queueType string) {
 	assert.Equal(n.t, count, n.mustRun(n.transfer(from, moveAllTo(to))).Moved)
 	n.awaitReady(from, 0)
 	n.awaitReady(to, count)
+	// The CC header names the queue "other", but a transfer must not route the messages again.
 	n.awaitReady(other, 0)
 	got := n.get(to)
 	require.NoError(n.t, got.Ack(false))
@@ -251,6 +254,8 @@ func testMessagesMoveUnchanged(n *testNode, queueType string) {
 func testLimitsAreNeverExceeded(n *testNode, queueType string) {
 	from := n.declareQueue("from", queueType, nil)
 	n.publish(from, 20, amqp.Publishing{Body: make([]byte, 1000)})
+	// The policy's limit of 5 is lower than the queue's argument, so it applies. The queue already contains
+	// two messages, which must not be dropped to make room.
 	require.NoError(n.t, n.run("rabbitmqctl", "set_policy", "short", "^short$", `{"max-length": 5}`))
 	short := n.declareQueue("short", queueType, amqp.Table{"x-max-length": 1000})
 	n.publish(short, 2, amqp.Publishing{Body: []byte("live")})
@@ -277,6 +282,9 @@ func testForgedDeathsAreNotSentBack(n *testNode, queueType string) {
 	work := n.declareQueue("work", queueType,
 		amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead.Name})
 	private := n.declareQueue("private", queueType, nil)
+	// Put three messages into the dead-letter queue: one that "work" really dead-lettered, one whose forged
+	// x-death header names the queue "private", and one with a malformed header. Only the first may be sent
+	// back.
 	n.publish(work, 1, amqp.Publishing{Expiration: "600000"})
 	require.NoError(n.t, n.get(work).Reject(false))
 	n.publish(dead, 1, amqp.Publishing{Headers: amqp.Table{"x-death": []any{amqp.Table{"queue": private.Name}}}})
@@ -346,6 +354,7 @@ func testExpiredMessages(n *testNode, queueType string) {
 	retry := n.declareQueue("retry", queueType,
 		amqp.Table{"x-message-ttl": 600_000, "x-dead-letter-exchange": "amq.topic"})
 	cache := n.declareQueue("cache", queueType, amqp.Table{"x-message-ttl": 600_000})
+	// resume saves three new messages, and resumes them in a queue as if the given time had passed.
 	resume := func(queue rabbitmq.QueueName, after time.Duration) Result {
 		n.publish(saved, 3, amqp.Publishing{})
 		q := n.describe(queue)

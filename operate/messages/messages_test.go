@@ -67,6 +67,8 @@ func TestCapacityIsReservedInAllTargetsOrNone(t *testing.T) {
 		return &batchItem{Message: Message{Size: 10, metadataSize: 5}, Decision: MoveTo(targets[0]),
 			targets: targets}
 	}
+	// Queue a has room for one more message, and queue b for two. The second message does not fit into a, so
+	// it must not use up room in b. The third message then fills b.
 	batch := []*batchItem{to(a, b), to(b, a), to(b), to(b)}
 	reserveCapacity(batch, queues)
 	result := Result{Kept: map[string]int{}}

@@ -35,7 +35,7 @@ type Queue struct {
 	// MessageTTL is how long messages stay in the queue, and Expires is how long the queue can be unused before
 	// RabbitMQ deletes it.
 	MessageTTL, Expires *time.Duration
-	// DeadLetterExchange is empty for the default exchange.
+	// DeadLetterExchange points to an empty string for the default exchange.
 	DeadLetterExchange, DeadLetterRoutingKey *string
 	// DeadLettersAtLeastOnce is true if a quorum queue keeps each dead-lettered message until its destination
 	// confirms it.

@@ -112,7 +112,8 @@ type transferRun struct {
 	source Queue
 	// session is the connection that holds the unacknowledged messages. It is nil before the first batch.
 	session *session
-	// total is the number of messages in the current pass, and taken is the number that have been read so far.
+	// total is the number of messages in the current pass, and readCount is the number that have been read so
+	// far.
 	total, taken int
 	// batchSize is the size of the next batch.
 	batchSize int
@@ -173,7 +174,8 @@ func (r *transferRun) runBatches(ctx context.Context, retry bool) error {
 // retries.
 func (r *transferRun) attempt(ctx context.Context) error {
 	err := r.step(ctx)
-	// A new connection would read a stream from the beginning again.
+	// If the connection was lost while reading a stream, a retry would read the stream from the beginning
+	// again.
 	lostPosition := err != nil && r.source.Type == topology.StreamQueue && r.session != r.From.session
 	if lostPosition || errors.Is(err, ErrNoQueue) {
 		return wait.Abort(err)
@@ -238,7 +240,8 @@ func (r *transferRun) beginPass(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The wait is limited, because the additional unacknowledged messages may belong to other consumers.
+	// Wait until the messages that the lost connection held have been requeued. The wait is limited, because
+	// the additional unacknowledged messages may belong to other consumers.
 	if current.Unacknowledged > r.source.Unacknowledged && time.Since(r.disconnectedAt) < returnTimeout {
 		return errors.New("the messages of a lost connection have not been requeued yet")
 	}

@@ -52,8 +52,8 @@ func (m *Migration) Abort(ctx context.Context) (leftovers []string, err error) {
 type abortPlan struct {
 	// linkable queues can be linked to the old queue of the same name.
 	linkable []queue
-	// expiring queues are delay queues that the old cluster does not have, or would delete before their
-	// messages expire. Abort waits until they have dead-lettered their messages.
+	// expiring queues are delay queues that the old cluster does not have, or that it would delete before
+	// their messages expire. Abort waits until these queues have dead-lettered their messages in the stack.
 	expiring []queue
 	// stranded queues contain messages that cannot be moved back.
 	stranded []queue
@@ -133,7 +133,9 @@ func (m *Migration) checkAbort(ctx context.Context) error {
 	return nil
 }
 
-// movedClients returns the stack's clients that log in as a user of the old cluster.
+// movedClients returns the stack's clients that log in as a user of the old cluster. The stack's
+// administrator does not count, even if the old cluster has a user of the same name, unless the migration
+// created that user.
 func movedClients(snap snapshot, administrator string) []Client {
 	return slices.DeleteFunc(slices.Clone(snap.stack.clients), func(c Client) bool {
 		user := definitions.ID{Kind: definitions.User, Name: c.User}

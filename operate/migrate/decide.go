@@ -17,7 +17,8 @@ type situation struct {
 	vhostInUse bool
 	// requested is true if the operator selected the queue with --move or --move-all.
 	requested bool
-	sample    sample
+	// sample is the result of inspecting the old queue's first messages.
+	sample sample
 	// maxMessageSize is the stack's limit, or 0 if it is not known yet.
 	maxMessageSize int64
 }
@@ -44,9 +45,9 @@ func (s snapshot) situation(from queue, options Options) situation {
 	}
 }
 
-// decide determines whether an old queue should be linked. The first group of rules prevents harm that is
-// certain, and also removes existing links. The second group prevents harm that is only possible, so the
-// operator can override it, and it does not apply to a queue that is already linked.
+// decide determines whether an old queue should be linked. The rules in the first switch prevent harm that
+// is certain, and also remove existing links. The rules in [situation.risk] prevent harm that is only
+// possible, so the operator can override them, and they do not apply to a queue that is already linked.
 func decide(s situation) decision {
 	from := s.from
 	to := s.to
@@ -60,8 +61,9 @@ func decide(s situation) decision {
 	case from.consumers > 0:
 		return decision{reason: "move its consumers"}
 	case from.isPolled() && (!s.linked || from.Stats.GetEmptyRate.Rate > 0):
-		// Right after a queue is linked, the statistics show Warren's own sample as polling. A real polling
-		// consumer can be recognized because it finds the queue empty.
+		// Warren samples a queue with basic.get before linking it, so right after that, the statistics make the
+		// queue look polled. For a linked queue, only calls that find the queue empty therefore count as polling
+		// by an application.
 		return decision{reason: "move the consumers that poll it with basic.get"}
 	case from.Messages == unknown:
 		return decision{link: s.linked && to.exists,
@@ -128,8 +130,8 @@ func (s situation) risk(consumedInStack bool) string {
 		return "the stack's queue " + behaviorChange(from, to) + ": change its settings to match"
 	case s.mayHaveOversizeMessage() && from.hasDeliveryLimit() &&
 		from.series.DefaultMaxMessageSize() > s.maxMessageSize:
-		// The link would fail at such a message and restart. Each restart counts as a delivery of every message
-		// that the link had prefetched.
+		// The link would fail at a message that is too large for the stack, and would restart. Each restart
+		// counts as a delivery of every message that the link had prefetched.
 		return fmt.Sprintf("a message that is too large for the stack would use up its delivery limit: set "+
 			"max_message_size = %d in warren:rabbitmqConf", from.series.DefaultMaxMessageSize())
 	case !s.vhostInUse:

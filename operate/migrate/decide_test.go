@@ -19,6 +19,7 @@ func testQueue(series topology.Series, messages int) queue {
 	}
 }
 
+// makeDelayQueue gives a queue a message TTL and a dead-letter exchange.
 func makeDelayQueue(q *queue) {
 	q.Arguments["x-message-ttl"] = 9.0
 	q.Arguments["x-dead-letter-exchange"] = ""
@@ -61,6 +62,8 @@ func TestDecide(t *testing.T) {
 		return func(s *situation) { s.to.Policy[name] = value }
 	}
 	const link = "" // The reason is empty when a queue should be linked.
+	// check applies the changes to a situation with ten messages in the old queue, an empty queue in the stack
+	// and no clients. It then requires the decision's reason to contain the given text.
 	check := func(name, reason string, changes ...change) {
 		t.Run(name, func(t *testing.T) {
 			s := situation{from: testQueue(oldSeries, 10), to: testQueue(topology.NewestSeries, 0)}

@@ -110,7 +110,7 @@ func (m *Migration) updateRecord(ctx context.Context, change func(*record)) erro
 
 // waitUntil takes snapshots of both clusters until step returns nil. An error from step describes what is
 // being waited for, except for a *refusalError, which ends the wait. The wait also fails if there is no
-// progress for the stall duration.
+// progress for stallTimeout.
 func (m *Migration) waitUntil(
 	ctx context.Context, stall time.Duration, goal string, step func(snapshot) error,
 ) error {

@@ -40,7 +40,7 @@ func testSnapshot(t *testing.T, old, stack int) snapshot {
 	}
 }
 
-// add adds a queue with one message.
+// add adds a queue with one message, after applying change to it. It replaces a queue of the same name.
 func (s clusterView) add(name string, change func(*queue)) {
 	q := testQueue(s.series, 1)
 	q.Name = name
@@ -50,6 +50,7 @@ func (s clusterView) add(name string, change func(*queue)) {
 
 func TestObstaclesToFinishing(t *testing.T) {
 	assert.Empty(t, makeStatus(testSnapshot(t, 0, 5), Options{}).Obstacles())
+	// Each key is a substring of the obstacle that the change must cause.
 	for expected, change := range map[string]func(*snapshot){
 		"contains 1 message: it is ready to be linked": func(s *snapshot) { s.old.add("q", func(*queue) {}) },
 		"cannot count": func(s *snapshot) { s.old.add("q", func(q *queue) { q.Messages = unknown }) },
@@ -127,6 +128,8 @@ parameters: [{component: shovel, name: s, value: {}}]`)
 
 	snap.record.Accepted = plan.Changes
 	assert.Empty(t, unacceptedChanges(snap))
+	// From RabbitMQ 3.13 on, the old cluster may store AMQP 1.0 messages natively, which is a further change
+	// to accept.
 	snap.old.series = topology.Series{Major: 3, Minor: 13}
 	assert.Contains(t, fmt.Sprint(unacceptedChanges(snap)), "AMQP 1.0")
 }
@@ -135,6 +138,8 @@ func TestVHostLimits(t *testing.T) {
 	snap := testSnapshot(t, 1, 0)
 	assert.Empty(t, exceededVHostLimits(snap, nil))
 	snap.old.definitions = parse(t, `vhosts: [{name: /, limits: {max-connections: 0, max-queues: 1}}]`)
+	// The links exceed max-connections in both clusters, and the catch-all queue exceeds max-queues in the
+	// stack.
 	assert.Len(t, exceededVHostLimits(snap, snap.old.definitions.OfKind(definitions.VHostLimits)), 3)
 }
 
@@ -151,6 +156,7 @@ policies: [{name: all, pattern: ".*", priority: 7, definition: {expires: 1}}]`)
 	shovel := snap.shovel(name, from, nil, nil, name)
 	assert.NotContains(t, shovel.Object("value"), "dest-queue")
 	assert.NotContains(t, shovel.Object("value"), "dest-exchange-key")
+	// Eight messages of 8 MiB each fit into prefetchBytes.
 	assert.EqualValues(t, 8, shovel.Object("value")["src-prefetch-count"])
 
 	items := append(routes(snap.stack, forwardPrefix, []queue{from}), shovel)
@@ -161,6 +167,7 @@ policies: [{name: all, pattern: ".*", priority: 7, definition: {expires: 1}}]`)
 	exchange, _ := all.Find(definitions.ID{Kind: definitions.Exchange, VHost: "/", Name: name})
 	assert.Equal(t, catchAllName, exchange.Object("arguments")["alternate-exchange"])
 	require.Len(t, all.OfKind(definitions.Policy), 1)
+	// The migration's policy must outrank the existing policy, whose priority is 7.
 	assert.EqualValues(t, 8, all.OfKind(definitions.Policy)[0].Priority())
 }
 
@@ -193,6 +200,9 @@ func TestReadableShovelErrors(t *testing.T) {
 
 func TestAbortAccountsForEveryQueue(t *testing.T) {
 	snap := testSnapshot(t, 0, 0)
+	// The old cluster has none of these four queues. Abort waits for "delay" to empty itself, and reports
+	// "new" as stranded. It ignores "own", which is in the stack's definitions files, and "elsewhere", whose
+	// virtual host is not part of the migration.
 	snap.stack.add("delay", makeDelayQueue)
 	snap.stack.add("new", func(*queue) {})
 	snap.stack.add("own", func(*queue) {})
@@ -245,6 +255,8 @@ func TestUnroutedMessagesWaitForTheirQueue(t *testing.T) {
 
 func TestQueuesAffectedByLostBCCKeysAreListed(t *testing.T) {
 	queues := map[definitions.ID]queue{}
+	// Only "own-keys" dead-letters messages with their original routing keys, which would include any BCC
+	// keys.
 	for name, arguments := range map[string]map[string]any{
 		"plain":    nil,
 		"own-keys": {"x-dead-letter-exchange": "dlx"},

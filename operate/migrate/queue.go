@@ -42,6 +42,7 @@ type queue struct {
 		GetEmptyRate rate `json:"get_empty_details"`
 	} `json:"message_stats"`
 
+	// exists is false for the zero value, which represents a queue that the cluster does not have.
 	exists bool
 	// series is the release series of the queue's cluster.
 	series topology.Series

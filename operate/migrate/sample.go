@@ -31,7 +31,8 @@ type sample struct {
 	Queue definitions.ID `json:"queue"`
 	// Gets counts the basic.get calls of all samples so far. RabbitMQ's statistics do not distinguish them
 	// from the calls of applications.
-	Gets  int  `json:"gets"`
+	Gets int `json:"gets"`
+	// Taken is true if messages were inspected, or if RabbitMQ refused to return them.
 	Taken bool `json:"taken,omitempty"`
 	// ReplyTo describes a reply address that exists only in the old cluster, if a message had one.
 	ReplyTo string `json:"replyTo,omitempty"`
@@ -68,7 +69,8 @@ func (m *Migration) takeSamples(ctx context.Context, snap *snapshot, queues []qu
 	if len(queues) == 0 {
 		return nil
 	}
-	// The calls are recorded first. Otherwise, a run after a crash would attribute them to a polling consumer.
+	// Record the basic.get calls before making them. Otherwise, a run after a crash would attribute them to a
+	// polling consumer.
 	err := m.updateRecord(ctx, func(r *record) {
 		for _, q := range queues {
 			r.sampleOf(q.id()).Gets += q.sampleSize()

@@ -125,6 +125,7 @@ func (m *Migration) declare(ctx context.Context, plan Plan) error {
 	return m.grantAccess(ctx)
 }
 
+// wasJustDeclared reports whether this process declared the queue less than newQueueDelay ago.
 func (m *Migration) isNew(id definitions.ID) bool {
 	return time.Since(m.declaredAt[id]) < newQueueDelay
 }

@@ -38,6 +38,7 @@ func TestAQueueMovesWhileMessagesFlow(t *testing.T) {
 	var viaExchange, direct []string
 	publishers.Go(func() { viaExchange = publish(ctx, t, producer, "amq.topic", "moving.on", 0) })
 
+	// Interrupt the first run at its first progress report.
 	interrupted, interrupt := context.WithCancel(t.Context())
 	move.Progress = func(string) { interrupt() }
 	_, err := move.Run(interrupted, c, readState(t, c))

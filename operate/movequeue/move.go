@@ -291,6 +291,7 @@ func (r *moveRun) transfer(ctx context.Context, from messages.Queue) error {
 	if err != nil {
 		return err
 	}
+	// Any kept message fails the move. One of the reasons is enough for the error.
 	for reason := range result.Kept {
 		return fmt.Errorf("not all messages could be moved: %s", reason)
 	}

@@ -107,7 +107,9 @@ func (file certificateFile) activate(ctx context.Context, wanted *x509.Certifica
 			if file.presented == nil {
 				return nil
 			}
-			mustReload = true // An interrupted run may have changed the file, too.
+			// If the server does not present the expected certificate, the next attempt reloads it. An earlier,
+			// interrupted run may have replaced the file without reloading the server.
+			mustReload = true
 			chain, err := file.presented(ctx)
 			if err != nil {
 				return err

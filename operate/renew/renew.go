@@ -79,6 +79,7 @@ func (r Renewal) Run(ctx context.Context, c *cluster.Cluster) ([]Result, error) 
 			t.result.Error = t.err.Error()
 			failures = append(failures, fmt.Errorf("%s: %w", t.name, t.err))
 		}
+		// An optional file that does not exist has neither an expiry time nor an error, and is not reported.
 		if !t.result.Expires.IsZero() || t.err != nil {
 			results = append(results, t.result)
 		}

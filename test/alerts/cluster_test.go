@@ -50,7 +50,8 @@ func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 
 	memoryAlarm, err := fault.Find("memory-alarm")
 	require.NoError(t, err)
-	memoryAlarm.Expect = checker.Expectation{} // This test is only about alerts.
+	// Clear the fault's other expectations, because this test is only about alerts.
+	memoryAlarm.Expect = checker.Expectation{}
 
 	t.Log("invalid receivers are rejected before anything is changed")
 	notifications, address := startWebhook(t, s, "MemoryAlarm")
@@ -84,6 +85,7 @@ func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 	t.Log("the same scenario fails if the rule in the running Prometheus is broken")
 	rules := monitoring.Rules(monitoring.FromFirstHost(out))
 	broken := slices.IndexFunc(rules, func(r monitoring.Rule) bool { return r.Name == "MemoryAlarm" })
+	// The expression stays valid, but no longer matches when there is a memory alarm.
 	rules[broken].Expr += " + 1 == 1"
 	replaceRules(t, s, c, client, monitoring.RuleFile(c.Stack(), rules))
 	verdict = runFault(t, c, client, memoryAlarm)
@@ -132,7 +134,7 @@ func TestFaultsFireTheirAlerts(t *testing.T) {
 	if names == "" {
 		t.Skip("set WARREN_TEST_FAULTS to the names of faults, or to all")
 	}
-	// Host faults need several hosts.
+	// Host faults are left out, because they need a stack on several hosts.
 	faults := slices.Concat(fault.Standard(), fault.Storage(), fault.Harmless())
 	if names != "all" {
 		var err error
@@ -154,7 +156,8 @@ func TestFaultsFireTheirAlerts(t *testing.T) {
 // fiveNodeFaults lists the faults that need five nodes.
 var fiveNodeFaults = []string{"majorities-ring", "minority-paused"}
 
-// fireAlerts runs faults on a new stack with the given number of nodes, and adds their rows to the table.
+// fireAlerts runs faults on a new stack with the given number of nodes. For each alert, it writes a row of
+// the table in docs/monitoring.md to rows.
 func fireAlerts(t *testing.T, faults []fault.Fault, nodes int, rows *strings.Builder) {
 	out := livestack.New(t, map[string]any{"warren:monitoring": true, "warren:nodes": nodes}).MustUp()
 	c := livetest.Connect(t, out)

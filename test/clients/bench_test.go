@@ -16,11 +16,12 @@ import (
 	. "warren/clients"
 )
 
-// benchSeconds is the duration of each load, in seconds.
+// benchSeconds is how long each benchmark case publishes, in seconds.
 const benchSeconds = 10
 
-// load describes a benchmark case: the message size in bytes, the window, and the number of publishers of
-// each kind.
+// benchCase describes a benchmark case. size is the message size in bytes, and window is the maximum number
+// of unconfirmed messages per publisher. pairs is the number of publisher pairs, each of which consists of
+// a Producer and a plain amqp091-go publisher.
 type load struct{ size, window, pairs int }
 
 func (l load) String() string {
@@ -77,6 +78,8 @@ func (l load) run(b *testing.B) {
 	b.ReportMetric(float64(producer.Load())/float64(bare.Load()), "ratio")
 }
 
+// bareLoop opens a channel with plain amqp091-go, and returns a function that runs publishLoop on that
+// channel.
 func (l load) bareLoop(b *testing.B, node, queue string, body []byte,
 	confirmed *atomic.Int64) func(<-chan struct{}) {
 	ch := dialBroker(b, node)
@@ -96,7 +99,9 @@ func (l load) bareLoop(b *testing.B, node, queue string, body []byte,
 	}
 }
 
-// publishLoop publishes with a window of confirms until stop is closed, and counts the confirmed messages.
+// publishLoop publishes until stop is closed, with at most l.window unconfirmed messages, and counts the
+// confirmed messages. publish sends one message, and returns a function that waits for the confirm and
+// reports whether it was positive.
 func (l load) publishLoop(stop <-chan struct{}, confirmed *atomic.Int64, publish func() (wait func() bool)) {
 	window := make([]func() bool, l.window)
 	for i := 0; ; i++ {

@@ -40,7 +40,7 @@ func declareForTest(t *testing.T, c *Client, q Queue) string {
 	return q.Name
 }
 
-// runConsumer runs a consumer over a shared connection until stop is called or the test ends.
+// runConsumer runs a consumer on the client's connection until stop is called or the test ends.
 func runConsumer(t *testing.T, c *Client, queue string, h Handler,
 	opts ...ConsumerOption) (stop func() error) {
 	t.Helper()
@@ -166,6 +166,7 @@ func TestStream(t *testing.T) {
 	var mu sync.Mutex
 	var order []string
 	failed := false
+	// The handler fails once on message 100, and breaks the connection halfway through the stream.
 	consumer, _ := startConsumer(t, []string{proxyURI}, queue, func(_ context.Context, d Delivery) error {
 		mu.Lock()
 		defer mu.Unlock()
@@ -193,7 +194,7 @@ func TestStream(t *testing.T) {
 	require.Len(t, seen, messages)
 }
 
-// countInto returns a handler that counts its messages.
+// countInto returns a handler that increments count for each message.
 func countInto(count *atomic.Int64) Handler {
 	return func(context.Context, Delivery) error {
 		count.Add(1)

@@ -128,8 +128,8 @@ func TestEveryQueueFindsItsNewLeader(t *testing.T) {
 		queues         = 12
 		interval       = time.Millisecond
 		confirmTimeout = time.Minute
-		// longestWait is much shorter than the four confirm timeouts for which a message would wait if the
-		// producer did not open a new channel.
+		// longestWait is how long a message may wait for its confirm. If the producer did not open a new channel,
+		// a message would wait for four confirm timeouts, which is much longer.
 		longestWait = 30 * time.Second
 	)
 	outputs := readOutputs(t)
@@ -243,14 +243,15 @@ func TestMemoryStaysFlat(t *testing.T) {
 	}
 	proxy.setRefusing(false)
 	publishers.Wait()
-	// Wait for one more message, so that the queue has redelivered the messages that were handled but not
-	// acknowledged before the last outage.
+	// Publish one more message and wait for the consumer to make progress. This gives the queue time to
+	// redeliver the messages that were handled but not acknowledged before the last outage.
 	handled := consumer.Stats().Handled
 	require.NoError(t, p.Publish(testContext(t, testTimeout), Message{RoutingKey: queue}))
 	eventually(t, func() bool { return consumer.Stats().Handled > handled }, "the consumer should come back")
 	require.NoError(t, stop())
 	t.Logf("%+v; heap at the end of each outage: %v", p.Stats(), heap)
 	require.Positive(t, p.Stats().Confirmed)
+	// Compare with an early round, after the warm-up, and allow 2 MiB of growth.
 	require.Less(t, heap[rounds-1], heap[rounds/5]+2<<20, "the heap grew between %v and the end of the test",
 		*soak/5)
 }

@@ -48,8 +48,8 @@ func (b clusterLoad) cpuSince(before clusterLoad) (used time.Duration) {
 	return used
 }
 
-// Many producers and idle consumers put little load on the cluster. After the leaders' node is killed, all
-// producers quickly get confirms again, without a storm of connections.
+// Many producers and idle consumers put little load on the cluster. After the node that hosts the queue
+// leaders is killed, all producers quickly get confirms again, with at most two new connections each.
 func TestManyClients(t *testing.T) {
 	const queues, perClient = 10, 100
 	outputs := readOutputs(t)
@@ -96,6 +96,7 @@ func TestManyClients(t *testing.T) {
 	for range *manyProducers {
 		producers = append(producers, newTestProducer(t, outputs.AMQPURLs))
 	}
+	// publishFromAll publishes one message with every producer, and returns the longest wait for a confirm.
 	publish := func() (longest time.Duration) {
 		var group errgroup.Group
 		var mu sync.Mutex

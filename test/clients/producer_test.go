@@ -113,6 +113,7 @@ func TestMemoryAlarm(t *testing.T) {
 		e.exec(node, "rabbitmqctl", "eval", "vm_memory_monitor:set_vm_memory_high_watermark("+watermark+").")
 	}
 	t.Cleanup(func() { set(watermark) })
+	// Lower the memory watermark so far that the node raises an alarm.
 	set("0.0001")
 
 	// The alarm is raised the next time that the node checks its memory use.

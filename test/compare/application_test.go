@@ -31,28 +31,31 @@ type application struct {
 	vhost string
 	// idleTimeout is how long the application waits without progress.
 	idleTimeout time.Duration
-	// aliases maps each queue that the command created as a replacement to the pattern's original queue.
+	// aliases maps each queue into which the command moves messages to the pattern's queue that it stands in
+	// for. Deliveries are recorded under the name of the pattern's queue.
 	aliases map[string]string
-	// refused is true if the command left the messages where they were and explained why.
+	// refused is true if the Warren command under test left the messages where they were and explained why.
 	refused bool
 	// published is the number of messages published so far. If publishFailed is true, some of them will never
 	// arrive.
 	published     int
 	publishFailed bool
 
-	// stopConsumers and stopOthers disconnect the application's clients.
+	// stopConsumers contains the functions that disconnect the consumers. stopOthers contains those for all
+	// other clients, such as a caller that is waiting for direct replies.
 	stopConsumers, stopOthers []func()
 
 	mutex      sync.Mutex
 	deliveries []delivery
-	// due contains, for each delayed message, the earliest time at which it may be accepted.
+	// due maps the number of each message to the time at which its delay ends. A consumer must not accept the
+	// message before then.
 	due map[string]time.Time
 	err error
 }
 
 const pollInterval = 250 * time.Millisecond
 
-// check records err if it is not nil, and reports whether the step succeeded.
+// recordStep adds err to the application's errors if it is not nil, and reports whether the step succeeded.
 func (a *application) check(step string, err error) bool {
 	if err != nil {
 		a.mutex.Lock()
@@ -103,7 +106,8 @@ func (a *application) declareOn(channel *amqp.Channel) error {
 // in, which a slow machine exceeds if it has to create all queues at the same time.
 var startSlots = make(chan struct{}, 8)
 
-// start declares the pattern, and publishes the messages that wait in its subject queue during the command.
+// start declares the pattern's queues and exchanges, and publishes the messages that will wait in the
+// subject queue while the command runs.
 func (a *application) start(b broker) {
 	startSlots <- struct{}{}
 	defer func() { <-startSlots }()
@@ -150,13 +154,13 @@ func messageNumber(body []byte) string {
 	return string(number)
 }
 
-// record records that a consumer received a message.
+// record notes that a consumer received a message from a queue, and what the consumer did with the message.
 func (a *application) record(queue, outcome string, body []byte, fields map[string]string) {
 	a.mutex.Lock()
 	defer a.mutex.Unlock()
 	number := messageNumber(body)
 	fields["body"] = digest(body)
-	// RabbitMQ rounds its clock to milliseconds.
+	// Allow a few milliseconds of tolerance, because RabbitMQ rounds its clock to milliseconds.
 	if outcome == accepted && time.Until(a.due[number]) > 10*time.Millisecond {
 		fields["arrival"] = "before the delay expired"
 	}
@@ -272,8 +276,8 @@ func (a *application) awaitLength(b broker, queue string, length int) error {
 		})
 }
 
-// checkDelayPending fails the pattern if its delay has already expired, because the run would then prove
-// nothing.
+// checkDelayPending records an error if the delay of the first message has already expired. The command
+// would then not encounter any delayed messages, and the run would prove nothing.
 func (a *application) checkDelayPending() {
 	if a.delay > 0 && time.Now().After(a.due["0"]) {
 		a.check("the test's delay", fmt.Errorf("%s was too short for this machine", a.delay))
@@ -333,7 +337,8 @@ func (a *application) isRefusedIn(output string) bool {
 	if a.refusal == nil {
 		return false
 	}
-	// The names are removed before matching, because they may contain the expected words themselves.
+	// Remove the queue and exchange names from a line before matching the reason, because a name such as
+	// "limit-bytes.work" would otherwise match by itself.
 	names := regexp.MustCompile(`(^|[^\w-])` + regexp.QuoteMeta(a.name) + `\.[\w.-]+`)
 	// A line that ends with a colon continues on the next line.
 	for line := range strings.Lines(strings.ReplaceAll(output, ":\n", ": ")) {

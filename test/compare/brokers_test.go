@@ -81,7 +81,7 @@ func (b broker) withChannel(vhost string, use func(*amqp.Channel) error) error {
 	return use(channel)
 }
 
-// ready returns the number of messages that are ready in a queue.
+// readyCount returns the number of messages that are ready for delivery in a queue.
 func (b broker) ready(vhost, queue string) (int, error) {
 	var info amqp.Queue
 	err := b.withChannel(vhost, func(channel *amqp.Channel) (err error) {
@@ -91,7 +91,7 @@ func (b broker) ready(vhost, queue string) (int, error) {
 	return info.Messages, err
 }
 
-// request calls the management API. It decodes the response into result, unless that is nil.
+// request calls the management API. If result is not nil, the response is decoded into it.
 func (b broker) request(ctx context.Context, method, path string, body, result any) error {
 	var content []byte
 	if body != nil {
@@ -156,7 +156,8 @@ type stack struct {
 	livestack.Workstation
 	name    string
 	outputs topology.Outputs
-	// delay is a message delay that is longer than any command takes to start on this machine.
+	// delay is the TTL for delayed messages. It is long enough on this machine that the messages have not yet
+	// expired when a command starts to move them.
 	delay time.Duration
 }
 

@@ -42,7 +42,8 @@ func TestCelery(t *testing.T) {
 		}
 		require.NoError(t, wait.WhileProgressing(t.Context(), 2*s.idleTimeout(), 15*time.Second, "the tasks",
 			func(context.Context) error {
-				// This links the queues whose consumers have moved.
+				// Each run of `migrate start` links the queues whose consumers have moved to the stack since the last
+				// run.
 				_, err := old.migrate(t, "start")
 				if err != nil {
 					return wait.Abort(err)
@@ -123,7 +124,7 @@ func (c *celery) startWorker(t *testing.T, b broker) {
 		}))
 }
 
-// stopWorkerEarly stops the worker, which must not have run any task yet.
+// stopIdleWorker stops the worker, and requires that it has not run any task yet.
 func (c *celery) stopWorkerEarly(t *testing.T) {
 	docker(t, "stop", c.worker)
 	require.Empty(t, c.completedTasks(t), "the countdown was too short for this machine")

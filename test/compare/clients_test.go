@@ -55,8 +55,8 @@ func requeueOnce(_ amqp.Delivery, seenBefore bool) string {
 	return requeued
 }
 
-// rejectUntilRetried rejects a message until its x-death header shows that it has been rejected and has
-// waited for a retry.
+// rejectUntilRetried rejects a message, unless its x-death header shows that it has already been rejected
+// once and has then expired in the retry queue.
 func rejectUntilRetried(message amqp.Delivery, _ bool) string {
 	reasons := map[any]bool{}
 	deaths, _ := message.Headers["x-death"].([]any)

@@ -22,7 +22,8 @@ func TestMigration(t *testing.T) {
 	testMigration(t, newStack(t), "3.10")
 }
 
-// TestMigrationFromRabbitMQ4 adds the patterns that RabbitMQ 3.10 does not support.
+// TestMigrationFromRabbitMQ4 is like TestMigration, but also covers the patterns that RabbitMQ 3.10 does
+// not support.
 func TestMigrationFromRabbitMQ4(t *testing.T) {
 	testMigration(t, newStack(t), "4.3")
 }
@@ -64,7 +65,8 @@ func migrate(t *testing.T, old oldCluster, r run) {
 	r.each((*application).checkDelayPending)
 	output, err := old.migrate(t, "start")
 	if err != nil {
-		// The applications that were refused stay on the old cluster, where their messages must still be.
+		// The command refused to start because of some patterns. Their applications stay on the old cluster, and
+		// must still find all their messages there. The migration then starts with --accept-changes.
 		r.each(func(a *application) {
 			a.refused = a.refusal != nil && a.refusal.beforeMigration && a.refusal.explanation.MatchString(output)
 			if a.refused {
@@ -89,10 +91,12 @@ func migrate(t *testing.T, old oldCluster, r run) {
 		a.startConsumers(s.broker)
 	})
 
-	// Queues are linked once their consumers have moved. If a queue is not linked, the command explains why.
+	// Rerun `migrate start` until each application has received its messages or has been refused. Each run
+	// links the queues whose consumers have moved, and prints why any other queue is not linked.
 	output = ""
 	isWaiting := func(a *application) bool {
-		// A full destination is only a temporary obstacle, because its consumer is emptying it.
+		// Keep waiting after a refusal because of a full destination queue, since a consumer is emptying that
+		// queue.
 		return a.checkReceived(a.published) != nil && (a.secondBatch == intoDestination || !a.isRefusedIn(output))
 	}
 	assert.NoError(t, wait.WhileProgressing(t.Context(), s.idleTimeout(), 10*time.Second, "the messages",
@@ -135,7 +139,8 @@ func abort(t *testing.T, old oldCluster, r run) {
 	fillDestinations(t, old, r)
 	r.where(func(a *application) bool { return a.published == 0 }).each(func(a *application) {
 		a.declare(old.broker)
-		// Messages that the migration would refuse to move are published only in the stack.
+		// Messages of other protocols would prevent the migration from starting, so they are published only in
+		// the stack.
 		if !a.usesOtherProtocol {
 			a.publishBatch(old.broker)
 		}
@@ -156,7 +161,8 @@ func abort(t *testing.T, old oldCluster, r run) {
 		a.disconnect()
 	})
 
-	// After each refusal, the affected applications consume their messages in the cluster that contains them.
+	// Retry the abort until it succeeds. After each refusal, the applications that it names consume their
+	// messages in whichever cluster contains them, which removes the obstacle.
 	args := []string{"abort"}
 	assert.NoError(t, wait.WhileProgressing(t.Context(), s.idleTimeout()+s.delay, 5*time.Second, "the abort",
 		func(context.Context) error {
@@ -176,8 +182,9 @@ func abort(t *testing.T, old oldCluster, r run) {
 				}
 				a.disconnect()
 			})
-			// Consuming does not resolve these two refusals. A stream keeps messages after they have been read, and
-			// the messages in a queue with an x-delivery-limit cannot be examined without using up deliveries.
+			// Two refusals cannot be resolved by consuming, and need --accept-changes. A stream keeps its messages
+			// after they have been read, and the messages in a queue with an x-delivery-limit cannot be examined
+			// without using up delivery attempts.
 			if len(refused.where((*application).isStream)) > 0 || strings.Contains(output, "could not be checked") {
 				args = []string{"abort", "--accept-changes"}
 			}
@@ -189,8 +196,8 @@ func abort(t *testing.T, old oldCluster, r run) {
 	})
 }
 
-// fillDestinations starts the applications that have a length limit. It simulates producers that moved too
-// early, so that their queues are full in both clusters.
+// fillDestinations starts the applications whose queues have a length limit on both clusters, so that those
+// queues are full in both. This simulates producers that moved to the stack too early.
 func fillDestinations(t *testing.T, old oldCluster, r run) {
 	full := r.where(func(a *application) bool { return a.secondBatch == intoDestination })
 	old.stack.addVHost(t, full[0].vhost)

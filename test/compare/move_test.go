@@ -83,8 +83,9 @@ func moveQueue(t *testing.T, s *stack, a *application) {
 	}
 }
 
-// fillSuccessor declares a queue with the same arguments as the subject queue, and publishes the second
-// batch to it.
+// fillSuccessor declares the queue that the messages will be moved to, with the same arguments as the
+// subject queue, and publishes the second batch to it. To do so, it temporarily replaces the application's
+// pattern.
 func fillSuccessor(b broker, a *application, successor string) {
 	original := a.pattern
 	defer func() { a.pattern = original }()
@@ -98,8 +99,9 @@ func fillSuccessor(b broker, a *application, successor string) {
 	a.publishBatch(b)
 }
 
-// resend has a faulty consumer reject all messages, resends them, and starts the regular consumers. These
-// must receive the same deliveries as if the faulty consumer had never run.
+// resend lets a faulty consumer reject all messages, runs `warren dead-letters resend`, and starts the
+// regular consumers. The regular consumers must receive the same deliveries as if the faulty consumer had
+// never run.
 func resend(t *testing.T, s *stack, a *application) {
 	a.start(s.broker)
 	if a.retriesLater {
@@ -159,8 +161,8 @@ func rejectAll(b broker, a *application) {
 		if err != nil {
 			return err
 		}
-		// Keep the channel open until then, because closing it can overtake a rejection that is still on its way
-		// to another node.
+		// Keep the channel open until all messages are in the dead-letter queue. Otherwise, the close could
+		// overtake a rejection that is still on its way to another node.
 		return a.awaitLength(b, a.deadLetters, count)
 	}))
 }

@@ -20,7 +20,8 @@ import (
 // pattern describes what a small application declares, publishes and consumes. The names of its queues and
 // exchanges start with the name of the pattern, so that many patterns can share a virtual host.
 type pattern struct {
-	// title is the heading of the pattern's row in the table.
+	// name is the prefix of the pattern's queues and exchanges. title is the heading of the pattern's row in
+	// the table in docs/message-safety.md.
 	name, title string
 
 	// exchanges maps the name of each exchange to its type.
@@ -36,7 +37,7 @@ type pattern struct {
 	secondBatch   timing
 	// customize, if set, modifies the nth message and its routing key before it is published.
 	customize func(n int, key *string, message *amqp.Publishing)
-	// publish and consume replace the AMQP 0-9-1 client, if they are set.
+	// publish and consume, if set, replace publishAMQP091 and consumeAMQP091.
 	publish publishFunc
 	consume consumeFunc
 	// prepare, if set, is called after each batch has been published.
@@ -47,19 +48,24 @@ type pattern struct {
 	// eventsPerMessage is the number of distinct deliveries that each message causes.
 	eventsPerMessage int
 
-	// subject is the queue in which the messages wait while the command runs.
+	// subject is the name of the queue that the Warren command under test operates on. The messages wait in
+	// this queue while the command runs.
 	subject string
 	// delay is how long the messages wait in the subject queue before they expire and are dead-lettered. It is
 	// zero if they do not expire.
 	delay time.Duration
-	// work is the queue of the main consumer, and deadLetters is where its rejected messages go.
+	// workQueue is the queue of the main consumer, and deadLetterQueue receives the messages that this
+	// consumer rejects.
 	work, deadLetters string
 	// resendTo is the queue for `resend --to`, for messages that do not record where they came from.
 	resendTo string
 
 	// needsRabbitMQ4 is true if RabbitMQ 3.10 does not support the pattern.
 	needsRabbitMQ4 bool
-	// These flags mark the patterns for which some commands need additional steps.
+	// These flags mark the patterns for which some commands need additional steps. polls means that the
+	// consumer uses basic.get, and usesDirectReplyTo that the publisher stays connected to receive replies.
+	// usesDelayedRetry means that a client holds messages unacknowledged, which the queue redelivers with a
+	// delay after that client disconnects. usesOtherProtocol means that the publisher uses AMQP 1.0 or MQTT.
 	polls, callsDirectly, retriesLater, usesOtherProtocol bool
 	// refusal is the only reason for which a command may refuse to move the pattern's messages.
 	refusal *refusal
@@ -78,8 +84,9 @@ type timing int
 const (
 	// beforeCommand publishes both batches before the command, so both wait in the subject queue.
 	beforeCommand timing = iota
-	// intoDestination fills the queue into which the command is about to move the first batch. In an
-	// undisturbed run, the first batch has been consumed by then.
+	// intoDestination publishes the second batch to the queue into which the command is about to move the
+	// first batch, so that this queue is full. In an undisturbed run, the first batch is consumed before the
+	// second is published.
 	intoDestination
 	// afterCommand publishes the second batch after the command, to show that new messages are still routed
 	// and consumed as before.
@@ -88,7 +95,8 @@ const (
 
 // refusal is a reason for a command to leave messages where they are.
 type refusal struct {
-	// label is shown in the table, and explanation must match what the command prints.
+	// label is the short name of the reason in the documentation's table. explanation must match the output of
+	// the command.
 	label       string
 	explanation *regexp.Regexp
 	// beforeMigration is true if this reason may prevent the whole migration from starting. The command then
@@ -96,6 +104,7 @@ type refusal struct {
 	beforeMigration bool
 }
 
+// refusedAs returns a refusal whose explanation is a case-insensitive regular expression.
 func refusedAs(label, explanation string) *refusal {
 	return &refusal{label: label, explanation: regexp.MustCompile("(?i)" + explanation)}
 }
@@ -441,8 +450,8 @@ func priorities(name, title, queueType string) *pattern {
 	return p
 }
 
-// lengthLimit uses a work queue that has room for one batch, and that is already full when the command
-// runs.
+// lengthLimit uses a work queue that has room for exactly one batch. The queue into which the command moves
+// the messages is already full.
 func lengthLimit(name, title, queueType string, arguments amqp.Table, policy map[string]any) *pattern {
 	p := newPattern("limit-"+name, title, queueType)
 	maps.Copy(p.queues[p.work], arguments)

@@ -96,7 +96,8 @@ func (r run) finishAfterRestore(t *testing.T, s *stack) {
 	})
 }
 
-// restoreQueues deletes the messages of every pattern, and restores the subject queues from the archive.
+// restoreQueues simulates an accident by deleting or purging the queues that contain each pattern's
+// messages. It then restores the subject queues from the archive.
 func restoreQueues(t *testing.T, s *stack, r run) {
 	r.each(func(a *application) {
 		a.check("delete the messages", s.withChannel(a.vhost, func(channel *amqp.Channel) error {
@@ -123,6 +124,7 @@ func restoreQueues(t *testing.T, s *stack, r run) {
 		return s.run(t, args...)
 	}
 
+	// First fill the queues that have a length limit, and try to restore into them while they are full.
 	full := r.where(func(a *application) bool { return a.secondBatch == intoDestination })
 	full.each(func(a *application) { a.publishBatch(s.broker) })
 	output, err := restore(full)

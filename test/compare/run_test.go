@@ -19,7 +19,8 @@ import (
 
 var update = flag.Bool("update", false, "write the results into docs/message-safety.md")
 
-// run is a group of applications that are subjected to the same command.
+// run is a group of applications, one for each pattern, whose messages are moved by the same Warren
+// command.
 type run []*application
 
 // newRun creates virtual hosts with the given name, and an application for each pattern that the broker
@@ -47,7 +48,8 @@ func newRun(t *testing.T, b broker, name string, d delays, idleTimeout time.Dura
 	return r
 }
 
-// newDisturbedRun is newRun with delays that are still pending when a command starts.
+// newDisturbedRun returns a run for a Warren command. Its delays are long enough to be still pending when
+// the command starts.
 func (s *stack) newDisturbedRun(t *testing.T, b broker, name string) run {
 	t.Helper()
 	d := delays{pending: s.delay, afterFailure: time.Second, delayedRetry: s.delay}
@@ -95,7 +97,7 @@ func (r run) start(b broker) {
 	r.where(func(a *application) bool { return a.delay > 0 }).each(func(a *application) { a.start(b) })
 }
 
-// reference contains the deliveries of each pattern in an undisturbed run, by pattern name.
+// baseline contains the deliveries of each pattern in an undisturbed run, by pattern name.
 type reference map[string][]delivery
 
 // runUndisturbed runs all patterns on a broker without running any command.

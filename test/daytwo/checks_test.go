@@ -18,8 +18,8 @@ import (
 	"warren/verify/history"
 )
 
-// maxRestartGap is the longest time that confirms may stop on all paths at once during a rolling restart,
-// on an otherwise idle machine. See checker.Slack.
+// maxRestartGap is the longest acceptable time without a confirm on any path during a rolling restart, on
+// an otherwise idle machine. The tests add checker.Slack to allow for a busy machine.
 const maxRestartGap = time.Second
 
 // violations describes each violation in the checker's result, and any gap in confirms that is longer than
@@ -57,7 +57,7 @@ func fewestServing(
 			})
 		}
 		probes.Wait()
-		// The probes of a round that was interrupted are meaningless.
+		// Ignore a round that was interrupted, because its probes may have failed only due to the cancellation.
 		if ctx.Err() == nil {
 			fewest = min(fewest, int(up.Load()))
 		}

@@ -53,7 +53,8 @@ func testRollingRestarts(t *testing.T, image string) {
 	} {
 		underTraffic(t, c, change.name, maxRestartGap, func() {
 			s.Configure(change.config)
-			elapsed := requireUp(t, s, 7) // The trial node, three nodes and three join jobs.
+			// The seven replaced resources are the trial node, three nodes and three join jobs.
+			elapsed := requireUp(t, s, 7)
 			// The durations are only logged, because they depend on the machine. docs/benchmarks.md has
 			// measurements.
 			t.Logf("one node restarts in %.1f s; the rolling restart took %.1f s, %.2f times as long",
@@ -102,7 +103,8 @@ func TestRollingRestartStopsAtAFailedNode(t *testing.T) {
 		assert.True(t, c.Serves(t.Context(), c.Nodes()[2]), "the third node serves")
 
 		s.Configure(map[string]any{"warren:rabbitmqConf": nil})
-		requireUp(t, s, 6) // The trial node, two nodes with their join jobs, and the reconcile job.
+		// The six replaced resources are the trial node, two nodes with their join jobs, and the reconcile job.
+		requireUp(t, s, 6)
 	})
 	requireHealthy(t, c)
 	s.Destroy()
@@ -153,7 +155,8 @@ func TestUpgrade(t *testing.T) {
 		s.Configure(map[string]any{
 			"warren:image": nil, "warren:series": nil, "warren:monitoring": map[string]any{"retention": "1d"},
 		})
-		// The image, the trial node, three nodes, three join jobs, the reconcile job and Prometheus.
+		// The ten replaced resources are the image, the trial node, three nodes, three join jobs, the reconcile
+		// job and Prometheus.
 		requireUp(t, s, 10)
 	})
 	requireHealthy(t, c)
@@ -246,8 +249,8 @@ func testScale(t *testing.T, image string) {
 		"no node is drained when the whole stack is destroyed")
 }
 
-// followLog reads a container's log until the container exits. The returned function waits for that, and
-// returns the log.
+// followLog reads a container's log until the container exits. The returned function waits for the exit,
+// and returns the log.
 func followLog(t *testing.T, name string) (waitForLog func() string) {
 	t.Helper()
 	var log bytes.Buffer

@@ -65,8 +65,9 @@ func TestEdgeCasesOnThreeNodes(t *testing.T) {
 	s.Destroy()
 }
 
-// testNodeDownBeforeRestart stops a node whose join job has succeeded, and changes a setting. The
-// deployment must bring that node back before it restarts another node.
+// testNodeDownBeforeRestart stops a node, and then changes a setting. Although the node's join job
+// succeeded in an earlier deployment, the next deployment must start the node again before it restarts any
+// other node.
 func testNodeDownBeforeRestart(t *testing.T, s *sharedStack) {
 	underTraffic(t, s.c, "a node is down", maxRestartGap, func() {
 		stopNode(t, s.c, 1)
@@ -116,8 +117,9 @@ func requireMessages(t *testing.T, c *cluster.Cluster, queue string, messages in
 		}))
 }
 
-// testHalfDeletedQueue creates a queue of which only the metadata record is left. `warren doctor` must
-// report it. It must not block a deployment or cause another queue to lose a replica.
+// testHalfDeletedQueue deletes all replicas of a queue, so that only its record in the metadata store is
+// left. `warren doctor` must report the queue. The queue must not block a deployment or cause another queue
+// to lose a replica.
 func testHalfDeletedQueue(t *testing.T, s *sharedStack) {
 	const name = scenario.QueuePrefix + "killed" // This looks like a queue left by `warren verify`.
 	declareQuorumQueue(t, s.c, name, 3)
@@ -134,7 +136,7 @@ func testHalfDeletedQueue(t *testing.T, s *sharedStack) {
 	})
 	assert.Equal(t, 3, minReplicas(), "minimum number of replicas of the intact queue")
 	requireReplicas(t, s.c, 3, "intact")
-	require.NoError(t, scenario.ClusterRig{Cluster: s.c}.Sweep(t.Context()), "the next run deletes it")
+	require.NoError(t, scenario.ClusterRig{Cluster: s.c}.Sweep(t.Context()), "deleting the half-deleted queue")
 	requireHealthy(t, s.c)
 }
 
@@ -185,7 +187,8 @@ func testConsecutiveReplacements(t *testing.T, s *sharedStack) {
 func testRecoverFromLastNode(t *testing.T, s *sharedStack) {
 	declareQuorumQueue(t, s.c, "saved", 3)
 	publish(t, s.c, "saved")
-	require.NoError(t, wait.Sleep(t.Context(), time.Second)) // A node records a new replica after half a second.
+	// Wait until the new replicas are on disk. A node persists a new replica only after half a second.
+	require.NoError(t, wait.Sleep(t.Context(), time.Second))
 	for _, node := range s.c.Nodes()[1:] {
 		removeNode(t, s.c, node)
 	}
@@ -208,7 +211,8 @@ func testOneOfTwoReplicasLost(t *testing.T, s *sharedStack) {
 	lost := slices.IndexFunc(s.c.Nodes(), func(n topology.NodeOutput) bool {
 		return slices.Contains(q.Members, n.NodeName)
 	})
-	require.NoError(t, wait.Sleep(t.Context(), time.Second)) // A node records a new replica after half a second.
+	// Wait until the new replicas are on disk. A node persists a new replica only after half a second.
+	require.NoError(t, wait.Sleep(t.Context(), time.Second))
 	removeNode(t, s.c, s.c.Nodes()[lost])
 	_, err = s.Up(t.Context())
 	require.ErrorContains(t, err, "has lost its data and cannot rejoin the cluster")
@@ -228,13 +232,13 @@ func testOneOfTwoReplicasLost(t *testing.T, s *sharedStack) {
 	require.NoError(t, traffic.Queue{Name: name}.Delete(t.Context(), s.c))
 }
 
-// testDowngradeWithoutLabels removes containers, which is the usual way to replace a node. That also
-// removes the labels that record which version wrote the data. An image that cannot use the data must still
-// be refused.
+// testDowngradeWithoutLabels checks that a downgrade is refused even if the nodes' containers have been
+// removed, which is the usual way to replace a node. The labels that record which RabbitMQ version wrote
+// the data disappear together with the containers.
 func testDowngradeWithoutLabels(t *testing.T, s *sharedStack) {
 	older := map[string]any{"warren:image": "warren/rabbitmq:4.0"}
-	// A node records its replica of a new queue only after half a second. If a majority is killed before that,
-	// the nodes start new, empty replicas. The queue is therefore declared well in advance.
+	// Declare the queue well before the containers are removed. A node persists its replica of a new queue
+	// only after half a second, and if a majority is killed before that, the nodes start new, empty replicas.
 	declareQuorumQueue(t, s.c, "wanted", 3)
 	started := startTimes(t, s.c)
 	remove := func(nodes ...topology.NodeOutput) {
@@ -301,9 +305,9 @@ func testLeadersAfterRestart(t *testing.T, s *sharedStack) {
 
 // testChangeAdministrator changes the administrator's credentials in three ways. First it changes the
 // password manually, which neither a restart nor a deployment may undo. Then it resets the password as
-// `warren doctor` advises. Finally it changes the password and the user name in the settings. That must not
-// restart a node, must delete the previous user, and must keep the management API available through the
-// load balancer.
+// `warren doctor` advises. Finally it changes the password and the user name in the settings. These last
+// changes must not restart a node, must delete the previous user, and must keep the management API
+// available through the load balancer.
 func testChangeAdministrator(t *testing.T, s *sharedStack) {
 	old := s.c.Outputs()
 	first := old.Nodes[0]
@@ -331,6 +335,7 @@ func testChangeAdministrator(t *testing.T, s *sharedStack) {
 
 	started := startTimes(t, s.c)
 	var unavailable, rounds int
+	// TrackMinimum serves only as a background polling loop here, to count the 503 responses from HAProxy.
 	stopProbing := livetest.TrackMinimum(t, func(ctx context.Context) (int, error) {
 		rounds++
 		if whoAmI(ctx, old.LoadBalancer.ManagementPort, "nobody", "") == http.StatusServiceUnavailable {
@@ -343,7 +348,9 @@ func testChangeAdministrator(t *testing.T, s *sharedStack) {
 	requireAdministrator(t, old, map[string]int{
 		"configured": http.StatusOK, old.Password: http.StatusUnauthorized,
 	})
-	s.Configure(map[string]any{"warren:username": "other"}) // This also restores the first password.
+	// Configure rewrites the stack's file and so discards warren:adminPassword. The original password applies
+	// again.
+	s.Configure(map[string]any{"warren:username": "other"})
 	renamed := s.MustUp()
 	stopProbing()
 	assert.Zero(t, unavailable, "503 responses from HAProxy in %d requests", rounds)

@@ -49,10 +49,12 @@ func TestFaultsDuringDeployments(t *testing.T) {
 	s.Destroy()
 }
 
-// TestFaultsDuringReplacements gives each node in turn a new volume, under the same faults. A fault on
-// another node then leaves only one running node with data. The new node is also a target while it joins.
+// TestFaultsDuringReplacements gives each node in turn a new volume, under the same kinds of faults as
+// TestFaultsDuringDeployments. A fault on another node then leaves only one running node with data. The new
+// node is also a target while it joins.
 func TestFaultsDuringReplacements(t *testing.T) {
-	const attempts = 10 // This exceeds the number of faults in a plan that can fail a deployment.
+	// attempts is higher than the number of deployments that the faults of one plan can cause to fail.
+	const attempts = 10
 	random := newRandom(t)
 	s := livestack.New(t, nil)
 	c := openHealthy(t, s.MustUp())
@@ -64,7 +66,8 @@ func TestFaultsDuringReplacements(t *testing.T) {
 			if !assert.NoError(t, removeWithData(t.Context(), c, node)) {
 				return
 			}
-			// Retry as an operator would. Faults that target this node wait until it is back.
+			// Retry the deployment as an operator would. Faults that target the removed node wait until that node is
+			// back.
 			for range attempts {
 				_, err := s.Up(t.Context())
 				t.Logf("the deployment failed: %t", err != nil)
@@ -121,8 +124,9 @@ func (d *deployingRig) WaitHealthy(context.Context) error {
 	return nil
 }
 
-// findFaultWithHealRetry is like [fault.Find], but the fault retries healing. A deployment may be replacing
-// the target container, so that it briefly does not exist.
+// findFaultWithHealRetry is like [fault.Find], but the returned fault retries healing until it succeeds.
+// Healing can fail while a deployment replaces the target container, because the container briefly does not
+// exist.
 func findFaultWithHealRetry(name string) (fault.Fault, error) {
 	f, err := fault.Find(name)
 	inject := f.Inject

@@ -40,8 +40,8 @@ const (
 	publishRate = 25
 	// settleTimeout is how long a cluster may take to become healthy after a deployment, on a busy machine.
 	settleTimeout = 2 * time.Minute
-	// drainTimeout is how long the consumers wait without a delivery while messages are missing. It is long
-	// enough to detect a connection that has died silently.
+	// drainTimeout is how long the consumers wait for the next delivery before the remaining messages count as
+	// missing. It is long enough for a client to detect a connection that has died silently.
 	drainTimeout = 2 * time.Minute
 	// warmUp is how long traffic flows before the test changes the cluster.
 	warmUp = 3 * time.Second
@@ -161,8 +161,8 @@ func assertNoViolations(t *testing.T, result checker.Result, maxGap time.Duratio
 	}
 }
 
-// watchServing repeatedly counts the nodes that accept clients. The returned function stops it, and returns
-// the lowest count.
+// watchServing repeatedly counts the nodes that accept clients. The returned function stops the counting,
+// and returns the lowest count.
 func watchServing(ctx context.Context, c *cluster.Cluster) (minimum func() int) {
 	ctx, stop := context.WithCancel(ctx)
 	lowest := make(chan int, 1)
@@ -246,7 +246,8 @@ func requireMonitoringIntact(t *testing.T, c *cluster.Cluster, began time.Time) 
 }
 
 // requireReplicas requires that each queue has the given number of replicas, and that all of them are
-// online, are voters and have caught up, as far as the RabbitMQ series reports that.
+// online, are voters and have caught up. A property that the RabbitMQ series does not report is not
+// checked.
 func requireReplicas(t *testing.T, c *cluster.Cluster, replicas int, names ...string) {
 	t.Helper()
 	queues, err := c.Queues(t.Context(), c.Nodes()[0])

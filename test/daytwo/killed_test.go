@@ -39,9 +39,11 @@ func newRandom(t *testing.T) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, 0))
 }
 
-// killDeployments runs a deployment repeatedly and kills it at a random time, until a run finishes. It
-// returns the number of kills. Each run resumes where the previous one was killed, so killing within a
-// third of the usual duration reaches every part of the work.
+// killDeployments runs a deployment repeatedly and kills it at a random time, until a run finishes. After
+// killsPerRound kills, it lets the deployment finish. It returns the number of kills.
+//
+// Each kill happens within a third of usualDuration. The later stages of the deployment are still reached,
+// because each run resumes where the previous run was killed.
 func killDeployments(
 	t *testing.T, s *livestack.Stack, random *rand.Rand, usualDuration time.Duration,
 ) (killed int) {

@@ -94,7 +94,8 @@ func requireFiveInOutputs(t *testing.T, s *livestack.Stack) {
 // testPostponedReplica replaces a node while RabbitMQ is stopped on another node, so that a queue with five
 // replicas cannot get its replica back immediately. A later deployment must still restore the replica.
 func testPostponedReplica(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
-	// The queue's initial group size is three, so only the record of lost replicas can bring it back to five.
+	// Declare the queue with three replicas, and then grow it to five. A deployment therefore cannot derive
+	// the fifth replica from the initial group size, and has to use Warren's record of lost replicas.
 	declareQuorumQueue(t, c, "of-five", 3)
 	moveReplicas(t, s, c, "of-five", "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3", "rabbit@rabbit4",
 		"rabbit@rabbit5")

@@ -33,11 +33,12 @@ import (
 	"warren/topology"
 )
 
-// apiVersion is the API version of Docker 20.10. Clients prefix it to the path of every request except the
-// first.
+// apiVersion is the API version of Docker 20.10. A client learns the version from its initial ping, and
+// then prefixes the path of each request with it, as in /v1.41/info.
 const apiVersion = "1.41"
 
-// emptyDataDirectory is what package datadir reads from an empty volume or directory on a large disk.
+// emptyDataDirectory is the output of the command with which package datadir inspects a node's data, for an
+// empty volume or directory on a large disk.
 const emptyDataDirectory = "0 1 1000000000000\n\n\n\n"
 
 // createdID is the ID of every container that a Fake creates.
@@ -49,21 +50,24 @@ type Fake struct {
 	// Handlers overrides the default handlers. The keys are http.ServeMux patterns, such as "GET
 	// /containers/json".
 	Handlers map[string]http.HandlerFunc
-	// Down, if set, is the error with which every connection attempt fails.
+	// DialError, if set, is the error with which every in-memory connection attempt fails.
 	Down error
-	// Local makes the engine appear to run on this machine.
+	// Local gives the clients from ClientFor a Unix socket address, so that the code under test treats the
+	// engine as running on this machine.
 	Local bool
-	// Unused simulates that Pulumi is using a different engine, so that Pulumi's network is not found here.
+	// PulumiUsesOtherEngine simulates that Pulumi has deployed to a different Docker engine. A lookup of
+	// Pulumi's network by its ID then finds nothing on this engine.
 	Unused bool
 	// Memory is the memory of the engine's machine in bytes. The default is 64 GiB.
 	Memory int64
 	// Root is the engine's data directory.
 	Root string
-	// Missing maps each image that is not present to the error from pulling it, or to nil if it can be pulled.
+	// Missing contains the images that the engine does not have. The value is the error that a pull returns,
+	// or nil if the pull succeeds.
 	Missing map[string]error
 	// Containers lists the containers on the engine.
 	Containers []container.Summary
-	// Volumes is the number of node volumes, which belong to rabbit1, rabbit2 and so on.
+	// Volumes is the number of node volumes on the engine. They belong to rabbit1, rabbit2 and so on.
 	Volumes int
 	// Networks lists the networks that have the stack's label. VolumeLabels contains additional labels for the
 	// volumes.
@@ -275,7 +279,8 @@ func (f *Fake) jsonHandler(respond func(*http.Request) (any, error)) http.Handle
 			RespondError(errhttp.ToHTTP(err), err.Error())(w, r)
 			return
 		}
-		_ = json.NewEncoder(w).Encode(value) // The client reports a truncated response.
+		// An error can be ignored here, because the client then receives a truncated response and reports that.
+		_ = json.NewEncoder(w).Encode(value)
 	}
 }
 
@@ -360,7 +365,9 @@ func (f *Fake) listContainers(r *http.Request) (any, error) {
 	}), nil
 }
 
-// inspect returns the container's published ports if they are configured, and otherwise the next state.
+// inspect responds to a container inspection. A container that is listed in PublishedPorts is running and
+// healthy, and has those port bindings. For any other container, the response is the next entry of States,
+// or the default that is described there.
 func (f *Fake) inspect(r *http.Request) (any, error) {
 	name := r.PathValue("name")
 	state := State{Health: container.Healthy}
@@ -411,11 +418,13 @@ func (f *Fake) archive(w http.ResponseWriter, r *http.Request) {
 	content := f.Files[r.FormValue("path")]
 	w.Header().Set("X-Docker-Container-Path-Stat", "e30=") // {} in base64
 	archive := tar.NewWriter(w)
-	_ = archive.WriteHeader(&tar.Header{Name: "file", Size: int64(len(content))}) // The client reports errors.
+	// Errors can be ignored here, because the client then receives a broken archive and reports that.
+	_ = archive.WriteHeader(&tar.Header{Name: "file", Size: int64(len(content))})
 	_, _ = io.WriteString(archive, content)
 }
 
-// createExec runs a command in a container, and stores its output for a later attach request.
+// createExec handles a request to run a command in a container. It calls Run immediately, and stores the
+// result for the requests that later fetch the output and the exit status.
 func (f *Fake) createExec(w http.ResponseWriter, r *http.Request) {
 	var request container.ExecCreateRequest
 	if err := json.NewDecoder(r.Body).Decode(&request); err != nil {
@@ -448,9 +457,11 @@ func (f *Fake) attachExec(w http.ResponseWriter, r *http.Request) {
 	upgrade(w, r, f.resultOf(r).Stdout)
 }
 
-// upgrade hijacks the connection of a request, and sends text over it as standard output.
+// hijackAndSend hijacks the connection of a request, and sends stdout over it as the container's standard
+// output.
 func upgrade(w http.ResponseWriter, r *http.Request, stdout string) {
-	_, _ = io.Copy(io.Discard, r.Body) // Closing with an unread body would lose the response.
+	// Read the request body first. Closing a connection with unread data can discard the response.
+	_, _ = io.Copy(io.Discard, r.Body)
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)

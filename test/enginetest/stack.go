@@ -36,8 +36,8 @@ func Nodes(health ...string) []container.Summary {
 	return containers
 }
 
-// Open opens a stack with the given configuration. A stack without hosts uses the most recently started
-// Fake.
+// Open returns a handle to a stack with the given configuration. If the configuration has no hosts, the
+// handle connects to the Fake whose Start method was called last, because Start sets DOCKER_HOST.
 func Open(t *testing.T, config topology.Config) *cluster.Cluster {
 	t.Helper()
 	description, err := stackconfig.New(Stack, config)

@@ -37,8 +37,8 @@ func readReadme(t *testing.T) readme {
 	return readme{section, blocks[0][1], blocks[1][1], blocks[2][1], blocks[3][1]}
 }
 
-// follow runs the commands in a code block and returns their output. It skips the installation command,
-// because Warren is already installed.
+// runCodeBlock runs the commands in a code block and returns their output. It skips the installation
+// command, because Warren is already installed.
 func (u *user) follow(block string) string {
 	u.t.Helper()
 	var output strings.Builder
@@ -55,7 +55,7 @@ func (u *user) follow(block string) string {
 	return output.String()
 }
 
-// runQuoted runs a command, after checking that the README quotes it in its text.
+// runQuoted checks that the README mentions a command as inline code, and then runs the command.
 func (u *user) runQuoted(r readme, command string) {
 	u.t.Helper()
 	require.Contains(u.t, r.text, "`"+command+"`")
@@ -117,6 +117,7 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 	assertEmpty(t, lab)
 }
 
+// checkPullErrors checks that `warren preview` explains each way in which pulling an image can fail.
 func (u *user) checkPullErrors(r registry) {
 	for image, reason := range map[string]string{
 		r.address + "/library/rabbitmq:4.3.66": "has no such tag",
@@ -144,6 +145,8 @@ func TestFirstRunOnThreeHosts(t *testing.T) {
 	install, deploy, found := strings.Cut(readme.start, "warren init prod")
 	require.True(t, found)
 	_, deploy, _ = strings.Cut(deploy, "\n")
+	// Build pairs for strings.NewReplacer, which replace the README's example addresses with those of the
+	// lab's hosts.
 	var addresses []string
 	for i, host := range lab.Hosts {
 		addresses = append(addresses, fmt.Sprint("192.0.2.", i+1), host.Address.String())

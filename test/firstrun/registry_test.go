@@ -34,8 +34,8 @@ const (
 )
 
 // registry is an instance of Debian's docker-registry, which the lab's engines use as a mirror of the
-// default registry. They pull through a proxy that requires a login under private/, and reports an exceeded
-// rate limit under limited/.
+// default registry. The engines pull through a proxy. The proxy requires a login for repositories under
+// private/, and responds with a rate-limit error for repositories under limited/.
 type registry struct {
 	// address is the address that the lab's engines pull from, and local is the address that this machine's
 	// engine pushes to.
@@ -54,7 +54,9 @@ func startRegistry(t *testing.T, lab *hosts.Lab) registry {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "config.yml"), []byte(config), 0o600))
 	server := exec.CommandContext(t.Context(), "docker-registry", "serve", filepath.Join(dir, "config.yml"))
 	require.NoError(t, server.Start(), "install the package docker-registry")
-	t.Cleanup(func() { _ = server.Wait() }) // Cancelling the test's context has killed it.
+	// The server has already been killed at this point, because the test's context is canceled before cleanups
+	// run.
+	t.Cleanup(func() { _ = server.Wait() })
 	require.NoError(t, wait.Within(t.Context(), time.Minute, 100*time.Millisecond, "the registry",
 		func(ctx context.Context) error {
 			conn, err := new(net.Dialer).DialContext(ctx, "tcp", r.local)

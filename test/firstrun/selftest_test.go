@@ -16,7 +16,8 @@ import (
 	"warren/topology"
 )
 
-// The internal names that are changed in the broken images. See testdata/broken.Dockerfile.
+// These are internals of RabbitMQ that Warren depends on. testdata/broken.Dockerfile renames them to
+// produce images on which the self-test must fail.
 const (
 	neededForDeployments = "rabbit_quorum_queue:transfer_leadership"
 	neededForRestores    = "ra_server_proc:force_shrink_members_to_current_member"
@@ -55,7 +56,8 @@ func TestSelfTest(t *testing.T) {
 	broken := map[string][]topology.Feature{
 		neededForMessages: {topology.FeatureMessages, topology.FeatureBackup},
 	}
-	if !testing.Short() { // TestImagesWithBrokenInternals also covers these.
+	// Skip these three images with -short, because TestImagesWithBrokenInternals breaks the same functions.
+	if !testing.Short() {
 		broken[neededForDeployments] = []topology.Feature{topology.FeatureDeployment}
 		broken[neededForRestores] = []topology.Feature{topology.FeatureBackup}
 		broken[neededForElections] = []topology.Feature{topology.FeaturePromptElection}

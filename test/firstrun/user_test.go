@@ -82,7 +82,8 @@ func newUser(t *testing.T, lab *hosts.Lab) *user {
 	livestack.CleanUp(t, func() { assert.NoError(t, os.RemoveAll(home)) })
 	u := &user{t: t, host: lab.Hosts[0], home: home, dir: home}
 
-	// The user may not be able to read the originals, so everything is copied.
+	// Copy the programs and plugins instead of linking them, because the unprivileged user may not be able to
+	// read the originals.
 	installed := livestack.NewWorkstation(t)
 	bin := filepath.Join(home, "bin")
 	copyFile(t, filepath.Join(installed.Bin, "warren"), filepath.Join(bin, "warren"))
@@ -93,7 +94,9 @@ func newUser(t *testing.T, lab *hosts.Lab) *user {
 	for _, plugin := range plugins {
 		copyFile(t, filepath.Join(installed.Home, plugin), filepath.Join(home, plugin))
 	}
-	if lab.Key != "" { // A wrapper is needed, because ssh takes the home directory from /etc/passwd.
+	// Wrap ssh in a script that names the key explicitly. ssh would not find the key in this home directory,
+	// because it ignores $HOME and uses the directory in /etc/passwd.
+	if lab.Key != "" {
 		copyFile(t, lab.Key, filepath.Join(home, "key"))
 		ssh := fmt.Sprintf("#!/bin/sh\nexec /usr/bin/ssh -i %s/key -o UserKnownHostsFile=%[1]s/known_hosts "+
 			"-o StrictHostKeyChecking=accept-new -o LogLevel=ERROR \"$@\"\n", home)
@@ -218,7 +221,8 @@ func (term *terminal) Write(p []byte) (int, error) {
 			continue
 		}
 		term.lastReplyOffset = term.output.Len()
-		// Reply only once, because a menu is redrawn after each key.
+		// Disable a reply that types a word and Enter after its first use. Pulumi redraws its menu after each
+		// key, so the prompt appears again.
 		if len(r.keys) > 1 && strings.HasSuffix(r.keys, "\r") {
 			term.replies[i].keys = ""
 		}

@@ -156,7 +156,7 @@ func TestAStackOnThreeHosts(t *testing.T) {
 		require.NoError(t, publishConfirmed(t.Context(), url))
 	}
 	requireStreams(t, outputs)
-	// This host runs a node, but neither a load balancer nor the reconcile job.
+	// The host that is powered off runs a node, but neither a load balancer nor the reconcile job.
 	lost := l.Hosts[2]
 
 	t.Run("a host is lost and comes back", func(t *testing.T) {
@@ -221,7 +221,8 @@ func TestAHostIsReplacedInTwoAttempts(t *testing.T) {
 	require.NoError(t, publishConfirmed(t.Context(), c.Outputs().AMQPURL))
 	hosts[3].Zone = hosts[2].Zone
 	s.Configure(map[string]any{"warren:hosts": []topology.Host{hosts[0], hosts[1], hosts[3]}})
-	// After this delay, Pulumi has received the program's outputs, but the node has not been removed yet.
+	// After this delay, Pulumi has received the program's outputs, but the node on the replaced host has not
+	// been removed yet.
 	const killAfter = 15 * time.Second
 	require.True(t, s.KilledUp(killAfter))
 	s.WarrenUp()

@@ -99,8 +99,8 @@ func requireDrained(t *testing.T, c *cluster.Cluster, node topology.NodeOutput, 
 	assert.NotContains(t, log, "all nodes stop")
 }
 
-// diagnoses returns the doctor's findings by name. It ignores unevenly spread leaders, because leaders
-// accumulate on the nodes that were not restarted last.
+// diagnoses returns the findings of `warren doctor` by name. It ignores unevenly spread queue leaders,
+// which are expected because a node that has just restarted leads no queues.
 func diagnoses(ctx context.Context, c *cluster.Cluster) (map[string]string, error) {
 	examination, err := doctor.Examine(ctx, c, fault.Leftovers)
 	if err != nil {

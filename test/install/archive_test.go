@@ -22,6 +22,7 @@ import (
 	"warren/operate/backup"
 )
 
+// writeKey generates a backup key, writes it to the named file, and returns it.
 func writeKey(t *testing.T, name string) *age.X25519Identity {
 	key, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
@@ -40,7 +41,8 @@ func (u *user) checkBackups() {
 		return u.run(append([]string{"docker", "exec", "-u", "rabbitmq", "-e", "HOME=/var/lib/rabbitmq",
 			"warren-" + u.stack + "-rabbit2", "rabbitmqctl"}, args...)...)
 	}
-	// state returns the archive and the record of the last backup, which a failed backup must not change.
+	// backupState returns the contents of the archive and the cluster's record of the last backup. A failed
+	// backup must change neither.
 	state := func() []string {
 		content, err := os.ReadFile(archive)
 		require.NoError(u.t, err)
@@ -49,6 +51,8 @@ func (u *user) checkBackups() {
 		}
 	}
 	assert.Contains(u.t, u.run("warren", "backup", archive, "--key", key), "Created the key")
+	// Move the private key away. The stack remembers the public key, so later backups must work without the
+	// file.
 	require.NoError(u.t, os.Rename(key, moved))
 	assert.NotContains(u.t, u.run("warren", "export"), "age1")
 	before := state()
@@ -56,6 +60,7 @@ func (u *user) checkBackups() {
 	writeKey(u.t, other)
 	u.mustFail("add --change-key", "warren", "backup", archive, "--key", other)
 
+	// onAllReplicas calls a function of Erlang's ra module for every replica of the queue "orders".
 	onAllReplicas := func(function string) {
 		ctl("eval", `[ra:`+function+`(quorum_queues, {'%2F_orders', N}) || N <- [node() | nodes()],
 			lists:prefix("rabbit@", atom_to_list(N))].`)
@@ -123,6 +128,7 @@ func TestForgedArchivesChangeNothing(t *testing.T) {
 		ImageID: "sha256:" + strings.Repeat("0", 64), Nodes: []string{"rabbit1"},
 	}
 	stackFile := "stack/project/Pulumi." + u.stack + ".yaml"
+	// Each case maps the expected error to the path and contents of a malicious file in the archive.
 	for want, planted := range map[string][2]string{
 		"is not a plain relative path": {"stack/project/../../planted", "x"},
 		"a restore only writes":        {"stack/project/infra/planted.go", "package main"},

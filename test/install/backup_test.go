@@ -40,7 +40,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// site is a user's running stack, together with a separate directory for backup archives and their key.
+// backupFixture is a user's running stack, together with a separate directory for backup archives and their
+// key.
 type site struct {
 	*user
 	c          *cluster.Cluster
@@ -100,8 +101,8 @@ func (s *site) destroyEverything() {
 	require.NoError(s.t, os.RemoveAll(filepath.Join(s.home, ".warren")))
 }
 
-// killWhen starts a command, and kills its process group as soon as shouldKill returns true for the output so
-// far. It reports whether the command was still running at that point.
+// killWhen starts a command, and kills its process group as soon as shouldKill returns true for the output
+// so far. It reports whether the command was still running at that point.
 func (s *site) killWhen(shouldKill func(output string) bool, command ...string) bool {
 	log, err := os.CreateTemp(s.t.TempDir(), "")
 	require.NoError(s.t, err)
@@ -251,7 +252,7 @@ func (l *ledger) publish(channel *amqp.Channel, exchange, key string, count, siz
 			m.Body = make([]byte, size)
 			_, _ = rand.Read(m.Body) // Read never fails.
 			attempts = append(attempts, l.Attempt(key, history.Stored, m.MessageId))
-			// The result is nil on error.
+			// If publishing fails, confirm is nil, which the loop below treats as unconfirmed.
 			confirm, _ := channel.PublishWithDeferredConfirm(exchange, key, false, false, m)
 			confirms = append(confirms, confirm)
 		}
@@ -413,7 +414,7 @@ func TestBackupsOnOneEngine(t *testing.T) {
 			afterOutput("Copying", time.Millisecond), afterOutput("Starting", time.Second),
 		} {
 			require.True(s.t, s.killWhen(killCondition, s.archiveCommand("backup", "killed")...))
-			// The archive exists only if it is complete.
+			// If the killed backup left an archive, that archive must be complete.
 			if _, err := os.Stat(filepath.Join(s.archiveDir, "killed")); err == nil {
 				s.run(s.archiveCommand("backup", "killed", "--check")...)
 			}
@@ -460,7 +461,7 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		s.checkRestored(l, "orders", "stream")
 		other := filepath.Join(s.t.TempDir(), "other")
 		writeKey(s.t, other)
-		// The backup key was restored too.
+		// The restored stack remembers its backup key, so it must refuse a backup with another key.
 		s.mustFail("add --change-key", "warren", "backup", "other.warren", "--key", other)
 	})
 	queues := []string{"orders", "stream2", "classic0", "classic1", "classic2"}
@@ -492,6 +493,8 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		s.destroyNodes(0, 1)
 		s.mustFail(`only the lost nodes had, if any, of "dead-letters" in /, "orders"`,
 			s.archiveCommand("recover", "asked")...)
+		// Kill the recovery once it starts to deploy. Just before that, check that a second, concurrent recovery
+		// is refused.
 		require.True(s.t, s.killWhen(func(output string) bool {
 			if !strings.Contains(output, "Updating") {
 				return false
@@ -533,7 +536,8 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 		})
 		s.run(s.archiveCommand("backup", "all", "--yes")...)
 		time.Sleep(time.Until(expires))
-		s.t.Log(s.run(s.archiveCommand("backup", "all", "--check")...)) // Expired messages do not count as missing.
+		// The check must succeed, because messages that have expired since the backup do not count as missing.
+		s.t.Log(s.run(s.archiveCommand("backup", "all", "--check")...))
 		s.withChannel(0, func(channel *amqp.Channel) {
 			for _, queue := range []string{"mail", "stream"} {
 				_, err := channel.QueueDelete(queue, false, false, false)
@@ -552,9 +556,9 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 		assert.Zero(s.t, result.Lost.Count)
 		assert.Equal(s.t, map[string]int{"mail.outapp": 10_000, "streamapp": 1000}, keys)
 	})
-	// deadLetterAll publishes messages to a queue through an exchange, and fails each of them until all are in
-	// the dead-letter queue. It binds "orders" to the same routing key afterwards, so that a resend through
-	// the exchange would be detected.
+	// deadLetterAll publishes messages to a queue through an exchange, and calls fail for each delivery until
+	// all messages are in the dead-letter queue. After publishing, it also binds "orders" with the same
+	// routing key. If a resend wrongly went through the exchange, copies would then appear in "orders".
 	deadLetterAll := func(l *ledger, queue, deadLetterQueue string, count int, fail func(amqp.Delivery) error) {
 		s.declare(0, deadLetterQueue, nil)
 		s.declare(0, queue, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": deadLetterQueue})
@@ -612,7 +616,9 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 		for _, done := range []int{count / 5, 2 * count / 5} {
 			require.True(s.t, s.killWhen(func(string) bool { return s.readyCount("jobs") > done }, resend...))
 		}
-		node := s.c.Nodes()[0].Container // The command connects to this node.
+		// The resend command connects to this node. The callback below kills the node in the middle of the
+		// resend, and never kills the command.
+		node := s.c.Nodes()[0].Container
 		alive := true
 		s.killWhen(func(string) bool {
 			if alive && s.readyCount("jobs") > 3*count/5 {
@@ -683,7 +689,9 @@ func TestBackupsMoveToOtherHosts(t *testing.T) {
 	for _, h := range lab.Hosts {
 		flags = append(flags, "--host", h.Engine+"="+h.Address.String())
 	}
-	s := newSite(t, 3, flags[:6]...) // A stack with hosts uses TLS.
+	// The first three hosts run the original stack, and the other three receive the restore. Passing --host
+	// also enables TLS.
+	s := newSite(t, 3, flags[:6]...)
 	queues := []string{"orders", "stream", "classic1", "classic2"}
 	s.declare(0, "stream", streamArguments)
 	s.declare(1, "classic1", classicArguments)
@@ -698,7 +706,7 @@ func TestBackupsMoveToOtherHosts(t *testing.T) {
 	info, err := docker.Info(t.Context())
 	require.NoError(t, err)
 	disk := filepath.Join(info.DockerRootDir, "volumes", s.c.Nodes()[1].Container+topology.VolumeSuffix)
-	// The disk fills up while unpacking, or while booting.
+	// The smaller disk fills up while the archive is unpacked, and the larger disk while the node boots.
 	for _, size := range []string{"size=64k", "size=16m"} {
 		require.NoError(t, os.MkdirAll(disk, 0o700))
 		require.NoError(t, syscall.Mount("", disk, "tmpfs", 0, size))
@@ -726,8 +734,8 @@ func TestBackupCostComparedWithRestartAndTar(t *testing.T) {
 	for _, q := range workload.Queue.Family() {
 		s.declare(0, q.Name, nil)
 	}
-	// Side 0 is a backup and side 1 is a rolling restart. The order is balanced, because the previous
-	// operation determines which nodes the clients are connected to.
+	// In this sequence, 0 is a backup and 1 is a rolling restart. Each kind follows both kinds about equally
+	// often, because the previous operation determines which nodes the clients are connected to.
 	sides := []int{1, 1, 0, 0, 1, 0, 0, 1, 1, 0}
 	var windows [][2]time.Time
 	h, missing, err := traffic.Background{

@@ -139,8 +139,8 @@ func TestYAMLProgram(t *testing.T) {
 	assert.Empty(t, u.containers())
 }
 
-// user has an empty working directory and an empty home directory. Only Warren, Pulumi and Docker are on
-// PATH.
+// user simulates someone who has installed a release of Warren, and runs commands on their behalf. The
+// working directory and the home directory start out empty. Only Warren, Pulumi and Docker are on PATH.
 type user struct {
 	t                  *testing.T
 	dir, home, bin     string

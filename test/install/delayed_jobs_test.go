@@ -16,8 +16,8 @@ import (
 )
 
 // checkDelayedJobs schedules jobs in the same way as Symfony Messenger and Laravel. Before each publish,
-// they declare an expiring delay queue without specifying its type. If that became a quorum queue, it would
-// expire while it still contained jobs.
+// these frameworks declare an expiring delay queue without specifying its type. If the stack created it as
+// a quorum queue, the queue would expire while it still contained jobs.
 func (u *user) checkDelayedJobs() {
 	const jobs = 60
 	connection, err := amqp.Dial(strings.TrimSpace(u.run("warren", "output", "amqpUrl")))
@@ -54,6 +54,8 @@ func (u *user) checkDelayedJobs() {
 			return nil
 		}))
 
+	// If an application explicitly declares such a queue as a quorum queue, `warren doctor` must warn about
+	// it.
 	delay["x-queue-type"] = "quorum"
 	delay["x-expires"] = 600_000
 	declare("unsafe", delay)

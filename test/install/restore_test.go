@@ -18,7 +18,7 @@ import (
 	"warren/verify/history"
 )
 
-// outcome contains a report's message counts for one queue.
+// outcome contains the message counts that a restore reports for one queue.
 type outcome struct{ saved, restored, deadLettered, discarded int }
 
 // outcomes runs a command that prints a report, and returns the outcome for each queue that had messages.
@@ -29,7 +29,8 @@ func (s *site) outcomes(command ...string) map[string]outcome {
 	require.NoError(s.t, json.NewDecoder(strings.NewReader("{"+fields)).Decode(&report))
 	byQueue := map[string]outcome{}
 	for _, c := range report.Counts {
-		if c.Saved > 0 && !strings.HasPrefix(c.Name, "flow") { // The flow queues' counts depend on timing.
+		// Skip the queues named flow*, whose messages expire continuously, so that their counts depend on timing.
+		if c.Saved > 0 && !strings.HasPrefix(c.Name, "flow") {
 			byQueue[c.Name] = outcome{c.Saved, c.Restored + c.Earlier, c.DeadLettered, c.Discarded}
 		}
 	}
@@ -107,7 +108,8 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 	s.send("quorum-retry", 20, expiring)
 	s.send("no-target", 20, expiring)
 	s.send("quorum-retry", 5, amqp.Publishing{}) // A quorum queue keeps transient messages too.
-	// These retries expire one after another throughout the backup, including while their node is stopped.
+	// The messages in the queues flow0 to flow2 expire one per second and are dead-lettered to flow-work. This
+	// continues throughout the backup, including while their node is stopped, and none of them may be lost.
 	flowLedger := newLedger(t)
 	s.declare(0, "flow-work", nil)
 	for node := range 3 {

@@ -39,7 +39,8 @@ type Deployment struct {
 }
 
 // Prepare adds the project's toolchain to the environment of this process, and builds the Pulumi program
-// and the warren command. Otherwise the tests of several packages would write these files at the same time.
+// and the warren command. Call it before running tests, or several test packages would build these binaries
+// at the same time.
 func Prepare(ctx context.Context) error {
 	root, err := project.Find(".")
 	if err != nil {
@@ -126,8 +127,8 @@ func newNamedDeployment(
 		"PULUMI_CONFIG_PASSPHRASE_FILE":            "",
 		"PULUMI_FALLBACK_TO_STATE_SECRETS_MANAGER": "true",
 		"PULUMI_SKIP_UPDATE_CHECK":                 "true",
-		// An old language host does not set this variable, and the program cannot find the directory by itself
-		// because its own directory is a symbolic link.
+		// Tell the Pulumi program where its project is. Old versions of the language host do not set this
+		// variable, and the program cannot derive the path from its own directory, which is a symbolic link here.
 		pulumi.EnvPulumiRootDirectory: d.dir,
 	}
 	d.Pulumi, err = auto.NewStackLocalSource(ctx, d.Name, d.dir, auto.EnvVars(d.env))
@@ -141,7 +142,8 @@ func mirrorRepository(dir string) error {
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(filepath.Join(root, "bin"), 0o755); err != nil { // Create it now so that it is linked.
+	// Create bin now if it does not exist yet, so that the loop below links it.
+	if err := os.MkdirAll(filepath.Join(root, "bin"), 0o755); err != nil {
 		return err
 	}
 	entries, err := os.ReadDir(root)

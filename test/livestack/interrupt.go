@@ -16,7 +16,7 @@ var cleanups struct {
 	sync.Mutex
 	next int
 	all  map[int]func()
-	// interrupts receives signals only while there is something to clean up, because other tests may handle
+	// interrupts is subscribed to signals only while cleanups are registered, because other tests may handle
 	// signals themselves.
 	interrupts chan os.Signal
 }
@@ -33,7 +33,9 @@ func CleanUp(t *testing.T, remove func()) {
 	}
 	cleanups.next++
 	id := cleanups.next
-	remove = sync.OnceFunc(remove) // An interrupt then waits for a removal that is already running.
+	// With OnceFunc, an interrupt waits for a removal that is already running instead of starting a second
+	// one.
+	remove = sync.OnceFunc(remove)
 	cleanups.all[id] = remove
 	t.Cleanup(func() {
 		remove()

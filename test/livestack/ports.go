@@ -14,8 +14,9 @@ import (
 	"warren/topology"
 )
 
-// reserved keeps a UDP socket open for each port that freeRange has returned, until the process exits. This
-// prevents the tests of other packages from choosing the same TCP port while its container is not running.
+// reserved keeps a UDP socket open on each port that freeRange has returned, until the process exits. The
+// socket acts as a lock across processes: reserve rejects a port whose UDP counterpart is taken, so the
+// tests of another package cannot choose the TCP port even while no container is listening on it.
 var reserved sync.Map
 
 // freeRange reserves n consecutive free ports below the kernel's ephemeral range, and returns the first.

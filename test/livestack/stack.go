@@ -144,21 +144,21 @@ func (s *Stack) InterruptedUp(nodes int, signal os.Signal) {
 	s.t.Logf("pulumi up exited %.1f s after the signal:\n%s", time.Since(start).Seconds(), output)
 }
 
-// KilledUp starts a deployment as `make up` does, and kills Pulumi after a delay. It does not kill the
+// UpAndKill runs `warren up`, and kills both that command and Pulumi after a delay. It does not kill the
 // processes that Pulumi has started. It returns false if the deployment had already finished.
 func (s *Stack) KilledUp(after time.Duration) (killed bool) {
 	s.t.Helper()
 	return s.killedUp(time.After(after))
 }
 
-// KilledUpDuringReconcile is like [Stack.KilledUp], but the delay begins when the reconcile job starts.
+// UpAndKillDuringReconcile is like [Stack.UpAndKill], but the delay begins when the reconcile job starts.
 func (s *Stack) KilledUpDuringReconcile(after time.Duration) (killed bool) {
 	s.t.Helper()
 	return s.killedUp(s.AfterReconcileStarts(after))
 }
 
-// AfterReconcileStarts returns a channel that is closed the given time after the next deployment has
-// started its reconcile job.
+// AfterReconcileStarts returns a channel that is closed once the next deployment has started its reconcile
+// job and the given delay has passed.
 func (s *Stack) AfterReconcileStarts(after time.Duration) <-chan time.Time {
 	s.t.Helper()
 	name := (&topology.Cluster{Stack: s.Cluster}).ReconcileJobName()
@@ -179,6 +179,7 @@ func (s *Stack) AfterReconcileStarts(after time.Duration) <-chan time.Time {
 	return trigger
 }
 
+// upAndKillOn is like [Stack.UpAndKill], but kills the deployment when trigger fires.
 func (s *Stack) killedUp(trigger <-chan time.Time) (killed bool) {
 	s.t.Helper()
 	start := time.Now()
@@ -192,7 +193,7 @@ func (s *Stack) killedUp(trigger <-chan time.Time) (killed bool) {
 	case <-trigger:
 	}
 	elapsed := time.Since(start)
-	// Freeze it so that the list of children is complete.
+	// Suspend warren first, so that it cannot start another child process after the children have been listed.
 	require.NoError(s.t, up.Process.Signal(syscall.SIGSTOP))
 	childPIDs := children(up.Process.Pid)
 	require.NoError(s.t, up.Process.Kill())
@@ -227,7 +228,8 @@ func children(pid int) (pids []int) {
 	return pids
 }
 
-// WarrenUp deploys the stack as `make up` does, which first cleans up after a killed deployment.
+// WarrenUp deploys the stack with `warren up`. Unlike a plain `pulumi up`, that command first cleans up
+// after a killed deployment.
 func (s *Stack) WarrenUp() {
 	s.t.Helper()
 	start := time.Now()
@@ -252,8 +254,8 @@ func (s *Stack) Warren(args ...string) *exec.Cmd {
 	return s.Command(s.t.Context(), s.warrenBinary(), append(args, "--stack", s.Name)...)
 }
 
-// Shell runs commands from the documentation until one fails, with "prod" replaced by the name of the
-// stack. It returns their output, which is also included in the error.
+// Shell runs commands from the documentation in bash, and stops at the first command that fails. It
+// replaces "prod" with the name of the stack. It returns the output, which is also included in the error.
 func (s *Stack) Shell(commands ...string) (string, error) {
 	s.t.Helper()
 	s.warrenBinary()

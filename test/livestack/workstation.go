@@ -57,8 +57,8 @@ func NewWorkstation(t *testing.T) Workstation {
 	return w
 }
 
-// programsEmbedded reports whether this process has built the programs that a release embeds. The lock in
-// BuildRelease protects it.
+// programsEmbedded is true once this process has built the programs that a release embeds. The file lock in
+// BuildRelease protects this variable.
 var programsEmbedded bool
 
 // BuildRelease builds warren into a directory the way a release is built, and returns the path of the binary.
@@ -68,7 +68,8 @@ func BuildRelease(t *testing.T, dir string, flags ...string) string {
 	root, err := project.Find(".")
 	require.NoError(t, err)
 
-	// The embedded programs are written into the repository, which the tests of several packages share.
+	// Take a file lock, because the embedded programs are written into the repository, and the tests of
+	// several packages may do that at the same time.
 	lock, err := os.Open(filepath.Join(root, "infra", "agentbinary"))
 	require.NoError(t, err)
 	defer lock.Close()

@@ -1,8 +1,8 @@
 //go:build cluster
 
-// Package livetest gives tests a running cluster that they may break, and helpers to query it. It is
-// separate from package livestack, which deploys stacks, because it imports packages whose own tests import
-// livestack.
+// Package livetest gives tests a running cluster that they may break, and helpers to query that cluster. It
+// is separate from package livestack, which deploys stacks, to avoid an import cycle: livetest imports
+// packages whose own tests import livestack.
 package livetest
 
 import (
@@ -91,8 +91,8 @@ func WaitHealthy(t *testing.T, c *cluster.Cluster) {
 	WaitHealthyWithin(t, c, RecoveryTimeout)
 }
 
-// WaitHealthyWithin is like [WaitHealthy], but fails if the cluster's problems stay the same for the stall
-// duration.
+// WaitHealthyWithin is like [WaitHealthy] with a custom timeout. The test fails if the cluster's problems
+// stay the same for longer than stall.
 func WaitHealthyWithin(t *testing.T, c *cluster.Cluster, stall time.Duration) {
 	t.Helper()
 	require.NoError(t, doctor.WaitRecovered(t.Context(), c, stall))

@@ -29,6 +29,7 @@ func measureBacklog(p clusterPair) {
 	const messages = 100_000
 	const rounds = 3
 	p.declare(backlog, 1)
+	// Start and finish a migration once, so that the queue and the user also exist in the stack.
 	p.migrate("start")
 	p.migrate("finish", "--force")
 	shovelPath := "parameters/shovel/a/bare"
@@ -52,8 +53,8 @@ func measureBacklog(p clusterPair) {
 	defer connection.Close()
 	channel, err := connection.Channel()
 	require.NoError(p.t, err)
-	// awaitLength returns the time at which the destination contained n messages. It fails the test if the
-	// move did not start.
+	// awaitLength waits until the queue in the stack contains at least n messages, and returns the current
+	// time. It fails the test if the queue stops growing before that.
 	awaitLength := func(n int) time.Time {
 		require.NoError(p.t,
 			wait.WhileProgressing(p.t.Context(), livetest.RecoveryTimeout, 50*time.Millisecond, "the backlog",

@@ -41,6 +41,8 @@ const (
 	password = "s3cret"
 )
 
+// linkPlugins are the plugins that the stack needs for links, which are the shovels that move the messages
+// of a migration.
 var linkPlugins = []string{"rabbitmq_shovel_management"}
 
 // These are the queues of the old cluster.
@@ -181,7 +183,8 @@ func (p clusterPair) command(args ...string) *exec.Cmd {
 	return command
 }
 
-// migrate runs a `warren migrate` subcommand that must succeed.
+// migrate runs a `warren migrate` subcommand that must succeed, and returns the state of the exited
+// process.
 func (p clusterPair) migrate(args ...string) *os.ProcessState {
 	p.t.Helper()
 	command := p.command(args...)
@@ -228,7 +231,8 @@ func (p clusterPair) migrateWithKills(args ...string) {
 	p.migrate(args...)
 }
 
-// follow runs `start --follow` in the background. The returned function waits until the command has exited.
+// follow runs `warren migrate start --follow` in the background. The returned function waits until the
+// command has exited.
 func (p clusterPair) follow(args ...string) (awaitExit func()) {
 	p.t.Helper()
 	command := p.command(append([]string{"start", "--follow"}, args...)...)
@@ -279,6 +283,7 @@ func (p clusterPair) await(goal string, reached func(migrate.Status) bool) {
 		}))
 }
 
+// awaitConsumers waits until n queues have consumers only in the stack, and are receiving messages there.
 func (p clusterPair) awaitConsumers(n int) {
 	p.t.Helper()
 	p.await("the consumers to get the old cluster's messages", func(s migrate.Status) bool {
@@ -288,6 +293,7 @@ func (p clusterPair) awaitConsumers(n int) {
 	})
 }
 
+// awaitOldClusterUnused waits until nothing prevents `warren migrate finish`.
 func (p clusterPair) awaitEnd() {
 	p.t.Helper()
 	p.await("the old cluster to be unused", func(s migrate.Status) bool { return len(s.Obstacles()) == 0 })
@@ -303,8 +309,8 @@ func (p clusterPair) definitions(c *cluster.Cluster) (lines []string) {
 	return lines
 }
 
-// migrateEverything performs a complete migration. It uses run to run the subcommands, and calls disturb
-// once messages are moving.
+// migrateEverything performs a complete migration. It calls runSubcommand for the subcommands that start
+// and finish the migration, and calls disturb once messages are moving.
 func (p clusterPair) migrateEverything(run func(args ...string), disturb func()) {
 	apps := p.startTraffic(100_000)
 	oldBefore := p.definitions(p.old)
@@ -350,6 +356,8 @@ func (p clusterPair) killNodes() {
 	require.NoError(p.t, wait.Sleep(p.t.Context(), 15*time.Second))
 }
 
+// testAbort moves the applications to the stack and back again, and then aborts the migration. No message
+// may be lost, and both clusters must end up with their original definitions.
 func testAbort(p clusterPair) {
 	apps := p.startTraffic(100_000)
 	oldBefore := p.definitions(p.old)
@@ -379,8 +387,9 @@ func testAbort(p clusterPair) {
 	assert.Equal(p.t, newBefore, p.definitions(p.new))
 }
 
-// testUnlinkedQueue checks that finish detects a queue without a link, and that the checker detects lost
-// messages.
+// testUnlinkedQueue deletes the link of a queue. `warren migrate finish` must refuse because of that
+// queue's messages. After `finish --force`, the checker must report them as lost, which shows that it can
+// detect a loss.
 func testUnlinkedQueue(p clusterPair) {
 	apps := newWorkload(p.t, p.old)
 	p.declare(dead, 0)
@@ -503,8 +512,8 @@ func testPythonClients(p clusterPair) {
 	stopConsumers()
 }
 
-// testManyQueues migrates 1,000 queues. Half of them have a consumer at first, and are linked after it has
-// disconnected.
+// testManyQueues migrates 1,000 queues. Half of them initially have a consumer in the old cluster, and must
+// be linked only after those consumers have disconnected.
 func testManyQueues(p clusterPair) {
 	const queues = 1000
 	apps := newWorkload(p.t, p.old)

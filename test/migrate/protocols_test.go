@@ -59,7 +59,8 @@ func (l *ledger) count() (sent, missing int) {
 }
 
 // TestProtocolsSurviveANode kills each node in turn while third-party clients work through the load
-// balancer. The stack lists only plugins that enable the protocol plugins as their dependencies.
+// balancer. The settings do not list the MQTT, STOMP and stream plugins directly, but only plugins that
+// depend on them.
 func TestProtocolsSurviveANode(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:plugins":      []string{"rabbitmq_web_mqtt", "rabbitmq_web_stomp", "rabbitmq_stream_management"},
@@ -118,7 +119,8 @@ func TestProtocolsSurviveANode(t *testing.T) {
 	}
 }
 
-// startPythonClient starts testdata/protocols.py. The returned function stops it from publishing.
+// startPythonClient starts testdata/protocols.py, which publishes and consumes. The returned function makes
+// the script stop publishing.
 func startPythonClient(
 	t *testing.T, out topology.Outputs, protocol string, port int, l *ledger,
 ) (stop func()) {

@@ -22,7 +22,7 @@ import (
 	"warren/test/livetest"
 )
 
-// channel opens a channel with publisher confirms in virtual host b, as the application's user.
+// openChannel opens a channel with publisher confirms in virtual host b, as the application's user.
 func (p clusterPair) channel(c *cluster.Cluster) (channel *amqp.Channel, disconnect func()) {
 	connection, err := amqp.Dial(endpoint(c, "b"))
 	require.NoError(p.t, err)
@@ -63,7 +63,8 @@ func (p clusterPair) awaitMessages(c *cluster.Cluster, queue rabbitmq.QueueName,
 		}))
 }
 
-// awaitToDo waits until each queue in texts is unlinked and its next step contains the given text.
+// awaitUnlinked waits until the status shows every queue in wantByQueue without a link. wantByQueue maps a
+// queue name to text that must appear in the status's advice for that queue (the ToDo field).
 func (p clusterPair) awaitToDo(texts map[string]string) {
 	p.t.Helper()
 	p.await(fmt.Sprint(texts), func(s migrate.Status) bool {
@@ -74,7 +75,8 @@ func (p clusterPair) awaitToDo(texts map[string]string) {
 	})
 }
 
-// testLinkRules checks the linking rules that depend on what a real cluster reports.
+// testLinkRules checks which queues a migration refuses to link, that is, to move to the stack with a
+// shovel. It covers the rules that depend on statistics and messages from a real cluster.
 func testLinkRules(p clusterPair) {
 	small := amqp.Publishing{Body: []byte("x")}
 	large := amqp.Publishing{Body: make([]byte, 17<<20)}
@@ -90,9 +92,12 @@ func testLinkRules(p clusterPair) {
 	p.declareAndPublish(old, "polled", nil, small, small)
 	_, _, err := old.Get("polled", true)
 	require.NoError(p.t, err)
-	p.requireRefusal("queue delay in vhost", "start") // This queue would be affected by lost BCC keys.
+	// The queue "delay" dead-letters messages with their original routing keys, and a link drops BCC routing
+	// keys. Warren cannot detect whether publishers use BCC, so it refuses to start without --accept-changes.
+	p.requireRefusal("queue delay in vhost", "start")
 	p.migrate("start", "--accept-changes")
 
+	// Give "rpc" a consumer in the stack, so that only its pending RPC request prevents it from being linked.
 	stack, disconnectStack := p.channel(p.new)
 	_, err = stack.Consume("rpc", "", false, false, false, false, nil)
 	require.NoError(p.t, err)
@@ -100,7 +105,8 @@ func testLinkRules(p clusterPair) {
 	p.await("the link of the empty queue", func(s migrate.Status) bool {
 		return countQueues(s, func(q migrate.QueueStatus) bool { return q.Link != "" }) == 1
 	})
-	// Only the failure of its link reveals this message.
+	// Publish an oversized message after "late" has been linked. The size check has already run, so the
+	// message is detected only when the link fails.
 	p.declareAndPublish(old, "late", nil, large, small, small)
 	p.awaitToDo(map[string]string{
 		"rpc": "carries RPC requests", "delay": "delay queue", "large": "larger than the stack's limit",
@@ -112,7 +118,9 @@ func testLinkRules(p clusterPair) {
 		_, err = old.QueueDelete(queue, false, false, false)
 		require.NoError(p.t, err)
 	}
-	disconnectStack() // The queue rpc is left without consumers, and its sample must not count as polling.
+	// Disconnect all clients, so that "rpc" has no consumers and may be linked. Warren has inspected its
+	// message with basic.get, and must not mistake that for an application that polls the queue.
+	disconnectStack()
 	disconnectOld()
 	p.awaitMessages(p.new, rabbitmq.QueueName{VHost: "b", Name: "rpc"}, 1)
 	p.awaitMessages(p.new, rabbitmq.QueueName{VHost: "b", Name: longName}, 1)
@@ -124,10 +132,12 @@ func testLinkRules(p clusterPair) {
 	p.migrate("finish", "--leave", "stream")
 }
 
-// testDeletedDestination deletes the destination of a link in each cluster, and checks that no message is
-// dropped.
+// testDeletedDestination checks that no message is dropped when a link cannot route to its destination
+// queue. It deletes the queue in the stack during a migration, and unbinds the queue in the old cluster
+// during an abort.
 func testDeletedDestination(p clusterPair) {
 	const catchAll = definitions.MigrationName + "-unrouted"
+	// This policy would expire the messages in Warren's own queues after 1 ms, if it applied to them.
 	p.send(p.old, http.MethodPut, "policies/b/short",
 		map[string]any{"pattern": "^warren", "definition": map[string]any{"message-ttl": 1}})
 	queue := rabbitmq.QueueName{VHost: "b", Name: "q"}
@@ -141,17 +151,21 @@ func testDeletedDestination(p clusterPair) {
 	p.requireRefusal("queue "+catchAll, "finish")
 	p.requireRefusal("queue "+catchAll, "abort")
 
+	// Running start again recreates the queue, and moves the messages there from the catch-all queue.
 	p.migrate("start")
 	p.awaitMessages(p.new, queue, 10)
 	p.awaitMessages(p.new, rabbitmq.QueueName{VHost: "b", Name: catchAll}, 0)
 
+	// A queue that exists only in the stack has no counterpart to move its messages back to, so it blocks the
+	// abort.
 	stack, disconnect := p.channel(p.new)
 	p.declareAndPublish(stack, "new", nil, amqp.Publishing{})
 	disconnect()
 	p.requireRefusal("queue new in vhost b contains 1 message that would stay in the stack", "abort")
 	p.send(p.new, http.MethodDelete, "queues/b/new", nil)
 
-	// While the abort is running, remove the binding between the link's exchange and the old queue.
+	// While the abort is running, remove the binding between the link's exchange and the old queue, and
+	// publish to that exchange. The unroutable message must still reach the old queue, with its routing key.
 	const exchange = definitions.MigrationName + "-back q"
 	abort := p.command("abort")
 	abort.Stdout = p.t.Output()
@@ -203,6 +217,7 @@ func testDiskAlarm(p clusterPair) {
 		awaitAlarms(c, true)
 		do()
 	}
+	// The migration needs at least one queue to move.
 	p.declare(dead, 0)
 	empty := p.definitions(p.new)
 	withDiskAlarm(p.new, func() {

@@ -181,8 +181,9 @@ func (p *workload) fill(queue rabbitmq.QueueName, messages int) {
 	}
 }
 
-// verify stops the producers, drains the given queues, which had no consumers, and checks the recorded
-// history.
+// verify stops the producers, and starts consumers for the given queues, which have had none so far. It
+// waits until all messages have arrived, or none has arrived for the stall duration, and then checks the
+// recorded history.
 func (p *workload) verify(stall time.Duration, stored ...rabbitmq.QueueName) checker.Result {
 	for _, stop := range p.stops {
 		stop()

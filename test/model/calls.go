@@ -103,6 +103,7 @@ func (w *world) callCluster(a plan.Action, n *node, main *cluster) error {
 	return fmt.Errorf("the model does not implement the verb %s", a.Verb)
 }
 
+// ifRunning calls do if RabbitMQ is running on the node, and returns errUnavailable otherwise.
 func (n *node) ifRunning(do func()) error {
 	if n.container == nil || !n.container.app {
 		return errUnavailable
@@ -148,8 +149,8 @@ func (n *node) wipe() {
 	n.volume.logs = map[*queue][]entry{}
 }
 
-// launch starts RabbitMQ, and boot later decides when it is up. If RabbitMQ cannot start, the container
-// exits, unless the Erlang VM was already running.
+// launch begins to start RabbitMQ on a node. The boot method completes the start, possibly in a later step.
+// If RabbitMQ cannot start, the container exits, unless the Erlang VM was already running.
 func (w *world) launch(n *node, mayBootstrap bool, want stackConfig) error {
 	c := n.container
 	if !n.hasData() {
@@ -173,6 +174,8 @@ func (w *world) launch(n *node, mayBootstrap bool, want stackConfig) error {
 	return nil
 }
 
+// failStart handles a failed start of RabbitMQ, and returns err. The container exits unless the Erlang VM
+// was already running.
 func (c *container) fail(err error) error {
 	if !c.vm {
 		c.halt()
@@ -184,6 +187,7 @@ func (c *container) fail(err error) error {
 // cluster.
 func (w *world) discoverPeers(n *node, mayBootstrap bool, want stackConfig) error {
 	main := w.mainCluster()
+	// Occasionally, a seed fails to find the running cluster.
 	if main != nil && mayBootstrap && !w.faultFree && w.pick("missed", 12) == 11 {
 		main = nil
 	} else if main == nil && mayBootstrap {
@@ -227,6 +231,7 @@ func (w *world) discoverPeers(n *node, mayBootstrap bool, want stackConfig) erro
 // boot completes the start of a node once its cluster has a majority, counting the node itself.
 func (w *world) boot(n *node) {
 	if c := n.container; c.discovers != nil {
+		// While faults are injected, peer discovery sometimes takes another step.
 		if !w.faultFree && w.pick("discovers", 8) > 5 {
 			return
 		}

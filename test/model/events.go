@@ -12,13 +12,14 @@ import (
 const (
 	// scheduleSteps is the length of a schedule.
 	scheduleSteps = 160
-	// restingSteps limits each wait for the cluster to become idle.
+	// quiesceSteps is the maximum number of steps that quiesce waits for the cluster to become idle.
 	restingSteps = 60
 	// settlingSteps limits each deployment in the fault-free phase after the schedule.
 	settlingSteps = 800
 )
 
-// step performs one randomly chosen event. Lower choices select less disruptive events.
+// step performs one randomly chosen event. The first eight of the twelve choices only advance a control
+// loop, and the others involve clients, a fault or the operator.
 func (w *run) step() {
 	w.steps++
 	switch w.pick("step", 12) {
@@ -115,6 +116,7 @@ func (w *run) stepClients() {
 	w.messages++
 	switch {
 	case q.replicated():
+		// Sometimes a message reaches only the leader's log, and is never confirmed.
 		if w.pick("confirmed", 4) == 3 && q.hasLeader() {
 			leader := q.replicaOn(q.leader)
 			leader.node.volume.logs[q] = append(slices.Clone(leader.log(q)),
@@ -192,6 +194,7 @@ func (w *run) injectFault() {
 		w.logf("the deployment is killed")
 		w.deploying = nil
 	case kind == 3 && len(w.loops) > 0:
+		// A control loop is restarted, and forgets its last decision.
 		l := w.loops[w.pick("loop", len(w.loops))]
 		l.pending = nil
 		l.last = plan.Decision{}
@@ -223,6 +226,8 @@ func (w *run) countIsolated() (count int) {
 	return count
 }
 
+// halfDelete simulates an interrupted deletion of a random queue. The replicas lose their data, but the
+// queue stays in the metadata store.
 func (w *run) halfDelete() {
 	main := w.mainCluster()
 	if main == nil || len(main.queues) == 0 {
@@ -258,8 +263,8 @@ func (w *run) loseReplica(n *node) {
 	}
 }
 
-// dispensable reports whether a queue can lose its replica on a node, because a majority of its voters on
-// other nodes have all confirmed messages.
+// canLoseReplica reports whether a queue can safely lose its replica on a node. That is the case if the
+// voters on other nodes that have all confirmed messages form a majority.
 func (w *run) dispensable(q *queue, n *node) bool {
 	if r := q.replicaOn(n); r == nil || q.halfDeleted || !r.stored(q) {
 		return r == nil || q.halfDeleted
@@ -283,8 +288,8 @@ func (w *run) dispensable(q *queue, n *node) bool {
 	return isMajority(holders, len(q.voters()))
 }
 
-// loseData deletes a node's container and volume if all its data also exists elsewhere. It reports whether
-// it did.
+// loseData deletes a node's container and volume if all the node's data also exists elsewhere. It reports
+// whether it deleted them.
 func (w *run) loseData(n *node) bool {
 	if n.volume == nil || len(n.volume.setAside) > 0 {
 		return false
@@ -325,6 +330,7 @@ func (w *run) stepOperator() {
 	next := w.config
 	next.destroy = false
 	switch kind {
+	// For the first three choices, the operator deploys the configuration unchanged.
 	case 0, 1, 2:
 	case 3, 4, 5:
 		size := []int{3, 5, 4, 2, 1}[w.pick("size", 5)]
@@ -378,8 +384,8 @@ func (w *run) pickSeries() topology.Series {
 	return all[w.pick("series", len(all))]
 }
 
-// changeOwnerOrType returns a configuration with a different owner, as used by another clone, or with a
-// different type for one node.
+// changeOwnerOrType returns a configuration with a different node type for one node, or with a different
+// owner. A different owner simulates a deployment from a second clone of the project.
 func (w *run) changeOwnerOrType(next stackConfig) stackConfig {
 	if w.pick("kind", 2) == 1 || !w.mnesia {
 		next.owner = []string{"mine", "other"}[w.pick("owner", 2)]

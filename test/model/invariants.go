@@ -55,6 +55,8 @@ func (w *run) checkPause(verb plan.Verb, n *node, main *cluster) {
 			continue
 		}
 		remaining := len(available) - 1
+		// A queue with one or two voters can never spare one, so an outage is accepted if all of them are
+		// available.
 		switch {
 		case voters <= 2 && len(available) == voters:
 		case !isMajority(remaining, voters):
@@ -71,7 +73,8 @@ func (w *run) checkPause(verb plan.Verb, n *node, main *cluster) {
 	}
 }
 
-// checkOthersServe checks that a serving node is not changed while another member is missing.
+// checkOthersServe checks that a serving node is not changed while another member of the cluster is not
+// serving.
 func (w *run) checkOthersServe(n *node, want stackConfig) {
 	main := w.mainCluster()
 	if main == nil || !n.serving() || n.volume.cluster != main || !main.has(n) {
@@ -84,8 +87,8 @@ func (w *run) checkOthersServe(n *node, want stackConfig) {
 	}
 }
 
-// checkStartedTogether checks that members that need each other to start are started together. Otherwise
-// the deployment would start one of them and wait for it forever.
+// checkStartedTogether checks that stopped members are started together if none of them can boot without
+// the others. Otherwise the deployment would start one of them and wait for it forever.
 func (w *run) checkStartedTogether(actions []plan.Action, want stackConfig) {
 	up := map[*node]bool{}
 	for _, n := range w.nodes {
@@ -120,6 +123,8 @@ func (w *run) checkStartedTogether(actions []plan.Action, want stackConfig) {
 	}
 }
 
+// checkRemoval checks that removing a replica leaves its queue with a majority and with enough caught-up
+// replicas, and that a lost replica is recorded before it is removed.
 func (w *run) checkRemoval(main *cluster, a plan.Action, n *node, l *loop) {
 	if main == nil {
 		return
@@ -165,6 +170,9 @@ func (w *run) checkRemoval(main *cluster, a plan.Action, n *node, l *loop) {
 	}
 }
 
+// checkForget checks that a node may be removed from the cluster. A node that is leaving the stack must
+// have no replicas or durable classic queues. For a node that will rejoin, all replicas must be recorded as
+// lost.
 func (w *run) checkForget(main *cluster, n *node, l *loop) {
 	if main == nil || !main.has(n) {
 		return

@@ -9,8 +9,8 @@ import (
 	"warren/internal/plan"
 )
 
-// loop models a control loop that observes, plans and acts, one operation per step. It only keeps the
-// remaining actions of its last decision, and loses them when it is killed.
+// loop models a control loop that observes, plans and acts, one operation per step. Its only memory is the
+// remaining actions of its last decision, which are lost when the loop is killed.
 type loop struct {
 	name    string
 	want    stackConfig
@@ -146,7 +146,8 @@ func joinKinds(refusals []plan.Refusal) string {
 	return strings.Join(words, ", ")
 }
 
-// attempt runs an action. The call may succeed, fail, be interrupted after taking effect, or hang.
+// attempt runs an action. The call may succeed (outcome 0), fail (1), be interrupted after taking effect
+// (2), or hang (3).
 func (w *run) attempt(a plan.Action, l *loop) error {
 	n := w.node(a.Node)
 	outcome := 0
@@ -168,8 +169,9 @@ func (w *run) attempt(a plan.Action, l *loop) error {
 	}
 }
 
-// hang delays the effect of a call. The call is dropped if its Erlang VM exits first. A reset stops
-// RabbitMQ immediately, and is rejected if RabbitMQ is running again when the reset takes effect.
+// hang postpones the effect of a call until injectFault applies it. The call is dropped if the node's
+// Erlang VM exits first. A hanging reset stops RabbitMQ immediately, and the rest of the reset is dropped
+// if RabbitMQ has been started again in the meantime.
 func (w *run) hang(a plan.Action, l *loop, n *node) {
 	c := n.container
 	generation := c.generation
@@ -244,11 +246,15 @@ func (w *run) stepAgent(n *node) {
 // deployment models a run of `pulumi up`.
 type deployment struct {
 	*loop
-	action    *plan.Action
-	changed   map[*node]bool
+	// action is the action in progress, or nil between actions.
+	action *plan.Action
+	// changed contains the nodes whose containers the current action has already updated.
+	changed map[*node]bool
+	// joins and reconcile are the jobs that the current action has started.
 	joins     []*loop
 	reconcile *loop
-	failure   string
+	// failure describes why the deployment failed. It is empty if it has not failed.
+	failure string
 }
 
 func (w *run) deploy() {
@@ -294,6 +300,7 @@ func (w *run) stepDeployment() {
 	}
 }
 
+// stepChange advances the deployment's current action.
 func (w *run) stepChange(d *deployment) {
 	a := *d.action
 	switch a.Verb {
@@ -319,8 +326,8 @@ func (w *run) stepChange(d *deployment) {
 	}
 }
 
-// changeNodes updates the containers of an action to match the configuration, and waits for their join
-// jobs.
+// changeNodes updates the containers of the nodes that an action names to match the configuration, and
+// waits for their join jobs.
 func (w *run) changeNodes(d *deployment, a plan.Action) {
 	for _, name := range a.Nodes {
 		n := w.node(name)

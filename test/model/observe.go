@@ -44,8 +44,8 @@ func (w *world) observe(want stackConfig, d plan.Desired) plan.State {
 	return s
 }
 
-// observeIsolated returns the state observed by the agent of a partitioned node, which only contains that
-// node.
+// observeIsolated returns the state that the agent of a partitioned node observes. That state contains no
+// other nodes.
 func (n *node) observeIsolated() plan.State {
 	observed := plan.Node{Name: n.name, HasData: plan.Known(n.hasData())}
 	if n.hasData() {
@@ -61,6 +61,8 @@ func (n *node) observeIsolated() plan.State {
 	return plan.State{Nodes: []plan.Node{observed}}
 }
 
+// These are the parts of the state that an observation can miss: the cluster's metadata and queues, or some
+// of the nodes.
 const (
 	blindCluster = 1 + iota
 	blindNode

@@ -56,6 +56,7 @@ func (q *queue) voters() (voters []*replica) {
 	return voters
 }
 
+// online returns those of the given replicas that are online.
 func (q *queue) online(replicas []*replica) (up []*replica) {
 	for _, r := range replicas {
 		if r.online(q) {
@@ -174,6 +175,7 @@ func (q *queue) append(message int, all bool) bool {
 		have = 0
 	}
 	followers := q.online(q.replicas)
+	// Vary which followers receive the message, so that different followers lag.
 	if message%2 == 1 {
 		slices.Reverse(followers)
 	}

@@ -16,7 +16,8 @@ type Result struct {
 	Violation string
 	// Trace contains one line for each event.
 	Trace []string
-	// End summarizes the final deployments. It lists their refusals, followed by "done".
+	// End summarizes the deployments after the faults have stopped. It lists their refusals, followed by
+	// "done".
 	End string
 	// Actions counts the executed actions by verb. A verb that is never executed has not been tested.
 	Actions map[plan.Verb]int
@@ -28,7 +29,7 @@ func (r Result) String() string { return strings.Join(r.Trace, "\n") }
 // Planner is the function under test.
 type Planner func(plan.State, plan.Desired) plan.Decision
 
-// run is a world together with the control loops that act on it.
+// simulation is a world together with the control loops that act on it.
 type run struct {
 	*world
 	plan      Planner
@@ -114,8 +115,8 @@ func (w *run) settle() {
 	w.violatef(0, "refused repeatedly: %s", strings.Join(ends, "; "))
 }
 
-// heal ends all faults except those that the planner has to repair: stopped nodes, lost replicas and lost
-// data.
+// heal ends all faults, except for those that the planner itself must repair. These are stopped nodes, lost
+// replicas and lost data.
 func (w *run) heal() {
 	w.hanging = nil
 	for _, n := range w.nodes {
@@ -127,8 +128,8 @@ func (w *run) heal() {
 	}
 }
 
-// startLeavingNodes starts the stopped nodes that are not part of the stack, as an operator would after
-// reading the error. It reports whether it started any.
+// startLeavingNodes starts the stopped nodes that are no longer in the configuration, as an operator would
+// after a deployment has failed because of them. It reports whether it started any.
 func (w *run) startLeavingNodes() (changed bool) {
 	for _, n := range w.nodes {
 		if n.container != nil && !n.container.up && !w.config.has(n) {
@@ -140,8 +141,8 @@ func (w *run) startLeavingNodes() (changed bool) {
 }
 
 // repairQueues removes lost replicas and adds them again if their nodes are running, as an operator would
-// after reading the error. A finished join job does not do this while its node stays up. It reports whether
-// it changed anything.
+// after a deployment has failed because of them. This needs an operator because a join job that has
+// finished does not run again while its node stays up. It reports whether it changed anything.
 func (w *run) repairQueues() (changed bool) {
 	main := w.mainCluster()
 	if main == nil {
@@ -203,8 +204,9 @@ func (w *run) awaitDeployment() {
 	}
 }
 
-// quiesce advances everything except the deployment until the world is idle. Without faults, a step that
-// changes nothing means that no later step will, unless a stopping node reaches its deadline.
+// quiesce advances everything except the deployment until the world is idle. Without faults, the world is
+// idle as soon as one step changes nothing. The exception is a node that is stopping, which may still reach
+// its deadline.
 func (w *run) quiesce() {
 	for range restingSteps {
 		before := w.changes
@@ -468,8 +470,8 @@ func (w *run) complyWith(r plan.Refusal) {
 	}
 }
 
-// keepLargerCluster resolves the refusal for a node that is in another cluster with further members. The
-// operator keeps the cluster with more queues.
+// keepLargerCluster resolves a refusal about a node that belongs to a second cluster with several members.
+// The operator keeps the cluster with more queues, and deletes nodes of the other cluster.
 func (w *run) keepLargerCluster(n *node) {
 	main, other := w.mainCluster(), n.cluster()
 	switch {
@@ -488,7 +490,7 @@ func (w *run) keepLargerCluster(n *node) {
 // oddNames contains unusual names that RabbitMQ accepts for queues and virtual hosts.
 var oddNames = []string{"..", ".", "/", "%2F", "-q", "a\x00\nb", `"'\`}
 
-// Remaining returns the actions that a loop still runs after one of its actions has failed.
+// RemainingFunc returns the actions that a loop still runs after one of its actions has failed.
 type Remaining func(failed plan.Action, rest []plan.Action) []plan.Action
 
 // RunWithFailingQueue replaces a node's volume while every call for the first queue fails. The replicas of

@@ -49,11 +49,11 @@ type container struct {
 	stopRequested bool
 	// restarts is true if the container has exited in order to be restarted by the engine.
 	restarts bool
-	// vm is true if the Erlang VM is running. booting and app are true if RabbitMQ is booting or running in
-	// it.
+	// vmRunning is true if the Erlang VM is running. booting is true while RabbitMQ starts in that VM, and
+	// appRunning is true once RabbitMQ has started.
 	vm, booting, app bool
-	// discovers is set while the node boots without data, until peer discovery has decided whether it joins a
-	// cluster or forms one.
+	// pendingDiscovery is the configuration that peer discovery will use. It is set while the node boots
+	// without data, until peer discovery has decided whether the node joins a cluster or forms one.
 	discovers   *stackConfig
 	maintenance bool
 	stopping    bool
@@ -73,7 +73,7 @@ type cluster struct {
 	members map[*node]topology.NodeType
 	queues  []*queue
 	lost    map[plan.NodeName][]plan.QueueID
-	// flags is the series whose feature flags are enabled.
+	// flags is the newest RabbitMQ series whose feature flags are enabled.
 	flags  topology.Series
 	mnesia bool
 	// leader is the leader of the metadata store. It remains the leader as long as it is running.
@@ -89,7 +89,8 @@ type replica struct {
 	voter bool
 }
 
-// queue is a queue or a stream. A classic queue has a single replica, and keeps its messages in stored.
+// queue is a queue or a stream. A classic queue has a single replica, and keeps its messages in the stored
+// field instead of a Raft log.
 type queue struct {
 	id        plan.QueueID
 	kind      plan.QueueType
@@ -139,11 +140,12 @@ type world struct {
 	destroyed bool
 	messages  int
 	faultFree bool // No more faults are injected.
-	// changes counts the changes to the world. Without faults, observations stay the same while it does.
+	// changes counts the changes to the world. Without faults, a new observation can differ from the previous
+	// one only if this count has increased.
 	changes   int
 	steps     int
 	violation string
-	// done counts the executed actions by verb.
+	// executed counts the executed actions by verb.
 	done map[plan.Verb]int
 	end  string
 }
@@ -151,9 +153,9 @@ type world struct {
 // These are the series that a stack moves between. A stack with Mnesia uses older series, in which nodes
 // have types and new replicas become voters immediately.
 var (
-	// older is the initial series of a stack with Khepri.
+	// olderKhepri is the initial series of a stack with Khepri.
 	older = topology.Series{Major: 4, Minor: 2}
-	// newer is the series that follows older.
+	// newerKhepri is the series that follows olderKhepri.
 	newer = topology.Series{Major: 4, Minor: 3}
 	// olderMnesia is the initial series of a stack with Mnesia.
 	olderMnesia = topology.Series{Major: 3, Minor: 10}
@@ -229,8 +231,8 @@ func (c *cluster) has(n *node) bool {
 	return isMember
 }
 
-// majority reports whether a majority of the members is running. If without is not nil, that node is not
-// counted as a member.
+// hasMajority reports whether a majority of the members is running. If removed is not nil, the result is
+// computed as if that node had been removed from the cluster.
 func (c *cluster) majority(without *node) bool {
 	up, members := 0, 0
 	for n := range c.members {
@@ -343,8 +345,8 @@ func (x stackConfig) String() string {
 // shortName returns a node's name without the "rabbit@" prefix, for use in traces.
 func shortName(name plan.NodeName) string { return topology.HostOfNode(string(name)) }
 
-// valid returns a configuration that passes the stack's validation, which requires at least one seed to be
-// a disc node.
+// normalized returns the configuration in a form that passes the stack's validation, which requires at
+// least one seed to be a disc node. If all seeds are RAM nodes, it makes every node a disc node.
 func (x stackConfig) valid() stackConfig {
 	if !slices.ContainsFunc(x.seeds(), func(n *node) bool { return x.types[n] != topology.RAM }) {
 		x.types = nil
@@ -352,7 +354,8 @@ func (x stackConfig) valid() stackConfig {
 	return x
 }
 
-// majorityWithout reports whether a majority of the members is still running after the given node stops.
+// hasMajorityAfterStop reports whether a majority of the members would still be running after the given
+// node stops.
 func (c *cluster) majorityWithout(stopped *node) bool {
 	up := 0
 	for n := range c.members {

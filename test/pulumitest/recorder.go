@@ -31,8 +31,8 @@ type Resource struct {
 	// DependsOn lists the names of the resources that this resource depends on, through a property or an
 	// option.
 	DependsOn []string
-	// Uses lists the resources that this resource depends on through a property. Replacing one of them may
-	// replace this resource.
+	// Uses lists only those dependencies that come from a property. Replacing one of them may replace this
+	// resource.
 	Uses []string
 	// Provider is the name of the resource's explicit provider, if it has one.
 	Provider string
@@ -48,7 +48,8 @@ type Recorder struct {
 	Resources []Resource
 	// Outputs contains the outputs of the stack's last deployment.
 	Outputs map[string]any
-	// Stashes maps the names of the stashes in the state to their stored values.
+	// Stashes simulates Stash resources that are already in Pulumi's state. It maps the name of each to its
+	// stored value, which takes precedence over the input that the program passes.
 	Stashes map[string]any
 
 	mu sync.Mutex
@@ -111,7 +112,7 @@ func (r *Recorder) Call(args pulumi.MockCallArgs) (resource.PropertyMap, error) 
 	return resource.NewPropertyMapFromMap(map[string]any{"outputs": map[string]any{"urn": cluster}}), nil
 }
 
-// Of returns the resources of a type, keyed by name.
+// OfType returns the resources of a type, keyed by name.
 func (r *Recorder) Of(typ string) map[string]Resource {
 	resources := map[string]Resource{}
 	for _, res := range r.Resources {

@@ -86,7 +86,8 @@ func run(args []string) error {
 	if len(shared) == 0 || ctx.Err() != nil {
 		return standaloneErr
 	}
-	// Run the remaining packages even after a failure, because a second run would take hours.
+	// Run the remaining packages even after a failure, because finding their failures in a second run would
+	// take hours.
 	printHeading("testing packages on a shared cluster: %s", strings.Join(shared, " "))
 	sharedErr := livestack.WithSharedStack(ctx, func(outputs string) error {
 		// Test one package at a time, because they all inject faults into the same cluster.

@@ -35,7 +35,8 @@ func TestLongPackagesAreTestedInFull(t *testing.T) {
 	assert.Equal(t, []string{"-timeout", longTimeout, "-v"}, flags)
 }
 
-// A new machine has only the images that the Makefile requests, so the Makefile must list all of them.
+// The Makefile must list every image that images/build can build. On a new machine, only the listed images
+// are built before the tests run.
 func TestTheLongTestsHaveEveryImage(t *testing.T) {
 	makefile, err := os.ReadFile("../../Makefile")
 	require.NoError(t, err)

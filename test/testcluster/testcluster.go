@@ -46,7 +46,7 @@ type Cluster struct {
 	Peers  *peer.Client
 }
 
-// Build builds the agent for use in containers, and returns the path of the binary.
+// BuildAgent builds the agent for use in containers, and returns the path of the binary.
 func Build(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "agent")
@@ -142,6 +142,8 @@ func (c *Cluster) StartJob(host string, desired plan.Desired) {
 	c.start(host, desired, nil, nil)
 }
 
+// start creates a container that runs the agent with the given desired state, copies the agent, the Erlang
+// cookie and files into it, and starts it. args contains additional flags for `docker create`.
 func (c *Cluster) start(host string, desired plan.Desired, args []string, files map[string]string) {
 	c.t.Helper()
 	text, err := json.Marshal(desired)

@@ -46,9 +46,9 @@ const (
 	queue = "tls"
 	// rate is the number of messages per second for each producer. There is one producer per path.
 	rate = 20
-	// maxGap is the longest acceptable time without a confirm while certificates are renewed. It is three
-	// times the longest gap that was measured on a machine with a load average of 12 per core. The check that
-	// no connection is closed is the stronger one.
+	// maxGap is the longest acceptable time without a confirm while certificates are renewed. It is generous,
+	// at three times the longest gap that was measured on a machine with a load average of 12 per core. The
+	// stricter test of a renewal is that no connection is closed.
 	maxGap = 3 * time.Second
 )
 

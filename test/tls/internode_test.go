@@ -151,6 +151,7 @@ func requireOnlyPeers(t *testing.T, out topology.Outputs, name, address string) 
 	// node's name.
 	const flags = "\x00\x00\x00\x0d\x07\xdf\x7f\xbd\x00\x00\x00\x01\x00\x01"
 	greeting := fmt.Sprintf("\x00%cN%s%s", len("N")+len(flags)+len(name), flags, name)
+	// The only acceptable responses are none at all, or a TLS alert, which starts with the byte 21.
 	if response := plainTextResponse(t, address, greeting); len(response) > 0 && response[0] != 21 {
 		assert.Failf(t, "the port responds in plain text", "%s: %q", name, response)
 	}
@@ -177,6 +178,8 @@ func interNodeSerials(t *testing.T, s *livestack.Stack, c *cluster.Cluster) map[
 	for _, node := range c.Nodes() {
 		config := tlsConfig(t, c.Outputs())
 		config.ServerName = node.Name
+		// Capture the certificate during the handshake, because the node then rejects this client for not having
+		// one.
 		config.VerifyConnection = func(state tls.ConnectionState) error {
 			serials[node.Name] = state.PeerCertificates[0].SerialNumber.String()
 			_, err := state.PeerCertificates[0].Verify(x509.VerifyOptions{

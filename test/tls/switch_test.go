@@ -21,9 +21,9 @@ import (
 	"warren/topology"
 )
 
-// TestARunningStackMovesToTLS switches a stack from plain text to TLS and back while messages flow. As real
-// clients would, the test's clients switch over while the setting is "optional", which serves both. The
-// protocols of plugins must switch as well.
+// TestARunningStackMovesToTLS switches a stack from plain text to TLS and back while messages flow. Like
+// real clients, the test's clients switch over while warren:tls is "optional", in which the stack accepts
+// both. The MQTT, STOMP and stream ports must switch as well.
 func TestARunningStackMovesToTLS(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:plugins": []string{"rabbitmq_mqtt", "rabbitmq_stomp", "rabbitmq_stream"},

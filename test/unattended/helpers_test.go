@@ -31,8 +31,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// timeout bounds each wait. The awaited events take seconds on an idle machine, or a little over two
-// minutes for an alert.
+// timeout limits each wait in these tests. Most of the awaited events take seconds on an idle machine, but
+// an alert takes a little over two minutes.
 const timeout = 6 * time.Minute
 
 // runWarren runs a warren command that must succeed, and returns its output.
@@ -67,8 +67,9 @@ func eventually(t *testing.T, goal string, condition func() bool) {
 	t.Logf("%s: after %.0f s", goal, time.Since(start).Seconds())
 }
 
-// underTraffic keeps messages flowing over all paths while it calls do, and asserts that none is lost. Some
-// messages stay in a queue until the end.
+// underTraffic keeps messages flowing over all paths while it calls do, and asserts that none is lost. It
+// also leaves some messages unconsumed in a second queue until the end, to check that stored messages
+// survive.
 func underTraffic(t *testing.T, c *cluster.Cluster, queue string, do func()) {
 	t.Helper()
 	q := traffic.Queue{Name: queue, Type: topology.QuorumQueue, Replicas: 3}

@@ -95,7 +95,8 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 			if i < len(c.Outputs().Monitors()) {
 				s.webhook.await(t, "PrometheusDown prometheus-"+host.Name)
 			}
-			// This takes longer than the other Alertmanager would wait before repeating the notification.
+			// Check that `warren status` shows the alert. Then wait long enough for the second Alertmanager to send
+			// a duplicate notification, if it were going to.
 			requireRefused(t, s.stack, "ALERT    NodeDown", "status")
 			require.NoError(t, wait.Sleep(t.Context(), 20*time.Second))
 
@@ -122,7 +123,7 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 	})
 	requireClassicMessages(t, c, c.Nodes()[:2]...)
 
-	t.Log("the disk of the third host was never mounted, and nothing treats its node as lost")
+	t.Log("the disk of the third host was never mounted, and no command treats its node as lost")
 	requireRefused(t, s.stack, "its disk is not mounted", "up")
 	requireRefused(t, s.stack, "its disk is not mounted", "start", "rabbit3")
 	members, _, err := c.Members(t.Context(), c.Nodes()[0])
@@ -136,7 +137,7 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 		assert.Empty(t, d.glob(t, "*/mnesia/*.first-boot"), "no data must be set aside")
 	}
 
-	t.Log("the heartbeats never paused for long, and stop with the monitoring")
+	t.Log("the heartbeats never paused for long, and they stop when the monitoring is stopped")
 	heartbeats := s.webhook.heartbeatTimes()
 	var longest time.Duration
 	for i := 1; i < len(heartbeats); i++ {
@@ -216,11 +217,11 @@ func TestMaintenanceOfEveryHost(t *testing.T) {
 	counts := slices.Collect(maps.Values(started.Leaders))
 	assert.LessOrEqual(t, slices.Max(counts)-slices.Min(counts), 1, "leaders: %v", started.Leaders)
 	for _, diagnosis := range livetest.Diagnoses(t, c) {
-		assert.EqualValues(t, "not-replicated", diagnosis.Name, "only the classic queues are worth a warning")
+		assert.EqualValues(t, "not-replicated", diagnosis.Name, "the only warning must be about the classic queues")
 	}
 	requireClassicMessages(t, c, c.Nodes()...)
 
-	t.Log("the silences have ended, and without TLS too, only one Alertmanager notifies")
+	t.Log("the silences have ended, and the Alertmanagers deduplicate notifications without TLS too")
 	require.NoError(t, c.Stop(t.Context(), c.LoadBalancers()[0].Container, time.Minute))
 	s.webhook.await(t, "LoadBalancerDown haproxy-h1")
 	require.NoError(t, wait.Sleep(t.Context(), 30*time.Second))

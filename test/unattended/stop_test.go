@@ -53,11 +53,12 @@ func TestTheWholeClusterStopsQuickly(t *testing.T) {
 		measure("warren stop --all", 20, func(int) { run("stop", "--all", "--yes") })
 		measure("docker stop", 10, func(round int) {
 			require.NoError(t, parallel.Each(c.Nodes(), func(node topology.NodeOutput) error {
+				// Stagger the signals, by a longer interval in each round.
 				time.Sleep(time.Duration(round*slices.Index(c.Nodes(), node)) * 50 * time.Millisecond)
 				return c.DockerOn(node.Host).Stop(t.Context(), node.Container)
 			}))
 		})
-		t.Log("the others do not wait for a node that is already stopped")
+		t.Log("stopping all nodes does not wait for a node that is already stopped")
 		runWarren(t, s, "stop", "rabbit3", "--yes")
 		runWarren(t, s, "stop", "--all", "--yes")
 		log, err := c.Docker().Logs(t.Context(), c.Nodes()[0].Container, 1)

@@ -174,13 +174,15 @@ func startTimes(t *testing.T, s *livestack.Stack) map[string]string {
 }
 
 // holdConnections keeps a connection to every endpoint open, and opens new TLS connections every second.
-// The returned function stops that, and asserts that no connection was closed or refused.
+// The test fails if any connection is closed or refused. The returned function stops dialing and closes the
+// connections.
 func holdConnections(t *testing.T, c *cluster.Cluster) (end func()) {
 	t.Helper()
 	endpoints := slices.Concat(c.Outputs().AMQPURLs, c.Outputs().BalancedAMQPURLs)
 	var closers []func()
 	for _, endpoint := range endpoints {
-		_, closeConnection := openChannel(t, c, endpoint) // Closing a lost connection fails the test.
+		// closeConnection fails the test if the connection has been lost in the meantime.
+		_, closeConnection := openChannel(t, c, endpoint)
 		closers = append(closers, closeConnection)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -296,7 +298,7 @@ func TestCertbotHook(t *testing.T) {
 		requirePresented(second)
 	})
 
-	t.Log("a stopped node gets the certificate too, here from standard input, and stays stopped")
+	t.Log("a certificate from standard input also reaches a stopped node, which stays stopped")
 	runWarren(t, s, "stop", "rabbit2")
 	third := issue("mq.example.com", "third")
 	command := s.Warren("renew", "--certificate", "-")

@@ -47,8 +47,9 @@ func strict(p *schema.Provider) *schema.Provider {
 	return p
 }
 
-// ping imitates the native part of the official plugin. That part requires every engine to respond unless
-// it is reached over SSH, and ignores disableDockerDaemonCheck.
+// ping imitates the check that the official plugin makes in its own code, outside the Terraform provider.
+// That check requires every engine to respond unless it is reached over SSH, and ignores
+// disableDockerDaemonCheck.
 func ping(ctx context.Context, d *schema.ResourceData) error {
 	host := d.Get("host").(string)
 	if strings.HasPrefix(host, "ssh://") {
@@ -73,7 +74,8 @@ func ping(ctx context.Context, d *schema.ResourceData) error {
 // operation is a create, read, update or delete function of a Terraform resource.
 type operation = func(context.Context, *schema.ResourceData, any) diag.Diagnostics
 
-// readingAll wraps an operation so that it finishes by reading the container in the same way as v3.8.0.
+// readingAll wraps an operation so that it finishes by reading the container's state in the same way as
+// v3.8.0.
 func readingAll(do operation) operation {
 	return func(ctx context.Context, d *schema.ResourceData, meta any) diag.Diagnostics {
 		mustRun := d.Get("must_run").(bool)
@@ -98,7 +100,8 @@ func readingAll(do operation) operation {
 		// #888, #947: The engine's defaults end up in the state.
 		read := map[string]any{"log_opts": found.HostConfig.LogConfig.Config, "ulimit": limits}
 		if !found.State.Running {
-			read["ports"] = nil // #842
+			// #842: v3.8.0 reports no ports for a stopped container.
+			read["ports"] = nil
 		}
 		for name, value := range read {
 			if err := d.Set(name, value); err != nil {

@@ -61,6 +61,7 @@ const (
 	serialBytes = 16
 )
 
+// randomSerial returns n random bytes for use as a certificate's serial number.
 func randomBytes(n int) []byte {
 	b := make([]byte, n)
 	_, _ = rand.Read(b) // Read never fails.
@@ -68,6 +69,7 @@ func randomBytes(n int) []byte {
 	return b
 }
 
+// newPair encodes a DER certificate and its private key as PEM.
 func newPair(der []byte, key *ecdsa.PrivateKey) (Pair, error) {
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
@@ -149,7 +151,8 @@ func (a *Authority) Issue(subject Subject, renewal string, now time.Time) (Pair,
 }
 
 // validityStart returns the NotBefore time for certificates that are issued at the given time. The result
-// advances in fixed steps, and always lies slightly in the past because a client's clock may be behind.
+// advances in steps of 45 % of the lifetime, so certificates that are issued within one step are identical.
+// It always lies in the past, because a client's clock may be behind.
 func (a *Authority) validityStart(now time.Time) time.Time {
 	step := (a.Lifetime / 20 * 9).Truncate(time.Second)
 	skew := min(ClockSkew, a.Lifetime/20)

@@ -24,7 +24,8 @@ var (
 	rabbit1 = Subject{Name: "rabbit1", Names: []string{"rabbit1", "haproxy", "localhost", "127.0.0.1", "::1"}}
 )
 
-// renewalPeriod is the interval at which the CA starts to issue new certificates.
+// renewalPeriod is how long the CA keeps issuing the same certificate for a subject before it issues a new
+// one.
 const renewalPeriod = Lifetime / 20 * 9
 
 func newAuthority(t *testing.T) *Authority {
@@ -36,6 +37,7 @@ func newAuthority(t *testing.T) *Authority {
 	return a
 }
 
+// issue issues a certificate at the given time, and returns it both as a PEM pair and in parsed form.
 func issue(t *testing.T, a *Authority, s Subject, renewal string, at time.Time) (Pair, *x509.Certificate) {
 	t.Helper()
 	pair, err := a.Issue(s, renewal, at)
@@ -68,6 +70,7 @@ func TestCertificatesAreTheSameUntilTheyAreRenewed(t *testing.T) {
 		assert.NotEqual(t, first.Chain, pair.Chain, name)
 		assert.NotEqual(t, first.Key, pair.Key, name)
 	}
+	// Changing only the host names of a subject changes its certificate, but not its key.
 	renamed, _ := issue(t, a, Subject{Name: "rabbit1", Names: []string{"rabbit.example.com"}}, "", now)
 	assert.NotEqual(t, first.Chain, renamed.Chain, "different names")
 	assert.Equal(t, first.Key, renamed.Key)
@@ -101,9 +104,12 @@ func TestHowLongCertificatesLast(t *testing.T) {
 		assert.Greater(t, leaf.NotAfter.Sub(now.Add(after)), 216*24*time.Hour, after)
 		assert.False(t, leaf.NotBefore.After(now.Add(after)), after)
 	}
+	// A certificate that is issued shortly before the CA expires must not outlive the CA.
 	_, last := issue(t, a, rabbit1, "", now.Add(AuthorityLifetime-time.Hour))
 	assert.Equal(t, now.Add(AuthorityLifetime), last.NotAfter)
-	_, early := issue(t, a, rabbit1, "", now.Add(-24*time.Hour)) // The clock was set back.
+	// If the clock is set back to before the CA was created, the certificate is valid from the same time as
+	// the CA.
+	_, early := issue(t, a, rabbit1, "", now.Add(-24*time.Hour))
 	assert.Equal(t, now.Add(-ClockSkew), early.NotBefore)
 }
 
@@ -211,6 +217,8 @@ func TestPEMContainsOnlyTheKeyAndCertificates(t *testing.T) {
 	assert.Equal(t, pair.PEM(), padded.PEM())
 }
 
+// The test simulates three certificate lifetimes, and tries to renew the certificate five times per
+// lifetime. The current certificate must never get close enough to its expiry to cause a warning.
 func TestCertificatesAreRenewedLongBeforeTheWarning(t *testing.T) {
 	for _, lifetime := range []time.Duration{2 * time.Minute, 7 * 24 * time.Hour, Lifetime} {
 		a := newAuthority(t)
@@ -232,6 +240,8 @@ func TestCertificatesAreRenewedLongBeforeTheWarning(t *testing.T) {
 				"the new certificate must be valid for a client whose clock is behind")
 			current = successor
 		}
+		// A certificate is renewed after about half of its lifetime, which makes about six renewals in three
+		// lifetimes.
 		assert.InDelta(t, 6, renewals, 1, lifetime)
 	}
 }
@@ -246,6 +256,8 @@ func TestWarningsAreRelativeToTheLifetime(t *testing.T) {
 	}
 }
 
+// The operator supplies only an intermediate CA certificate as the CA. Go would accept the chain, but
+// OpenSSL clients would not.
 func TestAChainMustEndAtARoot(t *testing.T) {
 	root := newAuthority(t)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

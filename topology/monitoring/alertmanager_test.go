@@ -8,6 +8,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// alertmanagerConf renders Alertmanager's configuration, and returns it both as text and as parsed YAML.
 func alertmanagerConf(t *testing.T, receivers string) (text string, file map[string]any) {
 	t.Helper()
 	text, err := AlertmanagerConf(receivers)
@@ -72,7 +73,7 @@ func TestTheWatchdogReachesOnlyItsOwnReceiver(t *testing.T) {
 		"route: {routes: [{receiver: ops, continue: true}]}")
 	assert.Len(t, file["receivers"], 2)
 	route := file["route"].(map[string]any)
-	assert.Equal(t, "ops", route["receiver"], "the dead man's switch is never the default")
+	assert.Equal(t, "ops", route["receiver"], "the watchdog receiver must never be the default receiver")
 	first := route["routes"].([]any)[0].(map[string]any)
 	assert.Equal(t, "watchdog", first["receiver"])
 	assert.Equal(t, []any{`alertname="Watchdog"`}, first["matchers"])

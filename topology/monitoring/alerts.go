@@ -92,8 +92,8 @@ func resourceRules(s Stack) []Rule {
 		},
 		{
 			// Require half an hour of samples, so that the first minutes after a start do not produce a prediction.
-			// Also require that the disk is still filling up, because a single large file, such as an image, looks
-			// like a steep trend for a whole hour.
+			// Also require that the trend holds over the last ten minutes, because writing a single large file, such
+			// as a container image, looks like a steep trend for a whole hour.
 			Name: "DiskFillsUp",
 			When: "a disk will reach its limit within 24 hours if the last hour's trend continues",
 			Expr: diskFullWithinADay("1h") + ` and ` + diskFullWithinADay("10m") +
@@ -334,9 +334,9 @@ func balancerRules(s Stack) []Rule {
 // jobAgents is the name of the Prometheus job that scrapes the agents.
 const jobAgents = "warren"
 
-// Normally a single agent exports the cluster-wide metrics, and another agent takes over when its node
-// stops. During a partition, agents on both sides export them. Alerts therefore aggregate these metrics so
-// that the agent with the most complete view takes precedence.
+// Normally a single agent exports the cluster-wide metrics, and another agent takes over when the first
+// agent's node stops. During a partition, agents on both sides export them. Alerts therefore aggregate
+// these metrics so that the agent with the most complete view takes precedence.
 
 // agentClock is the current time on an agent's host.
 const agentClock = `warren_agent_time_seconds{job="warren"}`

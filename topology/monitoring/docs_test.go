@@ -49,6 +49,7 @@ func TestDocumentationListsEveryAlert(t *testing.T) {
 func TestDocumentationListsTheScrapedPorts(t *testing.T) {
 	text, err := os.ReadFile("../../docs/hosts.md")
 	require.NoError(t, err)
+	// documented collects the rows of the firewall table that apply to an external Prometheus.
 	var documented string
 	for line := range strings.Lines(string(text)) {
 		if strings.HasSuffix(strings.TrimSpace(line), "and a Prometheus of your own |") {

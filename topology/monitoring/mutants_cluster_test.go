@@ -15,6 +15,7 @@ import (
 	"warren/topology"
 )
 
+// With the cluster build tag, all tests in this package use the promtool from the Prometheus image.
 func init() { promtool = promtoolInImage }
 
 // promtoolInImage runs promtool in the default Prometheus image.

@@ -48,6 +48,9 @@ func TestExpressionsParse(t *testing.T) {
 func TestPanelsCountAllClients(t *testing.T) {
 	tool, dir := promtool(t), t.TempDir()
 	require.NoError(t, os.Chmod(dir, 0o755))
+	// Each proxy of each load balancer has 3 sessions, and receives 1 connection and 100 bytes per second. The
+	// values are in promtool's notation, with one sample every five seconds. The panels must count the amqp
+	// and amqps proxies, but not the management proxy.
 	var series []map[string]string
 	for _, balancer := range []string{"haproxy-h1", "haproxy-h2"} {
 		for _, proxy := range []string{"amqp", "amqps", "management"} {

@@ -41,7 +41,7 @@ func queueMetric(name string, queues ...string) string {
 }
 
 // isNotStream returns an expression that filters out streams, which count all retained messages as ready.
-// It relies on the fact that a stream always reports 0 reductions.
+// It relies on the fact that a stream always reports 0 Erlang process reductions, unlike a queue.
 func isNotStream(queues ...string) string {
 	return queueMetric("process_reductions_total", queues...) + ` > 0`
 }

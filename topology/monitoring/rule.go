@@ -53,7 +53,7 @@ type Rule struct {
 const (
 	// scrapeInterval is the time between two scrapes. Nodes update their metrics every five seconds.
 	scrapeInterval = 5 * time.Second
-	// immediately is for conditions that a deployment never causes.
+	// immediately is for conditions that a deployment never causes, so there is no reason to wait.
 	immediately = 0
 	// afterThreeScrapes tolerates a failed scrape, and the few seconds that the parts of a cluster need to
 	// notice the same failure.
@@ -61,9 +61,10 @@ const (
 	// afterTwoObservations tolerates a single observation that happened to catch an election. The agent
 	// observes the queues every 15 seconds.
 	afterTwoObservations = 30 * time.Second
-	// afterRestart is longer than the restart of a node.
+	// afterRestart is longer than the restart of a node, so a restart does not fire the alert.
 	afterRestart = 2 * time.Minute
-	// whenSustained is for conditions that take a while to distinguish from a spike.
+	// whenSustained is for conditions that must last a while before they can be distinguished from a brief
+	// spike.
 	whenSustained = 10 * time.Minute
 )
 
@@ -126,9 +127,9 @@ func RuleFile(stack string, rules []Rule) string {
 	return renderYAML(ruleFile{[]ruleGroup{groupOf(stack, rules)}})
 }
 
-// Watchdog is the name of the alert that always fires. When a dead man's switch stops receiving it,
-// Prometheus or Alertmanager is down. It is not included in [Rules], and is not exported to an external
-// Prometheus.
+// Watchdog is the name of an alert that always fires. It is meant for an external service (a dead man's
+// switch) that raises an alarm when the alert stops arriving, because Prometheus or Alertmanager must then
+// be down. The alert is not included in [Rules], and is not exported to an external Prometheus.
 const Watchdog = "Watchdog"
 
 // OwnRuleFile renders the rule file of the stack's own Prometheus, which includes the watchdog alert.
@@ -140,6 +141,7 @@ func OwnRuleFile(s Stack) string {
 	return renderYAML(ruleFile{[]ruleGroup{groupOf(s.Name, Rules(s)), watchdog}})
 }
 
+// ruleGroupOf converts a stack's alerts to a Prometheus rule group.
 func groupOf(stack string, rules []Rule) ruleGroup {
 	group := ruleGroup{Name: RuleGroup(stack), Interval: formatDuration(scrapeInterval)}
 	for _, r := range rules {

@@ -110,7 +110,8 @@ func ruleTests(t *testing.T, selected []scenario) []byte {
 func runScenarios(t *testing.T, rules []Rule, selected []scenario) (string, error) {
 	t.Helper()
 	tool, dir := promtool(t), t.TempDir()
-	require.NoError(t, os.Chmod(dir, 0o755)) // The user in the container must be able to read it.
+	// The user that runs promtool in a container must be able to read the directory.
+	require.NoError(t, os.Chmod(dir, 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "rules.yml"), []byte(RuleFile("test", rules)), 0o644))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "test.yml"), ruleTests(t, selected), 0o644))
 	return tool(dir, "test", "rules", "test.yml")

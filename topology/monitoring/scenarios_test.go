@@ -11,11 +11,13 @@ import (
 type scenario struct {
 	name string
 	// changes contains the series that differ from a healthy stack, by name. The values use promtool's
-	// notation with one value per scrape. An empty string stands for a missing series.
+	// notation with one value per scrape: "3x12" is 3 followed by 12 repetitions, "0+5x12" starts at 0 and
+	// grows by 5 per scrape, and "_" is a missing sample. An empty string stands for a missing series.
 	changes map[string]string
 	// firing maps times since the start of the scenario to the complete list of alerts that must be firing.
 	firing map[time.Duration][]string
-	// nearMisses lists the alerts that the scenario almost triggers, but must not.
+	// nearMisses lists the alerts whose conditions the scenario comes close to, but which must not fire. The
+	// mutation test uses the list to select the scenarios for an alert.
 	nearMisses []string
 }
 
@@ -74,7 +76,8 @@ func queuesLedBy(node string) string {
 	return agentSeries("warren_quorum_queues_led", "rabbit1", fmt.Sprintf(`,node="%s"`, node))
 }
 
-// linkState returns the series for the state of a node's connection to a peer.
+// linkState returns the series for the state of a node's connection to a peer. The value 3 means that the
+// connection is up.
 func linkState(node, peer string) string {
 	return nodeSeries("erlang_vm_dist_node_state", node, fmt.Sprintf(`,peer="rabbit@%s"`, peer))
 }
@@ -98,7 +101,8 @@ const (
 // virtualAddressUp is the series that shows whether a load balancer responds at the virtual address.
 var virtualAddressUp = agentSeries("warren_virtual_address_answers", "rabbit1", "")
 
-// always repeats a value for an hour and twenty minutes.
+// always extends a value to an hour and twenty minutes of samples, which is longer than any scenario. The
+// value is either a constant such as "3", or a start and an increment per scrape such as "0+5".
 func always(value string) string { return value + "x" + fmt.Sprint(for1h+2*for10min) }
 
 // stepAfterOneMinute returns samples that have one value for the first minute, and another value from then
@@ -167,6 +171,7 @@ func onEveryNode(metric, labels, values string) map[string]string {
 // nodesDown returns the changes for nodes that stop after the first minute and stay down for the given
 // number of samples.
 func nodesDown(samples int, nodes ...string) map[string]string {
+	// outageFormat produces samples from two arguments: the normal value, and the value during the outage.
 	outageFormat := fmt.Sprintf("%sx%d %sx%d %s", "%[1]s", for1min-1, "%[2]s", samples-1, always("%[1]s"))
 	changes := map[string]string{activeServers: fmt.Sprintf(outageFormat, "3", fmt.Sprint(3-len(nodes)))}
 	for _, node := range nodes {
@@ -652,6 +657,7 @@ var scenarios = []scenario{
 	},
 }
 
+// merge combines sets of series. If a series is in several sets, the last set takes precedence.
 func merge(all ...map[string]string) map[string]string {
 	merged := map[string]string{}
 	for _, m := range all {

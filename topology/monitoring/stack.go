@@ -54,7 +54,8 @@ type Target struct {
 	Container string
 }
 
-// FromFirstHost returns the stack as seen by the first of its own Prometheus servers.
+// FromFirstHost returns the stack as seen by its own Prometheus. If the stack has two, this is the
+// Prometheus on the host of the first load balancer.
 func FromFirstHost(outputs topology.Outputs) Stack {
 	return FromHost(outputs, outputs.LoadBalancer.Host)
 }

@@ -48,10 +48,10 @@ const hashCost = 10
 var bcryptEncoding = base64.NewEncoding("./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789").
 	WithPadding(base64.NoPadding)
 
-// passwordHash returns the bcrypt hash of the statistics password, which is the only format that Prometheus
-// accepts. The salt is derived from the Erlang cookie and the password, because a hash that changed with
-// every rendering would replace the containers on every deployment. That rules out package bcrypt, which
-// always uses a random salt. The tests use it to verify this implementation.
+// passwordHash returns the bcrypt hash of the statistics password. Prometheus accepts no other hash format.
+// The salt is derived from the Erlang cookie and the password, because a hash that changed with every
+// rendering would replace the containers on every deployment. That rules out package bcrypt, which always
+// uses a random salt. The tests use package bcrypt to verify this implementation.
 func passwordHash(username string, s topology.Secrets) string {
 	const length = 16
 	purpose := "salt of the password of " + username

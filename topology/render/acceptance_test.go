@@ -35,8 +35,8 @@ import (
 // These tests validate the golden files with the real programs. HAProxy checks every haproxy.cfg, and a
 // node of the matching series boots with every rabbitmq.conf, advanced.config and enabled_plugins.
 
-// imageOfSeries lists the available images. No image can be built for 3.13, so its files are covered only
-// indirectly, by the tests of the series before and after it.
+// imageOfSeries maps each series to the image that the tests boot. No image can be built for 3.13, so its
+// files are covered only indirectly, by the tests of the series before and after it.
 var imageOfSeries = map[topology.Series]string{
 	{Major: 3, Minor: 10}: "warren/rabbitmq:3.10",
 	{Major: 4, Minor: 0}:  "warren/rabbitmq:4.0",
@@ -87,7 +87,7 @@ func TestNodesBootWithTheGoldenFiles(t *testing.T) {
 			node, err := docker.bootNode(t, image, cluster, readAll(t, dir))
 			require.NoError(t, err)
 
-			// A join job creates the administrator on a running node in the same way.
+			// Create the administrator through the management API, as a join job does.
 			agentPassword := sampleSecrets.AgentPassword()
 			administrator, err := os.ReadFile(filepath.Join(dir, "administrator.json"))
 			require.NoError(t, err)
@@ -223,7 +223,8 @@ func (d dockerEngine) checkHAProxyConf(t *testing.T, conf []byte) error {
 	return nil
 }
 
-// bootNode starts only the first node of a cluster, with the given files.
+// bootNode starts only the first node of a cluster, with the given files, and waits until it has booted. If
+// the node fails to boot, the error contains its log.
 func (d dockerEngine) bootNode(
 	t *testing.T, image string, c *topology.Cluster, files map[string][]byte,
 ) (*bootedNode, error) {
@@ -346,6 +347,7 @@ func (n *bootedNode) eval(t *testing.T, expression string) (answer string) {
 	t.Helper()
 	reached := func(context.Context) error {
 		answer = n.run(t, "rabbitmqctl", "--quiet", "eval", expression)
+		// The error text has no spaces, because run removes all white space from the output.
 		if strings.Contains(answer, "unabletoperformanoperationonnode") {
 			return errors.New(answer)
 		}
@@ -385,6 +387,7 @@ func filesOf(t *testing.T, c *topology.Cluster) map[string][]byte {
 	return files
 }
 
+// readGoldenFiles returns the contents of all files in a directory, by file name.
 func readAll(t *testing.T, dir string) map[string][]byte {
 	t.Helper()
 	entries, err := os.ReadDir(dir)

@@ -59,21 +59,21 @@ type detection struct {
 
 var detections = map[topology.FailureDetection]detection{
 	topology.DetectFast: {
-		// This allows ten retransmissions on a LAN, where the retransmission timer starts at 200 ms and a round
-		// trip takes less than a millisecond. On a lossy network with 200 ms of latency, it allows three round
-		// trips.
+		// Two seconds allow ten retransmissions on a LAN, where the retransmission timer starts at 200 ms and a
+		// round trip takes less than a millisecond. On a lossy network with 200 ms of latency, they allow three
+		// round trips.
 		UserTimeout: 2 * time.Second,
 		// A hung node is marked down after 3.75 to 6.25 s. The longest expected garbage collection pause is 2 s.
 		NetTickTime: 5 * time.Second,
 		// Connecting takes milliseconds on a LAN, and less than a second with a round-trip time of 200 ms.
 		NetSetupTime: time.Second,
-		// By this time, HAProxy has closed the connections to a partitioned or frozen node, so its consumers will
-		// not return. A consumer that is connected to the node directly may see its messages delivered to another
-		// consumer as well.
+		// After five seconds, HAProxy has closed the client connections to a partitioned or frozen node, so the
+		// consumers on that node will not return. A consumer that is connected to the node directly may see its
+		// messages delivered to another consumer as well.
 		ConsumerDisconnectedTimeout: 5 * time.Second,
-		// A node counts as down only when its sockets have closed or UserTimeout or NetTickTime has expired,
-		// which a brief hiccup does not cause. On a slower network, the random wait is useful because it gives
-		// the node time to return.
+		// It is safe to start elections immediately, because a node counts as down only when its sockets have
+		// closed or UserTimeout or NetTickTime has expired, which a brief hiccup does not cause. The other modes
+		// keep the random wait, because on a slower network it gives the node time to return.
 		PromptElection: true,
 		QuietRaft:      true,
 		// A dead server refuses the next check and two more within half a second, so it is marked down within
@@ -83,8 +83,8 @@ var detections = map[topology.FailureDetection]detection{
 		FastInterval:  250 * time.Millisecond,
 		Fall:          3,
 		Rise:          2,
-		// A check waits for the agent as well as for the kernel. A harmless pause must not make three checks in a
-		// row fail.
+		// A check needs a response from the node's agent, not only from the kernel, so a pause can delay it. The
+		// timeout is long enough that a harmless pause does not make three checks in a row fail.
 		CheckTimeout: 2 * time.Second,
 		// The kernel accepts connections immediately even if the server is busy, so this only has to cover a
 		// round trip of 200 ms. It must be short because, until the checks mark a dead server as down, that

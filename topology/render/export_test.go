@@ -1,7 +1,7 @@
 package render
 
-// Exports for the tests in package render_test. They cannot be in this package, because they import
-// stackconfig, which imports render.
+// These are exported for the tests in package render_test. Those tests cannot be in package render, because
+// they import stackconfig, which imports render.
 var (
 	Detections   = detections
 	DetectionOf  = detectionOf

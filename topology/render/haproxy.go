@@ -68,8 +68,8 @@ func (d haproxyData) NodeProbePort(n topology.Node) int {
 // line of haproxy.cfg. Requests contain passwords, so the certificate of a node that is reached over TLS is
 // verified.
 //
-// The nodes do not request a client certificate from HAProxy. It is configured anyway, because HAProxy 2.6
-// can replace the CA at runtime only for servers that have a client certificate.
+// The nodes do not request a client certificate from HAProxy. A client certificate is configured anyway,
+// because HAProxy 2.6 can replace the CA at runtime only for servers that have one.
 func (d haproxyData) ManagementServer(n topology.Node) string {
 	if n.Host == d.host || !d.NeedsTLSBetweenHosts() {
 		return fmt.Sprintf("%s:%d", d.Address(n), topology.ManagementPort)
@@ -111,7 +111,8 @@ func (d haproxyData) Relays() []relay {
 	for _, p := range d.Protocols() {
 		balance := "leastconn"
 		if p.Key == topology.StreamProtocol {
-			// Stream clients keep reconnecting until they reach a specific node.
+			// Stream clients keep reconnecting until they reach a specific node, so successive connections must go
+			// to different nodes.
 			balance = "roundrobin"
 		}
 		add := func(titleSuffix, name string, port, offset int) {

@@ -42,8 +42,8 @@ func TestHealthChecksDoNotUseTheManagementAPI(t *testing.T) {
 	}
 }
 
-// With TLS, the plain-text port exists only for keepalived's check on the same host, and does not serve
-// metrics.
+// With TLS, HAProxy serves its metrics only over TLS. It listens on the plain-text metrics port only if the
+// stack has a virtual address, because keepalived's health check needs that port.
 func TestMetricsOfHAProxyOverTLS(t *testing.T) {
 	metrics := func(config topology.Config) string {
 		c, err := stackconfig.New("dev", config)
@@ -70,6 +70,7 @@ func TestHAProxyReachesOtherHostsOverTLS(t *testing.T) {
 	})
 	require.NoError(t, err)
 	conf := render.HAProxyConf(c.Balancers()[0], sampleSecrets)
+	// Find the server lines for the node on host h2, and capture the port and the options of each.
 	servers := regexp.MustCompile(`(?m)^    server \S+ 192\.0\.2\.2:(\d+)(.*)$`).FindAllStringSubmatch(conf, -1)
 	require.Len(t, servers, 5, "two servers each for AMQP and management, and one for the connection probe")
 	for _, server := range servers {

@@ -56,8 +56,8 @@ func (d keepalivedData) RouterID() int {
 // Bits returns the length of the virtual address in bits.
 func (d keepalivedData) Bits() int { return d.virtualAddress().BitLen() }
 
-// AdvertisementInterval returns the interval in seconds at which the current owner announces itself.
-// Another host takes over the address after three missed announcements.
+// AdvertisementInterval returns the interval in seconds at which the host that has the virtual address
+// sends VRRP advertisements. Another host takes over the address after three missed advertisements.
 func (d keepalivedData) AdvertisementInterval() string {
 	if d.Cluster.FailureDetection == topology.DetectFast {
 		return "0.5"

@@ -13,8 +13,8 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// Every key that the templates render must be protected from overrides, even if it has no explicit
-// reservation.
+// An operator must not be able to change a key that the templates render, even if stackconfig does not list
+// the key as reserved. The only exceptions are the OverridableKeys.
 func TestEveryRenderedKeyIsProtected(t *testing.T) {
 	for _, v := range variants {
 		cluster, err := stackconfig.New("test", v.config)

@@ -12,9 +12,10 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// After the administrator is renamed, the previous administrator is stale. Users that Warren did not
-// create, and users that it still manages, are not.
+// After the administrator is renamed, StaleUsers must report the previous administrator so that it is
+// deleted. It must not report users that Warren did not create, or users that Warren still manages.
 func TestPreviousAdministratorIsStale(t *testing.T) {
+	// tagsByUser simulates the users of a cluster. It starts with two users that Warren did not create.
 	tags := map[string][]string{"somebody": {"administrator"}, "app": {}}
 	for _, username := range []string{"admin", "operator"} { // Deploy two configurations in turn.
 		c, err := stackconfig.New("dev", topology.Config{Username: username})

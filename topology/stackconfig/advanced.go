@@ -11,11 +11,12 @@ import (
 var (
 	// applicationPattern matches the name of an Erlang application.
 	applicationPattern = regexp.MustCompile(`^[a-z][a-z0-9_]*$`)
-	// termKey matches the key of a {key, value} tuple at any depth.
+	// termKeyPattern matches the key of a {key, value} tuple at any depth.
 	termKey = regexp.MustCompile(`\{\s*([a-z][A-Za-z0-9_]*)\s*,`)
-	// quotedKey matches a quoted atom that would also be valid without quotes.
+	// quotedKeyPattern matches a quoted atom that would also be valid without quotes.
 	quotedKey = regexp.MustCompile(`^'[a-z][A-Za-z0-9_]*'$`)
-	// erlangText matches strings, quoted atoms and comments, which must not be searched for keys.
+	// literalOrCommentPattern matches Erlang strings, quoted atoms and comments, which must not be searched
+	// for keys.
 	erlangText = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|%[^\n]*`)
 )
 

@@ -43,6 +43,7 @@ func Decode(raw map[string]string) (topology.Config, topology.Problems) {
 	return config, problems
 }
 
+// reportUnknownKey reports that name is not one of the keys of fields, and suggests a similar key.
 func (c checker) unknownKey(name string, fields map[string]reflect.Value) {
 	c.add("is an unknown key", "remove it"+suggest.DidYouMean(name, slices.Sorted(maps.Keys(fields))))
 }
@@ -50,7 +51,8 @@ func (c checker) unknownKey(name string, fields map[string]reflect.Value) {
 // decodeValue sets a field from JSON. It decodes the keys of a map and the entries of a list of maps
 // individually, so that one problem does not hide another.
 func decodeValue(c checker, text string, field reflect.Value) {
-	// In a Config, 0 selects the default, so an explicit 0 would be ignored silently.
+	// A zero field in a Config is later replaced with its default, so an explicit 0 would be silently ignored.
+	// It is reported as a problem instead.
 	const zeroRemedy = "use a positive number, or remove the setting to use the default"
 	trimmed := strings.TrimSpace(text)
 	switch value := field.Addr().Interface().(type) {
@@ -86,7 +88,8 @@ func decodeValue(c checker, text string, field reflect.Value) {
 		*value = decodeList[topology.Backlog](c, text, "use a list such as "+backlogsExample)
 	case *topology.NodesConfig:
 		if count, err := strconv.Atoi(trimmed); err == nil {
-			// The empty list keeps a count of 0 from selecting the default.
+			// Set List to an empty, non-nil slice. Otherwise "nodes: 0" would decode to the zero NodesConfig, which
+			// build replaces with the default of three nodes instead of reporting it as invalid.
 			*value = topology.NodesConfig{Count: count, List: []topology.Node{}}
 			return
 		}
@@ -125,6 +128,8 @@ var kindDescriptions = map[reflect.Kind]string{
 	reflect.Map:     "a map, such as {rabbit2: ram}",
 }
 
+// decodeList decodes a JSON list one entry at a time. If text is not a list, it reports a problem with the
+// given remedy and returns nil.
 func decodeList[T any](c checker, text, remedy string) []T {
 	var entries []json.RawMessage
 	if err := json.Unmarshal([]byte(text), &entries); err != nil {

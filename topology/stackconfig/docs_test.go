@@ -14,6 +14,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// stackFileExample matches a YAML code block in Markdown that shows a stack's configuration file.
 var yamlBlock = regexp.MustCompile("(?ms)^```yaml\n(config:\n.*?)^```")
 
 // Readers must be able to copy the Pulumi.<stack>.yaml examples from the documentation unchanged.

@@ -76,6 +76,8 @@ func TestOutputsOfHosts(t *testing.T) {
 
 func TestInvalidHostsAreReported(t *testing.T) {
 	three := hostsWith(func(*topology.Host) {})
+	// nodesPinnedTo returns three nodes as JSON, of which the first two are pinned to the given hosts. An
+	// empty host name leaves the node unpinned.
 	pin := func(first, second string) string {
 		return fmt.Sprintf(`[{"name":"a","host":%q},{"name":"b","host":%q},{"name":"c"}]`, first, second)
 	}

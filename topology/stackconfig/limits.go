@@ -17,23 +17,27 @@ const (
 	// minMemoryLimit is the lowest limit at which the default watermark reaches MinWatermarkBytes.
 	minMemoryLimit = 320 << 20
 
-	// minWatermark is 1 %. No machine is so large that a lower watermark would make sense.
+	// minWatermark is the lowest accepted memory high watermark, 1 % of the memory. No machine is so large
+	// that a lower watermark would make sense.
 	minWatermark = 0.01
 	// maxSafeWatermark is the highest watermark that RabbitMQ recommends
 	// (https://www.rabbitmq.com/docs/memory).
 	maxSafeWatermark = 0.7
-	// MinWatermarkBytes covers the memory of an idle node, 118 to 143 MiB, plus room for some messages. A node
-	// whose watermark is below its idle memory use blocks publishers forever.
+	// MinWatermarkBytes is the lowest accepted memory high watermark in bytes. It covers the memory of an idle
+	// node, 118 to 143 MiB, plus room for some messages. A node whose watermark is below its idle memory use
+	// blocks publishers forever.
 	MinWatermarkBytes = 192 << 20
 	// maxMemoryShare is the fraction of a machine's memory that all nodes on it may use together before they
 	// block publishers.
 	maxMemoryShare = 0.75
 
-	// minDiskFreeLimit is RabbitMQ's default. A lower value usually means that the unit was forgotten.
+	// minDiskFreeLimit is the lowest accepted disk free limit in bytes, which is RabbitMQ's default. A lower
+	// value usually means that the unit was forgotten.
 	minDiskFreeLimit = 50_000_000
 
-	// minConnectionMax leaves room for Warren's own clients. A producer that looks for its queue's leader
-	// opens a connection to every node, and consumers and the command-line tool need connections too.
+	// minConnectionMax is the lowest accepted value of warren:connectionMax. It leaves room for Warren's own
+	// clients: a producer that looks for its queue's leader opens a connection to every node, and consumers
+	// and the command-line tool need connections too.
 	minConnectionMax = 16
 	// minSafeHeartbeat is the shortest heartbeat, in seconds, that does not cause a warning.
 	minSafeHeartbeat = 5

@@ -82,7 +82,9 @@ func TestTheDefaultClusterFitsAMachineOf4GiB(t *testing.T) {
 	assert.Equal(t, "1073741824", settingIn(t, conf, "total_memory_available_override_value"))
 }
 
-// Without a memory limit, each node assumes that it can use all of the machine's memory.
+// Without a memory limit, each node applies the watermark to all of the machine's memory. A watermark at
+// which the nodes together could exhaust the machine must be rejected, and the value that the error
+// suggests must be accepted.
 func TestNodesWithoutALimitShareTheirMachine(t *testing.T) {
 	for nodes := minNodes; nodes <= maxNodes; nodes++ {
 		config := rawSettings{"nodes": strconv.Itoa(nodes), "memoryLimit": "none", "memoryHighWatermark": "0.6"}
@@ -153,6 +155,7 @@ func numberIn(t require.TestingT, conf, section, keyword string) int {
 }
 
 func TestLoadBalancerLimitCoversAllNodes(t *testing.T) {
+	// The load balancer's limit is the sum of the nodes' limits, but it counts at most eight nodes.
 	for nodes, want := range map[int]int{3: 3000, 5: 5000, 8: 8000, 15: 8000} {
 		c, err := New("dev", topology.Config{Nodes: topology.NodesConfig{Count: nodes}, ConnectionMax: 1000})
 		require.NoError(t, err)

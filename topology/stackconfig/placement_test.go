@@ -78,6 +78,7 @@ func TestSpreadProperties(t *testing.T) {
 			}
 		}
 
+		// Replace one host with a host named "new" in the same zone.
 		lost := rapid.IntRange(0, len(hosts)-1).Draw(t, "lost")
 		after := slices.Clone(hosts)
 		after[lost].Name = "new"
@@ -91,6 +92,8 @@ func TestSpreadProperties(t *testing.T) {
 	})
 }
 
+// Host h2 is removed, and its replacement h4, which is in the same zone, comes last in the list. Only the
+// member that was on h2 may move.
 func TestAHostAtTheEndOfTheListMovesNothingElse(t *testing.T) {
 	hosts := hostsInZones("a", "b", "c", "b")
 	before := spread(hosts[:3], make([]string, 3))

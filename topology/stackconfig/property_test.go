@@ -104,16 +104,20 @@ func TestAcceptedConfigurationsRenderUsableFiles(t *testing.T) {
 		conf := files["rabbitmq.conf"]
 		keys, ok := parseLikeRabbitMQ(conf, true)
 		require.True(t, ok)
+		// A key may appear twice only where one of the operator's lines sets it again.
 		require.Equal(t, len(slices.Compact(slices.Sorted(slices.Values(keys)))), len(keys)-countOverrides(c))
 		require.Regexp(t, erlangFloatPattern, settingIn(t, conf, "vm_memory_high_watermark.relative"))
 		require.Regexp(t, `^[0-9]+$`, settingIn(t, conf, "disk_free_limit.absolute"))
 		require.Equal(t, "5672", settingIn(t, conf, "listeners.tcp.default"))
 		require.Equal(t, topology.DefinitionsPath, settingIn(t, conf, "definitions.local.path"))
 
+		// The watermark must leave enough memory for an idle node. Without a memory limit, the watermarks of all
+		// nodes together must not exceed 75 % of the machine's memory.
 		memory := c.MemoryHighWatermark * float64(c.MemoryLimit.Bytes())
 		share := c.MemoryHighWatermark * float64(len(c.Nodes))
 		require.True(t, memory >= 192<<20 || c.MemoryLimit.Bytes() == 0 && share <= 0.75)
 		require.LessOrEqual(t, c.OpenFiles(), 1<<20)
+		// Each node appears in haproxy.cfg under two distinct names, as a regular server and as a backup server.
 		servers := serversOf(c)
 		require.Len(t, slices.Compact(slices.Sorted(slices.Values(servers))), 2*len(c.Nodes))
 	})

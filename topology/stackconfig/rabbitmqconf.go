@@ -76,7 +76,8 @@ func renderedValues(c *topology.Cluster) map[string]string {
 		values["stream.replication.port_range.min"] = ""
 		values["stream.replication.port_range.max"] = ""
 	}
-	// A trial node would not detect that these users are restricted, because it has only a loopback address.
+	// Warren's users must not be restricted to loopback connections. The trial node would not detect such a
+	// restriction, because it has only a loopback address.
 	values["loopback_users."+topology.AgentUsername] = "false"
 	values["loopback_users."+c.Username] = "false"
 	for _, n := range c.Nodes {
@@ -91,8 +92,8 @@ func renderedValues(c *topology.Cluster) map[string]string {
 	return values
 }
 
-// AnnotateConfError appends to an error message from RabbitMQ the lines of warren:rabbitmqConf that the
-// message refers to. Secret values from warren:rabbitmqConf are hidden in the result.
+// AnnotateConfError returns an error message from RabbitMQ, followed by the lines of warren:rabbitmqConf
+// that the message refers to. Secret values from warren:rabbitmqConf are hidden in the result.
 func AnnotateConfError(c *topology.Cluster, message string) string {
 	settings, _ := parseConf(c.RabbitMQConf)
 	var lines strings.Builder
@@ -137,19 +138,21 @@ type confSetting struct {
 	Key, Canonical, Value string
 }
 
-// settingLine splits a line in the same way as RabbitMQ's parser (conf_parse.peg in cuttlefish). The words
-// of a key may contain letters, digits, '-', '_' and escaped dots. Only spaces and tabs count as white
-// space.
+// settingLine splits a line into its key and its value in the same way as RabbitMQ's parser (conf_parse.peg
+// in cuttlefish). The words of a key may contain letters, digits, '-', '_' and escaped dots. Only spaces
+// and tabs count as white space.
 var settingLine = regexp.MustCompile(`^[ \t]*(` + word + `(?:\.` + word + `)*)[ \t]*=[ \t]*(.*)$`)
 
+// keyWordPattern matches one of the dot-separated words of a key.
 const word = `(?:\\\.|[A-Za-z0-9_-])+`
 
 // includeLine matches a directive that includes another file.
 var includeLine = regexp.MustCompile(`^[ \t]*include[ \t]`)
 
 // parseConf returns the settings in rabbitmq.conf text. It parses each line independently of the previous
-// lines, so that no setting can be hidden. A value must therefore end on the line where it starts. RabbitMQ
-// 4.0 and later allow a quoted value to span lines, but older series would fail to start.
+// lines, so that a reserved setting cannot escape validation by appearing to be part of a multi-line value.
+// A value must therefore end on the line where it starts. RabbitMQ 4.0 and later allow a quoted value to
+// span lines, but older series would fail to start.
 func parseConf(text string) (settings []confSetting, problems topology.Problems) {
 	for number, line := range numberedLines(text) {
 		content := strings.Trim(line, " \t")

@@ -15,7 +15,8 @@ import (
 	"warren/topology/render"
 )
 
-// The additional lines are validated against the cluster's rendered files, and every problem is reported.
+// The lines in warren:rabbitmqConf are validated against the files that Warren renders for the cluster.
+// Each of the three lines has a different problem, and all three must be reported.
 func TestExtraLinesAreChecked(t *testing.T) {
 	const lines = "heartbeat = 1\nmqtt.listeners.tcp.1 = 15692\nnonsense"
 	for _, image := range []string{"rabbitmq:3.10", "rabbitmq:4.0", "rabbitmq:4.3"} {
@@ -148,11 +149,13 @@ func TestManagedUsersCannotBeRestrictedToLoopback(t *testing.T) {
 	assert.ErrorContains(t, err, "sets loopback_users.admin")
 }
 
-// renderedKeys stands in for the settings that Warren renders.
+// sampleRenderedValues stands in for the rabbitmq.conf settings that Warren renders. The made-up key
+// brand.new represents a rendered key that has no entry in reservations.
 var renderedKeys = map[string]string{
 	"heartbeat": "60", "log.console": "true", "queue_leader_locator": "balanced", "brand.new": "0",
 }
 
+// samplePortsInUse stands in for the ports that are in use inside a node's container.
 var takenPorts = map[int]string{4369: "epmd", 5672: "AMQP", 15672: "the management interface"}
 
 // confProblemsText returns all problems with the given lines as one string.

@@ -18,8 +18,8 @@ type reservation struct {
 //
 // A key that Warren renders into rabbitmq.conf is protected even without an entry here, unless it is in
 // OverridableKeys. An entry is useful if it gives a better explanation, or if the key is not rendered for
-// every cluster. Problems that show up on a single node, such as a setting that locks out Warren's agent,
-// need no entry either, because the trial node detects them.
+// every cluster. A setting that fails even on a single node, such as one that locks out Warren's agent,
+// needs no entry either, because the trial node detects the failure.
 var reservations = []reservation{
 	{
 		keys:   []string{"cluster_formation"},

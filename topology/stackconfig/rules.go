@@ -112,7 +112,8 @@ func checkSeries(c checker, series string) {
 		}
 		return
 	}
-	// A tag older than any supported series is taken to be the image's own version number.
+	// A tag that looks like an unsupported old series, such as 1.0, is assumed to be the version of a custom
+	// image rather than of RabbitMQ, so it does not conflict with warren:series.
 	if tagSeries, _ := seriesOfImage(c.Image); tagSeries != c.Series &&
 		tagSeries.Compare(topology.OldestSeries) >= 0 {
 		c.add(fmt.Sprintf("is %s, but the tag of %s indicates %s", c.Series, c.Image, tagSeries),

@@ -11,7 +11,8 @@ import (
 // FileSchema returns the schema of Pulumi.<stack>.yaml.
 func FileSchema() *topology.Schema {
 	encrypted := &topology.Schema{Type: "object", Required: []string{"secure"}}
-	quoted := &topology.Schema{Type: "string", Pattern: `^(true|false|[0-9.]+)$`} // Pulumi quotes these.
+	// Pulumi writes booleans and numbers to the file as quoted strings.
+	quoted := &topology.Schema{Type: "string", Pattern: `^(true|false|[0-9.]+)$`}
 	config := &topology.Schema{
 		Type: "object", Properties: map[string]*topology.Schema{}, AdditionalProperties: false,
 		PatternProperties: map[string]*topology.Schema{"^(docker|pulumi):": {}},
@@ -56,7 +57,8 @@ func SettingsSchema() *topology.Schema {
 	return all
 }
 
-// markup matches the Markdown in a description, and keeps the text of links.
+// markupPattern matches the backticks and links in a Markdown description. Replacing the matches with "$1"
+// removes the markup and keeps the text of the links.
 var markup = regexp.MustCompile("`|" + `\[([^]]+)\]\([^)]+\)`)
 
 // schemaOf returns the schema of the values that [Decode] accepts for a type.

@@ -220,7 +220,8 @@ type section struct {
 // setting is one key of a stack's configuration.
 type setting struct {
 	key string
-	// field stores the setting's value, and fallback is its default. Both are zero Values for a secret.
+	// field is the Config field that stores the setting's value, and defaultValue is its default. For a
+	// secret, both are the zero reflect.Value.
 	field, fallback reflect.Value
 	check           func(checker)
 	// description and defaultText are Markdown. defaultText describes a default that is not a fixed value.
@@ -230,7 +231,8 @@ type setting struct {
 // rule validates the value of a setting after the defaults have been filled in.
 type rule[T any] = func(c checker, value T)
 
-// define returns a setting that is stored in the given field.
+// define returns a setting that is stored in the given field, has the given default value, and is validated
+// by the rules.
 func define[T any](key string, field *T, fallback T, description string, rules ...rule[T]) setting {
 	return setting{
 		key: key, field: reflect.ValueOf(field).Elem(), fallback: reflect.ValueOf(fallback),
@@ -249,7 +251,8 @@ func secret(key, defaultText, description string) setting {
 	return setting{key: key, description: description, defaultText: defaultText}
 }
 
-// byDefault documents a default that depends on other settings. The value itself is filled in by derive.
+// withDefaultText returns the setting with a description of its default for the documentation. It is used
+// for defaults that depend on other settings, whose values the function derive fills in.
 func (s setting) byDefault(text string) setting {
 	s.defaultText = text
 	return s

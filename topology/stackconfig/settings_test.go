@@ -54,7 +54,8 @@ func TestSettingsAreDocumented(t *testing.T) {
 func TestSettingsAreDeclaredToPulumi(t *testing.T) {
 	var b strings.Builder
 	for _, s := range allSettings(new(topology.Config)) {
-		// Pulumi requires a default for every declared setting, and 0 is not an accepted value.
+		// Skip nested settings and secrets. Also skip integer settings whose default is 0, because Pulumi
+		// requires a default for every declared setting, and Warren rejects an explicit 0.
 		if s.key != rootKey(s.key) || !s.field.IsValid() || s.fallback.CanInt() && s.fallback.IsZero() {
 			continue
 		}

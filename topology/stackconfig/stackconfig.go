@@ -55,8 +55,9 @@ func ForProduction(c topology.Config) topology.Config {
 		c.Application = topology.FilesConfig{}
 	}
 
-	// Use the standard TLS ports only if the plain-text ports have their defaults. Otherwise derive adds the TLS
-	// offset to the plain-text ports.
+	// Use the standard TLS ports only if the operator has not set the plain-text ports. Otherwise the TLS
+	// ports stay unset here, and the function derive later sets them to the plain-text ports plus the TLS
+	// offset.
 	p := &c.Ports
 	if p.LoadBalancerAMQP == 0 {
 		p.LoadBalancerAMQPTLS = cmp.Or(p.LoadBalancerAMQPTLS, topology.AMQPTLSPort)

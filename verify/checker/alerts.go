@@ -45,22 +45,23 @@ type AlertExpectation struct {
 	May []string
 }
 
-// These are the deadlines for alerts. Each is the rule's waiting period, plus a multiple of the additional
-// delay that was measured on two cores under a tenfold overload. docs/monitoring.md lists the measurements.
+// These are the deadlines for alerts. Each is the time that the alerting rule waits before it fires, plus a
+// margin. The margin is a multiple of the additional delay that was measured on two cores under a tenfold
+// overload. docs/monitoring.md lists the measurements.
 const (
 	// AtOnce is for rules without a waiting period. These were measured to fire after 4 to 7 s.
 	AtOnce = 25 * time.Second
 	// Soon is for rules that wait for 15 s. These were measured to fire after 13 to 27 s, which includes the
 	// time that the cluster takes to detect the failure.
 	Soon = 60 * time.Second
-	// AfterTwoPolls is for the rule that waits for two polls of the queues. It was measured to fire after 48
-	// s.
+	// AfterTwoPolls is for the rule that waits for two polls of the queues. That rule was measured to fire
+	// after 48 s.
 	AfterTwoPolls = 90 * time.Second
 	// AfterRestart is for rules that allow two minutes for a node to restart. These were measured to fire
 	// after 125 to 133 s.
 	AfterRestart = 170 * time.Second
-	// AfterRestartPolled is for the same rules, when an agent first has to see the problem in its next poll of
-	// the queues.
+	// AfterRestartPolled is like AfterRestart, for a problem that becomes visible only when an agent next
+	// polls the queues.
 	AfterRestartPolled = 200 * time.Second
 )
 
@@ -122,7 +123,7 @@ func (e AlertExpectation) SatisfiedBy(fired []FiredAlert) bool {
 	return true
 }
 
-// Lenient returns an expectation that allows the same alerts, but requires none of them.
+// Lenient returns an expectation that allows every alert that e requires or allows, but requires none.
 func (e AlertExpectation) Lenient() AlertExpectation {
 	may := slices.Clone(e.May)
 	for _, required := range e.Must {
@@ -155,7 +156,7 @@ type AlertOutcome struct {
 //
 // An alert is attributed to a fault if it started firing between the start of that fault and the start of
 // the next. An alert that started before the first fault is ignored, unless that fault does nothing to the
-// cluster, in which case it is checked like any other.
+// cluster. In that case, the alert is attributed to the first fault.
 func CheckAlerts(
 	h history.History, fired []FiredAlert, expected map[string]AlertExpectation,
 ) ([]AlertOutcome, []Violation) {

@@ -24,6 +24,7 @@ func historyWithAlertFault(name string) history.History {
 	}
 }
 
+// fires returns an alert that was firing during the given period.
 func fires(alert string, from, to time.Duration) FiredAlert {
 	return FiredAlert{alert, history.Span{From: from, To: to}}
 }
@@ -72,13 +73,15 @@ func TestCheckAlerts(t *testing.T) {
 	}
 }
 
-// A broken rule that is always true fires before any fault starts. A run without faults must catch that.
+// A broken alerting rule that is always true starts firing before the first fault. Such early alerts are
+// normally ignored, but they must fail a run whose fault does nothing.
 func TestAnyAlertFailsARunWithoutFaults(t *testing.T) {
 	h := historyWithAlertFault(history.Nothing)
 	alwaysFiring := []FiredAlert{fires("NodeDown", 0, 120*sec)}
 	outcomes, violations := CheckAlerts(h, alwaysFiring, nil)
 	assert.Equal(t, []Kind{FalseAlarm}, violationKinds(violations))
 	assert.Equal(t, []AlertOutcome{{history.Nothing, "NodeDown", 0, true, 0}}, outcomes)
+	// Put a real fault before the harmless one. The early alert is now ignored.
 	h.Faults = append(historyWithAlertFault("broken").Faults, h.Faults...)
 	_, violations = CheckAlerts(h, alwaysFiring,
 		map[string]AlertExpectation{"broken": {May: []string{"NodeDown"}}})
@@ -100,8 +103,8 @@ func TestAlternativeAlertSatisfiesRequirement(t *testing.T) {
 	assert.Contains(t, violations[0].Text, "NodeDown or ServerDown did not fire")
 }
 
-// On a slow machine, alerts may take longer to fire, and some are allowed because a node is slow to
-// restart.
+// On a slow machine, alerts may take longer to fire. If a node takes more than two minutes to restart,
+// NodeDown is not a false alarm either.
 func TestSlowMachinesGetMoreTime(t *testing.T) {
 	expected := map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec)}
 	h := historyWithAlertFault("broken")
@@ -157,7 +160,8 @@ func TestAFaultStaysUntilAllItsAlertsFire(t *testing.T) {
 	assert.True(t, AlertExpectation{}.SatisfiedBy(nil))
 }
 
-// A typo in an alert name would create an exception that never applies.
+// The checker exempts certain alerts by name. A misspelled name would create an exemption that never
+// applies.
 func TestExceptionsNameExistingAlerts(t *testing.T) {
 	alerts := map[string]monitoring.Rule{}
 	for _, r := range monitoring.Rules(monitoring.FromFirstHost(topology.Outputs{Stack: "test"})) {

@@ -56,10 +56,13 @@ func unexplainedLosses(h history.History, g Guarantee, lossyFaults []lossyFault)
 	return lost
 }
 
-// explainsUnreplicatedLoss reports whether the fault can account for the loss of a message from a queue on
-// a single node. The message may have been in the queue even though later messages were delivered, because
-// a broken connection can hold it unacknowledged. The stored messages are in a different queue, which may
-// be on another node.
+// explainsUnreplicatedLoss reports whether the fault can account for the loss of a message from a queue
+// that exists on only one node.
+//
+// Any message that was published before the fault was healed may still have been in the queue. That is true
+// even if later messages were delivered, because the message may have been sent on a broken connection and
+// never acknowledged. A fault that spares the main queue's node can explain only losses on the
+// history.Stored path, whose queue may be on another node.
 func (f lossyFault) explainsUnreplicatedLoss(p history.Publish) bool {
 	return p.At <= f.healedAt() && (f.spares != QueueNode || p.Path == history.Stored)
 }
@@ -72,8 +75,8 @@ func (f lossyFault) explainsUnreplicatedLoss(p history.Publish) bool {
 //
 // After the truncation, new messages reuse the lost offsets. A consumer that had already read further
 // resumes at its old offset, and RabbitMQ skips everything before that offset. Such a consumer can miss
-// messages that were published after the power failure. This does not apply to the stored messages, which
-// are read from the beginning.
+// messages that were published after the power failure. That cannot happen on the history.Stored path, whose
+// stream is read from the beginning.
 func streamLossExplainer(
 	h history.History, delivered map[string]bool,
 ) func(lossyFault, history.Publish) bool {

@@ -30,7 +30,7 @@ type Availability struct {
 	Down time.Duration `json:"down"`
 }
 
-// measureAvailability summarizes the result of gaps.
+// measureAvailability summarizes the gaps between a series of events, as returned by the gaps function.
 func measureAvailability(gaps []history.Span) Availability {
 	a := Availability{Count: len(gaps) - 1}
 	for _, gap := range gaps {
@@ -63,8 +63,8 @@ func gaps(moments []time.Duration, traffic history.Span) []history.Span {
 }
 
 // serviceGaps contains the gaps between confirms and between deliveries, by path. The key "" stands for all
-// paths together. Confirms on the history.Stored path are excluded, because no client waits for that queue,
-// and its leader may be on a node that the fault does not affect.
+// paths together. Confirms on the history.Stored path are excluded, because they could hide an outage: that
+// path uses a separate queue, whose leader may be on a node that the fault does not affect.
 type serviceGaps struct {
 	confirms, deliveries map[string][]history.Span
 }

@@ -63,6 +63,7 @@ func withOutage(h history.History, path string, span history.Span) history.Histo
 	return h
 }
 
+// kinds returns the kind of each violation in a result.
 func kinds(result Result) []Kind {
 	var kinds []Kind
 	for _, violation := range result.Violations {
@@ -165,7 +166,8 @@ func TestUnknownOutcomeButDeliveredIsRecovered(t *testing.T) {
 
 func TestOvertakenMessageIsReordered(t *testing.T) {
 	h := healthyHistory()
-	h.Deliveries[20], h.Deliveries[22] = h.Deliveries[22], h.Deliveries[20] // both from the same producer
+	// Swap two deliveries of messages from the same producer.
+	h.Deliveries[20], h.Deliveries[22] = h.Deliveries[22], h.Deliveries[20]
 	result := Check(h, nil)
 	assert.True(t, result.Passed())
 	assert.Equal(t, 1, result.Reordered.Count)
@@ -202,7 +204,8 @@ func TestRunWithoutConfirmsIsInconclusive(t *testing.T) {
 	assert.Equal(t, []Kind{Inconclusive}, kinds(Check(unconfirmed, nil)))
 }
 
-// This also applies to the path of the stored messages, which are not consumed until the final drain.
+// A path on which nothing was confirmed cannot reveal a lost message. That includes the history.Stored
+// path, although History.Paths does not list it.
 func TestPathWithoutConfirmsIsInconclusive(t *testing.T) {
 	silent := withOutage(healthyHistory(), history.LoadBalancer, history.Span{To: time.Hour})
 	require.NotEmpty(t, pathsWithoutConfirms(silent))
@@ -244,8 +247,8 @@ func TestOutageIsMeasuredPerPathAndOverall(t *testing.T) {
 	assert.Equal(t, 2100*ms, result.Overall.Confirms.Longest.Length())
 }
 
-// The queue of stored messages can keep confirming while the main queue has no leader, but it serves no
-// client.
+// The queue of the history.Stored path can keep confirming messages while the main queue has no leader.
+// Those confirms must not shorten the measured outage.
 func TestStoredMessagesDoNotHideAnOutage(t *testing.T) {
 	h := withOutage(healthyHistory(), "", history.Span{From: 4 * time.Second, To: 6 * time.Second})
 	for offset := h.Traffic.From; offset < h.Traffic.To; offset += 100 * ms {
@@ -334,6 +337,8 @@ func TestOutageBeyondTheBoundIsAViolation(t *testing.T) {
 }
 
 func TestSlowOnsetIsReportedButNotLimited(t *testing.T) {
+	// check evaluates a history in which the injection starts at 1.5 s and takes effect at 4 s. The outage
+	// starts in between, at 2 s, and lasts until the given time.
 	check := func(until time.Duration, e Expectation) Result {
 		h := withFault(healthyHistory(), "out of memory")
 		h.Faults[0].Begun = 1500 * ms
@@ -353,6 +358,8 @@ func TestDeliveryOutageIsAViolation(t *testing.T) {
 	expectations := map[string]Expectation{"killed": {MaxOutage: map[string]time.Duration{
 		"": time.Second, history.AnyNode: time.Second,
 	}}}
+	// checkDeliveryOutage pauses the deliveries on a path for the given length, starting at 4 s. The affected
+	// messages are delivered after the traffic has ended.
 	checkDeliveryOutage := func(path string, length time.Duration) []Kind {
 		h := withFault(healthyHistory(), "killed")
 		for i, d := range h.Deliveries {
@@ -372,7 +379,8 @@ func TestDeliveryOutageIsAViolation(t *testing.T) {
 	assert.Empty(t, Check(h, expectations).Violations)
 }
 
-// Consumers can keep rejecting messages while the dead-lettered messages are not being delivered.
+// In the dead-letters workload, consumers reject every message, and other consumers then read it from the
+// dead-letter queue. A rejection must not count as a delivery, or it would hide an outage of that queue.
 func TestRejectedMessagesDoNotHideAnOutage(t *testing.T) {
 	h := withFault(healthyHistory(), "killed")
 	for i, d := range h.Deliveries {
@@ -387,7 +395,8 @@ func TestRejectedMessagesDoNotHideAnOutage(t *testing.T) {
 		"killed": {MaxOutage: map[string]time.Duration{"": time.Second}}})))
 }
 
-// RabbitMQ stops dead-lettering for several minutes after the target queue has rejected some messages.
+// RabbitMQ stops dead-lettering for several minutes after the dead-letter queue has rejected some messages.
+// The dead-letters workload therefore allows a pause in deliveries that fails the quorum workload.
 func TestDeadLettersMayBeLate(t *testing.T) {
 	expectations := map[string]Expectation{"killed": {MaxOutage: map[string]time.Duration{"": time.Second}}}
 	for workload, want := range map[string][]Kind{"dead-letters": nil, "quorum": {OutageTooLong}} {

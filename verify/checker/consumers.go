@@ -58,9 +58,9 @@ func wasDisrupted(h history.History, consumer string, within history.Span) bool 
 func hasPriority(p history.Publish) bool { return p.Priority > 0 }
 
 // checkPrioritiesFirst checks the order of the stored messages, which accumulate in a queue and are then
-// consumed all at once. While messages with a priority remain in the queue, the number of delivered
-// messages without a priority must not exceed the number with one. A queue that ignores priorities fails
-// this check, because most messages are sent without a priority.
+// consumed all at once. As long as high-priority messages remain in the queue, at least half of the
+// messages delivered so far must be high-priority messages. A queue that ignores priorities fails this
+// check, because most messages are sent without a priority.
 func checkPrioritiesFirst(h history.History) []Violation {
 	stored := map[string]history.Publish{}
 	priorityRemaining := 0 // messages with a priority that have not been delivered yet
@@ -121,6 +121,8 @@ func checkRetries(h history.History, minDelay time.Duration) []Violation {
 		id       string
 		failures int64 // the number of failed attempts before this one
 	}
+	// unobservedFailures contains, for each attempt, the number of retries minus the number of failures that
+	// consumers recorded.
 	unobservedFailures := map[attempt]int{}
 	for _, d := range h.Deliveries {
 		if d.Failures > 0 {
@@ -162,9 +164,9 @@ func checkRetries(h history.History, minDelay time.Duration) []Violation {
 		"%d of %d failed messages were redelivered after less than %s.", tooSoon.Count, retried, minDelay)}}
 }
 
-// maxRepeatsPerReconnect is the number of messages that a consumer may receive again each time its
+// maxRepeatsPerReconnect is the number of messages that a stream consumer may receive again each time its
 // connection changes. It equals the prefetch count. The consumers in package traffic keep their offset in
-// memory.
+// memory, so they never have to go back further.
 const maxRepeatsPerReconnect = 32
 
 // checkOffsets finds stream consumers that lost their offset. Every consumer receives two copies of a

@@ -67,8 +67,9 @@ func checkDeclarations(h history.History) []Violation {
 	return violations
 }
 
-// possibleQueueDeletions returns one deletion for each fault, which may or may not have taken effect. A
-// classic queue exists on only one node, and is deleted when that node is removed from the cluster.
+// possibleQueueDeletions returns an unanswered queue deletion for each fault, so that the model allows a
+// queue to disappear once a fault has started. A classic queue exists on only one node, and is deleted when
+// that node is removed from the cluster.
 func possibleQueueDeletions(h history.History) []porcupine.Operation {
 	var deletions []porcupine.Operation
 	for _, f := range h.Faults {

@@ -54,7 +54,8 @@ var guarantees = []Guarantee{
 	{Workload: "quorum"},
 	{
 		Workload: "classic", Unreplicated: true,
-		ExplainedAlerts:  []string{"QueueDown", "NothingConfirmed"}, // The queue is down while its node is.
+		// A classic queue is unavailable while its node is down.
+		ExplainedAlerts:  []string{"QueueDown", "NothingConfirmed"},
 		ImpossibleAlerts: []string{"QueueWithoutLeader", "ReplicasOffline"},
 	},
 	{Workload: "stream", Unsynced: true, FanOut: true, Ordered: true},
@@ -66,7 +67,7 @@ var guarantees = []Guarantee{
 	{Workload: "delayed-retry", RetryAfter: RetryDelay},
 	{Workload: "hanging-consumers"},
 	{Workload: "flood"},
-	// The queues that this workload's clients declare are down while their node is.
+	// This workload declares classic queues, which are unavailable while their node is down.
 	{Workload: "declarations", Linearizable: true, ExplainedAlerts: []string{"QueueDown"}},
 	{Workload: "many-queues", PerQueueLimits: true},
 }
@@ -209,8 +210,8 @@ func finishedMessages(h history.History) map[string]bool {
 }
 
 // checkFanOut finds the consumers that missed a confirmed message that another consumer received. If there
-// are lossy faults, it checks only the messages that a consumer had passed before the first such fault
-// started, meaning that it had received a later message from the same producer.
+// are lossy faults, a missed message counts only if the consumer had already received a later message from
+// the same producer before the first lossy fault started.
 func checkFanOut(h history.History, lossyFaults []lossyFault) []Violation {
 	firstLossyFault := time.Duration(math.MaxInt64)
 	for _, f := range lossyFaults {
@@ -226,7 +227,7 @@ func checkFanOut(h history.History, lossyFaults []lossyFault) []Violation {
 
 	var violations []Violation
 	for _, path := range h.Paths {
-		// passedUntil records, for each producer, the publish time of the latest message that the consumer
+		// readUpTo records, for each producer, the publish time of the latest message that the consumer
 		// received before the first lossy fault.
 		passedUntil := map[string]time.Duration{}
 		for _, p := range h.Publishes {

@@ -34,6 +34,7 @@ func workloadHistory(workload string) history.History {
 		}
 	case "priorities":
 		h = addBacklog(h, true)
+	// Every message fails once, and is redelivered after RetryDelay.
 	case "delayed-retry":
 		for i, d := range h.Deliveries {
 			h.Deliveries[i].Unfinished = true
@@ -74,8 +75,8 @@ func onResource(resource history.Resource, d history.Declaration) history.Declar
 	return d
 }
 
-// addBacklog adds stored messages that are consumed all at once. One in four has a priority. If prioritized
-// is true, those are delivered first.
+// addBacklog adds 40 stored messages that are consumed all at once. One in four has a priority. If
+// prioritized is true, the messages with a priority are delivered first.
 func addBacklog(h history.History, prioritized bool) history.History {
 	var front, back []history.Delivery
 	for i := range 40 {
@@ -203,6 +204,7 @@ func TestEachWorkloadCanFail(t *testing.T) {
 func TestClassicQueueMayLoseMessagesDuringAFault(t *testing.T) {
 	strict := map[string]Expectation{"killed": {MaxOutage: map[string]time.Duration{"": ms}}}
 	h := withFault(workloadHistory("classic"), "killed")
+	// Lose the first 50 messages, which were published before the fault.
 	h.Deliveries = h.Deliveries[50:]
 	result := Check(h, strict)
 	assert.Empty(t, result.Violations)
@@ -212,6 +214,7 @@ func TestClassicQueueMayLoseMessagesDuringAFault(t *testing.T) {
 	assert.Equal(t, []Kind{Lost, OutageTooLong}, kinds(Check(h, strict)))
 
 	h = withFault(workloadHistory("classic"), "killed")
+	// Lose the last 50 messages, which were published after the fault was healed.
 	h.Deliveries = h.Deliveries[:150]
 	assert.Equal(t, []Kind{Lost}, kinds(Check(h, strict)), "messages published after the fault must not be lost")
 }
@@ -220,6 +223,8 @@ func TestClassicQueueMayLoseMessagesDuringAFault(t *testing.T) {
 // may be lost.
 func TestStreamMayLoseUnsyncedMessages(t *testing.T) {
 	expectations := map[string]Expectation{"all-power-lost": {UnsyncedLost: true}}
+	// checkWithLosses removes all deliveries between 3 s and 8 s, around the fault. The consumer on the
+	// AnyNode path also misses all later messages.
 	lose := func(workload, fault string) []Kind {
 		h := withFault(workloadHistory(workload), fault)
 		h.Deliveries = slices.DeleteFunc(h.Deliveries, func(d history.Delivery) bool {
@@ -231,6 +236,7 @@ func TestStreamMayLoseUnsyncedMessages(t *testing.T) {
 	assert.Contains(t, lose("stream", "leader-killed"), Lost)
 	assert.Contains(t, lose("quorum", "all-power-lost"), Lost)
 
+	// The last stored message may be lost too, but only if it was published before the fault was healed.
 	h := addBacklog(withFault(workloadHistory("stream"), "all-power-lost"), false)
 	last := &h.Publishes[len(h.Publishes)-1]
 	h.Deliveries = slices.DeleteFunc(h.Deliveries, func(d history.Delivery) bool { return d.ID == last.ID })
@@ -268,8 +274,9 @@ func TestPowerLossDoesNotExplainEarlierLoss(t *testing.T) {
 	assert.Equal(t, []Kind{Lost}, kinds(Check(h, expectations)), "a later stored message survived")
 }
 
-// A classic queue must not lose messages if the load balancer or another node is killed. The queue of
-// stored messages may be on that other node.
+// A classic queue must not lose messages during a fault that spares its node, such as killing the load
+// balancer or another node. The queue of stored messages may be on that other node, so it must keep its
+// messages only if all nodes are spared.
 func TestClassicQueueKeepsMessagesWhileItsNodeIsSpared(t *testing.T) {
 	for spared, want := range map[Spared]struct{ flowing, stored []Kind }{
 		"":        {nil, nil},
@@ -303,6 +310,8 @@ func TestClassicQueueLosesNothingWithoutAFault(t *testing.T) {
 // If a message is published twice, each copy fails and is retried on its own schedule.
 func TestDuplicatesAreRetriedIndependently(t *testing.T) {
 	h := workloadHistory("delayed-retry")
+	// A second copy of the first message fails 400 ms after the first copy. The retry of the first copy comes
+	// too soon after that failure, but must be measured from the first copy's own failure.
 	second := h.Deliveries[0]
 	second.At += 400 * ms
 	n := len(h.Publishes) // The retry of the first message is delivery number n.
@@ -318,6 +327,7 @@ func TestDuplicatesAreRetriedIndependently(t *testing.T) {
 func TestUnobservedFailureIsNotChecked(t *testing.T) {
 	h := workloadHistory("delayed-retry")
 	n := len(h.Publishes)
+	// Add an early retry of the first message, for which the history contains no matching failure.
 	retry := h.Deliveries[n]
 	retry.At -= 400 * ms
 	h.Deliveries = slices.Insert(h.Deliveries, n, retry)
@@ -327,10 +337,12 @@ func TestUnobservedFailureIsNotChecked(t *testing.T) {
 // When the active consumer loses its connection, another takes over, and both may briefly handle messages.
 func TestActiveConsumerIsReplaced(t *testing.T) {
 	h := workloadHistory("single-active-consumer")
+	// The second half of the messages, from 6 s on, goes to consumer b.
 	for i := range h.Deliveries[100:] {
 		h.Deliveries[100+i].Consumer = "from b"
 	}
 	assert.Equal(t, []Kind{TwoActiveConsumers}, kinds(Check(h, nil)), "there was no disconnect or fault")
+	// Consumer a loses its connection, and handles one more message after b has taken over.
 	h.Events = []history.Event{{At: 5 * time.Second, Kind: history.Client, Subject: "from a"}}
 	h.Deliveries[101].Consumer = "from a"
 	assert.Empty(t, Check(h, nil).Violations)
@@ -375,7 +387,8 @@ func TestUnansweredDeclarationMayHaveTakenEffect(t *testing.T) {
 func TestDeletedExchangeMayStayVisibleBriefly(t *testing.T) {
 	for lag, want := range map[time.Duration][]Kind{250 * ms: nil, 1500 * ms: {NotLinearizable}} {
 		h := workloadHistory("declarations")
-		staleRead := h.Declarations[3] // the deletion
+		// Inspect the exchange shortly after the deletion (call 3) has finished, and find that it still exists.
+		staleRead := h.Declarations[3]
 		staleRead.Client = "a"
 		staleRead.Call = history.Inspect
 		staleRead.At = staleRead.Done + lag

@@ -35,6 +35,7 @@ func countDeliveries(result *Result, h history.History, g Guarantee) {
 	}
 
 	type flow struct{ producer, consumer string }
+	// newestIndex contains, for each producer and consumer, the highest publish index delivered so far.
 	newest := map[flow]int{}
 	deliveryCounts := make(map[receipt]int, len(h.Publishes))
 	for _, d := range h.Deliveries {

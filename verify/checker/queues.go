@@ -8,8 +8,9 @@ import (
 )
 
 const (
-	// PlainConfirmTimeout is how long the clients of the many-queues workload wait for a confirm before they
-	// reconnect. An individual queue may pause for this much longer than its path.
+	// PlainConfirmTimeout is how long the plain amqp091-go clients of the many-queues workload wait for a
+	// confirm before they reconnect. It is added to the outage limit when that limit is applied to a single
+	// queue.
 	PlainConfirmTimeout = 10 * time.Second
 	// RateWindow is the period over which the confirm rate is measured before and after the faults.
 	RateWindow = 10 * time.Second
@@ -44,7 +45,7 @@ func queuePauses(h history.History, within history.Span) map[string]time.Duratio
 }
 
 // checkQueuePauses checks each queue against the outage limit for the load balancer path. Checking the path
-// is not enough, because it does not pause as long as any queue is confirming.
+// as a whole is not enough, because the path shows no pause as long as any one queue is confirming.
 func checkQueuePauses(h history.History, f FaultResult, e Expectation) []Violation {
 	limit, limited := e.MaxOutage[history.LoadBalancer]
 	limit += PlainConfirmTimeout

@@ -10,8 +10,8 @@ import (
 	"warren/verify/history"
 )
 
-// manyQueues returns a one-minute history of ten queues that each receive a message every second, with a
-// fault from 15 s to 20 s. The confirms function determines which messages are confirmed.
+// manyQueuesHistory returns a one-minute history of ten queues that each receive a message every second,
+// with a fault from 15 s to 20 s. The confirms function determines which messages are confirmed.
 func manyQueues(confirms func(queue, second int) bool) history.History {
 	h := history.History{
 		Workload: "many-queues", Paths: []string{history.LoadBalancer}, Drained: true,
@@ -59,7 +59,8 @@ func TestOutageLimitAppliesToEachQueue(t *testing.T) {
 
 func TestCatchUpBurstDoesNotRaiseTheBaselineRate(t *testing.T) {
 	h := manyQueues(func(int, int) bool { return true })
-	for i := range h.Publishes[:50] { // the messages of the first five seconds
+	// Delay the confirms of the first five seconds, so that they all arrive in a burst at 6 s.
+	for i := range h.Publishes[:50] {
 		h.Publishes[i].Done = 6 * time.Second
 	}
 	assert.Empty(t, checkRecovery(h))

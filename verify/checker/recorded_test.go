@@ -22,7 +22,8 @@ var record = flag.String("record", "", "regenerate testdata from the reports in 
 const maxRecordedMessages = 600
 
 // downsample returns a history with fewer messages. The guarantees for individual messages also hold for
-// any subset of them. Messages are kept in groups of four, because one in four has a priority.
+// any subset of them. Messages are kept in groups of four consecutive IDs, so that one in four of the
+// remaining messages still has a priority in the priorities workload.
 func downsample(h history.History) history.History {
 	stride := max(1, len(h.Publishes)/maxRecordedMessages)
 	shouldKeep := func(id string) bool {

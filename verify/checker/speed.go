@@ -31,8 +31,9 @@ func slowdown(speed history.Speed) float64 {
 
 // ScaleHold returns how long a fault must stay in effect on a machine of the given speed, given its hold
 // time on the reference machine. When the outage limits are extended, the fault must last longer too.
-// Otherwise it would be healed before the run could catch a client that never fails over, or confirms that
-// do not stop. A fault that already outlasts the extended limits is not extended.
+// Otherwise the fault would be healed before a limit could be exceeded, and the run would miss a client
+// that never fails over, or confirms that continue without a quorum. A fault that already outlasts the
+// extended limits is not extended.
 func (e Expectation) ScaleHold(base time.Duration, speed history.Speed) time.Duration {
 	if !e.HasTimeLimits() {
 		return base

@@ -45,7 +45,8 @@ func TestOutageCanBeTooLongOnAnyMachine(t *testing.T) {
 		"the original expectation must not be modified")
 }
 
-// Clients that never fail over work again once the fault is healed, so the fault must outlast their limit.
+// Even a client that never fails over resumes once the fault is healed. To expose such a client, the fault
+// must last longer than the outage limit, which is extended on a slow machine.
 func TestFaultsStayLongerOnSlowMachines(t *testing.T) {
 	slow := history.Speed{Restart: 45 * time.Second}
 	e := Expectation{MaxOutage: map[string]time.Duration{"": 5 * time.Second}}
@@ -62,7 +63,8 @@ func TestFaultsStayLongerOnSlowMachines(t *testing.T) {
 	assert.Equal(t, 18*time.Second, noConfirms.ScaleHold(6*time.Second, slow))
 }
 
-// A busy machine causes gaps in most seconds, whereas a fault causes them in only a few.
+// A busy machine causes gaps between confirms in most seconds of a run, whereas a fault causes gaps in only
+// a few. TypicalGap must report the regular gap of 200 ms, and ignore the single outage from 5 s to 6.5 s.
 func TestTypicalGap(t *testing.T) {
 	h := history.History{Traffic: history.Span{To: 20 * time.Second}}
 	for offset := time.Duration(0); offset < h.Traffic.To; offset += 200 * ms {

@@ -14,7 +14,7 @@ import (
 	"warren/operate/cluster"
 )
 
-// haproxy returns the name of the load balancer's container.
+// haproxyContainer returns the name of the load balancer's container.
 func haproxy(c *cluster.Cluster) string { return c.Outputs().LoadBalancer.Container }
 
 // reloadInterval is the time between two reloads.
@@ -54,10 +54,9 @@ func reloadLoadBalancer(ctx context.Context, c *cluster.Cluster, _ Target) (*Inj
 		})
 }
 
-// reloadScript sends the reload signal to HAProxy's master process. The master is a child of the
-// container's first process, which is a script and does not receive this signal. Sending the signal through
-// Docker is not an option: the engine would treat it as a request to stop, and would no longer restart the
-// container when HAProxy crashes.
+// reloadScript sends the reload signal directly to HAProxy's master process, which is a child of the script
+// that runs as the container's PID 1. Sending the signal through Docker is not an option: the engine would
+// treat it as a request to stop, and would no longer restart the container when HAProxy crashes.
 const reloadScript = `
 for process in /proc/[0-9]*; do
 	read -r _ name _ parent _ <"$process/stat" || continue

@@ -15,7 +15,8 @@ import (
 	"warren/topology"
 )
 
-// The script in HAProxy's container starts a process every second. That must not be mistaken for a reload.
+// The script in HAProxy's container starts a sleep process every second. Only a new haproxy process proves
+// that a reload has happened.
 func TestReloadIsDetectedByNewHAProxyProcess(t *testing.T) {
 	var listCalls, workers atomic.Int64
 	reloads := true

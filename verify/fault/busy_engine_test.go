@@ -14,12 +14,13 @@ import (
 	"warren/topology"
 )
 
-// If the Docker engine is too busy to run a command in a node's container, that is not a problem of the
-// node.
+// If the Docker engine is too busy to run a command in a node's container, the doctor must not report that
+// as a problem of the node, such as an unreadable cookie.
 func TestBusyEngineDoesNotMakeNodeLookBroken(t *testing.T) {
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer listener.Close()
+	// Imitate a healthy node, which greets each client with an AMQP connection.start frame.
 	go func() {
 		const connectionStart = "\x01\x00\x00\x00\x00\x00\x04\x00\x0a\x00\x0a\xce"
 		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {

@@ -24,7 +24,7 @@ import (
 // These files and settings exist in a node's container while the node has a fake clock.
 const (
 	clockLibrary = "/usr/local/lib/warren-clock.so"
-	// clockSetting is the file that contains the offset and speed of the clock. The library reads it every
+	// clockSetting is the file that contains the offset and speed of the clock. libfaketime reads it every
 	// second.
 	clockSetting = "/run/warren-clock"
 	// rabbitmqEnv is a shell script that rabbitmq-server runs at startup. The line that loads the library ends

@@ -24,8 +24,8 @@ func TestClockChangeWithoutEffectIsDetected(t *testing.T) {
 	assert.NoError(t, clockDrift.checkOffset(-3*time.Second))
 }
 
-// A killed run leaves the preload line in the file that the node reads at startup. The line must be
-// removed, and the node restarted.
+// A run that is killed during a clock fault leaves the line that preloads libfaketime in rabbitmq-env.conf.
+// Healing must remove that line and restart the node.
 func TestNodeWithFakeClockIsRestarted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var commands []string

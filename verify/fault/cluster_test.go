@@ -101,8 +101,8 @@ func TestHealAllHealsAbandonedFaults(t *testing.T) {
 	}
 }
 
-// This test leaves the nodes on faulty disks, as a killed run would. It also removes the process of one
-// disk, so that its node cannot access any files.
+// This test leaves the nodes on faulty disks, as a killed run would. It also removes the container that
+// serves one of the disks, so that one node cannot access any files. HealAll must unmount all the disks.
 func TestFaultyDisksAreUnmounted(t *testing.T) {
 	c := livetest.Open(t)
 	if err := fault.CanMountDisks(t.Context(), c); err != nil {

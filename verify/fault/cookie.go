@@ -10,8 +10,8 @@ import (
 	"warren/topology"
 )
 
-// The marker file of the cookie fault contains the original cookie. Cookies never leave the node, and do
-// not appear in its process list.
+// The marker file of the cookie fault doubles as the backup of the original cookie. Cookies are passed only
+// in files, so they never leave the node or appear in its process list.
 const (
 	cookieMarker    = "cookie"
 	cookieFile      = topology.DataCookiePath

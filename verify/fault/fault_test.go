@@ -29,8 +29,8 @@ func TestFaultsAreComplete(t *testing.T) {
 	}
 }
 
-// The checker does not excuse losses on a node that a fault spares, so each fault must declare that
-// correctly.
+// The checker allows a classic queue to lose messages unless the fault declares, in Expect.Spares, that it
+// does not affect the queue's node. A missing declaration would therefore hide lost messages.
 func TestFaultsSpareWhatTheyDoNotTouch(t *testing.T) {
 	followerFaults := regexp.MustCompile(`^(follower-killed|node-reset|volume-lost|clock-.*|.*-bit-flipped)$`)
 	for _, f := range All() {
@@ -56,8 +56,9 @@ func TestFindReportsUnknownFault(t *testing.T) {
 func TestRaftChaosNeedsItsSeries(t *testing.T) {
 	f, err := Find("raft-chaos")
 	require.NoError(t, err)
-	for series,
-	wantErr := range map[string]string{"4.3": "", "4.2": "the stack runs 4.2", "?": "not a RabbitMQ series"} {
+	for series, wantErr := range map[string]string{
+		"4.3": "", "4.2": "the stack runs 4.2", "?": "not a RabbitMQ series",
+	} {
 		c, err := cluster.Open(topology.Outputs{ManagementURL: "http://127.0.0.1:15671", RabbitMQSeries: series})
 		require.NoError(t, err)
 		defer c.Close()

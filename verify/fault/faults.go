@@ -10,9 +10,9 @@ import (
 
 // This file defines all faults, each as a single value.
 
-// expectWithin limits the pause in confirms. At least one path must confirm again within anyPath. The path
-// through the load balancer, and a client that can connect to every node, must each confirm again within
-// balanced.
+// expectWithin limits the pause in confirms. At least one path must confirm again within anyPathLimit. The
+// two paths that can fail over, history.LoadBalancer and history.AnyNode, must each confirm again within
+// failoverLimit.
 //
 // The limits assume that nodes detect each other's failure quickly, as they do by default, and include a
 // margin. They are extended on a slow machine. See checker.ScaleLimit.
@@ -172,7 +172,7 @@ var processFaults = []Fault{
 		Description: "RabbitMQ's built-in chaos testing makes each node kill or restart some of the Raft " +
 			"processes of its quorum queues every few seconds.",
 		Hold: 30 * time.Second,
-		// Queues briefly lose leaders and replicas, and nodes flood each other.
+		// Queues briefly lose leaders and replicas, and some chaos events make one node flood another.
 		Alerts: checker.MayFire("QueueWithoutLeader", "ReplicasOffline", "NodesSeparated", "NothingConfirmed",
 			"ElectionsRepeat"),
 		StaysHealthy: true,
@@ -496,7 +496,8 @@ var storageFaults = []Fault{
 	{
 		Name:        "leader-power-lost",
 		Description: "The leader's machine loses power, and the leader's unsynced writes are lost.",
-		// The limits allow for the calls between cutting the power and killing the node.
+		// The limits are longer than for "leader-killed", because the leader's disk hangs from the moment that
+		// its power is cut until the node is killed.
 		Expect: expectWithin(15*time.Second, 20*time.Second),
 		Alerts: nodeDown,
 		Inject: on(leader, damageDisks("cut the power of %s", losePower)),

@@ -17,9 +17,9 @@ import (
 	"warren/topology"
 )
 
-// chain is the iptables chain, for both IPv4 and IPv6, that contains all rules that faults add to a node's
-// network. A single chain lets any process find and remove the rules. It comes before every other rule, and
-// also applies to established connections.
+// faultChain is the iptables chain, for both IPv4 and IPv6, that contains all rules that faults add to a
+// node's network. A single chain lets any process find and remove the rules. The chain comes before every
+// other rule, and also applies to established connections.
 const chain = "WARREN-FAULT"
 
 // clearScript removes the chain and the rules that jump to it, and verifies that they are gone.
@@ -35,7 +35,7 @@ done
 [[ -z $found ]] || { echo "some rules were not removed: $found"; exit 1; }
 `
 
-// findScript sets $found to the rules that mention the chain. It tolerates a kernel without IPv6.
+// findScript sets $found to the rules that mention faultChain. It tolerates a kernel without IPv6.
 const findScript = `
 found=$( { iptables -w 5 -S; ip6tables -w 5 -S 2>/dev/null || true; } | grep -e ` + chain + ` || true)
 `
@@ -240,8 +240,9 @@ func removeSidecars(ctx context.Context, c *cluster.Cluster, node string) error 
 // errNoResponse means that a connection attempt was neither accepted nor refused.
 var errNoResponse = errors.New("no response")
 
-// connectTimeout is generous. A response normally takes less than a millisecond, and a fraction of this
-// timeout on a network that a fault has slowed down.
+// connectTimeout is how long a connection attempt may take before the peer counts as unreachable. A
+// response normally takes less than a millisecond, and only a fraction of this timeout on a network that a
+// fault has slowed down.
 const connectTimeout = time.Second
 
 // Connect connects from the sidecar's network to each address of an endpoint, and returns the longest time

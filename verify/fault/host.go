@@ -24,7 +24,8 @@ func needsHosts(c *cluster.Cluster) error {
 		ctx, cancel := context.WithTimeout(context.Background(), effectTimeout)
 		defer cancel()
 		err := checkImage(ctx, c.DockerOn(h.Name), topology.NetworkToolsImage)
-		if errors.Is(err, errNoImage) { // The image may exist only on this machine.
+		// The tools image may have been built only on this machine, and not yet copied to the hosts.
+		if errors.Is(err, errNoImage) {
 			err = fmt.Errorf("%w %s: run `warren images --fault-tools --stack %s`",
 				errNoImage, topology.NetworkToolsImage, c.Stack())
 		}
@@ -49,7 +50,7 @@ func needsZones(c *cluster.Cluster) error {
 	return errors.New("needs several zones")
 }
 
-// needsLab is the Requires function of faults that need simulated hosts.
+// needsLab is the Requires function of faults that need hosts that are simulated by warren-lab.
 func needsLab(c *cluster.Cluster) error {
 	if len(c.Outputs().Hosts) < 2 {
 		return errors.New("needs several hosts, but the stack runs on a single Docker engine")
@@ -82,7 +83,7 @@ func leaderHost(ctx context.Context, c *cluster.Cluster, target Target) (topolog
 		leader.Host)
 }
 
-// describeResidents lists the nodes and load balancers on a host, for use in a message.
+// describeServices lists the nodes and load balancers on a host, for use in a message.
 func describeResidents(c *cluster.Cluster, host string) string {
 	var parts []string
 	for _, n := range c.Nodes() {

@@ -95,7 +95,8 @@ func TestHostNetworkFaults(t *testing.T) {
 	require.Error(t, awaitLink(ctx, c, hosts[0], hosts[1], time.Second), "the link has no added latency")
 }
 
-// startFakeNodes starts a container on every host that has a node's name and listens on the agent's port.
+// startFakeNodes starts a stand-in for each node on its host. The stand-in is an HAProxy container that has
+// the node's container name and listens on the agent's port.
 func startFakeNodes(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	const conf = "defaults\n mode http\n timeout client 5s\nfrontend agent\n bind :15700\n " +
@@ -117,8 +118,8 @@ func startFakeNodes(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// awaitContainer waits until the container on a host is listening, which happens later than the host
-// responding.
+// awaitFakeNode waits until the fake node on a host is listening. A host responds before its containers
+// have started.
 func awaitContainer(t *testing.T, h hosts.Host) {
 	t.Helper()
 	require.NoError(t, await(t.Context(), effectTimeout, func(ctx context.Context) error {

@@ -168,7 +168,8 @@ func eachPair(from, to []topology.Host, do func(from, to topology.Host) error) e
 	})
 }
 
-// hostProbeSeconds is how long a host may take to respond. With added latency, it needs a tenth of that.
+// hostProbeSeconds is the timeout for connecting to a host, in seconds. Even with the largest latency that
+// a fault adds, connecting takes only a tenth of this time.
 const hostProbeSeconds = "1"
 
 // probeHost returns how long it takes to connect from one host to the agent's port on another, and whether

@@ -18,8 +18,8 @@ import (
 	"warren/topology"
 )
 
-// labProgram is the command that simulates hosts. Faults call it as they would call a real host's
-// management controller, which keeps the simulator out of this binary.
+// labProgram is the command that simulates hosts. Faults run it as an external command, much as they would
+// call a real host's management controller. That keeps the simulator's code out of the warren binary.
 const labProgram = "warren-lab"
 
 // runLab runs `warren-lab hosts` and returns its output. It prefers a warren-lab binary in the directory of

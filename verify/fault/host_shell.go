@@ -71,7 +71,7 @@ func (s hostShell) containers(ctx context.Context) ([]container.Summary, error) 
 		engine.Labeled(topology.StackLabel(s.stack), topology.RoleLabel(topology.RoleFault)))
 }
 
-// rules runs a script that prints the packet filters that faults have left on the host.
+// runRulesScript runs a script that prints the packet filters that faults have left on the host.
 func (s hostShell) rules(ctx context.Context, script string) (string, error) {
 	if err := checkImage(ctx, s.docker, topology.NetworkToolsImage); errors.Is(err, errNoImage) {
 		return "", nil // Without the image, no fault can have added filters.

@@ -48,8 +48,9 @@ func TestLeftoversOnHostsAreFound(t *testing.T) {
 	assert.Contains(t, engine.Requests(), "DELETE /containers/0123456789abcdef")
 }
 
-// A process on one of the hosts could not heal another host that drops all its packets. Engines that are
-// reached through Unix sockets, like those of simulated hosts, are not affected by the partition.
+// If Warren runs on one of the stack's hosts and reaches another host's engine over SSH, a partition
+// between the two would prevent Warren from healing that host. Engines that are reached through Unix
+// sockets, like those of simulated hosts, are not affected by the partition.
 func TestPartitionMustNotPreventHealing(t *testing.T) {
 	hosts := enginetest.Hosts(unreachableEngine)
 	firstHostAddresses := []net.Addr{&net.IPNet{IP: net.ParseIP(hosts[0].Address), Mask: net.CIDRMask(24, 32)}}
@@ -89,6 +90,7 @@ func TestHostFiltersAreFoundAndCleared(t *testing.T) {
 	rules, err := os.ReadFile(filepath.Join(dir, "iptables-mangle"))
 	require.NoError(t, err)
 	assert.Equal(t, 2, strings.Count(string(rules), "-d "+address), "%s", rules)
+	// The cut adds two rules, and the delay adds one.
 	assert.Equal(t, 3, strings.Count(run(hostFindScript), "\n"))
 	assert.Empty(t, run(hostClearScript))
 	assert.Empty(t, run(hostFindScript))

@@ -8,7 +8,8 @@ import (
 )
 
 func TestCorruptionCheckCountsOnlyNewErrors(t *testing.T) {
-	// prove runs the script against a fake kernel whose checksum error count increases by growth each second.
+	// runCheck runs checksumErrorScript against a fake kernel that has already counted seven checksum errors,
+	// and counts growth more errors each second.
 	prove := func(growth string) error {
 		const kernel = `errors=7; nstat() { echo "TcpInCsumErrors $errors"; }; sleep() { ((errors += $growth)); }`
 		return exec.CommandContext(t.Context(), "bash", "-c",

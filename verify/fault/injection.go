@@ -174,7 +174,8 @@ func scaleTimeout(ctx context.Context, timeout time.Duration) time.Duration {
 	return checker.ScaleLimit(timeout, speed)
 }
 
-// pollInterval is short because measurements start when a fault is observed to be in effect.
+// pollInterval is the time between two checks for a fault's effect. It is short because the history records
+// a fault as injected only once its effect has been observed.
 const pollInterval = 100 * time.Millisecond
 
 // await polls until check returns nil. It gives up after the timeout, scaled to the machine's speed.

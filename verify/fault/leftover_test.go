@@ -25,7 +25,8 @@ func TestMissingContainersHaveNoLeftovers(t *testing.T) {
 	assert.Empty(t, leftovers)
 }
 
-// A run that is killed while it lists faulty disks leaves behind a container that belongs to no node.
+// Faulty disks are listed by a helper container that has no node label. A run that is killed at that moment
+// leaves the container behind, and HealAll must remove it.
 func TestContainerWithoutNodeIsRemoved(t *testing.T) {
 	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"GET /images/":         enginetest.NotFound,

@@ -41,8 +41,8 @@ func (f Fault) withChange(selectVictims selector, change nodeChange) Fault {
 }
 
 // inject creates the marker and applies the change on all victims in parallel. It ignores an interrupt,
-// because the command would keep running in the container and could take effect after the fault was healed.
-// The caller sees the interrupt afterwards, and heals the fault.
+// because a command that has been started in a container keeps running, and could take effect after the
+// fault was healed. The caller sees the interrupt afterwards, and heals the fault.
 func (n nodeChange) inject(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 	return Inject(ctx, v.describe(n.description),
 		func(ctx context.Context) error {

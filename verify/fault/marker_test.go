@@ -14,8 +14,8 @@ import (
 	"warren/topology"
 )
 
-// An abandoned command would keep running in its container, and could take effect after the fault was
-// healed.
+// A change inside a node must run to completion despite an interrupt. Otherwise its command would keep
+// running in the container, and could take effect after the fault was healed.
 func TestAnInterruptDoesNotCutAnInjectionShort(t *testing.T) {
 	var engine enginetest.Fake
 	engine.Start(t)
@@ -40,8 +40,8 @@ func TestAuxiliaryFilesAreNotMarkers(t *testing.T) {
 	assert.Equal(t, []string{cookieMarker}, markers)
 }
 
-// A node may be running with a cookie that is no longer in any file, so that rabbitmqctl cannot connect to
-// it.
+// A killed run can leave a node running with a cookie that is no longer in any file, so that rabbitmqctl
+// cannot connect to the node. restoreCookie must then restart it.
 func TestNodeWithUnknownCookieIsRestarted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	engine := enginetest.Fake{
@@ -52,6 +52,7 @@ func TestNodeWithUnknownCookieIsRestarted(t *testing.T) {
 			if command[0] == "rabbitmqctl" {
 				return "", 1
 			}
+			// The script that checks for the saved cookie prints "yes".
 			return "yes", 0
 		},
 	}

@@ -155,8 +155,8 @@ func isolate(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, er
 		verifyPartition)
 }
 
-// partitionPair partitions the first two nodes from each other, as the tutorial does. The other nodes can
-// still reach both.
+// partitionPair partitions the first two nodes from each other, as the tutorial in docs/tutorial.md does.
+// The other nodes can still reach both.
 func partitionPair(ctx context.Context, c *cluster.Cluster, _ Target) (*Injection, error) {
 	nodes := c.Nodes()
 	description := fmt.Sprintf("partitioned %s and %s from each other", nodes[0].Name, nodes[1].Name)
@@ -274,8 +274,9 @@ timeout 1 getent hosts "$1" || status=$?
 ((status == 124)) || { echo "a DNS server responded"; exit 1; }
 `
 
-// blockDNS drops the DNS queries for a node's name on all other nodes. This simulates a machine whose DNS
-// servers do not respond, because Docker forwards queries for stopped containers to those servers.
+// blockDNS makes all other nodes drop the DNS queries for a node's name. Docker forwards queries for the
+// name of a stopped container to the machine's DNS servers, so this simulates a machine whose DNS servers
+// do not respond.
 func blockDNS(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) (*Injection, error) {
 	endpoints, err := locatePeers(ctx, c, []topology.NodeOutput{node})
 	if err != nil {

@@ -16,9 +16,9 @@ import (
 	"warren/topology"
 )
 
-// A node that has exited has no packet filters, even if it exits while they are being removed. In this
-// test, no sidecar can join the node's network. The first attempt is made to inject the fault, and the
-// second to heal it.
+// A node that has exited has no packet filters, so it counts as healed even if it exits while its filters
+// are being removed. The fake engine refuses to start any sidecar. The first refusal fails the injection.
+// The second happens during healing, and the engine then reports the node as exited.
 func TestNodeThatExitsDuringHealingIsHealed(t *testing.T) {
 	var tries atomic.Int64
 	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
@@ -45,7 +45,8 @@ func TestNodeThatExitsDuringHealingIsHealed(t *testing.T) {
 	assert.NotErrorIs(t, err, ErrNotHealed)
 }
 
-// A node that restarts gets a new network namespace, without the fault's packet filters.
+// A node that restarts gets a new network namespace, without the fault's packet filters. Healing must note
+// that the fault ended early.
 func TestFaultEndedByNodeRestartIsReported(t *testing.T) {
 	var filtered atomic.Bool
 	engine := enginetest.Fake{
@@ -63,6 +64,7 @@ func TestFaultEndedByNodeRestartIsReported(t *testing.T) {
 					return "silent", 0
 				}
 				return "100", 0
+			// The script lists the filters.
 			case strings.HasSuffix(script, `echo "$found"`):
 				if filtered.Load() {
 					return "-N " + chain, 0

@@ -123,11 +123,11 @@ func awaitAlarm(
 }
 
 const (
-	// chaosInterval is the time between two chaos events on a node. A supervisor gives up on a process that
-	// exits repeatedly within five seconds, and does not restart it afterwards.
+	// chaosInterval is the time between two chaos events on a node. It exceeds five seconds, because an Erlang
+	// supervisor stops restarting a process that exits repeatedly within that time.
 	chaosInterval = 6 * time.Second
-	// chaosTimeout is how long it may take until the first process is killed. One in four chaos events floods
-	// another node instead.
+	// chaosTimeout is how long it may take until the first process is killed. It spans many chaos events,
+	// because one in four events floods another node instead of killing a process.
 	chaosTimeout = 2 * time.Minute
 )
 

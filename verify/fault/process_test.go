@@ -17,7 +17,8 @@ import (
 )
 
 // The engine ignores a request to start a container that was killed but has not exited yet, because the
-// container still counts as running.
+// container still counts as running. After an interrupted kill, healing must therefore wait for the exit
+// before it starts the container.
 func TestInterruptedKillIsHealedOnceTheNodeHasExited(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	var exited, started atomic.Bool
@@ -41,7 +42,8 @@ func TestInterruptedKillIsHealedOnceTheNodeHasExited(t *testing.T) {
 	assert.True(t, started.Load())
 }
 
-// A busy engine can take longer to pause a node than the pause should last. That time must not be counted.
+// A busy engine can take longer to pause a node than the pause should last. The length of the pause must be
+// counted from the engine's response, not from the request.
 func TestPauseLastsAsLongAsRequested(t *testing.T) {
 	const length = 100 * time.Millisecond
 	var mu sync.Mutex

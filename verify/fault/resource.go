@@ -150,8 +150,8 @@ const statsTimeout = 10 * time.Second
 const (
 	// hundredth is a hundredth of one CPU, in Docker's unit of NanoCPUs.
 	hundredth = 10_000_000
-	// maxHundredths is the largest original limit that can be encoded. As a number of NanoCPUs, it is too
-	// small for the kernel to notice.
+	// maxHundredths is the largest original limit that can be encoded. Adding this many NanoCPUs to a limit
+	// makes no noticeable difference to the kernel.
 	maxHundredths = 9_999
 	// defaultPeriod is Docker's default CPU period, in microseconds.
 	defaultPeriod = 100_000

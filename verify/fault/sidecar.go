@@ -27,8 +27,8 @@ func checkTools(ctx context.Context, c *cluster.Cluster, image string) error {
 	return checkImage(ctx, c.Docker(), image)
 }
 
-// toolsUnavailable reports whether a tools image is known to be unusable, in which case no fault that needs
-// it can have left anything behind.
+// toolsUnavailable reports whether a tools image is known to be unusable on this stack. In that case, no
+// fault that needs the image can have left anything behind.
 func toolsUnavailable(ctx context.Context, c *cluster.Cluster, image string) bool {
 	err := checkTools(ctx, c, image)
 	return errors.Is(err, errNoImage) || errors.Is(err, errSeveralHosts)
@@ -144,7 +144,7 @@ func (s *sidecar) Close(ctx context.Context) error {
 
 // ContainersByRole returns the running and stopped containers with a role that faults have started for a
 // node. If node is empty, it returns all containers with that role. It returns nothing for a stack on
-// several hosts, whose containers hostShell finds.
+// several hosts. Use hostShell.containers for such a stack.
 func ContainersByRole(
 	ctx context.Context, c *cluster.Cluster, role, node string,
 ) ([]container.Summary, error) {

@@ -18,6 +18,8 @@ import (
 // data.
 func TestPowerIsCutWhileWALIsUnsynced(t *testing.T) {
 	const metadata, wal = "coordination/x/1.wal", "quorum/x/1.wal"
+	// The fake disk first reports only the metadata store as unsynced. From the third status command on, it
+	// reports the WAL of the quorum queues.
 	unsynced := metadata
 	statusCalls := 0
 	var unsyncedAtCut string
@@ -48,8 +50,8 @@ func TestPowerIsCutWhileWALIsUnsynced(t *testing.T) {
 		"lost 0 bytes in 1 files and 0 directory entries, including part of its write-ahead log")
 }
 
-// On a slow machine, everything may be synced by the time the power is cut. Nothing in the WAL would be
-// lost then, and the fault would prove nothing.
+// On a slow machine, the WAL may have been synced by the time the power is cut. Nothing in the WAL would be
+// lost then, so the fault must restore the power and try again.
 func TestPowerIsCutAgainIfWALWasSynced(t *testing.T) {
 	for _, test := range []struct {
 		name    string
@@ -162,8 +164,8 @@ func TestFlippedBitMustBeRead(t *testing.T) {
 	}
 }
 
-// On several hosts, the nodes would be killed for nothing, because most of their volumes are on other
-// engines.
+// Faulty disks are refused on a stack with several hosts, before any request is sent. Mounting them would
+// kill the nodes and then fail, because most of the volumes are on other engines.
 func TestFaultyDisksNeedSingleEngine(t *testing.T) {
 	var engine enginetest.Fake
 	c := enginetest.Open(t, topology.Config{Hosts: enginetest.Hosts(engine.Start(t))})

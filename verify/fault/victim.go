@@ -12,7 +12,8 @@ import (
 
 // victims describes the containers that a fault is injected into.
 type victims struct {
-	// name identifies the victims in messages. role explains why they were chosen, and may be empty.
+	// name identifies the victims in messages. role explains why they were chosen, such as "which led orders",
+	// and may be empty.
 	name, role string
 	containers []string
 	// nodes is empty if the victim is not a node.
@@ -39,6 +40,7 @@ func on(selectVictims selector, do action) Injector {
 	}
 }
 
+// nodeVictims returns the given nodes as victims. See victims.role for the meaning of role.
 func nodeVictims(role string, nodes ...topology.NodeOutput) victims {
 	v := victims{name: nameList(nodes), role: role, nodes: nodes}
 	for _, node := range nodes {
@@ -108,6 +110,7 @@ func allNodes(_ context.Context, c *cluster.Cluster, _ Target) (victims, error) 
 	return nodeVictims("", c.Nodes()...), nil
 }
 
+// plannedNode selects Target.Node, which a plan of overlapping faults has chosen.
 func plannedNode(_ context.Context, _ *cluster.Cluster, target Target) (victims, error) {
 	return nodeVictims("", target.Node), nil
 }

@@ -269,7 +269,8 @@ func runDiskTool(
 		Image: topology.DiskToolsImage, Cmd: args, Labels: labels(c.Stack(), topology.RoleFault, ""),
 	}, diskHostConfig(volume))
 	switch {
-	// A failure to start, as without /dev/fuse, is a definite result.
+	// If the container cannot be started, for example because /dev/fuse is missing, the engine has given a
+	// definite response. Any other error leaves it unknown whether faulty disks are available.
 	case err != nil && !errors.Is(err, engine.ErrStart):
 		err = wrapEngineError(err)
 	case err == nil && result.ExitCode != 0:

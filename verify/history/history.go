@@ -140,7 +140,7 @@ const (
 type Speed struct {
 	// Restart is how long one node took to restart, until its replicas were back.
 	Restart time.Duration `json:"restart"`
-	// Gap is the longest time between two confirms, excluding the worst 10% of the measured seconds.
+	// Gap is the typical pause between confirms: the 90th percentile of the longest pause in each second.
 	Gap time.Duration `json:"gap"`
 }
 

@@ -69,7 +69,9 @@ func TestMissingCountsConfirmedButUndelivered(t *testing.T) {
 	assert.Equal(t, 2, r.Missing())
 
 	late := r.Attempt("p", AnyNode, "e")
-	r.Received(Delivery{ID: "e", Consumer: "c", Path: AnyNode}) // before the confirm reaches the producer
+	// Message "e" is delivered before its confirm reaches the producer. Neither it nor the next two deliveries
+	// may change the count.
+	r.Received(Delivery{ID: "e", Consumer: "c", Path: AnyNode})
 	late.Done(Confirmed, nil)
 	r.Received(Delivery{ID: "d", Consumer: "c", Path: AnyNode})
 	r.Received(Delivery{ID: "never-published", Consumer: "c", Path: AnyNode})
@@ -108,6 +110,8 @@ func TestMissingDependsOnTheAudience(t *testing.T) {
 		r.Received(Delivery{ID: "2", Path: "a"})
 		r.Received(Delivery{ID: "2", Path: "b"})
 		r.Received(Delivery{ID: "1", Path: "b", Unfinished: true})
+		// Record the number of missing messages after message 1 has been rejected on path b, finished on path a,
+		// and finished on path b.
 		seen := []int{r.Missing()}
 		r.Received(Delivery{ID: "1", Path: "a"})
 		seen = append(seen, r.Missing())
@@ -156,6 +160,7 @@ func TestFaultWindowStepsInOrder(t *testing.T) {
 	assert.Less(t, f.Healing, f.Healed)
 }
 
+// sampleHistory returns a small history that contains every kind of record.
 func sample() History {
 	return History{
 		Scenario: "leader killed",

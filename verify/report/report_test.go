@@ -82,8 +82,11 @@ func sampleScenario(name string, drop func(i int) bool) Scenario {
 	}
 }
 
+// keepAll is a drop function for sampleScenario that loses no messages.
 func keepAll(int) bool { return false }
 
+// sampleRun returns a run of four scenarios: the first passed, the second lost messages, the third ended
+// with an error, and the fourth was skipped.
 func sampleRun() Run {
 	failed := sampleScenario("classic-queue-lost", func(i int) bool { return i%500 == 0 })
 	broken := sampleScenario("pair-cut", keepAll)
@@ -97,6 +100,7 @@ func sampleRun() Run {
 	}
 }
 
+// writeReport writes the report files of a run and returns their directory.
 func writeReport(t *testing.T, r Run) string {
 	t.Helper()
 	dir := t.TempDir()

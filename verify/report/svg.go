@@ -91,7 +91,7 @@ func (d *drawing) faults(bottom float64) {
 	}
 }
 
-// faultNames labels the faults. It is called after the plots are drawn, so that they do not cover the
+// faultNames labels the faults. It is called after the plots are drawn, so that the plots do not cover the
 // labels.
 func (d *drawing) faultNames() {
 	for _, f := range d.chart.Faults {

@@ -127,8 +127,9 @@ func TestWorkloads(t *testing.T) {
 	}
 }
 
-// This test injects a fault on a machine with too little CPU time, where clients time out on calls that are
-// answered later. WARREN_TEST_REPEAT sets the number of repetitions, which is 1 by default.
+// This test injects a fault while each node is limited to a quarter of a CPU, so that clients time out on
+// calls that the broker answers later. WARREN_TEST_REPEAT sets the number of repetitions, which is 1 by
+// default.
 func TestStarvedClusterLosesNothing(t *testing.T) {
 	c := livetest.Open(t)
 	repeat, err := strconv.Atoi(cmp.Or(os.Getenv("WARREN_TEST_REPEAT"), "1"))
@@ -221,8 +222,8 @@ func TestFaultWithoutEffectIsAnErrorOnTheCluster(t *testing.T) {
 	assert.Contains(t, result.Error, "rabbit1 still reaches rabbit2")
 }
 
-// An interrupted scenario heals its fault. This includes an interrupt that arrives while the engine is
-// stopping a node, which the engine continues to do.
+// An interrupted scenario heals its fault. That must also work if the interrupt arrives while the Docker
+// engine is stopping a node, because the engine goes on stopping the node after the request is canceled.
 func TestInterruptedScenarioLeavesAHealthyCluster(t *testing.T) {
 	c := livetest.Open(t)
 	for name, phase := range map[string]string{"pair-cut": "hold", "rolling-restart": "inject"} {

@@ -40,6 +40,7 @@ func twoFaultPlan(injections map[string]func() (*fault.Injection, error)) Scenar
 	return s
 }
 
+// injecting returns an inject function for twoFaultPlan that succeeds with the given fake injection.
 func injecting(i *fakeInjection) func() (*fault.Injection, error) {
 	return func() (*fault.Injection, error) { return i.injection(), nil }
 }
@@ -108,7 +109,8 @@ func TestOverlappingFaultWithoutEffectIsReported(t *testing.T) {
 	assert.Contains(t, result.Error, "none of the faults took effect")
 }
 
-// A fault that has no effect is not a failure, unless its changes could not be undone.
+// In a plan, a fault that has no effect does not normally fail the scenario. It does fail the scenario if
+// its changes could not be undone.
 func TestOverlappingFaultWithoutEffectMustBeHealed(t *testing.T) {
 	rig := &fakeRig{}
 	result, h := fastRunner(rig).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
@@ -171,7 +173,8 @@ func TestSuiteShrinksAPlanThatFails(t *testing.T) {
 	}
 }
 
-// A plan that contains only an ineffective fault fails too, but in a different way than the original plan.
+// Only "second" causes the original failure. The subset that contains only "first" fails too, because none
+// of its faults takes effect, but that is a different failure and must not be reported.
 func TestShrinkIgnoresDifferentFailures(t *testing.T) {
 	failing := twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first":  func() (*fault.Injection, error) { return nil, errors.New("rabbit2 is down") },
@@ -195,7 +198,8 @@ func TestNoFaultIsBlamedInAClusterThatDoesNotRecover(t *testing.T) {
 		"shrinking stopped early: the cluster was not healthy before the fault: rabbit2 is not running")
 }
 
-// A plan depends on which faults are available. One failed request to the engine must not change the plan.
+// A plan depends on which faults are available, which is checked by querying the Docker engine. A request
+// that fails once must be retried, so that the same seed still gives the same plan.
 func TestSameSeedSamePlanOnABusyEngine(t *testing.T) {
 	var plans []string
 	for _, failedRequests := range []int32{0, 1} {
@@ -224,6 +228,7 @@ func TestReportIncludesReplayCommand(t *testing.T) {
 		Cluster: enginetest.Open(t, topology.Config{}), Traffic: traffic.Config{Rate: 50, Size: 1024}}
 	drawn, err := Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
 	require.NoError(t, err)
+	// Run fake faults instead of the generated plan, but keep that plan's replay command.
 	s := twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first": injecting(&fakeInjection{}), "second": injecting(&fakeInjection{})})
 	s.Plan.ReplayCommand = drawn.Plan.ReplayCommand
@@ -304,8 +309,8 @@ func startNode(t *testing.T, name string) *fakeNode {
 	return n
 }
 
-// A node that takes longer to boot than the plan assumes still counts as impaired. No other node is
-// affected until it serves clients, unless two nodes may be impaired at once.
+// A node that takes longer to boot than the plan assumes still counts as impaired. With MaxImpaired 1, the
+// fault on rabbit2 must wait until rabbit1 serves clients again. With MaxImpaired 2, it must not wait.
 func TestNodeIsImpairedUntilItServes(t *testing.T) {
 	first, second := startNode(t, "rabbit1"), startNode(t, "rabbit2")
 	c, err := cluster.Open(topology.Outputs{ManagementURL: "http://127.0.0.1:15671",
@@ -323,7 +328,8 @@ func TestNodeIsImpairedUntilItServes(t *testing.T) {
 				*fault.Injection, error) {
 				if target.Node.Name == "rabbit1" {
 					first.serves.Store(false)
-					time.AfterFunc(time.Second, func() { first.serves.Store(true) }) // The fault is healed long before that.
+					// rabbit1 takes a second to serve clients again, although its fault is healed after 20 ms.
+					time.AfterFunc(time.Second, func() { first.serves.Store(true) })
 				} else {
 					assert.Equal(t, wantServing, first.serves.Load(), "at most %d", maxImpaired)
 				}

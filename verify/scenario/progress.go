@@ -65,7 +65,8 @@ type Printer struct {
 	number   int // the number of the current scenario, starting at 1
 	scenario string
 	samples  []confirmSample
-	width    int
+	// width is the length of the current status line, which the next line must overwrite.
+	width int
 }
 
 // confirmSample is the number of confirms at a point in time. Samples are used to compute the confirm rate.

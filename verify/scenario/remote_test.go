@@ -44,7 +44,8 @@ func TestFailedCommandIsReportedAndCanBeHealed(t *testing.T) {
 	assert.ErrorContains(t, injection.Heal(ctx), "exit status 4")
 }
 
-// The affected host may not be reachable yet when the heal command first runs.
+// The heal command may fail at first, for example because the affected host is not reachable yet. The
+// command in this test fails once and then succeeds.
 func TestHealingIsRetried(t *testing.T) {
 	tried := filepath.Join(t.TempDir(), "tried")
 	var warnings strings.Builder
@@ -55,7 +56,8 @@ func TestHealingIsRetried(t *testing.T) {
 	assert.Contains(t, warnings.String(), "no route", "the user is shown why healing is delayed")
 }
 
-// A command that is killed halfway may have broken something without reporting it.
+// An interrupt must not kill the inject command. If the command were killed halfway, an action that it had
+// started could take effect after the cluster was healed.
 func TestAnInterruptLetsTheCommandFinish(t *testing.T) {
 	broken := filepath.Join(t.TempDir(), "broken")
 	ctx, interrupt := context.WithCancel(t.Context())

@@ -207,10 +207,10 @@ func shorten(text string, limit int) string {
 
 // Heal heals all faults in a rig's cluster, including those injected by other processes. It retries until
 // it succeeds or the same error has persisted for a minute, because the engine may still be stopping a node
-// for a killed run.
+// at the request of a run that was killed.
 //
-// Only the limit can cut an attempt short. Heal ignores interrupts, because nodes that are being taken off
-// faulty disks would otherwise stay down.
+// Only the timeout can cut an attempt short. Heal ignores interrupts, because nodes that are being taken
+// off faulty disks would otherwise stay down.
 func Heal(ctx context.Context, rig Rig, limit time.Duration) error {
 	const (
 		stallTimeout = time.Minute

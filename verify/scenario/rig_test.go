@@ -47,7 +47,8 @@ func TestUnreachableHostDoesNotPreventHealingOthers(t *testing.T) {
 	assert.Contains(t, engine.Requests(), "POST /containers/"+c.Nodes()[0].Container+"/start")
 }
 
-// slowRig takes longer to heal than the stall timeout, and leaves the nodes down if it is canceled.
+// slowRig is a rig whose HealAll takes three minutes, which is longer than the stall timeout of Heal. If
+// HealAll is canceled, it reports that the nodes were left down.
 type slowRig struct {
 	fakeRig
 	tries int // the number of attempts until healing succeeds
@@ -63,7 +64,8 @@ func (r *slowRig) HealAll(ctx context.Context) error {
 	return errors.New("the engine does not respond")
 }
 
-// On a slow machine, it takes minutes to take nodes off their faulty disks and start them.
+// On a slow machine, it takes minutes to take nodes off their faulty disks and start them. The stall
+// timeout must not cancel an attempt to heal that is in progress.
 func TestHealingAllIsNotCutShort(t *testing.T) {
 	for tries, healed := range map[int]bool{1: true, 2: true, 10: false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -80,7 +82,8 @@ func TestHealingAllIsNotCutShort(t *testing.T) {
 	}
 }
 
-// The engine may still be stopping a node for a run that was killed.
+// The first attempt to heal can fail because the engine is still stopping a node at the request of a run
+// that was killed. The suite must retry, rather than refuse to start.
 func TestASuiteStartsIfHealingFailsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		suite := Suite{Runner: fastRunner(&slowRig{tries: 2}), Dir: t.TempDir()}
@@ -108,13 +111,16 @@ func (r *interruptedRig) HealAll(ctx context.Context) error {
 func TestInterruptDoesNotCancelHealing(t *testing.T) {
 	broken := Single(fakeFault("broken", nil, errors.New("no effect")), hold)
 	next := Single(fakeFault("next", &fakeInjection{}, nil), hold)
+	// The key is the call to HealAll during which the interrupt arrives. Call 1 is at the start of the run,
+	// call 2 is within the failed scenario, call 3 is before the next scenario, and call 4 is at the end of
+	// the run.
 	for n, test := range map[int]struct {
 		wantErr      string
 		scenariosRun int
 		healCalls    int
 	}{
 		1: {"the run ended before its first scenario: context canceled", 0, 1},
-		3: {"", 1, 4}, // The scenario itself makes the second call, and the fourth is at the end of the run.
+		3: {"", 1, 4},
 	} {
 		ctx, interrupt := context.WithCancel(t.Context())
 		rig := &interruptedRig{n: n, interrupt: interrupt}

@@ -36,7 +36,7 @@ type Limits struct {
 	Settle time.Duration
 	// Drain is how long the final drain waits for another message before it gives up on the missing ones.
 	// RabbitMQ keeps messages assigned to a consumer until it detects that the connection is dead, which takes
-	// several heartbeats. Dead-lettered messages are given longer.
+	// several heartbeats. The workload's Guarantee.ExtraDeliveryPause is added to this time.
 	Drain time.Duration
 }
 
@@ -55,8 +55,8 @@ func DefaultLimits() Limits {
 	}
 }
 
-// scaledTo extends the timeouts for a machine of the given speed. It does not extend the other limits,
-// which can be spent in full.
+// scaledTo extends the timeouts for a machine of the given speed. It does not extend WarmUp, CoolDown,
+// Settle and Drain, because a scenario may wait for the whole of these durations.
 func (l Limits) scaledTo(speed history.Speed) Limits {
 	l.Healthy = checker.ScaleLimit(l.Healthy, speed)
 	l.Flow = checker.ScaleLimit(l.Flow, speed)
@@ -168,8 +168,8 @@ func (r Runner) Run(ctx context.Context, s Scenario) (report.Scenario, history.H
 	logsCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	result.Logs = r.Rig.Logs(logsCtx, result.Started, time.Now())
-	// Set the error after checking, because the result already reports it. It is saved so that checking the
-	// history again fails too.
+	// Set the error only after the check, because result.Error already reports it and the checker would add a
+	// duplicate violation. The history records the error so that checking the saved history fails too.
 	h.Error = result.Error
 	return result, h
 }
@@ -227,7 +227,8 @@ func (e *execution) run(ctx context.Context) (err error) {
 		return err
 	}
 	e.recorder.TrafficStarts()
-	defer e.recorder.TrafficStops() // This is for an interrupt. Normally, finish records the stop earlier.
+	// This covers an interrupt. Normally, the finish method records the stop earlier.
+	defer e.recorder.TrafficStops()
 
 	err = e.runFaults(ctx, target)
 	// Confirmed messages that are missing at the end count as lost only if all nodes are back.

@@ -40,12 +40,14 @@ type fakeRig struct {
 	flow  *fakeTraffic
 }
 
+// recordCall records a call to the rig under the given name.
 func (r *fakeRig) call(name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.calls = append(r.calls, name)
 }
 
+// callCount returns the number of calls that were recorded under the given name.
 func (r *fakeRig) count(name string) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -139,7 +141,8 @@ func (f *fakeTraffic) Drain(context.Context, time.Duration) (int, error) {
 
 func (f *fakeTraffic) Close(ctx context.Context) error { return f.StopProducers(ctx) }
 
-// fakeInjection counts how often it was healed.
+// fakeInjection is an injected fault that counts how often it was healed. Each attempt to heal it returns
+// healErr.
 type fakeInjection struct {
 	healed int
 	err    error
@@ -154,6 +157,8 @@ func (i *fakeInjection) injection() *fault.Injection {
 
 func alwaysAvailable(*cluster.Cluster) error { return nil }
 
+// fakeFault returns a fault whose injection fails with injectErr, or returns the given injection if
+// injectErr is nil.
 func fakeFault(name string, injection *fakeInjection, err error) fault.Fault {
 	return fault.Fault{Name: name, Description: "Breaks it.", Requires: alwaysAvailable,
 		Inject: func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
@@ -164,12 +169,14 @@ func fakeFault(name string, injection *fakeInjection, err error) fault.Fault {
 		}}
 }
 
+// fastRunner returns a runner whose warm-up and cool-down take only milliseconds.
 func fastRunner(rig Rig) Runner {
 	limits := DefaultLimits()
 	limits.WarmUp, limits.CoolDown = 30*time.Millisecond, 30*time.Millisecond
 	return Runner{Rig: rig, Limits: limits}
 }
 
+// shortHold is how long the faults in these tests stay in effect.
 const hold = 30 * time.Millisecond
 
 func phasesOf(events []history.Event) []string {
@@ -238,8 +245,8 @@ func (r *busyRig) HealAll(ctx context.Context) error {
 	return errors.New("the engine does not respond")
 }
 
-// Healing must be retried within the scenario, because no later scenario would heal what the last one
-// leaves.
+// If HealAll fails, the scenario must retry it. The scenario may be the last of its run, and cannot rely on
+// a later scenario to heal its faults.
 func TestHealingAllIsRetried(t *testing.T) {
 	stuck := &fakeInjection{err: errors.New("cannot")}
 	for _, s := range []Scenario{
@@ -282,7 +289,8 @@ func TestClusterThatDoesNotRecoverFailsTheScenario(t *testing.T) {
 	assert.True(t, h.Drained, "the messages are still checked")
 }
 
-// Missing messages may be on the disk of a node that is still down.
+// If the cluster does not recover, missing messages must not be reported as lost, because they may be on
+// the disk of a node that is still down.
 func TestNothingIsLostInAClusterThatDoesNotRecover(t *testing.T) {
 	for _, healthErr := range []error{errors.New("rabbit2 is not running"), nil} {
 		rig := &fakeRig{healthErr: healthErr, dropsFirst: true}
@@ -431,7 +439,8 @@ func TestSuiteEndsWithAnInterrupt(t *testing.T) {
 	assert.Contains(t, run.Scenarios[0].Error, "interrupted")
 }
 
-// An interrupt after the drain does not fail the current scenario, but the remaining scenarios are not run.
+// An interrupt after the drain does not fail the current scenario. If scenarios remain, RunAll must return
+// an error, because the report alone would look like a complete run that passed.
 func TestInterruptedSuiteReturnsAnError(t *testing.T) {
 	runSuite := func(scenarios ...Scenario) (report.Run, error) {
 		ctx, interrupt := context.WithCancelCause(t.Context())
@@ -454,7 +463,7 @@ func TestInterruptedSuiteReturnsAnError(t *testing.T) {
 	assert.NoError(t, err, "no scenario was left to run")
 }
 
-// A failed scenario may have left faults behind.
+// A failed scenario may have left faults behind, so the suite heals the cluster before the next scenario.
 func TestSuiteHealsAfterAScenarioThatFailed(t *testing.T) {
 	rig := &fakeRig{}
 	good := Single(fakeFault("good", &fakeInjection{}, nil), hold)

@@ -137,6 +137,7 @@ func TestShrinkFindsTheCause(t *testing.T) {
 		if len(plan) == 0 {
 			return
 		}
+		// Choose about one in ten faults as causes. A schedule fails if it contains all of them.
 		var cause []Entry
 		for _, e := range plan {
 			if rapid.IntRange(0, 9).Draw(t, "a cause") == 0 {
@@ -159,6 +160,7 @@ func TestShrinkFindsTheCause(t *testing.T) {
 		assert.Len(t, smallest, max(len(cause), 1), "%s", smallest)
 		failed, _ := fails(smallest)
 		assert.True(t, failed)
+		// Either the schedule starts at 0, or no fault was removed from it.
 		assert.Zero(t, min(smallest[0].From, time.Duration(len(plan)-len(smallest))),
 			"a shrunk schedule starts immediately")
 		assert.LessOrEqual(t, tries, len(plan)*len(plan)+3*len(plan)+2)

@@ -108,8 +108,8 @@ func dropDetails(rounds []report.Scenario) {
 	}
 }
 
-// rounds yields scenarios with consecutive seeds until the end time has passed. It always attempts the
-// first.
+// rounds yields scenarios with consecutive seeds until the end time has passed or generate returns false.
+// It generates the first scenario even if the end time has already passed.
 func rounds(
 	end time.Time, seed uint64, draw func(uint64) (Scenario, bool),
 ) iter.Seq[Scenario] {

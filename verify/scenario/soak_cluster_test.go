@@ -21,8 +21,9 @@ import (
 	"warren/verify/traffic"
 )
 
-// A deliberately seeded bug must be found under overlapping faults, and the plan must be shrunk to the
-// fault that triggers it. The plans are short and start with that fault, so that shrinking needs few runs.
+// Each case introduces a deliberate bug that loses messages. The loss must be found under overlapping
+// faults, and the plan must be shrunk to the fault that triggers it. The plans are short and start with
+// that fault, so that shrinking needs few runs.
 func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 	c := livetest.Open(t)
 	victim, other := c.Nodes()[1], c.Nodes()[2]

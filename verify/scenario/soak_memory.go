@@ -84,6 +84,8 @@ func (w *memoryWatch) sample(ctx context.Context) {
 	}
 }
 
+// add appends a sample to the ith series. It counts a restart if the container's start time has changed
+// since the previous sample.
 func (w *memoryWatch) add(i int, started string, bytes uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -186,7 +188,8 @@ func describeUnchecked(series []report.Memory) string {
 }
 
 // checkMemory returns the problems with memory usage, and notes that do not fail the run. A process that
-// could not be checked is a problem only if hadEnoughTime is true.
+// could not be checked is a problem if hadEnoughTime is true, which means that the calm rounds lasted long
+// enough to check every process. Otherwise it is only a note.
 func checkMemory(series []report.Memory, hadEnoughTime bool) (problems, notes []string) {
 	hasNoSamples := func(m report.Memory) bool { return m.Name != harnessName && len(m.Samples) == 0 }
 	sampled := slices.DeleteFunc(slices.Clone(series), hasNoSamples)

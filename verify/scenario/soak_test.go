@@ -24,6 +24,8 @@ func memorySeries(name string, mebibytes func(i int) int) report.Memory {
 }
 
 func TestGrowth(t *testing.T) {
+	// None of these series is a leak: usage is constant, fluctuates, levels off, or grows by less than
+	// memorySlack.
 	assert.Empty(t, findGrowth([]report.Memory{
 		memorySeries("rabbit1", func(int) int { return 400 }),
 		memorySeries("rabbit2", func(i int) int { return 300 + 200*(i%5) }), // fluctuates
@@ -42,7 +44,8 @@ func TestGrowth(t *testing.T) {
 		"there are too few samples")
 }
 
-// A node that has just booted uses little memory, regardless of how much it used before.
+// A node that has just booted uses little memory, regardless of how much it used before. Comparing samples
+// across a restart could therefore show a leak that does not exist, or hide a real leak.
 func TestPeriodsBetweenRestartsAreCheckedSeparately(t *testing.T) {
 	withRestart := func(m report.Memory, index int) report.Memory {
 		for i := range m.Samples[index:] {
@@ -86,7 +89,7 @@ func TestUncheckedMemoryIsReported(t *testing.T) {
 	assert.Empty(t, notes)
 }
 
-// The kernel may not account for the memory of containers.
+// On some kernels, Docker cannot report the memory usage of containers. That must not fail the run.
 func TestMissingMemoryStatsAreOnlyANote(t *testing.T) {
 	series := []report.Memory{
 		{Name: "rabbit1"}, {Name: "load balancer"}, memorySeries(harnessName, func(int) int { return 400 })}
@@ -123,7 +126,8 @@ func TestCalmRoundsAreTimed(t *testing.T) {
 	assert.Equal(t, 110*time.Minute, calmTime(rounds))
 }
 
-// A calm round uses the plan of its seed, but with faults that leave the containers running.
+// A calm round keeps the plan that was generated for it, but replaces each fault that restarts a container
+// with a similar fault that does not.
 func TestCalmRoundsRestartNothing(t *testing.T) {
 	plan := func(faults ...string) (p Schedule) {
 		for i, f := range faults {
@@ -210,7 +214,8 @@ func TestRoundsTakeTheWorkloadsInTurn(t *testing.T) {
 	assert.Less(t, len(availableWorkloads("3.10")), len(cfg.Workloads), "some workloads need a newer series")
 }
 
-// A report that grew with every round would be mistaken for a memory leak in the clients.
+// The clients run in the same process that keeps the report in memory. If the report grew with every round,
+// that growth would be mistaken for a memory leak in the clients.
 func TestDetailsOfPassedRoundsAreDropped(t *testing.T) {
 	passed := report.Scenario{Name: "round", Chart: &report.Chart{}, Events: make([]history.Event, 9),
 		Logs: make([]report.Log, 4), HistoryFile: "history/round.jsonl.gz"}

@@ -189,9 +189,9 @@ func failureModes(s report.Scenario) []string {
 }
 
 // WithCalibration inserts a scenario that measures the machine's speed before the first scenario whose
-// limits depend on it. It inserts nothing for an unreplicated workload, which has no such limits. Nor does
-// it for a workload with many queues, where the restart time depends on the number of queues rather than on
-// the machine.
+// limits depend on that speed. It inserts nothing for an unreplicated workload, which has no such limits,
+// or for a workload with many queues, whose restart time depends on the number of queues rather than on the
+// machine.
 func WithCalibration(scenarios []Scenario, workload string) []Scenario {
 	first := slices.IndexFunc(scenarios, Scenario.dependsOnSpeed)
 	guarantee, _ := checker.GuaranteeOf(workload)

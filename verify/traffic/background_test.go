@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// The operation does not run unless traffic is flowing, because its effect on messages could not be
-// observed.
+// Do must not run the operation unless traffic is flowing. Without traffic, the operation's effect on
+// messages could not be observed.
 func TestOperationDoesNotRunWithoutTraffic(t *testing.T) {
 	around := Background{
 		Config: Config{

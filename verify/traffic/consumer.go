@@ -88,7 +88,8 @@ func (t *Traffic) consume(name string, path Path, queue string, handle clients.H
 }
 
 // clientStateRecorder returns a callback that records the connection state of a client. It omits
-// Connecting, because a client that is in no other state is always connecting.
+// Connecting, which adds no information: a client always connects after it has started or been
+// disconnected.
 func (t *Traffic) clientStateRecorder(name string) func(clients.StateChange) {
 	record := t.stateRecorder(name)
 	return func(s clients.StateChange) {

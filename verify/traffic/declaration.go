@@ -135,8 +135,8 @@ func deletePolicy(ctx context.Context, c *cluster.Cluster, name string) error {
 const (
 	// contenders is the number of clients that concurrently declare and delete the same resources.
 	contenders = 3
-	// maxContests is the number of connections to one address that get their own set of resources. Later
-	// connections declare nothing.
+	// maxContests limits how many contests are started through one address, which is one for each connection.
+	// Further connections to that address declare nothing.
 	maxContests = 10
 	// declareInterval is the delay between two calls of a client.
 	declareInterval = 100 * time.Millisecond

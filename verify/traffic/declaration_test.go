@@ -127,6 +127,8 @@ const (
 	queueDelete       = 50<<16 | 40
 )
 
+// serve acts as the fake node with the given number on one connection. It implements just enough of AMQP
+// 0-9-1 to complete the handshake and to answer declarations and deletions.
 func (l *fakeLoadBalancer) serve(connection net.Conn, node int) {
 	defer connection.Close()
 	send := func(channel []byte, method uint32, arguments string) {
@@ -138,6 +140,7 @@ func (l *fakeLoadBalancer) serve(connection net.Conn, node int) {
 	if _, err := io.ReadFull(connection, make([]byte, len("AMQP0091"))); err != nil {
 		return
 	}
+	// Send connection.start.
 	send([]byte{0, 0}, 10<<16|10, "\x00\x09\x00\x00\x00\x00\x00\x00\x00\x05PLAIN\x00\x00\x00\x05en_US")
 	for calls := 0; calls < callsPerNode; {
 		header := make([]byte, 7)
@@ -155,6 +158,7 @@ func (l *fakeLoadBalancer) serve(connection net.Conn, node int) {
 		method := binary.BigEndian.Uint32(body)
 		switch method {
 		case connectionStartOk:
+			// Send connection.tune.
 			send([]byte{0, 0}, 10<<16|30, "\x00\x00\x00\x00\x00\x00\x00\x00")
 			continue
 		case connectionTuneOk:

@@ -16,7 +16,8 @@ import (
 	"warren/verify/history"
 )
 
-// manyConnections is the maximum number of producers, and of consumers, that the queues are divided among.
+// maxManyQueuesConnections is the maximum number of producers, and of consumers, that the queues are
+// divided among.
 const manyConnections = 20
 
 // ManyQueues returns the workload that spreads the message rate of one path over n quorum queues.
@@ -33,9 +34,9 @@ func ManyQueues(n int) Workload {
 // seconds. An outage cannot be detected for a queue that gets no messages during the fault.
 func MinRate(n int) float64 { return float64(n) / 5 }
 
-// startMany starts the clients of the ManyQueues workload. The queues of the first connection are consumed
-// continuously. The other queues keep their messages until the producers stop, so that the cluster holds
-// data that it could lose.
+// startMany starts the clients of the ManyQueues workload. The queues are divided into groups, each with
+// one producer connection and one consumer connection. The first group is consumed continuously. The other
+// groups keep their messages until the producers stop, so that the cluster holds data that it could lose.
 func (t *Traffic) startMany(producerCtx context.Context, path Path) {
 	queues := Queue{Name: t.config.Queue, Count: t.config.Workload.Queue.Count}.Family()
 	interval := time.Duration(float64(len(queues)) * float64(time.Second) / t.config.Rate)

@@ -32,7 +32,9 @@ func startClosingServer(t *testing.T, after time.Duration) (path Path, connectio
 	return Path{Name: "far away", Endpoints: []string{"amqp://" + listener.Addr().String()}}, connections
 }
 
-// A handshake takes several round trips, which can be slow with TLS or a high network latency.
+// A handshake takes several round trips, which can be slow with TLS or a high network latency. The server
+// in this test stays silent for 1.2 s and then closes the connection. The client must not time out before
+// that.
 func TestSlowHandshakeIsWaitedFor(t *testing.T) {
 	path, _ := startClosingServer(t, 1200*time.Millisecond)
 	_, err := dialPlain(path, path.Endpoints[0], nil)

@@ -46,8 +46,8 @@ func (t *Traffic) newPublisher(name string, path Path) (publisher, error) {
 }
 
 // atRate yields 1, 2, 3 and so on at the given rate until ctx is done. A rate of 0 means no limit. Ticks
-// that are missed while the caller is blocked are skipped, because a burst after an outage would be a
-// different test.
+// that are missed while the caller is blocked are skipped, so that an outage is not followed by a burst of
+// messages, which would change the load under test.
 func atRate(ctx context.Context, perSecond float64) iter.Seq[int] {
 	// Timers fire a millisecond or more late. At high rates, a small burst compensates for that.
 	const slack = 10 * time.Millisecond

@@ -12,7 +12,9 @@ import (
 	"warren/verify/history"
 )
 
-// In workloads that guarantee order, later messages must not overtake a message that is being retried.
+// In workloads that guarantee order, a producer must wait for each confirm, so that later messages cannot
+// overtake a message that is being retried. The endpoint in this test is unreachable, so a producer that
+// waits never gets past its first message.
 func TestProducersWaitForConfirmsWhereOrderIsPromised(t *testing.T) {
 	for name, waits := range map[string]bool{"quorum": false, "stream": true, "single-active-consumer": true} {
 		workload, err := FindWorkload(name)

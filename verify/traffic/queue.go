@@ -32,7 +32,8 @@ type Queue struct {
 	Node string
 	// DeadLetters enables at-least-once dead-lettering of rejected messages to a second queue (see Family).
 	DeadLetters bool
-	// Count, if not 0, is the total number of identical queues, of which this is the first (see Family).
+	// Count, if not 0, makes this value describe that many identical queues. The first is named Name, and the
+	// others get a numeric suffix (see Family).
 	Count int
 	// Arguments contains additional arguments for queue.declare.
 	Arguments map[string]any
@@ -53,7 +54,9 @@ func (q Queue) Stored() Queue {
 	return q
 }
 
-// Family returns the queue and all its companion queues.
+// Family returns all queues that must be declared for q. If Count is set, these are the Count identical
+// queues. Otherwise they are q and its companions: the queue for stored messages and, with DeadLetters, the
+// dead-letter queue.
 func (q Queue) Family() []Queue {
 	if q.Count > 0 {
 		family := slices.Repeat([]Queue{q}, q.Count)

@@ -34,7 +34,9 @@ type Workload struct {
 }
 
 const (
+	// floodFactor is the multiple of the normal rate at which the flood workload publishes.
 	floodFactor = 10
+	// In the priorities workload, one in every urgentEvery messages has urgentPriority.
 	urgentEvery = 4
 	// urgentPriority counts as a high priority in every release series.
 	urgentPriority = 9
@@ -121,7 +123,7 @@ func WorkloadNames() []string {
 	return names
 }
 
-// floodedLength is the length limit of the queue in the flood workload.
+// floodMaxLength is the length limit of the queue in the flood workload.
 const floodedLength = 100
 
 // FindWorkload returns the workload with the given name.

@@ -25,7 +25,7 @@ type Channel struct {
 	ctx            context.Context // cancelled, with the cause, when the channel ends
 	cancel         context.CancelCauseFunc
 	listeners      sync.WaitGroup
-	release        func()
+	release        func() // removes the channel from the connection's counts of channels and users
 }
 
 // Open opens a channel. If a call on the channel has not completed when its context is done, the connection

@@ -29,8 +29,8 @@ type Conn struct {
 
 	amqp         *amqp.Connection
 	socket       *socket
-	shared       bool // see Config.Shared
-	users        atomic.Int32
+	shared       bool            // see Config.Shared
+	users        atomic.Int32    // callers of Open that have not closed their channel yet
 	channels     atomic.Int32    // channels that are open or being opened
 	limit        *ChannelLimit   // the broker's limit on channels
 	lastResponse Timestamp       // when the broker last responded to any user
@@ -172,10 +172,10 @@ func (c *Conn) ReportSilence(cause error, silence time.Duration) (aborted bool) 
 	return true
 }
 
-// giveUp decides whether to abort the connection when a caller stops waiting for a call. The connection is
-// kept if it has other users and the call was ended by the caller's context rather than by a Timeout. A
-// shared connection is also kept if its only user was cancelled, because the next user will need it. In all
-// other cases, ReportSilence decides.
+// abortIfUnresponsive decides whether to abort the connection when a caller stops waiting for a call. The
+// connection is kept if it has other users and the call was ended by the caller's context rather than by a
+// Timeout. A shared connection is also kept if its only user was cancelled, because the next user will need
+// it. In all other cases, ReportSilence decides.
 func (c *Conn) giveUp(cause error, silence time.Duration) (aborted bool) {
 	timedOut := errors.As(cause, new(Timeout))
 	hasOtherUsers := c.users.Load() > 1
@@ -192,8 +192,8 @@ func (c *Conn) Done() <-chan struct{} { return c.ctx.Done() }
 // IsDone reports whether the connection has ended.
 func (c *Conn) IsDone() bool { return c.ctx.Err() != nil }
 
-// Ended is like IsDone, but is for use after a channel error. amqp091-go closes the channels just before
-// the connection's cause is recorded, so Ended waits for that to happen.
+// Ended is like IsDone, but is for use after a channel error. When a connection fails, amqp091-go closes
+// its channels just before the connection's cause is recorded, so Ended waits until the cause is available.
 func (c *Conn) Ended() bool {
 	if c.amqp.IsClosed() {
 		<-c.Done()
@@ -236,6 +236,7 @@ func (c *Conn) wait() {
 	c.listeners.Wait()
 }
 
+// abortBecause aborts the connection unconditionally. It has the signature that await requires.
 func (c *Conn) abortBecause(cause error) (aborted bool) {
 	c.Abort(cause)
 	return true

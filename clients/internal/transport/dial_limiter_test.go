@@ -67,7 +67,8 @@ func TestDialLimiterWithADeadEndpoint(t *testing.T) {
 	})
 }
 
-// A waiting attempt that is cancelled leaves its slot to the next attempt.
+// An attempt whose context expires while it waits for a slot leaves the queue, so the next free slot goes
+// to a later attempt.
 func TestDialLimiterWithACancelledAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var limiter DialLimiter
@@ -94,8 +95,8 @@ func TestDialLimiterWithACancelledAttempt(t *testing.T) {
 	})
 }
 
-// An endpoint is busy, and is therefore not hedged, if attempts are waiting for it or an attempt has
-// recently succeeded.
+// An endpoint is busy if attempts are waiting for a slot, or if an attempt has succeeded since the given
+// time. Dial does not start a second, parallel attempt (a hedge) to a busy endpoint.
 func TestBusyEndpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var limiter DialLimiter

@@ -20,6 +20,8 @@ type stallingProxy struct {
 	accepted, abandoned atomic.Int32 // abandoned counts the stalled connections that the client has closed
 }
 
+// startStallingProxy starts a proxy that never responds on its first stallCount connections, and forwards
+// all later connections to the address broker.
 func startStallingProxy(t *testing.T, broker string, stalled int32) *stallingProxy {
 	t.Helper()
 	r := &stallingProxy{listener: listen(t)}
@@ -78,7 +80,8 @@ func listen(t testing.TB) net.Listener {
 	return listener
 }
 
-// A silent endpoint gets exactly one additional connection.
+// If an endpoint accepts the connection but sends nothing, Dial starts exactly one more attempt in parallel
+// (a hedge).
 func TestSilentEndpointIsHedgedOnce(t *testing.T) {
 	proxy := startStallingProxy(t, "", 1000)
 	const timeout = Timeout(time.Second)
@@ -99,7 +102,7 @@ func TestRefusedConnectIsNotRepeated(t *testing.T) {
 	require.EqualValues(t, 1, proxy.accepted.Load())
 }
 
-// A broker that has sent any data is only slow, so it does not get a second connection.
+// A broker that has sent any data is slow rather than unreachable, so Dial does not start a second attempt.
 func TestSlowBrokerIsNotHedged(t *testing.T) {
 	listener := listen(t)
 	defer listener.Close()
@@ -120,6 +123,7 @@ func TestSlowBrokerIsNotHedged(t *testing.T) {
 			})
 		}
 	})
+	// The proxy is not started. It only provides the dial method for this listener.
 	proxy := &stallingProxy{listener: listener}
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()

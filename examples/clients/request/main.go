@@ -1,5 +1,5 @@
-// Command request requests prices from a price service. For simplicity, the service runs in the same
-// process.
+// Command request demonstrates the request/reply pattern by querying a service for prices. For simplicity,
+// the service runs in the same process.
 package main
 
 import (

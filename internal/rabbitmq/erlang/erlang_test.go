@@ -35,6 +35,7 @@ func TestRunDecodesResults(t *testing.T) {
 	assert.ErrorContains(t, call.Run(t.Context(), silent, nil), "printed no result")
 }
 
+// An argument must only appear in the script in base64, so that it cannot inject Erlang code.
 func TestAnArgumentCannotBecomeCode(t *testing.T) {
 	text, err := script(false, Node("add_replica", `"), halt(). %`))
 	require.NoError(t, err)

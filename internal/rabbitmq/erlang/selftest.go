@@ -19,8 +19,8 @@ type testedModule struct {
 	features []topology.Feature
 }
 
-// testedModules returns the modules in the order in which they are tested. The last two must come last,
-// because they modify RabbitMQ's own modules and stop it.
+// testedModules returns the modules in the order in which they are tested. The sandbox and replicas modules
+// must come last, because their tests modify RabbitMQ's own modules and stop RabbitMQ.
 func testedModules() []testedModule {
 	resident := residentModules()
 	return []testedModule{

@@ -32,7 +32,8 @@ type Handle struct {
 	disk  *Disk
 	inode *Inode
 	file  *os.File
-	sync  bool
+	// sync is true if every write is synced, because the file was opened with O_SYNC or O_DSYNC.
+	sync bool
 }
 
 // Open opens a file with the flags of open(2).
@@ -172,7 +173,7 @@ func (h *Handle) saveBlocks(from, to int64) error {
 	return nil
 }
 
-// length returns a file's current size, or 0 if the size cannot be read.
+// fileSize returns a file's current size, or 0 if the size cannot be read.
 func (d *Disk) length(n *Inode) int64 {
 	info, err := os.Lstat(d.path(n))
 	if err != nil {
@@ -239,6 +240,7 @@ func (h *Handle) Sync(cancel <-chan struct{}) error {
 	return d.commitFile(h.inode)
 }
 
+// commitFile makes the contents of a file durable by discarding its undo log.
 func (d *Disk) commitFile(n *Inode) error {
 	delete(d.dirtyFiles, n)
 	*n.undo = undoLog{}

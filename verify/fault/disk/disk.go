@@ -17,10 +17,10 @@
 //   - On a [PosixOnly] disk, the entries of a directory become durable only when that directory is synced,
 //     which is all that POSIX guarantees. A new file that was synced is lost if its directory was not. A
 //     rename between two directories becomes durable in both as soon as either is synced.
-//   - In both modes, a rename does not make the file's contents durable. ext4 guarantees more.
+//   - In both modes, a rename does not make the file's contents durable. ext4 is more forgiving.
 //   - Modes, owners and timestamps are durable immediately.
 //   - Nothing becomes durable because time passes or a file is closed.
-//   - A failed sync makes nothing durable, but a later successful sync does. Linux guarantees less.
+//   - A failed sync makes nothing durable, but a later successful sync does. Linux is less forgiving.
 package disk
 
 import (
@@ -86,6 +86,7 @@ type dirEntry struct {
 }
 
 type directory struct {
+	// entries contains the current entries of the directory, and durable its entries as of the last sync.
 	entries, durable map[string]*Inode
 	// tied contains the directories that share an unsynced rename with this directory. Syncing either
 	// directory makes the entries of both durable.
@@ -270,7 +271,8 @@ func (d *Disk) removeAll(dir *Inode, entry string) error {
 	return d.remove(dir, entry)
 }
 
-// forget discards the state of a deleted inode, and releases the inodes that only it needed.
+// forget discards the state of a deleted inode. For a directory, it also drops the references from its
+// durable entries, which may delete the inodes that they refer to.
 func (d *Disk) forget(n *Inode) error {
 	n.deleted = true
 	delete(d.dirtyDirs, n)

@@ -53,6 +53,7 @@ type flip struct {
 	inode *Inode
 }
 
+// within reports whether the flipped bit is still intact and lies in the given byte range of n.
 func (f *flip) within(n *Inode, offset int64, length int) bool {
 	return f.inode == n && !f.Overwritten && offset <= f.Offset && f.Offset < offset+int64(length)
 }

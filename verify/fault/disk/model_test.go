@@ -26,8 +26,11 @@ type model struct {
 type modelInode struct {
 	isDir bool
 
+	// current and synced are the contents of a file now and as of its last sync.
 	current, synced []byte
 
+	// entries and durable are the entries of a directory now and as of its last sync. tied contains the
+	// directories that share an unsynced rename with this directory.
 	entries, durable map[string]*modelInode
 	tied             map[*modelInode]bool
 }
@@ -37,7 +40,7 @@ func newDirectory() *modelInode {
 		tied: map[*modelInode]bool{}}
 }
 
-// syncNames makes directory entries durable after a sync of the given file or directory.
+// commitEntries makes directory entries durable after a sync of the given file or directory.
 func (m *model) syncNames(synced *modelInode) {
 	switch {
 	case m.durability == Journaled:
@@ -50,6 +53,7 @@ func (m *model) syncNames(synced *modelInode) {
 	}
 }
 
+// walk calls do for dir and for every directory below it.
 func (m *model) walk(dir *modelInode, do func(*modelInode)) {
 	do(dir)
 	for _, t := range dir.entries {
@@ -59,6 +63,7 @@ func (m *model) walk(dir *modelInode, do func(*modelInode)) {
 	}
 }
 
+// commit makes the current entries of a directory durable.
 func (t *modelInode) commit() {
 	t.durable = maps.Clone(t.entries)
 	for other := range t.tied {
@@ -67,6 +72,8 @@ func (t *modelInode) commit() {
 	t.tied = map[*modelInode]bool{}
 }
 
+// tiedDirectories returns a directory and all directories that are tied to it by unsynced renames, directly
+// or indirectly.
 func tiedDirectories(from *modelInode) map[*modelInode]bool {
 	seen := map[*modelInode]bool{}
 	var visit func(*modelInode)
@@ -82,7 +89,7 @@ func tiedDirectories(from *modelInode) map[*modelInode]bool {
 	return seen
 }
 
-// lose reverts the model to its durable state.
+// losePower reverts the model to its durable state.
 func (m *model) lose() {
 	seen := map[*modelInode]bool{}
 	var revert func(*modelInode)
@@ -152,8 +159,9 @@ func readTree(t require.TestingT, root string) []string {
 
 // stateMachine applies each operation to both a disk and its model.
 type stateMachine struct {
-	disk   *Disk
-	model  *model
+	disk  *Disk
+	model *model
+	// inodes maps each inode of the model to the corresponding inode of the disk.
 	inodes map[*modelInode]*Inode
 }
 
@@ -283,7 +291,8 @@ func (r *stateMachine) rmdir(t *rapid.T) {
 	}
 }
 
-// untieIfDeleted removes the ties between a directory and other directories if the disk has deleted it.
+// untieIfDeleted mirrors the disk's deletion of a directory in the model, by removing the directory's ties
+// to other directories. It does nothing while the disk still keeps the directory in its graveyard.
 func (r *stateMachine) untieIfDeleted(dir *modelInode) {
 	if r.inodes[dir].deleted {
 		for other := range dir.tied {
@@ -338,7 +347,7 @@ func (r *stateMachine) rename(t *rapid.T) {
 	}
 }
 
-// beStrict sends the Strict command, which applies until the next power failure.
+// enableStrictMode sends the Strict command, which applies until the next power failure.
 func (r *stateMachine) beStrict(t *rapid.T) {
 	require.Empty(t, r.disk.Execute(Command{Do: Strict}).Error)
 	r.model.durability = PosixOnly
@@ -369,6 +378,7 @@ func TestDiskMatchesModel(t *testing.T) {
 					"create": r.create, "mkdir": r.mkdir, "write": r.write, "truncate": r.truncate,
 					"sync a file": r.syncFile, "sync a directory": r.syncDir, "unlink": r.unlink, "rmdir": r.rmdir,
 					"link": r.link, "rename": r.rename, "lose": r.lose, "be strict": r.beStrict,
+					// rapid runs the action with the empty name after every step, as an invariant.
 					"": func(t *rapid.T) { require.Equal(t, r.model.tree(), readTree(t, backing)) },
 				})
 				r.lose(t)

@@ -103,7 +103,7 @@ func Unmount(target, namespace string) error {
 	})
 }
 
-// inNamespace calls do in a mount namespace. An empty namespace means that of this process.
+// inNamespace calls do in a mount namespace. If namespace is empty, it calls do in the current namespace.
 func inNamespace(namespace string, do func() error) error {
 	if namespace == "" {
 		return do()

@@ -46,7 +46,8 @@ func mountTestDisk(t *testing.T, durability disk.Durability) testDisk {
 	return testDisk{t, d, dir}
 }
 
-// `docker exec` enters the namespaces of the main thread, so these must never change.
+// `docker exec` enters the namespaces of the container's main thread. If inNamespace moved that thread into
+// the host's mount namespace, later commands would run on the host.
 func TestMainThreadNeverEntersANamespace(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("entering a namespace needs root")
@@ -61,6 +62,7 @@ func TestMainThreadNeverEntersANamespace(t *testing.T) {
 
 func (m testDisk) path(name string) string { return filepath.Join(m.dir, name) }
 
+// write appends text to a file, which it creates if necessary. If sync is true, it also syncs the file.
 func (m testDisk) write(name, text string, sync bool) {
 	m.Helper()
 	file, err := os.OpenFile(m.path(name), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o640)

@@ -99,18 +99,19 @@ func TestAgentRunsACluster(t *testing.T) {
 			t.Logf("%s", text)
 
 			t.Log("a stream replica can be removed from a dead node")
-			const first, dead = "rabbit@rabbit1", "rabbit@rabbit3"
-			_, err = cluster.Run(t.Context(), rabbitmq.Command{Tool: rabbitmq.CTL, Node: first, Args: []string{"eval",
-				`rabbit_amqqueue:declare(rabbit_misc:r(<<"/">>, queue, <<"s">>), true, false, ` +
-					`[{<<"x-queue-type">>, longstr, <<"stream">>}], none, <<"test">>).`}})
+			const seedNode, deadNode = "rabbit@rabbit1", "rabbit@rabbit3"
+			_, err = cluster.Run(t.Context(),
+				rabbitmq.Command{Tool: rabbitmq.CTL, Node: seedNode, Args: []string{"eval",
+					`rabbit_amqqueue:declare(rabbit_misc:r(<<"/">>, queue, <<"s">>), true, false, ` +
+						`[{<<"x-queue-type">>, longstr, <<"stream">>}], none, <<"test">>).`}})
 			require.NoError(t, err)
 			cluster.Docker("kill", cluster.Container("rabbit3"))
 			stream := rabbitmq.QueueName{VHost: "/", Name: "s"}
 			cluster.Await("the replica to be removed", func(ctx context.Context) error {
-				return cluster.Rabbit.ChangeReplica(ctx, first, stream, dead, false)
+				return cluster.Rabbit.ChangeReplica(ctx, seedNode, stream, deadNode, false)
 			})
 			cluster.Await("two replicas", func(ctx context.Context) error {
-				streams, err := cluster.Rabbit.Streams(ctx, first)
+				streams, err := cluster.Rabbit.Streams(ctx, seedNode)
 				if n := len(streams[stream]); err == nil && n != 2 {
 					err = fmt.Errorf("there are %d", n)
 				}

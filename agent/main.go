@@ -42,7 +42,7 @@ func main() {
 	}
 	commands := map[string]func(context.Context) error{
 		"run":         run,
-		"look":        look,
+		"look":        printState,
 		"certificate": reloadHAProxyCertificate,
 		"trial":       trial,
 		"pause":       func(ctx context.Context) error { return node.Pause(ctx, os.Stdin, os.Stdout) },
@@ -99,8 +99,8 @@ func run(ctx context.Context) error {
 		return err
 	}
 	log := slog.New(logHandler(os.Stdout))
-	signalCtx, release := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
-	defer release()
+	signalCtx, stopSignals := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGINT)
+	defer stopSignals()
 	switch d.Scope {
 	case plan.ScopeStart:
 		return node.New(d, cookie, log).Run(ctx, signalCtx.Done())
@@ -125,7 +125,7 @@ func readCookie() (string, error) {
 }
 
 // printState prints the observed state of the cluster as JSON.
-func look(ctx context.Context) error {
+func printState(ctx context.Context) error {
 	d, err := readDesired()
 	if err != nil {
 		return err

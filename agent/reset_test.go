@@ -40,7 +40,7 @@ func TestANodeThatWasResetWaitsForItsCluster(t *testing.T) {
 				return id
 			}
 			cluster.StartNodes()
-			before := awaitCluster()
+			originalClusterID := awaitCluster()
 
 			first, second, third := cluster.Container("rabbit1"), cluster.Container("rabbit2"),
 				cluster.Container("rabbit3")
@@ -55,7 +55,7 @@ func TestANodeThatWasResetWaitsForItsCluster(t *testing.T) {
 				return nil
 			})
 			cluster.Docker("start", second, third)
-			assert.Equal(t, before, awaitCluster())
+			assert.Equal(t, originalClusterID, awaitCluster())
 			assert.Contains(t, cluster.Docker("logs", first), "this node was reset")
 		})
 	}

@@ -31,24 +31,24 @@ const (
 	locateTimeout = 5 * time.Second
 )
 
-// startSeeking starts a goroutine that tries to open a session on the preferred node, to replace s. The
+// startNodeSearch starts a goroutine that tries to open a session on the preferred node, to replace s. The
 // returned function stops the goroutine and waits for it to exit.
-func (p *Producer) startSeeking(s *session, delay time.Duration) (stop func()) {
+func (p *Producer) startNodeSearch(s *session, delay time.Duration) (stop func()) {
 	if p.cfg.locate == nil {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(p.ctx)
-	var seeker sync.WaitGroup
-	seeker.Go(func() { p.seekAffinity(ctx, s, delay) })
+	var searcher sync.WaitGroup
+	searcher.Go(func() { p.searchForPreferredNode(ctx, s, delay) })
 	return func() {
 		cancel()
-		seeker.Wait()
+		searcher.Wait()
 	}
 }
 
 // searchForPreferredNode waits for the first confirm on s and then for about delay. After that, it
 // periodically tries to open a session on the preferred node, until it succeeds or ctx is done.
-func (p *Producer) seekAffinity(ctx context.Context, s *session, delay time.Duration) {
+func (p *Producer) searchForPreferredNode(ctx context.Context, s *session, delay time.Duration) {
 	select {
 	case <-ctx.Done():
 		return
@@ -62,9 +62,9 @@ func (p *Producer) seekAffinity(ctx context.Context, s *session, delay time.Dura
 		return
 	}
 	for wait := delay; sleep(ctx, jitter(wait)) == nil; wait = p.cfg.affinityInterval {
-		next, err := p.seekOnce(ctx, s)
+		next, err := p.tryPreferredNode(ctx, s)
 		if next != nil {
-			p.handOver(next)
+			p.setSuccessor(next)
 			return
 		}
 		if err != nil && ctx.Err() == nil {
@@ -80,7 +80,7 @@ func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d+1) }
 
 // tryPreferredNode opens a session on the preferred node. It returns nil if s is already on that node, or
 // if there is no preferred node.
-func (p *Producer) seekOnce(ctx context.Context, s *session) (*session, error) {
+func (p *Producer) tryPreferredNode(ctx context.Context, s *session) (*session, error) {
 	node, err := p.locate(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("locating the preferred node: %w", err)
@@ -122,12 +122,12 @@ func (p *Producer) locate(ctx context.Context) (string, error) {
 	}
 }
 
-// handOver schedules next to replace the current session as soon as no messages are in flight.
-func (p *Producer) handOver(next *session) {
+// setSuccessor schedules next to replace the current session as soon as no messages are in flight.
+func (p *Producer) setSuccessor(next *session) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.successor = next
-	p.tracker.leave()
+	p.tracker.beginMove()
 }
 
 // takeSuccessor removes and returns the session that was passed to setSuccessor, or nil if there is none.
@@ -149,7 +149,7 @@ const (
 	// maxDialsPerSearch is the maximum number of connections that are opened through a single endpoint to
 	// reach a specific node. If all nodes are equally busy, a least-connections load balancer routes one
 	// connection to each node.
-	maxReachAttempts = 4
+	maxDialsPerSearch = 4
 	// maxDetours is the maximum number of connections to other nodes that are kept open during the search.
 	// Without them, a least-connections load balancer would choose the same node every time. Keeping more of
 	// them open would burden a cluster that has many clients.
@@ -206,7 +206,7 @@ func (c *connector) dialNode(ctx context.Context, node string) (*transport.Conn,
 // because it may be a load balancer.
 func (c *connector) endpointOrder(node string) []transport.Endpoint {
 	if len(c.endpoints) == 1 {
-		return slices.Repeat(c.endpoints, maxReachAttempts)
+		return slices.Repeat(c.endpoints, maxDialsPerSearch)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

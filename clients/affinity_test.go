@@ -33,18 +33,18 @@ func withAffinityInterval(interval time.Duration) ProducerOption {
 
 // publishUntil publishes messages until the condition is true, and then waits for all confirms. It returns
 // the message IDs in order.
-func publishUntil(t *testing.T, p *Producer, until func() bool) (ids []string) {
+func publishUntil(t *testing.T, p *Producer, isDone func() bool) (ids []string) {
 	t.Helper()
 	var confirmations []*Confirmation
 	deadline := time.Now().Add(5 * time.Second)
-	for n := 0; !until() && time.Now().Before(deadline); n++ {
+	for n := 0; !isDone() && time.Now().Before(deadline); n++ {
 		c, err := p.PublishAsync(context.Background(), Message{ID: fmt.Sprint(n)})
 		require.NoError(t, err)
 		confirmations = append(confirmations, c)
 		ids = append(ids, c.MessageID())
 		time.Sleep(100 * time.Microsecond) // simulate a realistic publish rate
 	}
-	require.True(t, until(), "the condition did not become true in time")
+	require.True(t, isDone(), "the condition did not become true in time")
 	for _, c := range confirmations {
 		require.NoError(t, c.Wait(testContext(t, 5*time.Second)))
 	}
@@ -55,7 +55,7 @@ func publishUntil(t *testing.T, p *Producer, until func() bool) (ids []string) {
 // without losing, duplicating or reordering messages.
 func TestAffinityMovesToTheNode(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
-	b.node = roundRobin("a", "b", "c")
+	b.nodeName = roundRobin("a", "b", "c")
 	var calls atomic.Int32
 	p := newTestProducer(t, []string{b.uri()}, WithAffinity(fixedLocator("c", &calls)),
 		withAffinityInterval(2*time.Millisecond))
@@ -91,7 +91,7 @@ func TestAffinityStays(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := startFakeBroker(t, ackAll)
-			b.node = test.node
+			b.nodeName = test.node
 			p := newTestProducer(t, []string{b.uri()}, WithAffinity(test.locate),
 				withAffinityInterval(2*time.Millisecond))
 			start := time.Now()
@@ -106,11 +106,11 @@ func TestAffinityStays(t *testing.T) {
 // the connections that it opened during the search.
 func TestAffinityToAnUnreachableNode(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
-	b.node = roundRobin("a", "b")
+	b.nodeName = roundRobin("a", "b")
 	var calls atomic.Int32
 	p := newTestProducer(t, []string{b.uri()}, WithAffinity(fixedLocator("c", &calls)),
 		withAffinityInterval(time.Hour))
-	publishUntil(t, p, func() bool { return b.connections() == 1+maxReachAttempts && b.openConnections() == 1 })
+	publishUntil(t, p, func() bool { return b.connections() == 1+maxDialsPerSearch && b.openConnections() == 1 })
 	for _, m := range b.received() {
 		require.Equal(t, 1, m.conn)
 	}
@@ -120,18 +120,18 @@ func TestAffinityToAnUnreachableNode(t *testing.T) {
 // Before it switches to the new connection, the producer waits for the messages in flight and sends no new
 // messages.
 func TestAffinityWaitsForMessagesInFlight(t *testing.T) {
-	release := make(chan struct{})
+	releaseAck := make(chan struct{})
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
 		if m.id == "slow" {
-			go func() { <-release; c.ack(tag) }()
+			go func() { <-releaseAck; c.ack(tag) }()
 			return
 		}
 		c.ack(tag)
 	})
-	b.node = roundRobin("a", "b")
-	located := make(chan struct{})
+	b.nodeName = roundRobin("a", "b")
+	releaseLocator := make(chan struct{})
 	p := newTestProducer(t, []string{b.uri()}, WithAffinity(func(context.Context) (string, error) {
-		<-located
+		<-releaseLocator
 		return "b", nil
 	}))
 	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{ID: "first"}))
@@ -139,13 +139,13 @@ func TestAffinityWaitsForMessagesInFlight(t *testing.T) {
 	require.NoError(t, err)
 	// Let the Locator return only when "slow" is in flight, so that the move has to wait for its confirm.
 	require.Eventually(t, func() bool { return len(b.received()) == 2 }, 5*time.Second, time.Millisecond)
-	close(located)
+	close(releaseLocator)
 	require.Eventually(t, p.hasSuccessor,
 		5*time.Second, time.Millisecond)
 	next, err := p.PublishAsync(context.Background(), Message{ID: "next"})
 	require.NoError(t, err)
 	require.Len(t, b.received(), 2, "the third message must not be sent before the move")
-	close(release)
+	close(releaseAck)
 	require.NoError(t, slow.Wait(testContext(t, 5*time.Second)))
 	require.NoError(t, next.Wait(testContext(t, 5*time.Second)))
 	require.Equal(t, []published{{id: "first", conn: 1}, {id: "slow", conn: 1}, {id: "next", conn: 2}},
@@ -156,11 +156,11 @@ func TestAffinityWaitsForMessagesInFlight(t *testing.T) {
 // the new connection.
 func TestAffinityWhenTheOldConnectionIsLost(t *testing.T) {
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
-		if m.id != "slow" || c.number > 1 {
+		if m.id != "slow" || c.connNumber > 1 {
 			c.ack(tag)
 		}
 	})
-	b.node = roundRobin("a", "b")
+	b.nodeName = roundRobin("a", "b")
 	p := newTestProducer(t, []string{b.uri()}, WithAffinity(func(context.Context) (string, error) {
 		return "b", nil
 	}),
@@ -181,20 +181,20 @@ func TestAffinityWhenTheOldConnectionIsLost(t *testing.T) {
 // After a reconnect, the producer waits before it looks up the preferred node again.
 func TestAffinityIsDelayedAfterAReconnect(t *testing.T) {
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
-		if m.id == "last" && c.number == 1 {
+		if m.id == "last" && c.connNumber == 1 {
 			_ = c.Close()
 			return
 		}
 		c.ack(tag)
 	})
-	b.node = roundRobin("a", "b")
+	b.nodeName = roundRobin("a", "b")
 	var calls atomic.Int32
 	p := newTestProducer(t, []string{b.uri()}, WithAffinity(fixedLocator("a", &calls)),
 		withAffinityInterval(2*time.Millisecond))
 	publishUntil(t, p, func() bool { return calls.Load() > 0 })
 	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{ID: "last"}))
-	before := calls.Load()
-	require.Never(t, func() bool { return calls.Load() != before }, affinityDelay/4, time.Millisecond,
+	callsBefore := calls.Load()
+	require.Never(t, func() bool { return calls.Load() != callsBefore }, affinityDelay/4, time.Millisecond,
 		"the locator must not be called before half of affinityDelay has passed")
 	require.Equal(t, 2, b.connections())
 	require.Eventually(t, func() bool { return p.Stats().Moves == 1 }, 10*time.Second, 10*time.Millisecond)
@@ -204,7 +204,7 @@ func TestAffinityIsDelayedAfterAReconnect(t *testing.T) {
 // A Locator that ignores its context does not block Close.
 func TestAffinityDoesNotWaitForTheApplication(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
-	b.node = roundRobin("a", "b")
+	b.nodeName = roundRobin("a", "b")
 	called := make(chan struct{})
 	release := make(chan struct{})
 	p := newTestProducer(t, []string{b.uri()}, WithAffinity(func(context.Context) (string, error) {
@@ -221,15 +221,15 @@ func TestAffinityDoesNotWaitForTheApplication(t *testing.T) {
 // Close interrupts a running lookup and leaves no connection open.
 func TestAffinityEndsWithTheProducer(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
-	b.node = roundRobin("a", "b")
-	looking := make(chan struct{})
+	b.nodeName = roundRobin("a", "b")
+	lookupStarted := make(chan struct{})
 	p := newTestProducer(t, []string{b.uri()}, WithAffinity(func(ctx context.Context) (string, error) {
-		close(looking)
+		close(lookupStarted)
 		<-ctx.Done()
 		return "", ctx.Err()
 	}))
 	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{}))
-	<-looking
+	<-lookupStarted
 	require.NoError(t, p.Close(testContext(t, time.Second)))
 	require.Eventually(t, func() bool { return b.openConnections() == 0 }, 5*time.Second, time.Millisecond)
 }

@@ -109,7 +109,7 @@ func (o *channelOpener) countFailure(conn *transport.Conn, callPending bool) {
 	switch connEnded := conn.Ended(); {
 	case !connEnded:
 		o.failures++
-	case callPending && !o.connector.private:
+	case callPending && !o.connector.dedicated:
 		o.failures++
 		o.disruptive = true
 	case !o.disruptive:

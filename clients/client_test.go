@@ -43,7 +43,7 @@ func newSharedProducer(t *testing.T, c *Client, opts ...ProducerOption) *Produce
 func TestUsersShareOneConnection(t *testing.T) {
 	const users = 20
 	b := startFakeBroker(t, ackAll)
-	b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
+	b.afterSubscribe = func(c *fakeChannel) { c.deliver(1, "m") }
 	c := newTestClient(t, []string{b.uri()})
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -95,13 +95,13 @@ func TestOverdueConfirmsKeepASharedConnection(t *testing.T) {
 	good := newSharedProducer(t, c)
 	ctx, cancel := context.WithTimeout(context.Background(), 4*time.Second)
 	defer cancel()
-	lost, err := stuck.PublishAsync(ctx, Message{RoutingKey: "stuck"})
+	confirmation, err := stuck.PublishAsync(ctx, Message{RoutingKey: "stuck"})
 	require.NoError(t, err)
 	for ctx.Err() == nil {
 		require.NoError(t, good.Publish(testContext(t, 5*time.Second), Message{}))
 		time.Sleep(5 * time.Millisecond) // simulate a realistic publish rate
 	}
-	require.ErrorIs(t, lost.Wait(testContext(t, 5*time.Second)), ErrUnconfirmed)
+	require.ErrorIs(t, confirmation.Wait(testContext(t, 5*time.Second)), ErrUnconfirmed)
 	require.Equal(t, 1, b.connections())
 	require.Greater(t, stuck.Stats().Published, int64(1), "the message must be republished on a new channel")
 }
@@ -109,11 +109,11 @@ func TestOverdueConfirmsKeepASharedConnection(t *testing.T) {
 // Closing a client stops its producers and consumers.
 func TestClientCloses(t *testing.T) {
 	b := startFakeBroker(t, func(*fakeChannel, uint64, published) {})
-	b.onConsume = func(*fakeChannel) {}
+	b.afterSubscribe = func(*fakeChannel) {}
 	c, err := NewClient([]string{b.uri()})
 	require.NoError(t, err)
 	p := newSharedProducer(t, c)
-	waiting, err := p.PublishAsync(context.Background(), Message{})
+	confirmation, err := p.PublishAsync(context.Background(), Message{})
 	require.NoError(t, err)
 	consumer, err := c.NewConsumer("q", succeed)
 	require.NoError(t, err)
@@ -122,7 +122,7 @@ func TestClientCloses(t *testing.T) {
 	eventually(t, func() bool { return len(b.received()) == 1 })
 	require.NoError(t, c.Close(testContext(t, 5*time.Second)))
 	require.ErrorIs(t, <-runErr, ErrClosed)
-	require.ErrorIs(t, waiting.Wait(testContext(t, 5*time.Second)), ErrClosed)
+	require.ErrorIs(t, confirmation.Wait(testContext(t, 5*time.Second)), ErrClosed)
 	eventually(t, func() bool { return errors.Is(p.Publish(context.Background(), Message{}), ErrClosed) })
 }
 
@@ -200,7 +200,7 @@ func TestPublishHookPanics(t *testing.T) {
 func TestHandleHook(t *testing.T) {
 	type key struct{}
 	b := startFakeBroker(t, nil)
-	b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
+	b.afterSubscribe = func(c *fakeChannel) { c.deliver(1, "m") }
 	outcomes := make(chan error, 1)
 	handlerErr := errors.New("failed")
 	_, stop := startConsumer(t, b, func(ctx context.Context, _ Delivery) error {
@@ -225,7 +225,7 @@ func TestCancelledCallKeepsTheConnection(t *testing.T) {
 		return true
 	}
 	subscribed := make(chan struct{}, 1)
-	b.onConsume = func(*fakeChannel) { subscribed <- struct{}{} }
+	b.afterSubscribe = func(*fakeChannel) { subscribed <- struct{}{} }
 	c := newTestClient(t, []string{b.uri()})
 	p := newSharedProducer(t, c)
 	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{}))
@@ -298,25 +298,25 @@ func TestDeclarationThatClosesTheConnection(t *testing.T) {
 // Each exception from the broker matches at most one of this package's errors. A nil wantErr means that it
 // matches none.
 func TestRefusedDeclarations(t *testing.T) {
-	for text, wantErr := range map[string]error{
+	for replyText, wantErr := range map[string]error{
 		"PRECONDITION_FAILED - inequivalent arg 'durable' for queue 'q' in vhost '/'": ErrNotEquivalent,
 		"PRECONDITION_FAILED - invalid property 'exclusive-queue' for queue 'q'":      nil,
 		"NOT_FOUND - no exchange 'x' in vhost '/'":                                    ErrExchangeNotFound,
 		"NOT_FOUND - no queue 'q' in vhost '/'":                                       ErrQueueNotFound,
 	} {
-		t.Run(text, func(t *testing.T) {
+		t.Run(replyText, func(t *testing.T) {
 			b := startFakeBroker(t, ackAll)
 			b.onDeclare = func(c *fakeChannel) bool {
 				code := uint16(406)
-				if strings.HasPrefix(text, "NOT_FOUND") {
+				if strings.HasPrefix(replyText, "NOT_FOUND") {
 					code = 404
 				}
-				c.closeChannel(code, text)
+				c.closeChannel(code, replyText)
 				return false
 			}
 			c := newTestClient(t, []string{b.uri()})
 			_, err := c.DeclareQueue(testContext(t, 10*time.Second), Queue{Name: "q"})
-			require.ErrorContains(t, err, text)
+			require.ErrorContains(t, err, replyText)
 			for _, knownErr := range []error{ErrNotEquivalent, ErrExchangeNotFound, ErrQueueNotFound} {
 				require.Equal(t, errors.Is(wantErr, knownErr), errors.Is(err, knownErr), "%v", knownErr)
 			}
@@ -335,7 +335,7 @@ func TestHandleHookPanics(t *testing.T) {
 		},
 	} {
 		b := startFakeBroker(t, nil)
-		b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
+		b.afterSubscribe = func(c *fakeChannel) { c.deliver(1, "m") }
 		_, stop := startConsumer(t, b, succeed, WithRetryByQueue(), WithHandleHook(hook))
 		eventually(t, func() bool { return len(b.settlements()) == 1 })
 		require.NoError(t, stop())
@@ -346,24 +346,24 @@ func TestHandleHookPanics(t *testing.T) {
 // If a connection has more users than the broker allows channels, the users that have a channel keep
 // working, and the others wait until a channel becomes available.
 func TestMoreUsersThanChannels(t *testing.T) {
-	const allowed, users = 3, 6
+	const channelLimit, users = 3, 6
 	b := startFakeBroker(t, ackAll)
-	b.limitChannels(allowed)
+	b.limitChannels(channelLimit)
 	c := newTestClient(t, []string{b.uri()})
-	var waiting []*Producer
+	var producers []*Producer
 	for range users {
-		waiting = append(waiting, newSharedProducer(t, c))
+		producers = append(producers, newSharedProducer(t, c))
 	}
 	// publishWithAll publishes one message with each remaining producer, and splits the producers by whether
 	// they succeeded.
 	publishWithAll := func() (succeeded, failed []*Producer) {
-		outcomes := make([]error, len(waiting))
+		outcomes := make([]error, len(producers))
 		var publishing sync.WaitGroup
-		for i, p := range waiting {
+		for i, p := range producers {
 			publishing.Go(func() { outcomes[i] = p.Publish(testContext(t, time.Second), Message{}) })
 		}
 		publishing.Wait()
-		for i, p := range waiting {
+		for i, p := range producers {
 			if outcomes[i] == nil {
 				succeeded = append(succeeded, p)
 			} else {
@@ -379,20 +379,20 @@ func TestMoreUsersThanChannels(t *testing.T) {
 			return len(succeeded) == want
 		}, 30*time.Second, time.Millisecond)
 	}
-	awaitWorkingProducers(allowed)
+	awaitWorkingProducers(channelLimit)
 	connections := b.connections()
-	require.LessOrEqual(t, connections, users-allowed+1)
+	require.LessOrEqual(t, connections, users-channelLimit+1)
 	// Close the producers that have a channel. The producers that were waiting must then get those channels.
-	for range users / allowed {
+	for range users / channelLimit {
 		succeeded, failed := publishWithAll()
-		require.Len(t, succeeded, allowed)
+		require.Len(t, succeeded, channelLimit)
 		for _, p := range succeeded {
 			require.NoError(t, p.Close(testContext(t, 5*time.Second)))
 		}
-		waiting = failed
-		awaitWorkingProducers(len(waiting))
+		producers = failed
+		awaitWorkingProducers(len(producers))
 	}
-	require.Empty(t, waiting)
+	require.Empty(t, producers)
 	require.Equal(t, connections, b.connections(), "waiting users must not cause a reconnect")
 }
 
@@ -404,7 +404,7 @@ func TestConnectionExceptionCausedByAnotherUser(t *testing.T) {
 		b := serveFakeBroker(t, network.listen("broker:5672"), func(c *fakeChannel, tag uint64, _ published) {
 			time.AfterFunc(200*time.Millisecond, func() { c.ack(tag) })
 		})
-		b.onConsume = func(*fakeChannel) {}
+		b.afterSubscribe = func(*fakeChannel) {}
 		b.onGet = func(c *fakeChannel) bool {
 			c.closeConnection(540, "NOT_IMPLEMENTED - basic.get not supported by stream queues queue 's'")
 			return false
@@ -430,9 +430,9 @@ func TestCancelledOpenKeepsTheConnectionForAnotherUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
 		b := serveFakeBroker(t, network.listen("broker:5672"), nil)
-		b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
+		b.afterSubscribe = func(c *fakeChannel) { c.deliver(1, "m") }
 		var channels atomic.Int32
-		b.onChannel = func(*fakeChannel) bool { return channels.Add(1) == 1 } // only the first channel opens
+		b.onChannelOpen = func(*fakeChannel) bool { return channels.Add(1) == 1 } // only the first channel opens
 		c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 		consumer, err := c.NewConsumer("q", func(context.Context, Delivery) error {
 			time.Sleep(10 * time.Second)
@@ -443,9 +443,9 @@ func TestCancelledOpenKeepsTheConnectionForAnotherUser(t *testing.T) {
 		runErr := make(chan error, 1)
 		go func() { runErr <- consumer.Run(ctx) }()
 		time.Sleep(5 * time.Second)
-		short, cancelShort := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		shortCtx, cancelShort := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancelShort()
-		_, err = c.InspectQueue(short, "q")
+		_, err = c.InspectQueue(shortCtx, "q")
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		time.Sleep(5*time.Second + 100*time.Millisecond)
 		require.Equal(t, []string{"1: ack 1"}, b.settlements())
@@ -478,7 +478,7 @@ func TestOnlyUserGivesUp(t *testing.T) {
 				network := newMemoryNetwork()
 				b := serveFakeBroker(t, network.listen("broker:5672"), nil)
 				var channels atomic.Int32
-				b.onChannel = func(*fakeChannel) bool { return channels.Add(1) > 1 }
+				b.onChannelOpen = func(*fakeChannel) bool { return channels.Add(1) > 1 }
 				c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 				test.giveUp(t, c)
 				_, err := c.InspectQueue(testContext(t, time.Second), "q")
@@ -492,9 +492,9 @@ func TestOnlyUserGivesUp(t *testing.T) {
 // All users of a blocked connection wait until it is unblocked. That includes an idle consumer whose probes
 // get no response, and a producer that is created while the connection is blocked.
 func TestUsersWaitForABlockedConnection(t *testing.T) {
-	for name, probing := range map[string]bool{"before a probe": false, "during a probe": true} {
+	for name, blockDuringProbe := range map[string]bool{"before a probe": false, "during a probe": true} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { testBlockedConnection(t, probing) })
+			synctest.Test(t, func(t *testing.T) { testBlockedConnection(t, blockDuringProbe) })
 		})
 	}
 }
@@ -502,7 +502,7 @@ func TestUsersWaitForABlockedConnection(t *testing.T) {
 // testBlockedConnection blocks a shared connection for one minute, and checks that its users neither
 // reconnect nor resubscribe. The block starts when the broker receives the consumer's first probe if
 // blockDuringProbe is true, and when it receives a message otherwise.
-func testBlockedConnection(t *testing.T, probing bool) {
+func testBlockedConnection(t *testing.T, blockDuringProbe bool) {
 	var blocked atomic.Bool
 	block := func(c *fakeChannel) {
 		if blocked.CompareAndSwap(false, true) {
@@ -517,9 +517,9 @@ func testBlockedConnection(t *testing.T, probing bool) {
 		c.ack(tag)
 	})
 	var subscriptions atomic.Int32
-	b.onConsume = func(*fakeChannel) { subscriptions.Add(1) }
+	b.afterSubscribe = func(*fakeChannel) { subscriptions.Add(1) }
 	b.onGet = func(c *fakeChannel) bool {
-		if probing {
+		if blockDuringProbe {
 			block(c)
 		}
 		return true
@@ -530,15 +530,15 @@ func testBlockedConnection(t *testing.T, probing bool) {
 	ctx, cancel := context.WithCancel(t.Context())
 	runErr := make(chan error, 1)
 	go func() { runErr <- consumer.Run(ctx) }()
-	if !probing {
+	if !blockDuringProbe {
 		_, err := newSharedProducer(t, c).PublishAsync(t.Context(), Message{})
 		require.NoError(t, err)
 	}
 	time.Sleep(10 * time.Second)
-	late := newSharedProducer(t, c)
-	require.ErrorIs(t, late.Publish(testContext(t, 10*time.Second), Message{}), ErrBlocked)
+	lateProducer := newSharedProducer(t, c)
+	require.ErrorIs(t, lateProducer.Publish(testContext(t, 10*time.Second), Message{}), ErrBlocked)
 	time.Sleep(30 * time.Second)
-	require.NoError(t, late.Publish(t.Context(), Message{}))
+	require.NoError(t, lateProducer.Publish(t.Context(), Message{}))
 	time.Sleep(time.Minute)
 	require.EqualValues(t, 1, subscriptions.Load())
 	require.Equal(t, 1, b.connections())

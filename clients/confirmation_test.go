@@ -11,9 +11,9 @@ import (
 // A message in flight is reported as unconfirmed. A confirmed message is reported as confirmed, even if the
 // context passed to Wait is already done.
 func TestConfirmationWithACancelledContext(t *testing.T) {
-	answer := make(chan struct{})
+	releaseAck := make(chan struct{})
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, _ published) {
-		<-answer
+		<-releaseAck
 		c.ack(tag)
 	})
 	p := newTestProducer(t, []string{b.uri()})
@@ -24,7 +24,7 @@ func TestConfirmationWithACancelledContext(t *testing.T) {
 	require.ErrorIs(t, c.Err(), ErrUnconfirmed)
 	require.ErrorIs(t, c.Wait(cancelledCtx), ErrUnconfirmed)
 	require.ErrorIs(t, c.Wait(cancelledCtx), context.Canceled)
-	close(answer)
+	close(releaseAck)
 	require.NoError(t, c.Wait(testContext(t, 5*time.Second)))
 	for range 100 {
 		require.NoError(t, c.Wait(cancelledCtx))

@@ -15,7 +15,7 @@ import (
 // If the broker stops responding to one user, the connection stays open as long as other users still
 // receive responses, or while the broker has blocked it. Otherwise it is closed for all users.
 type connector struct {
-	private bool // whether the connector belongs to a single producer or consumer
+	dedicated bool // whether the connector belongs to a single producer or consumer
 
 	cfg          connectionConfig
 	endpoints    []transport.Endpoint
@@ -54,12 +54,12 @@ type dialAttempt struct {
 
 // newConnector creates a connector for the given AMQP URIs, without connecting. A dedicated connector
 // belongs to a single producer or consumer.
-func newConnector(uris []string, cfg connectionConfig, private bool) (*connector, error) {
+func newConnector(uris []string, cfg connectionConfig, dedicated bool) (*connector, error) {
 	endpoints, err := transport.ParseEndpoints(uris)
 	if err != nil {
 		return nil, err
 	}
-	c := &connector{private: private, cfg: cfg, endpoints: endpoints, nodes: make(map[string]string)}
+	c := &connector{dedicated: dedicated, cfg: cfg, endpoints: endpoints, nodes: make(map[string]string)}
 	c.ctx, c.stop = context.WithCancel(context.Background())
 	return c, nil
 }
@@ -178,7 +178,7 @@ func (c *connector) dial(ctx context.Context, e transport.Endpoint, timeout, hed
 		e = e.WithCredentials(username, password)
 	}
 	conn, hedged, hedgeWon, err = transport.Dial(ctx, e, transport.Config{
-		Name: c.cfg.name, TLS: c.cfg.tls, Heartbeat: c.cfg.heartbeat, Shared: !c.private,
+		Name: c.cfg.name, TLS: c.cfg.tls, Heartbeat: c.cfg.heartbeat, Shared: !c.dedicated,
 		Timeout: timeout, HedgeDelay: hedgeDelay,
 		Network: c.cfg.network, Channels: &c.channelLimit, Limiter: c.cfg.dialLimiter,
 	})

@@ -37,21 +37,21 @@ func TestAllEndpointsMustRefuse(t *testing.T) {
 	networkErr := errors.New("connection refused")
 	// givesUpAfter records an attempt to connect that failed with err, and reports whether the connector
 	// considers further attempts pointless.
-	finish := func(err error) bool {
+	givesUpAfter := func(err error) bool {
 		d := new(dialAttempt)
 		c.finishLocked(d, nil, err)
 		return d.refused
 	}
 	for range 3 {
-		require.False(t, finish(refusedErr))
-		require.False(t, finish(networkErr))
+		require.False(t, givesUpAfter(refusedErr))
+		require.False(t, givesUpAfter(networkErr))
 	}
-	require.False(t, finish(refusedErr))
-	require.True(t, finish(refusedErr))
-	require.True(t, finish(refusedErr), "every further refusal must be reported immediately")
+	require.False(t, givesUpAfter(refusedErr))
+	require.True(t, givesUpAfter(refusedErr))
+	require.True(t, givesUpAfter(refusedErr), "every further refusal must be reported immediately")
 	// Once a login has succeeded, refusals no longer make the connector give up.
 	c.authenticated = true
-	require.False(t, finish(refusedErr))
+	require.False(t, givesUpAfter(refusedErr))
 }
 
 // An unreachable endpoint does not hide the fact that another endpoint refused the login.
@@ -79,13 +79,13 @@ func TestStates(t *testing.T) {
 	s.set(Connecting, "e", nil)
 	require.ErrorIs(t, s.lastError(), networkErr, "the error must be kept while reconnecting")
 	s.set(Closed, "", nil)
-	var to []State
+	var states []State
 	for from := Disconnected; from != Closed; {
 		change := <-reported
 		require.Equal(t, from, change.From)
 		from = change.To
-		to = append(to, from)
+		states = append(states, from)
 	}
-	require.Equal(t, []State{Connecting, Connected, Disconnected, Connecting, Closed}, to)
+	require.Equal(t, []State{Connecting, Connected, Disconnected, Connecting, Closed}, states)
 	require.Equal(t, "blocked", Blocked.String())
 }

@@ -50,7 +50,7 @@ type Consumer struct {
 
 	probeRefused     atomic.Bool  // the queue does not support basic.get
 	passiveRefused   atomic.Bool  // the user may not declare the queue, even passively
-	stalls           atomic.Int32 // consecutive subscriptions to a growing stream without a delivery
+	streamStalls     atomic.Int32 // consecutive subscriptions to a growing stream without a delivery
 	probeTimeouts    atomic.Int32 // consecutive probes that timed out
 	subscribePending bool         // the queue may still apply the last basic.consume; used only by Run
 }
@@ -197,7 +197,7 @@ func (c *Consumer) shutDownUnsubscribed(
 	if ctx.Err() == nil {
 		stopErr = errors.Join(err, stopErr)
 	}
-	if c.opener.connector.private {
+	if c.opener.connector.dedicated {
 		_ = c.opener.connector.disconnect(ctx)
 	}
 	if stopErr != nil {
@@ -338,7 +338,7 @@ func (c *Consumer) shutDown(sub, lastHealthy *subscription, pool *handlerPool) e
 	})
 	sub.closeProbe(closeCtx)
 	closeErr := sub.Close(closeCtx)
-	if c.opener.connector.private {
+	if c.opener.connector.dedicated {
 		closeErr = errors.Join(closeErr, c.opener.connector.disconnect(closeCtx))
 	}
 	if closeErr != nil {

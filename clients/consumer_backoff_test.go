@@ -19,7 +19,7 @@ func TestConsumersBackOffFromAQueueWithoutAMajority(t *testing.T) {
 		return false
 	}
 	hang := func(*fakeChannel) bool { return false }
-	for name, broken := range map[string]struct{ subscribe, get func(*fakeChannel) bool }{
+	for name, callbacks := range map[string]struct{ subscribe, get func(*fakeChannel) bool }{
 		"consume hangs":                   {subscribe: hang},
 		"consume closes the connection":   {subscribe: fail},
 		"the probe closes the connection": {get: fail},
@@ -28,9 +28,9 @@ func TestConsumersBackOffFromAQueueWithoutAMajority(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network := newMemoryNetwork()
 				b := serveFakeBroker(t, network.listen("broker:5672"), ackAll)
-				b.onConsume = func(*fakeChannel) {}
-				b.onSubscribe = broken.subscribe
-				b.onGet = broken.get
+				b.afterSubscribe = func(*fakeChannel) {}
+				b.onSubscribe = callbacks.subscribe
+				b.onGet = callbacks.get
 				c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 				ctx, cancel := context.WithCancel(t.Context())
 				var running sync.WaitGroup

@@ -40,7 +40,7 @@ func eventually(t *testing.T, condition func() bool) {
 // affects only the message that caused it.
 func TestSettlements(t *testing.T) {
 	b := startFakeBroker(t, nil)
-	b.onConsume = func(c *fakeChannel) {
+	b.afterSubscribe = func(c *fakeChannel) {
 		for i, id := range []string{"good", "fails", "panics", "poison"} {
 			c.deliver(uint64(i+1), id)
 		}
@@ -65,7 +65,7 @@ func TestSettlements(t *testing.T) {
 // A message is not acknowledged while its handler is running, and the concurrency limit is respected.
 func TestNothingAcknowledgedEarly(t *testing.T) {
 	b := startFakeBroker(t, nil)
-	b.onConsume = func(c *fakeChannel) {
+	b.afterSubscribe = func(c *fakeChannel) {
 		for tag := range uint64(5) {
 			c.deliver(tag+1, "")
 		}
@@ -93,7 +93,7 @@ func TestNothingAcknowledgedEarly(t *testing.T) {
 // deduplication acknowledges it without calling the handler again.
 func TestLostAcknowledgement(t *testing.T) {
 	b := startFakeBroker(t, nil)
-	b.onConsume = func(c *fakeChannel) { c.deliver(uint64(c.number), "m") }
+	b.afterSubscribe = func(c *fakeChannel) { c.deliver(uint64(c.connNumber), "m") }
 	var handled atomic.Int64
 	c, stop := startConsumer(t, b, func(context.Context, Delivery) error {
 		handled.Add(1)
@@ -117,7 +117,7 @@ func TestLostAcknowledgement(t *testing.T) {
 func TestCancelledByTheBroker(t *testing.T) {
 	b := startFakeBroker(t, nil)
 	var subscriptions atomic.Int64
-	b.onConsume = func(c *fakeChannel) {
+	b.afterSubscribe = func(c *fakeChannel) {
 		if subscriptions.Add(1) == 1 {
 			c.cancelConsumer()
 		} else {
@@ -140,7 +140,7 @@ func TestCancelledByTheBroker(t *testing.T) {
 // again afterwards.
 func TestSlowHandlerIsCancelled(t *testing.T) {
 	b := startFakeBroker(t, nil)
-	b.onConsume = func(c *fakeChannel) { c.deliver(1, "") }
+	b.afterSubscribe = func(c *fakeChannel) { c.deliver(1, "") }
 	started := make(chan struct{}, 2)
 	c, stop := startConsumer(t, b, func(ctx context.Context, _ Delivery) error {
 		started <- struct{}{}
@@ -169,9 +169,9 @@ func TestSlowHandlerIsCancelled(t *testing.T) {
 func TestSilentQueue(t *testing.T) {
 	partitioned := startFakeBroker(t, nil)
 	good := startFakeBroker(t, nil)
-	partitioned.onConsume = func(*fakeChannel) {}
+	partitioned.afterSubscribe = func(*fakeChannel) {}
 	partitioned.onGet = func(*fakeChannel) bool { return false }
-	good.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
+	good.afterSubscribe = func(c *fakeChannel) { c.deliver(1, "m") }
 	c, err := NewConsumer([]string{partitioned.uri(), good.uri()}, "q", succeed, WithProbe(50*time.Millisecond))
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -202,7 +202,7 @@ func TestProbedQueue(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			probes.Store(0)
 			b := startFakeBroker(t, nil)
-			b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
+			b.afterSubscribe = func(c *fakeChannel) { c.deliver(1, "m") }
 			b.onGet = test.onGet
 			c, stop := startConsumer(t, b, func(context.Context, Delivery) error { return nil },
 				WithProbe(10*time.Millisecond))
@@ -222,8 +222,8 @@ func TestStreamResumesBeforeItsFirstMessage(t *testing.T) {
 	var offsets []string
 	runConsumerFor(t, 10*time.Second, func(b *fakeBroker) {
 		began = time.Now()
-		b.onConsume = func(c *fakeChannel) {
-			_, offset, _ := strings.Cut(c.table, streamOffsetKey)
+		b.afterSubscribe = func(c *fakeChannel) {
+			_, offset, _ := strings.Cut(c.consumeArguments, streamOffsetKey)
 			offsets = append(offsets, offset)
 			if len(offsets) == 1 {
 				time.AfterFunc(5*time.Second, func() { _ = c.Close() })
@@ -252,7 +252,7 @@ func TestRequiredQueueWhoseNodeIsDown(t *testing.T) {
 			}
 			return true
 		}
-		b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
+		b.afterSubscribe = func(c *fakeChannel) { c.deliver(1, "m") }
 	}, func(context.Context, Delivery) error {
 		handled++
 		return nil

@@ -35,7 +35,7 @@ func TestDeclarationOnABlockedConnection(t *testing.T) {
 			c.ack(tag)
 		})
 		var channels atomic.Int32
-		b.onChannel = func(*fakeChannel) bool {
+		b.onChannelOpen = func(*fakeChannel) bool {
 			channels.Add(1)
 			return true
 		}

@@ -95,12 +95,12 @@ func ExampleClient() {
 	// Orders that fail too often are dead-lettered to a separate queue. With the at-least-once strategy, an
 	// order stays in the original queue until the dead-letter queue has confirmed it. Disabling the delivery
 	// limit of the dead-letter queue requires RabbitMQ 4.0 or later.
-	dead := clients.Queue{Name: "orders-dead", Arguments: map[string]any{"x-delivery-limit": -1}}
+	deadLetterQueue := clients.Queue{Name: "orders-dead", Arguments: map[string]any{"x-delivery-limit": -1}}
 	orders := clients.Queue{Name: "orders", Arguments: map[string]any{
-		"x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead.Name,
+		"x-dead-letter-exchange": "", "x-dead-letter-routing-key": deadLetterQueue.Name,
 		"x-dead-letter-strategy": "at-least-once", "x-overflow": "reject-publish",
 	}}
-	for _, queue := range []clients.Queue{dead, orders} {
+	for _, queue := range []clients.Queue{deadLetterQueue, orders} {
 		if _, err := client.DeclareQueue(ctx, queue); err != nil {
 			fmt.Println(err)
 			return
@@ -150,10 +150,10 @@ func ExampleRespond() {
 		fmt.Println(err)
 		return
 	}
-	price := func(_ context.Context, request clients.Delivery) (clients.Message, error) {
+	quotePrice := func(_ context.Context, request clients.Delivery) (clients.Message, error) {
 		return clients.Message{Body: fmt.Appendf(nil, "%s cost 3", request.Body)}, nil
 	}
-	consumer, err := client.NewConsumer("prices", clients.Respond(producer, price))
+	consumer, err := client.NewConsumer("prices", clients.Respond(producer, quotePrice))
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -200,7 +200,7 @@ func ExampleWithAffinity() {
 		return
 	}
 	api.SetTimeout(5 * time.Second)
-	leader := func(context.Context) (string, error) {
+	locateLeader := func(context.Context) (string, error) {
 		queue, err := api.GetQueue("/", "orders")
 		if err != nil {
 			return "", err
@@ -208,7 +208,7 @@ func ExampleWithAffinity() {
 		return queue.Leader, nil
 	}
 	producer, err := clients.NewProducer([]string{"amqp://app:secret@haproxy:5672/"},
-		clients.WithAffinity(leader))
+		clients.WithAffinity(locateLeader))
 	if err != nil {
 		fmt.Println(err)
 		return

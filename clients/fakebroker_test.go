@@ -58,9 +58,9 @@ type fakeBroker struct {
 	listener net.Listener
 	// onAccept is called for each new connection, before the handshake. If it returns an error, the broker
 	// drops the connection. It is optional.
-	onOpen func(c *fakeConn) error
+	onAccept func(c *fakeConn) error
 	// afterSubscribe is called after the broker has sent basic.consume-ok. Tests use it to deliver messages.
-	onConsume func(c *fakeChannel)
+	afterSubscribe func(c *fakeChannel)
 	// onGet is called for basic.get. If it is nil or returns true, the broker responds with basic.get-empty.
 	// Otherwise the broker sends nothing, and the callback can send its own response.
 	onGet func(c *fakeChannel) (empty bool)
@@ -68,19 +68,19 @@ type fakeBroker struct {
 	onPublish func(c *fakeChannel, tag uint64, m published)
 	// These callbacks report whether to respond to basic.consume, channel.open and queue.declare,
 	// respectively. If a callback is nil, the broker always responds.
-	onSubscribe, onChannel, onDeclare func(c *fakeChannel) bool
+	onSubscribe, onChannelOpen, onDeclare func(c *fakeChannel) bool
 
 	onChannelClose func(c *fakeChannel) // called for channel.close; optional
-	messages       func() uint32        // the queue's message count; 0 if nil
-	consumers      func() uint32        // the queue's consumer count; 1 if nil
+	messageCount   func() uint32        // the queue's message count; 0 if nil
+	consumerCount  func() uint32        // the queue's consumer count; 1 if nil
 
-	onSettle func(c *fakeChannel, action string, tag uint64) // sees each ack, nack and reject; optional
-	mute     atomic.Bool                                     // disables heartbeats
-	node     func(connection int) string                     // the node name to report; optional
-	version  string                                          // the RabbitMQ version to report; optional
-	password string                                          // if empty, any password is accepted
-	serving  sync.WaitGroup
-	closed   atomic.Int32 // the number of connections that have ended
+	onSettle       func(c *fakeChannel, action string, tag uint64) // sees each ack, nack and reject; optional
+	muteHeartbeats atomic.Bool                                     // disables heartbeats
+	nodeName       func(connection int) string                     // the node name to report; optional
+	version        string                                          // the RabbitMQ version to report; optional
+	password       string                                          // if empty, any password is accepted
+	serving        sync.WaitGroup
+	closedConns    atomic.Int32 // the number of connections that have ended
 
 	mu               sync.Mutex
 	conns            []*fakeConn
@@ -97,7 +97,7 @@ type published struct {
 // fakeConn is one connection to a fake broker.
 type fakeConn struct {
 	net.Conn
-	number int // 1 for the broker's first connection, 2 for its second, and so on
+	connNumber int // 1 for the broker's first connection, 2 for its second, and so on
 
 	mu sync.Mutex // held while writing frames
 }
@@ -105,17 +105,17 @@ type fakeConn struct {
 // fakeChannel is a channel on a fakeConn.
 type fakeChannel struct {
 	*fakeConn
-	id       uint16
-	consumer string // the consumer tag
-	table    string // the encoded arguments of basic.consume
-	closed   atomic.Bool
+	id               uint16
+	consumerTag      string // the consumer tag
+	consumeArguments string // the encoded arguments of basic.consume
+	closed           atomic.Bool
 
 	// These fields describe the message that is currently being received.
-	tag     uint64 // the sequence number to use in the confirm
-	message published
-	flags   byte   // the flags of basic.publish; bit 0 is mandatory
-	header  []byte // the encoded properties
-	size    int
+	publishTag    uint64 // the sequence number to use in the confirm
+	message       published
+	publishFlags  byte   // the flags of basic.publish; bit 0 is mandatory
+	rawProperties []byte // the encoded properties
+	bodySize      int
 }
 
 // startFakeBroker starts a broker on a free TCP port. The broker calls onPublish for every message, and
@@ -164,7 +164,7 @@ func (b *fakeBroker) settlements() []string {
 func (b *fakeBroker) recordSettlement(c *fakeChannel, action string, args []byte) {
 	tag := binary.BigEndian.Uint64(args)
 	b.mu.Lock()
-	b.settlementLog = append(b.settlementLog, fmt.Sprintf("%d: %s %d", c.number, action, tag))
+	b.settlementLog = append(b.settlementLog, fmt.Sprintf("%d: %s %d", c.connNumber, action, tag))
 	b.mu.Unlock()
 	if b.onSettle != nil {
 		b.onSettle(c, action, tag)
@@ -174,12 +174,12 @@ func (b *fakeBroker) recordSettlement(c *fakeChannel, action string, args []byte
 // limitChannels makes the broker close any connection that opens more than limit channels.
 func (b *fakeBroker) limitChannels(limit int) {
 	var mu sync.Mutex
-	open := map[int]int{}
-	b.onChannel = func(c *fakeChannel) bool {
+	openChannels := map[int]int{}
+	b.onChannelOpen = func(c *fakeChannel) bool {
 		mu.Lock()
 		defer mu.Unlock()
-		open[c.number]++
-		if open[c.number] > limit {
+		openChannels[c.connNumber]++
+		if openChannels[c.connNumber] > limit {
 			c.closeConnection(530, "NOT_ALLOWED - number of channels opened for user 'u' has reached the maximum "+
 				"allowed user limit of "+strconv.Itoa(limit))
 			return false
@@ -189,7 +189,7 @@ func (b *fakeBroker) limitChannels(limit int) {
 	b.onChannelClose = func(c *fakeChannel) {
 		mu.Lock()
 		defer mu.Unlock()
-		open[c.number]--
+		openChannels[c.connNumber]--
 	}
 }
 
@@ -207,17 +207,17 @@ func (b *fakeBroker) accept() {
 			return
 		}
 		b.mu.Lock()
-		c := &fakeConn{Conn: conn, number: len(b.conns) + 1}
+		c := &fakeConn{Conn: conn, connNumber: len(b.conns) + 1}
 		b.conns = append(b.conns, c)
 		b.mu.Unlock()
 		closed := make(chan struct{})
 		b.serving.Go(func() {
-			defer b.closed.Add(1)
+			defer b.closedConns.Add(1)
 			defer close(closed)
 			defer c.Close()
 			_ = b.serve(c) // returns an error when the connection closes
 		})
-		b.serving.Go(func() { c.sendHeartbeats(closed, &b.mute) })
+		b.serving.Go(func() { c.sendHeartbeats(closed, &b.muteHeartbeats) })
 	}
 }
 
@@ -247,29 +247,29 @@ func (b *fakeBroker) serve(c *fakeConn) error {
 	if _, err := io.ReadFull(r, make([]byte, len("AMQP\x00\x00\x09\x01"))); err != nil {
 		return err
 	}
-	if b.onOpen != nil {
-		if err := b.onOpen(c); err != nil {
+	if b.onAccept != nil {
+		if err := b.onAccept(c); err != nil {
 			return err
 		}
 	}
 	var start []byte
 	start = append(start, 0, 9) // version
-	start = appendLong(start, b.properties(c))
+	start = appendLong(start, b.serverProperties(c))
 	start = appendLong(appendLong(start, "PLAIN"), "en_US")
 	c.send(0, connectionStart, start)
 
 	channels := make(map[uint16]*fakeChannel)
 	// finishMessage records a message that has been received in full, and passes it to onPublish.
-	received := func(ch *fakeChannel) {
+	finishMessage := func(ch *fakeChannel) {
 		if ch.closed.Load() {
 			return
 		}
-		ch.tag++
-		ch.message.conn = c.number
+		ch.publishTag++
+		ch.message.conn = c.connNumber
 		b.mu.Lock()
 		b.receivedMessages = append(b.receivedMessages, ch.message)
 		b.mu.Unlock()
-		b.onPublish(ch, ch.tag, ch.message)
+		b.onPublish(ch, ch.publishTag, ch.message)
 	}
 	for {
 		kind, id, payload, err := readFrame(r)
@@ -291,16 +291,16 @@ func (b *fakeBroker) serve(c *fakeConn) error {
 				delete(channels, id)
 			}
 		case 2: // content header
-			ch.size = int(binary.BigEndian.Uint64(payload[4:]))
+			ch.bodySize = int(binary.BigEndian.Uint64(payload[4:]))
 			ch.message.id = messageID(payload[12:])
-			ch.header = payload[12:]
-			if ch.size == 0 {
-				received(ch)
+			ch.rawProperties = payload[12:]
+			if ch.bodySize == 0 {
+				finishMessage(ch)
 			}
 		case 3: // body
 			ch.message.body += string(payload)
-			if len(ch.message.body) == ch.size {
-				received(ch)
+			if len(ch.message.body) == ch.bodySize {
+				finishMessage(ch)
 			}
 		}
 	}
@@ -323,7 +323,7 @@ func (b *fakeBroker) handleMethod(ch *fakeChannel, method uint32, args []byte) e
 	case connectionClose:
 		ch.sendMethod(connectionCloseOk, nil)
 	case channelOpen:
-		if b.onChannel != nil && !b.onChannel(ch) {
+		if b.onChannelOpen != nil && !b.onChannelOpen(ch) {
 			return nil
 		}
 		ch.sendMethod(channelOpenOk, []byte{0, 0, 0, 0})
@@ -334,40 +334,40 @@ func (b *fakeBroker) handleMethod(ch *fakeChannel, method uint32, args []byte) e
 		ch.sendMethod(channelCloseOk, nil)
 	case channelCloseOk:
 	case confirmSelect:
-		ch.tag = 0
+		ch.publishTag = 0
 		ch.sendMethod(confirmSelectOk, nil)
 	case basicPublish:
 		ch.message = published{}
 		ch.message.exchange, args = takeShort(args[2:])
 		ch.message.routingKey, args = takeShort(args)
-		ch.flags = args[0]
+		ch.publishFlags = args[0]
 	case basicQos:
 		ch.sendMethod(basicQosOk, nil)
 	case basicConsume:
 		_, args = takeShort(args[2:]) // the queue
-		ch.consumer, args = takeShort(args)
-		ch.table = string(args[1:])
+		ch.consumerTag, args = takeShort(args)
+		ch.consumeArguments = string(args[1:])
 		if b.onSubscribe != nil && !b.onSubscribe(ch) {
 			return nil
 		}
-		ch.sendMethod(basicConsumeOk, appendShort(nil, ch.consumer))
-		b.onConsume(ch)
+		ch.sendMethod(basicConsumeOk, appendShort(nil, ch.consumerTag))
+		b.afterSubscribe(ch)
 	case basicCancel:
-		ch.sendMethod(basicCancelOk, appendShort(nil, ch.consumer))
+		ch.sendMethod(basicCancelOk, appendShort(nil, ch.consumerTag))
 	case queueDeclare:
 		if b.onDeclare != nil && !b.onDeclare(ch) {
 			return nil
 		}
 		var messages uint32
-		if b.messages != nil {
-			messages = b.messages()
+		if b.messageCount != nil {
+			messages = b.messageCount()
 		}
-		declared := binary.BigEndian.AppendUint32(appendShort(nil, "q"), messages)
+		declareOk := binary.BigEndian.AppendUint32(appendShort(nil, "q"), messages)
 		consumers := uint32(1)
-		if b.consumers != nil {
-			consumers = b.consumers()
+		if b.consumerCount != nil {
+			consumers = b.consumerCount()
 		}
-		ch.sendMethod(queueDeclareOk, binary.BigEndian.AppendUint32(declared, consumers))
+		ch.sendMethod(queueDeclareOk, binary.BigEndian.AppendUint32(declareOk, consumers))
 	case basicGet:
 		if b.onGet == nil || b.onGet(ch) {
 			ch.sendMethod(basicGetEmpty, []byte{0})
@@ -384,11 +384,11 @@ func (b *fakeBroker) handleMethod(ch *fakeChannel, method uint32, args []byte) e
 	return nil
 }
 
-// properties returns the encoded server properties for connection.start.
-func (b *fakeBroker) properties(c *fakeConn) string {
+// serverProperties returns the encoded server properties for connection.start.
+func (b *fakeBroker) serverProperties(c *fakeConn) string {
 	var table []byte
-	if b.node != nil {
-		table = appendLong(append(appendShort(table, "node"), 'S'), b.node(c.number))
+	if b.nodeName != nil {
+		table = appendLong(append(appendShort(table, "node"), 'S'), b.nodeName(c.connNumber))
 	}
 	if b.version != "" {
 		table = appendLong(append(appendShort(table, "version"), 'S'), b.version)
@@ -397,7 +397,7 @@ func (b *fakeBroker) properties(c *fakeConn) string {
 }
 
 // openConnections returns the number of connections that are still open.
-func (b *fakeBroker) openConnections() int { return b.connections() - int(b.closed.Load()) }
+func (b *fakeBroker) openConnections() int { return b.connections() - int(b.closedConns.Load()) }
 
 // messageID extracts the message ID from encoded properties. Each flag bit marks a property that is
 // present, from the content type (bit 15) to the message ID (bit 7).
@@ -445,7 +445,7 @@ func (c *fakeChannel) returnUnroutable(m published) {
 
 // deliver sends a message to the consumer.
 func (c *fakeChannel) deliver(tag uint64, id string) {
-	args := binary.BigEndian.AppendUint64(appendShort(nil, c.consumer), tag)
+	args := binary.BigEndian.AppendUint64(appendShort(nil, c.consumerTag), tag)
 	args = append(args, 0, 0, 0) // not redelivered, no exchange, no routing key
 	c.sendContent(basicDeliver, args, id)
 }
@@ -457,9 +457,9 @@ func (c *fakeChannel) sendGetOk(tag uint64, id string) {
 	c.sendContent(basicGetOk, args, id)
 }
 
-// relay delivers a message with the given encoded properties and body to the consumer.
-func (c *fakeChannel) relay(tag uint64, properties []byte, body string) {
-	args := binary.BigEndian.AppendUint64(appendShort(nil, c.consumer), tag)
+// deliverRaw delivers a message with the given encoded properties and body to the consumer.
+func (c *fakeChannel) deliverRaw(tag uint64, properties []byte, body string) {
+	args := binary.BigEndian.AppendUint64(appendShort(nil, c.consumerTag), tag)
 	args = append(args, 0, 0, 0) // not redelivered, no exchange, no routing key
 	header := binary.BigEndian.AppendUint64([]byte{0, 60, 0, 0}, uint64(len(body)))
 	c.mu.Lock()
@@ -477,7 +477,7 @@ func (c *fakeChannel) redeliver(tag uint64, id string, failures int) {
 	table := append(appendShort(nil, "x-delivery-count"), 'l')
 	table = binary.BigEndian.AppendUint64(table, uint64(failures))
 	properties := appendLong(binary.BigEndian.AppendUint16(nil, headersAndID), string(table))
-	c.relay(tag, appendShort(properties, id), "")
+	c.deliverRaw(tag, appendShort(properties, id), "")
 }
 
 // sendContent sends a method followed by a message that has an ID and no body.
@@ -492,7 +492,7 @@ func (c *fakeChannel) sendContent(method uint32, args []byte, id string) {
 
 // cancelConsumer sends basic.cancel, as a real broker does when the queue is deleted.
 func (c *fakeChannel) cancelConsumer() {
-	c.sendMethod(basicCancel, append(appendShort(nil, c.consumer), 1))
+	c.sendMethod(basicCancel, append(appendShort(nil, c.consumerTag), 1))
 }
 
 // closeChannel closes the channel with an exception.

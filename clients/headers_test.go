@@ -78,19 +78,19 @@ func expectedTable(m map[string]any) amqp.Table {
 // Every property and every type of header, including nested headers, survives a round trip.
 func TestWhatIsReceivedIsWhatWasSent(t *testing.T) {
 	b := startFakeBroker(t, nil)
-	consumers := make(chan *fakeChannel, 1)
-	b.onConsume = func(c *fakeChannel) { consumers <- c }
+	consumerChannels := make(chan *fakeChannel, 1)
+	b.afterSubscribe = func(c *fakeChannel) { consumerChannels <- c }
 	received := make(chan Delivery, 1)
 	_, stop := startConsumer(t, b, func(_ context.Context, d Delivery) error {
 		received <- d
 		return nil
 	}, WithProbe(0))
-	consumer := <-consumers
+	consumerChannel := <-consumerChannels
 	var tag uint64
 	// Deliver each published message to the consumer, exactly as the producer encoded it.
 	b.onPublish = func(c *fakeChannel, publishTag uint64, m published) {
 		tag++
-		consumer.relay(tag, c.header, m.body)
+		consumerChannel.deliverRaw(tag, c.rawProperties, m.body)
 		c.ack(publishTag)
 	}
 	p := newTestProducer(t, []string{b.uri()})
@@ -106,16 +106,16 @@ func TestWhatIsReceivedIsWhatWasSent(t *testing.T) {
 // drawMessage generates a message with an explicit ID and timestamp.
 func drawMessage(headers *rapid.Generator[map[string]any]) *rapid.Generator[Message] {
 	return rapid.Custom(func(t *rapid.T) Message {
-		short := func(label string) string { return rapid.StringN(0, 60, 255).Draw(t, label) }
+		shortString := func(label string) string { return rapid.StringN(0, 60, 255).Draw(t, label) }
 		m := Message{
 			Body:            rapid.SliceOf(rapid.Byte()).Draw(t, "body"),
 			ID:              "id" + rapid.StringN(0, 60, 253).Draw(t, "id"),
 			ContentType:     "type" + rapid.StringN(0, 60, 251).Draw(t, "content type"),
-			ContentEncoding: short("content encoding"),
-			CorrelationID:   short("correlation id"),
-			ReplyTo:         short("reply-to"),
-			Type:            short("type"),
-			AppID:           short("app id"),
+			ContentEncoding: shortString("content encoding"),
+			CorrelationID:   shortString("correlation id"),
+			ReplyTo:         shortString("reply-to"),
+			Type:            shortString("type"),
+			AppID:           shortString("app id"),
 			Priority:        rapid.Uint8().Draw(t, "priority"),
 			Timestamp:       time.Unix(rapid.Int64Range(0, 1<<40).Draw(t, "timestamp"), 0),
 			Headers:         headers.Draw(t, "headers"),
@@ -175,7 +175,7 @@ func TestInvalidMessages(t *testing.T) {
 	for range 40 {
 		nested = []any{nested}
 	}
-	header := func(value any) Message { return Message{Headers: map[string]any{"h": value}} }
+	withHeader := func(value any) Message { return Message{Headers: map[string]any{"h": value}} }
 	for name, m := range map[string]Message{
 		"id": {ID: long}, "exchange": {Exchange: long}, "routing key": {RoutingKey: long},
 		"content type": {ContentType: long}, "content encoding": {ContentEncoding: long},
@@ -185,17 +185,17 @@ func TestInvalidMessages(t *testing.T) {
 		"negative expiration":  {Expiration: "-1"},
 		"expiration too large": {Expiration: "31536000000000"},
 		"header name":          {Headers: map[string]any{long: 1}},
-		"name in a table":      header(map[string]any{long: 1}),
-		"name in an array":     header([]any{amqp.Table{long: 1}}),
-		"function":             header(func() {}),
-		"struct in an array":   header([]any{struct{}{}}),
-		"typed slice":          header([]string{"a"}),
-		"not a number":         header(math.NaN()),
-		"infinite":             header(float32(math.Inf(1))),
-		"integer too large":    header(uint64(math.MaxUint64)),
-		"too deep":             header(nested),
-		"too many elements":    header(make([]any, 10_000)),
-		"larger than a frame":  header(strings.Repeat("x", 131072)),
+		"name in a table":      withHeader(map[string]any{long: 1}),
+		"name in an array":     withHeader([]any{amqp.Table{long: 1}}),
+		"function":             withHeader(func() {}),
+		"struct in an array":   withHeader([]any{struct{}{}}),
+		"typed slice":          withHeader([]string{"a"}),
+		"not a number":         withHeader(math.NaN()),
+		"infinite":             withHeader(float32(math.Inf(1))),
+		"integer too large":    withHeader(uint64(math.MaxUint64)),
+		"too deep":             withHeader(nested),
+		"too many elements":    withHeader(make([]any, 10_000)),
+		"larger than a frame":  withHeader(strings.Repeat("x", 131072)),
 	} {
 		t.Run(name, func(t *testing.T) {
 			require.ErrorIs(t, p.Publish(context.Background(), m), ErrInvalidMessage)
@@ -239,8 +239,8 @@ func TestHeadersAreCopied(t *testing.T) {
 		c.ack(tag)
 	})
 	p := newTestProducer(t, []string{b.uri()})
-	inner := []byte("original")
-	headers := map[string]any{"a": inner}
+	value := []byte("original")
+	headers := map[string]any{"a": value}
 	var confirmations []*Confirmation
 	for range 2 {
 		c, err := p.PublishAsync(context.Background(), Message{Headers: headers})
@@ -248,7 +248,7 @@ func TestHeadersAreCopied(t *testing.T) {
 		confirmations = append(confirmations, c)
 	}
 	headers["b"] = func() {}
-	inner[0] = 'X'
+	value[0] = 'X'
 	close(release)
 	for _, c := range confirmations {
 		require.NoError(t, c.Wait(testContext(t, 5*time.Second)))

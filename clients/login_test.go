@@ -26,7 +26,7 @@ const (
 // users of a shared connection, so the client does so only once, and not at all if the cause is a missing
 // permission.
 func TestExpiredToken(t *testing.T) {
-	uses := map[string]struct {
+	operations := map[string]struct {
 		use  func(context.Context, *Client) error
 		want error // the error if the refusal is permanent
 	}{
@@ -67,31 +67,31 @@ func TestExpiredToken(t *testing.T) {
 		"new token also expired": {expiredReply, true, 2},
 		"forbidden":              {forbiddenReply, true, 1},
 	}
-	for name, test := range uses {
+	for name, test := range operations {
 		for refusalName, refusal := range cases {
 			t.Run(name+", "+refusalName, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					allow := func(c *fakeChannel) bool {
-						if refusal.permanent || c.number == 1 {
+					checkAccess := func(c *fakeChannel) bool {
+						if refusal.permanent || c.connNumber == 1 {
 							c.closeChannel(403, refusal.text)
 							return false
 						}
 						return true
 					}
 					network := newMemoryNetwork()
-					answer := func(c *fakeChannel, tag uint64, _ published) {
-						if allow(c) {
+					onPublish := func(c *fakeChannel, tag uint64, _ published) {
+						if checkAccess(c) {
 							c.ack(tag)
-							if c.consumer != "" {
-								echo(c, published{})
+							if c.consumerTag != "" {
+								echoRequest(c, published{})
 							}
 						}
 					}
-					b := serveFakeBroker(t, network.listen("broker:5672"), answer)
-					b.onDeclare = allow
-					b.onConsume = func(*fakeChannel) {}
+					b := serveFakeBroker(t, network.listen("broker:5672"), onPublish)
+					b.onDeclare = checkAccess
+					b.afterSubscribe = func(*fakeChannel) {}
 					if name != "request" { // consuming replies requires no permission
-						b.onSubscribe = allow
+						b.onSubscribe = checkAccess
 					}
 					c := newTestClient(t, []string{"amqp://broker:5672/"}, withNetwork(network),
 						WithCredentials(func(context.Context) (username, password string, err error) {
@@ -115,12 +115,12 @@ func TestExpiredToken(t *testing.T) {
 // An idle consumer detects an expired token through its probe.
 func TestTokenExpiresWhileAConsumerIsIdle(t *testing.T) {
 	b, stats := runConsumerFor(t, time.Hour, func(b *fakeBroker) {
-		b.onConsume = func(*fakeChannel) {}
+		b.afterSubscribe = func(*fakeChannel) {}
 		b.onGet = func(c *fakeChannel) bool {
-			if c.number == 1 {
+			if c.connNumber == 1 {
 				c.closeChannel(403, expiredReply)
 			}
-			return c.number > 1
+			return c.connNumber > 1
 		}
 	}, succeed, WithCredentials(func(context.Context) (username, password string, err error) {
 		return "user", "token", nil
@@ -133,7 +133,7 @@ func TestTokenExpiresWhileAConsumerIsIdle(t *testing.T) {
 // login has succeeded before. During that first minute it retries quickly, because an operator may be
 // changing the password.
 func TestRefusedLoginBacksOff(t *testing.T) {
-	for _, accepted := range []int32{0, 1} {
+	for _, successfulLogins := range []int32{0, 1} {
 		synctest.Test(t, func(t *testing.T) {
 			network := newMemoryNetwork()
 			b := serveFakeBroker(t, network.listen("broker:5672"), func(c *fakeChannel, _ uint64, _ published) {
@@ -144,7 +144,7 @@ func TestRefusedLoginBacksOff(t *testing.T) {
 			var earlyCalls int32
 			p := newTestProducer(t, []string{"amqp://broker:5672/"}, withNetwork(network),
 				WithCredentials(func(context.Context) (username, password string, err error) {
-					if calls.Add(1) <= accepted {
+					if calls.Add(1) <= successfulLogins {
 						return "user", "right", nil
 					}
 					return "user", "wrong", nil
@@ -167,8 +167,8 @@ func TestSlowCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout, fetchTime = 200 * time.Millisecond, 300 * time.Millisecond
 		network := newMemoryNetwork()
-		silent := network.listen("broker:5672")
-		silent.conns = make(chan net.Conn, 3) // accept connections but never read from them
+		silentListener := network.listen("broker:5672")
+		silentListener.conns = make(chan net.Conn, 3) // accept connections but never read from them
 		calls := 0
 		c := newTestClient(t, []string{"amqp://broker:5672/"}, withNetwork(network),
 			WithCredentials(func(context.Context) (username, password string, err error) {
@@ -182,7 +182,7 @@ func TestSlowCredentials(t *testing.T) {
 		require.Equal(t, fetchTime+timeout, time.Since(began))
 		require.True(t, hedged)
 		require.Equal(t, 1, calls)
-		require.Len(t, silent.conns, 2)
+		require.Len(t, silentListener.conns, 2)
 	})
 }
 

@@ -14,11 +14,11 @@ import (
 // memoryNetwork is an in-process network. It avoids real sockets so that tests can use the virtual time of
 // testing/synctest. Its write buffers are unbounded.
 type memoryNetwork struct {
-	dialLimiter transport.DialLimiter
-	mu          sync.Mutex
-	listeners   map[string]*memoryListener
-	refuses     bool
-	rate        int // bytes per second from each client; 0 for no limit
+	dialLimiter    transport.DialLimiter
+	mu             sync.Mutex
+	listeners      map[string]*memoryListener
+	refuseDials    bool
+	bytesPerSecond int // bytes per second from each client; 0 for no limit
 }
 
 func newMemoryNetwork() *memoryNetwork {
@@ -42,16 +42,16 @@ func (n *memoryNetwork) listen(address string) *memoryListener {
 }
 
 // setRefuseDials sets whether attempts to connect fail. Existing connections are not affected.
-func (n *memoryNetwork) refuse(refuses bool) {
+func (n *memoryNetwork) setRefuseDials(refuses bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.refuses = refuses
+	n.refuseDials = refuses
 }
 
 func (n *memoryNetwork) dial(ctx context.Context, _, address string) (net.Conn, error) {
 	n.mu.Lock()
 	l := n.listeners[address]
-	refuses := n.refuses
+	refuses := n.refuseDials
 	n.mu.Unlock()
 	if l == nil || refuses {
 		return nil, &net.OpError{Op: "dial", Net: "memory", Err: os.ErrNotExist}
@@ -59,8 +59,8 @@ func (n *memoryNetwork) dial(ctx context.Context, _, address string) (net.Conn, 
 	client, server := memoryPipe()
 	select {
 	case l.conns <- server:
-		if n.rate > 0 {
-			client = slowConn{client, n.rate}
+		if n.bytesPerSecond > 0 {
+			client = slowConn{client, n.bytesPerSecond}
 		}
 		return client, nil
 	case <-l.closed:
@@ -121,7 +121,7 @@ type pipeBuffer struct {
 }
 
 // update calls f with the lock held, and then wakes the reader.
-func (h *pipeBuffer) change(f func()) {
+func (h *pipeBuffer) update(f func()) {
 	h.mu.Lock()
 	f()
 	h.mu.Unlock()
@@ -169,7 +169,7 @@ func memoryPipe() (client, server net.Conn) {
 func (c *memoryConn) Read(p []byte) (int, error) { return c.in.read(p) }
 
 func (c *memoryConn) Write(p []byte) (n int, err error) {
-	c.out.change(func() {
+	c.out.update(func() {
 		if c.out.closed {
 			err = net.ErrClosed
 			return
@@ -181,8 +181,8 @@ func (c *memoryConn) Write(p []byte) (n int, err error) {
 }
 
 func (c *memoryConn) Close() error {
-	c.in.change(func() { c.in.closed = true })
-	c.out.change(func() { c.out.closed = true })
+	c.in.update(func() { c.in.closed = true })
+	c.out.update(func() { c.out.closed = true })
 	return nil
 }
 
@@ -191,6 +191,6 @@ func (c *memoryConn) RemoteAddr() net.Addr             { return memoryAddr("remo
 func (c *memoryConn) SetDeadline(t time.Time) error    { return c.SetReadDeadline(t) }
 func (c *memoryConn) SetWriteDeadline(time.Time) error { return nil }
 func (c *memoryConn) SetReadDeadline(t time.Time) error {
-	c.in.change(func() { c.in.deadline = t })
+	c.in.update(func() { c.in.deadline = t })
 	return nil
 }

@@ -20,27 +20,27 @@ import (
 // These tests run a producer against random schedules of broker behaviour, in virtual time. Each schedule
 // is generated in full before it runs, so that a failing schedule can be shrunk and replayed.
 
-// schedulesVariable is the environment variable that sets the number of schedules to run.
-const schedulesVariable = "WARREN_SCHEDULES"
+// schedulesEnvVar is the environment variable that sets the number of schedules to run.
+const schedulesEnvVar = "WARREN_SCHEDULES"
 
 // step is the fake broker's reaction to one message.
 type step int
 
 const (
-	stepAck          step = iota
-	stepNack              // nack the message, as a full queue does
-	stepLate              // ack the message after a delay
-	stepMultiple          // after a delay, ack the message and all earlier unconfirmed messages
-	stepReturn            // return the message as unroutable, then ack it
-	stepCutBefore         // drop the connection before storing the message
-	stepCutAfter          // drop the connection after storing the message
-	stepCloseChannel      // raise a channel exception
-	stepClose             // close the connection, as a node does when it shuts down
-	stepBlock             // ack the message, and block the connection temporarily
-	stepSwallow           // never confirm this or any later message on the channel
-	stepNackMultiple      // nack the message and all earlier unconfirmed messages
-	stepReturnLate        // return the message immediately, and ack it after a delay
-	stepRefuse            // drop the connection, and temporarily refuse new connections
+	stepAck             step = iota
+	stepNack                 // nack the message, as a full queue does
+	stepAckLate              // ack the message after a delay
+	stepAckMultiple          // after a delay, ack the message and all earlier unconfirmed messages
+	stepReturn               // return the message as unroutable, then ack it
+	stepDropBeforeStore      // drop the connection before storing the message
+	stepDropAfterStore       // drop the connection after storing the message
+	stepCloseChannel         // raise a channel exception
+	stepCloseConnection      // close the connection, as a node does when it shuts down
+	stepBlock                // ack the message, and block the connection temporarily
+	stepStopConfirming       // never confirm this or any later message on the channel
+	stepNackMultiple         // nack the message and all earlier unconfirmed messages
+	stepReturnLate           // return the message immediately, and ack it after a delay
+	stepRefuseDials          // drop the connection, and temporarily refuse new connections
 	stepCount
 )
 
@@ -60,8 +60,8 @@ type plannedMessage struct {
 }
 
 type plannedStep struct {
-	Step step
-	Time time.Duration // the delay, for steps that have one
+	Step  step
+	Delay time.Duration // the delay, for steps that have one
 }
 
 var drawDuration = rapid.Map(rapid.IntRange(0, 400), func(n int) time.Duration {
@@ -92,15 +92,15 @@ func drawSchedule(t *rapid.T) schedule {
 
 // ledger records what the brokers did with each message, keyed by message ID.
 type ledger struct {
-	mu       sync.Mutex
-	next     int             // the index of the next step
-	received map[string]int  // how often the message reached a broker
-	stored   map[string]int  // how often the message was added to a queue
-	acked    map[string]bool // confirmed, and not returned
-	nacked   map[string]bool
-	returned map[string]bool
-	blamed   map[string]bool // the broker closed the channel because of the message
-	problems []string
+	mu              sync.Mutex
+	nextStepIndex   int             // the index of the next step
+	received        map[string]int  // how often the message reached a broker
+	stored          map[string]int  // how often the message was added to a queue
+	acked           map[string]bool // confirmed, and not returned
+	nacked          map[string]bool
+	returned        map[string]bool
+	causedException map[string]bool // the broker closed the channel because of the message
+	problems        []string
 }
 
 func (l *ledger) addProblem(format string, args ...any) {
@@ -129,8 +129,8 @@ type modelBroker struct {
 func (b *modelBroker) nextStep() plannedStep {
 	b.ledger.mu.Lock()
 	defer b.ledger.mu.Unlock()
-	i := b.ledger.next
-	b.ledger.next++
+	i := b.ledger.nextStepIndex
+	b.ledger.nextStepIndex++
 	if i >= len(b.schedule.Steps) {
 		return plannedStep{}
 	}
@@ -146,14 +146,14 @@ func (b *modelBroker) receive(c *fakeChannel, tag uint64, m published) {
 		b.channels[c] = ch
 	}
 	ch.unconfirmed[tag] = m.id
-	unanswered := len(ch.unconfirmed)
+	inFlight := len(ch.unconfirmed)
 	unresponsive := ch.unresponsive
 	b.mu.Unlock()
 	b.ledger.mu.Lock()
 	b.ledger.received[m.id]++
 	b.ledger.mu.Unlock()
-	if unanswered > b.schedule.Window {
-		b.ledger.addProblem("%d messages were in flight on one channel, with a window of %d", unanswered,
+	if inFlight > b.schedule.Window {
+		b.ledger.addProblem("%d messages were in flight on one channel, with a window of %d", inFlight,
 			b.schedule.Window)
 	}
 	if unresponsive {
@@ -168,50 +168,50 @@ func (b *modelBroker) receive(c *fakeChannel, tag uint64, m published) {
 		b.sendConfirm(c, tag, basicNack, false)
 	case stepNackMultiple:
 		b.sendConfirm(c, tag, basicNack, true)
-	case stepLate:
+	case stepAckLate:
 		b.store(m.id)
-		time.AfterFunc(s.Time, func() { b.sendConfirm(c, tag, basicAck, false) })
-	case stepMultiple:
+		time.AfterFunc(s.Delay, func() { b.sendConfirm(c, tag, basicAck, false) })
+	case stepAckMultiple:
 		b.store(m.id)
-		time.AfterFunc(s.Time, func() { b.sendConfirm(c, tag, basicAck, true) })
+		time.AfterFunc(s.Delay, func() { b.sendConfirm(c, tag, basicAck, true) })
 	case stepReturn:
 		b.returnMessage(c, m)
 		b.sendConfirm(c, tag, basicAck, false)
 	case stepReturnLate:
 		b.returnMessage(c, m)
-		time.AfterFunc(s.Time, func() { b.sendConfirm(c, tag, basicAck, false) })
-	case stepCutBefore:
+		time.AfterFunc(s.Delay, func() { b.sendConfirm(c, tag, basicAck, false) })
+	case stepDropBeforeStore:
 		_ = c.Close()
-	case stepCutAfter:
+	case stepDropAfterStore:
 		b.store(m.id)
 		_ = c.Close()
-	case stepRefuse:
+	case stepRefuseDials:
 		_ = c.Close()
-		b.network.refuse(true)
-		time.AfterFunc(s.Time, func() { b.network.refuse(false) })
+		b.network.setRefuseDials(true)
+		time.AfterFunc(s.Delay, func() { b.network.setRefuseDials(false) })
 	case stepCloseChannel:
 		b.ledger.mu.Lock()
-		b.ledger.blamed[m.id] = true
+		b.ledger.causedException[m.id] = true
 		b.ledger.mu.Unlock()
-		b.forget(c)
+		b.discardChannel(c)
 		c.closeChannel(404, "NOT_FOUND - no exchange")
-	case stepClose:
-		b.forget(c)
+	case stepCloseConnection:
+		b.discardChannel(c)
 		c.closeConnection(320, "CONNECTION_FORCED - shutdown")
 	case stepBlock:
 		b.store(m.id)
 		c.block()
 		b.sendConfirm(c, tag, basicAck, false)
-		time.AfterFunc(s.Time, c.unblock)
-	case stepSwallow:
+		time.AfterFunc(s.Delay, c.unblock)
+	case stepStopConfirming:
 		b.mu.Lock()
 		ch.unresponsive = true
 		b.mu.Unlock()
 	}
 }
 
-// forget discards the unconfirmed messages of a channel.
-func (b *modelBroker) forget(c *fakeChannel) {
+// discardChannel discards the unconfirmed messages of a channel.
+func (b *modelBroker) discardChannel(c *fakeChannel) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.channels, c)
@@ -240,12 +240,12 @@ func (b *modelBroker) sendConfirm(c *fakeChannel, tag uint64, method uint32, mul
 		return
 	}
 	if method == basicNack && multiple {
-		multiple = b.allUnstoredLocked(ch, tag)
+		multiple = b.noneStoredLocked(ch, tag)
 	}
-	var answered []string
+	var confirmedIDs []string
 	for t, id := range ch.unconfirmed {
 		if t == tag || multiple && t < tag {
-			answered = append(answered, id)
+			confirmedIDs = append(confirmedIDs, id)
 		}
 	}
 	if ch.unconfirmed[tag] == "" {
@@ -259,7 +259,7 @@ func (b *modelBroker) sendConfirm(c *fakeChannel, tag uint64, method uint32, mul
 	}
 	b.mu.Unlock()
 	b.ledger.mu.Lock()
-	for _, id := range answered {
+	for _, id := range confirmedIDs {
 		if method == basicNack {
 			b.ledger.nacked[id] = true
 			continue
@@ -273,8 +273,8 @@ func (b *modelBroker) sendConfirm(c *fakeChannel, tag uint64, method uint32, mul
 	c.confirm(method, tag, multiple)
 }
 
-// allUnstoredLocked reports whether none of the unconfirmed messages up to tag has been stored.
-func (b *modelBroker) allUnstoredLocked(ch *modelChannel, tag uint64) bool {
+// noneStoredLocked reports whether none of the unconfirmed messages up to tag has been stored.
+func (b *modelBroker) noneStoredLocked(ch *modelChannel, tag uint64) bool {
 	b.ledger.mu.Lock()
 	defer b.ledger.mu.Unlock()
 	for t, id := range ch.unconfirmed {
@@ -290,7 +290,7 @@ func (s schedule) run(t *testing.T, opts ...ProducerOption) (problems []string) 
 	synctest.Test(t, func(t *testing.T) {
 		l := &ledger{
 			received: map[string]int{}, stored: map[string]int{}, acked: map[string]bool{},
-			nacked: map[string]bool{}, returned: map[string]bool{}, blamed: map[string]bool{},
+			nacked: map[string]bool{}, returned: map[string]bool{}, causedException: map[string]bool{},
 		}
 		network := newMemoryNetwork()
 		var endpoints []string
@@ -330,13 +330,13 @@ func (s schedule) run(t *testing.T, opts ...ProducerOption) (problems []string) 
 
 // publish publishes the messages and waits for their outcomes.
 func (s schedule) publish(p *Producer, l *ledger) map[string]error {
-	const bound = 31 * time.Second // the publish timeout, plus time to detect its expiry
+	const maxWait = 31 * time.Second // the publish timeout, plus time to detect its expiry
 	outcomes := make(map[string]error)
 	confirmations := make(map[string]*Confirmation)
 	for i, m := range s.Messages {
 		time.Sleep(m.Pause)
 		id := strconv.Itoa(i)
-		timeout := 2 * bound // reached only if the producer has leaked window slots
+		timeout := 2 * maxWait // reached only if the producer has leaked window slots
 		if m.Timeout > 0 {
 			timeout = m.Timeout
 		}
@@ -346,13 +346,13 @@ func (s schedule) publish(p *Producer, l *ledger) map[string]error {
 		began := time.Now()
 		if m.Wait {
 			outcomes[id] = p.Publish(ctx, message)
-			if took := time.Since(began); took > timeout || took >= 2*bound {
+			if took := time.Since(began); took > timeout || took >= 2*maxWait {
 				l.addProblem("Publish of %s with a timeout of %v took %v", id, timeout, took)
 			}
 			continue
 		}
 		c, err := p.PublishAsync(ctx, message)
-		if took := time.Since(began); took >= 2*bound {
+		if took := time.Since(began); took >= 2*maxWait {
 			l.addProblem("%s waited for a window slot for %v", id, took)
 		}
 		if err != nil {
@@ -366,7 +366,7 @@ func (s schedule) publish(p *Producer, l *ledger) map[string]error {
 		select {
 		case <-c.Done():
 			outcomes[id] = c.Err()
-		case <-time.After(bound):
+		case <-time.After(maxWait):
 			l.addProblem("%s has no outcome after %v", id, time.Since(began))
 			outcomes[id] = errors.New("no outcome")
 		}
@@ -417,7 +417,7 @@ func (l *ledger) check(id string, err error) {
 		l.addProblem("%s was never nacked: %v", id, err)
 	case errors.Is(publishErr.Err, ErrUnroutable) && !l.returned[id]:
 		l.addProblem("%s was never returned: %v", id, err)
-	case errors.Is(publishErr.Err, ErrChannelException) && !l.blamed[id]:
+	case errors.Is(publishErr.Err, ErrChannelException) && !l.causedException[id]:
 		l.addProblem("%s never caused a channel exception: %v", id, err)
 	}
 }
@@ -426,13 +426,13 @@ func (l *ledger) check(id string, err error) {
 // set.
 func scheduleCount(t *testing.T, defaultCount int) int {
 	t.Helper()
-	value := os.Getenv(schedulesVariable)
+	value := os.Getenv(schedulesEnvVar)
 	if value == "" {
 		return defaultCount
 	}
 	n, err := strconv.Atoi(value)
 	if err != nil {
-		t.Fatalf("%s: %v", schedulesVariable, err)
+		t.Fatalf("%s: %v", schedulesEnvVar, err)
 	}
 	return n
 }
@@ -517,7 +517,7 @@ func publishToSlowBroker(t *testing.T, latency time.Duration, messages, queues i
 			switch {
 			case m.id == "before":
 				c.ack(tag)
-			case c.number == 1:
+			case c.connNumber == 1:
 				_ = c.Close()
 			default:
 				time.AfterFunc(latency, func() { c.ack(tag) })

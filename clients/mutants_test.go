@@ -51,8 +51,8 @@ var mutants = map[string]mutant{
 // TestOverdueConfirmsAreDetected fail. Every mutant has to be compiled, so this test runs only as part of
 // `make test-faults`, which sets WARREN_SCHEDULES.
 func TestMutantsAreFound(t *testing.T) {
-	if os.Getenv(schedulesVariable) == "" {
-		t.Skip(schedulesVariable + " is not set; run make test-faults to test the mutants")
+	if os.Getenv(schedulesEnvVar) == "" {
+		t.Skip(schedulesEnvVar + " is not set; run make test-faults to test the mutants")
 	}
 	for name, m := range mutants {
 		t.Run(name, func(t *testing.T) {
@@ -83,7 +83,7 @@ func (m mutant) check(t *testing.T) (output string, err error) {
 	command := exec.CommandContext(t.Context(), "go", "test", "-overlay", path, "-count=1", "-vet=off",
 		"-timeout=3m", "-run", "^(TestSchedules|TestSlowBroker|TestOverdueConfirmsAreDetected)$",
 		".", "-rapid.nofailfile", "-rapid.shrinktime=1s")
-	command.Env = append(os.Environ(), schedulesVariable+"=3000")
+	command.Env = append(os.Environ(), schedulesEnvVar+"=3000")
 	combined, err := command.CombinedOutput()
 	return string(combined), err
 }

@@ -12,22 +12,22 @@ import (
 // publishUntilAcked publishes one message to a broker that nacks every attempt until accepts returns true.
 // The arguments of accepts are the numbers of the attempt's connection and channel, starting at 1. The
 // results are the time that publishing took, and the numbers of channels and connections that were used.
-func nackUntil(
+func publishUntilAcked(
 	t *testing.T, accepts func(connection, channel int) bool,
 ) (took time.Duration, channels, connections int) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
 		var mu sync.Mutex
-		seen := make(map[*fakeChannel]int) // channels are numbered in the order of their first message
+		channelNumbers := make(map[*fakeChannel]int) // channels are numbered in the order of their first message
 		serveFakeBroker(t, network.listen("broker:5672"), func(c *fakeChannel, tag uint64, _ published) {
 			mu.Lock()
 			defer mu.Unlock()
-			if seen[c] == 0 {
-				seen[c] = len(seen) + 1
+			if channelNumbers[c] == 0 {
+				channelNumbers[c] = len(channelNumbers) + 1
 			}
-			connections = max(connections, c.number)
-			if accepts(c.number, seen[c]) {
+			connections = max(connections, c.connNumber)
+			if accepts(c.connNumber, channelNumbers[c]) {
 				c.ack(tag)
 			} else {
 				c.nack(tag)
@@ -39,7 +39,7 @@ func nackUntil(
 		require.NoError(t, p.Publish(t.Context(), Message{RoutingKey: "q"}))
 		took = time.Since(began)
 		require.NoError(t, p.Close(t.Context()))
-		channels = len(seen)
+		channels = len(channelNumbers)
 	})
 	return took, channels, connections
 }
@@ -48,7 +48,7 @@ func nackUntil(
 // on the channel until the failed node is back (observed on RabbitMQ 3.10). The producer must recover by
 // opening a new channel.
 func TestAnotherChannelWhenOneRefuses(t *testing.T) {
-	took, channels, connections := nackUntil(t, func(_, channel int) bool { return channel > 1 })
+	took, channels, connections := publishUntilAcked(t, func(_, channel int) bool { return channel > 1 })
 	require.Less(t, took, 2*time.Second)
 	require.Equal(t, 2, channels)
 	require.Equal(t, 1, connections)
@@ -56,7 +56,7 @@ func TestAnotherChannelWhenOneRefuses(t *testing.T) {
 
 // If the broker also nacks the message on a second channel, the producer opens a new connection.
 func TestAnotherConnectionWhenChannelsRefuse(t *testing.T) {
-	took, channels, connections := nackUntil(t, func(connection, _ int) bool { return connection > 1 })
+	took, channels, connections := publishUntilAcked(t, func(connection, _ int) bool { return connection > 1 })
 	require.Less(t, took, 4*time.Second)
 	require.Equal(t, 3, channels)
 	require.Equal(t, 2, connections)
@@ -72,7 +72,7 @@ func TestFullQueueOpensFewChannels(t *testing.T) {
 		}
 		return time.Since(began) > 25*time.Second
 	}
-	took, channels, _ := nackUntil(t, hasRoom)
+	took, channels, _ := publishUntilAcked(t, hasRoom)
 	require.Greater(t, took, 25*time.Second)
 	require.LessOrEqual(t, channels, 7)
 }

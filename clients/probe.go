@@ -55,7 +55,7 @@ func (c *Consumer) probe(ctx context.Context, sub *subscription, pool *handlerPo
 		}
 
 		d, found, err := c.probeOnce(ctx, sub)
-		if c.discountProbe(ctx, sub, err) {
+		if c.ignoreProbeError(ctx, sub, err) {
 			c.abandonProbe(ctx, sub)
 			sub.touch()
 			continue
@@ -82,11 +82,11 @@ func (c *Consumer) probe(ctx context.Context, sub *subscription, pool *handlerPo
 
 // ignoreProbeError reports whether a probe failed for a reason that is unrelated to the health of the
 // queue. If so, it also undoes the increment of probeTimeouts that beginProbe made.
-func (c *Consumer) discountProbe(ctx context.Context, sub *subscription, err error) bool {
+func (c *Consumer) ignoreProbeError(ctx context.Context, sub *subscription, err error) bool {
 	if err == nil {
 		return false
 	}
-	postponed := errors.Is(err, errProbeLater) || errors.Is(err, amqp.ErrChannelMax)
+	postponed := errors.Is(err, errProbePostponed) || errors.Is(err, amqp.ErrChannelMax)
 	if ctx.Err() == nil && !sub.Conn.IsBlocked() && !postponed {
 		return false
 	}
@@ -158,12 +158,12 @@ const (
 )
 
 var (
-	errNoLeader   = errors.New("the node cannot reach the leader of the queue")
-	errProbeLater = errors.New("the probe was postponed")
+	errNoLeader       = errors.New("the node cannot reach the leader of the queue")
+	errProbePostponed = errors.New("the probe was postponed")
 )
 
 // checkLeader checks whether the node can reach the queue's leader. It returns nil if the first attempt
-// succeeds, and errProbeLater if a later attempt succeeds or deliveries resume.
+// succeeds, and errProbePostponed if a later attempt succeeds or deliveries resume.
 //
 // When a steady flow of deliveries stops, the leader may have been partitioned. The subscription would
 // resume automatically with the next leader. However, if a basic.get is waiting for the old leader, the
@@ -178,13 +178,13 @@ func (c *Consumer) checkLeader(ctx context.Context, sub *subscription) error {
 		// Older brokers require the configure permission even for a passive declaration.
 		case errors.As(err, &reply) && reply.Code == amqp.AccessRefused:
 			c.passiveRefused.Store(true)
-			return errProbeLater
+			return errProbePostponed
 		case err != nil:
 			return err
 		case q.Consumers > 0 && attempt == 0:
 			return nil
 		case q.Consumers > 0, sub.timeUntilIdle(c.cfg.probeIdle) > 0:
-			return errProbeLater
+			return errProbePostponed
 		}
 		if sleep(ctx, leaderInterval) != nil {
 			break
@@ -237,7 +237,7 @@ func (c *Consumer) probeAndSubscribe(ctx context.Context, ch *transport.Channel)
 	d, found, err := c.get(probeCtx, ch)
 	if isProbeUnsupported(err) {
 		c.probeRefused.Store(true)
-		err = errNoProbe
+		err = errProbeUnsupported
 	}
 	if err != nil {
 		return nil, err
@@ -255,9 +255,9 @@ func (c *Consumer) probeAndSubscribe(ctx context.Context, ch *transport.Channel)
 	return sub, nil
 }
 
-// errNoProbe is returned when the broker has closed a channel because of a probe. The next channel
+// errProbeUnsupported is returned when the broker has closed a channel because of a probe. The next channel
 // subscribes without probing.
-var errNoProbe = errors.New("the queue cannot be probed")
+var errProbeUnsupported = errors.New("the queue cannot be probed")
 
 // mayBePending reports whether the broker may still apply a call that failed with err. That is possible
 // unless the broker refused the call with a channel exception.

@@ -15,7 +15,7 @@ import (
 // consumer has stopped waiting for it. The consumer must then close the probe's channel, even if it keeps
 // the connection, because the broker does not requeue that message while the channel is open.
 func TestLateProbeHoldsNoMessage(t *testing.T) {
-	for name, get := range map[string]struct {
+	for name, test := range map[string]struct {
 		late, cancelled bool
 	}{
 		"response after the timeout":                {late: true},
@@ -25,12 +25,12 @@ func TestLateProbeHoldsNoMessage(t *testing.T) {
 			handled := map[string]int{}
 			b, _ := runConsumerFor(t, time.Minute, func(b *fakeBroker) {
 				var consumer, probe atomic.Pointer[fakeChannel]
-				b.onConsume = func(c *fakeChannel) { consumer.Store(c) }
+				b.afterSubscribe = func(c *fakeChannel) { consumer.Store(c) }
 				b.onGet = func(c *fakeChannel) bool {
 					if !probe.CompareAndSwap(nil, c) {
 						return true
 					}
-					if get.cancelled {
+					if test.cancelled {
 						consumer.Load().cancelConsumer()
 						time.AfterFunc(time.Millisecond, func() { c.sendGetOk(1, "held") })
 						return false
@@ -63,7 +63,7 @@ func TestProbesWaitForAChannel(t *testing.T) {
 		network := newMemoryNetwork()
 		b := serveFakeBroker(t, network.listen("broker:5672"), ackAll)
 		b.limitChannels(2)
-		b.onConsume = func(*fakeChannel) {}
+		b.afterSubscribe = func(*fakeChannel) {}
 		var probes atomic.Int32
 		b.onGet = func(*fakeChannel) bool {
 			probes.Add(1)
@@ -108,8 +108,8 @@ func TestConsumerResubscribesToAStalledStream(t *testing.T) {
 			subscriptions := 0
 			b, _ := runConsumerFor(t, 4*time.Minute, func(b *fakeBroker) {
 				began := time.Now()
-				b.messages = func() uint32 { return test.messages(time.Since(began)) }
-				b.onConsume = func(c *fakeChannel) {
+				b.messageCount = func() uint32 { return test.messages(time.Since(began)) }
+				b.afterSubscribe = func(c *fakeChannel) {
 					subscriptions++
 					if subscriptions == 1 {
 						c.deliver(1, "m")
@@ -139,19 +139,19 @@ func TestASilentQueueGetsOneAttemptToSubscribe(t *testing.T) {
 			<-time.After(responseTime)
 			return !silent
 		}
-		var taken atomic.Bool
+		var messageFetched atomic.Bool
 		b.onGet = func(c *fakeChannel) (empty bool) {
 			if time.Now().Before(recoveryTime) {
 				return false
 			}
 			<-time.After(responseTime)
-			empty = taken.Swap(true)
+			empty = messageFetched.Swap(true)
 			if !empty {
 				c.sendGetOk(1, "first")
 			}
 			return empty
 		}
-		b.onConsume = func(c *fakeChannel) { c.deliver(2, "second") }
+		b.afterSubscribe = func(c *fakeChannel) { c.deliver(2, "second") }
 	}, func(_ context.Context, d Delivery) error {
 		handled = append(handled, d.ID)
 		return nil
@@ -165,13 +165,13 @@ func TestASilentQueueGetsOneAttemptToSubscribe(t *testing.T) {
 func TestConsumerResubscribesWhenProbesAreRefused(t *testing.T) {
 	var handled []string
 	runConsumerFor(t, time.Minute, func(b *fakeBroker) {
-		var tried atomic.Bool
-		b.onSubscribe = func(*fakeChannel) bool { return tried.Swap(true) }
+		var triedBefore atomic.Bool
+		b.onSubscribe = func(*fakeChannel) bool { return triedBefore.Swap(true) }
 		b.onGet = func(c *fakeChannel) bool {
 			c.closeChannel(405, "RESOURCE_LOCKED")
 			return false
 		}
-		b.onConsume = func(c *fakeChannel) { c.deliver(1, "first") }
+		b.afterSubscribe = func(c *fakeChannel) { c.deliver(1, "first") }
 	}, func(_ context.Context, d Delivery) error {
 		handled = append(handled, d.ID)
 		return nil
@@ -188,22 +188,24 @@ func TestSilenceAfterASteadyFlow(t *testing.T) {
 		forever       = time.Hour
 	)
 	for name, test := range map[string]struct {
-		until      time.Duration // when the node can reach a leader again
-		noMajority bool          // whether basic.get gets no response on the first connection
-		forbidden  bool          // whether the passive declaration is refused
-		leaves     time.Duration // the deadline for reconnecting; 0 if the consumer must stay
+		leaderReachableAt time.Duration // when the node can reach a leader again
+		noMajority        bool          // whether basic.get gets no response on the first connection
+		forbidden         bool          // whether the passive declaration is refused
+		reconnectWithin   time.Duration // the deadline for reconnecting; 0 if the consumer must stay
 	}{
-		"the leader on another node is partitioned": {until: electionTime},
-		"this node is a partitioned leader":         {noMajority: true, leaves: defaultConfirmTimeout * 21 / 20},
-		"this node is a partitioned follower":       {until: forever, leaves: defaultConfirmTimeout * 11 / 10},
-		"the user has only read permission":         {forbidden: true},
+		"the leader on another node is partitioned": {leaderReachableAt: electionTime},
+		"this node is a partitioned leader": {noMajority: true,
+			reconnectWithin: defaultConfirmTimeout * 21 / 20},
+		"this node is a partitioned follower": {leaderReachableAt: forever,
+			reconnectWithin: defaultConfirmTimeout * 11 / 10},
+		"the user has only read permission": {forbidden: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var reconnectedAfter time.Duration
 			b, _ := runConsumerFor(t, time.Minute, func(b *fakeBroker) {
 				began := time.Now()
-				healthy := func() bool { return b.connections() > 1 || time.Since(began) >= test.until }
-				b.onConsume = func(c *fakeChannel) {
+				healthy := func() bool { return b.connections() > 1 || time.Since(began) >= test.leaderReachableAt }
+				b.afterSubscribe = func(c *fakeChannel) {
 					reconnectedAfter = time.Since(began)
 					if reconnectedAfter == 0 {
 						c.deliver(1, "a")
@@ -217,7 +219,7 @@ func TestSilenceAfterASteadyFlow(t *testing.T) {
 					return !test.forbidden
 				}
 				// A node that cannot reach the leader waits up to 250 ms and then reports zero consumers.
-				b.consumers = func() uint32 {
+				b.consumerCount = func() uint32 {
 					if healthy() {
 						return 1
 					}
@@ -229,8 +231,8 @@ func TestSilenceAfterASteadyFlow(t *testing.T) {
 					return !test.noMajority || b.connections() > 1
 				}
 			}, succeed, WithProbe(time.Second))
-			require.LessOrEqual(t, reconnectedAfter, test.leaves)
-			require.Equal(t, test.leaves > 0, b.connections() > 1)
+			require.LessOrEqual(t, reconnectedAfter, test.reconnectWithin)
+			require.Equal(t, test.reconnectWithin > 0, b.connections() > 1)
 		})
 	}
 }
@@ -240,24 +242,24 @@ func TestSilenceAfterASteadyFlow(t *testing.T) {
 // leader.
 func TestShortNodePauseCausesNoReconnect(t *testing.T) {
 	const pause = 2 * time.Second
-	for from := 50 * time.Millisecond; from < 2*time.Second; from += 100 * time.Millisecond {
+	for pauseStart := 50 * time.Millisecond; pauseStart < 2*time.Second; pauseStart += 100 * time.Millisecond {
 		for _, ownNode := range []bool{true, false} {
 			b, _ := runConsumerFor(t, time.Minute, func(b *fakeBroker) {
 				began := time.Now()
 				// awaitPauseEnd waits up to limit for the pause to end, and reports whether the node is running.
 				awaitPauseEnd := func(limit time.Duration) bool {
-					remaining := from + pause - time.Since(began)
+					remaining := pauseStart + pause - time.Since(began)
 					if remaining > pause {
 						return true
 					}
 					time.Sleep(min(remaining, limit))
 					return remaining <= limit
 				}
-				b.onConsume = func(c *fakeChannel) {
+				b.afterSubscribe = func(c *fakeChannel) {
 					c.deliver(1, "a")
 					c.deliver(2, "b")
 				}
-				b.consumers = func() uint32 {
+				b.consumerCount = func() uint32 {
 					if ownNode && awaitPauseEnd(pause) || awaitPauseEnd(250*time.Millisecond) {
 						return 1
 					}
@@ -265,7 +267,8 @@ func TestShortNodePauseCausesNoReconnect(t *testing.T) {
 				}
 				b.onGet = func(*fakeChannel) bool { return awaitPauseEnd(pause) }
 			}, succeed, WithProbe(time.Second))
-			require.Equal(t, 1, b.connections(), "pause starts at %v, on the consumer's own node: %v", from, ownNode)
+			require.Equal(t, 1, b.connections(), "pause starts at %v, on the consumer's own node: %v", pauseStart,
+				ownNode)
 		}
 	}
 }

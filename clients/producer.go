@@ -92,7 +92,7 @@ func startProducer(connector *connector, cfg producerConfig) *Producer {
 	p.opener.silenceTimeout = cfg.confirmTimeout
 	// A producer's channel exceptions are caused by messages, so they must not be mapped to queue errors.
 	p.opener.classify = func(err error) error { return err }
-	p.tracker = newConfirmTracker(&p.cfg, !connector.private, connector.scaleTimeout, p)
+	p.tracker = newConfirmTracker(&p.cfg, !connector.dedicated, connector.scaleTimeout, p)
 	p.ctx, p.stop = context.WithCancel(connector.ctx)
 	p.closeCtx = p.ctx
 	p.reaper = time.AfterFunc(time.Hour, p.reap)
@@ -276,7 +276,7 @@ func (p *Producer) awaitStop(ctx context.Context) {
 		return
 	case <-ctx.Done():
 	}
-	if !p.opener.connector.private {
+	if !p.opener.connector.dedicated {
 		return
 	}
 	p.mu.Lock()

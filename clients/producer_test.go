@@ -114,7 +114,7 @@ func TestReturned(t *testing.T) {
 func TestRepublishedAfterReconnect(t *testing.T) {
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, _ published) {
 		switch {
-		case c.number > 1 || tag <= 2:
+		case c.connNumber > 1 || tag <= 2:
 			c.ack(tag)
 		case tag == 5:
 			_ = c.Close()
@@ -130,32 +130,32 @@ func TestRepublishedAfterReconnect(t *testing.T) {
 	for _, c := range confirmations {
 		require.NoError(t, c.Wait(testContext(t, 5*time.Second)))
 	}
-	var first, second []string
+	var firstConnIDs, secondConnIDs []string
 	for _, m := range b.received() {
 		if m.conn == 1 {
-			first = append(first, m.id)
+			firstConnIDs = append(firstConnIDs, m.id)
 		} else {
-			second = append(second, m.id)
+			secondConnIDs = append(secondConnIDs, m.id)
 		}
 	}
-	require.Equal(t, []string{"0", "1", "2", "3", "4"}, first)
-	require.Subset(t, second, []string{"2", "3", "4"})
-	require.IsIncreasing(t, second)
+	require.Equal(t, []string{"0", "1", "2", "3", "4"}, firstConnIDs)
+	require.Subset(t, secondConnIDs, []string{"2", "3", "4"})
+	require.IsIncreasing(t, secondConnIDs)
 	require.EqualValues(t, 1, p.Stats().Reconnects)
 }
 
 // If a broker accepts messages but never confirms them, the producer moves to the next endpoint after the
 // confirm timeout.
 func TestOverdueConfirm(t *testing.T) {
-	wedged := startFakeBroker(t, func(*fakeChannel, uint64, published) {})
+	neverConfirms := startFakeBroker(t, func(*fakeChannel, uint64, published) {})
 	good := startFakeBroker(t, ackAll)
 	states := make(chan StateChange, 100)
-	p := newTestProducer(t, []string{wedged.uri(), good.uri()}, WithConfirmTimeout(200*time.Millisecond),
+	p := newTestProducer(t, []string{neverConfirms.uri(), good.uri()}, WithConfirmTimeout(200*time.Millisecond),
 		WithStateChange(func(c StateChange) { states <- c }))
 	start := time.Now()
 	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{ID: "m"}))
 	require.Less(t, time.Since(start), 2*time.Second)
-	require.Equal(t, "m", wedged.received()[0].id)
+	require.Equal(t, "m", neverConfirms.received()[0].id)
 	require.Equal(t, "m", good.received()[0].id)
 	for {
 		change := <-states
@@ -176,12 +176,13 @@ func TestFirstConfirmAfterALostConnection(t *testing.T) {
 		}
 		c.Close()
 	})
-	wedged := startFakeBroker(t, func(*fakeChannel, uint64, published) {})
+	neverConfirms := startFakeBroker(t, func(*fakeChannel, uint64, published) {})
 	good := startFakeBroker(t, ackAll)
-	p := newTestProducer(t, []string{dying.uri(), wedged.uri(), good.uri()}, WithConfirmTimeout(time.Minute))
+	p := newTestProducer(t, []string{dying.uri(), neverConfirms.uri(), good.uri()},
+		WithConfirmTimeout(time.Minute))
 	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{ID: "before"}))
 	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{ID: "after"}))
-	require.Equal(t, "after", wedged.received()[0].id)
+	require.Equal(t, "after", neverConfirms.received()[0].id)
 	require.Equal(t, "after", good.received()[0].id)
 }
 
@@ -189,14 +190,14 @@ func TestFirstConfirmAfterALostConnection(t *testing.T) {
 // that were opened during a leader election. The producer must send each further copy on a new channel,
 // without reconnecting again.
 func TestRenewedChannel(t *testing.T) {
-	var after atomic.Int64
+	var republishes atomic.Int64
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
 		switch {
 		case m.id == "before":
 			c.ack(tag)
-		case c.number == 1:
+		case c.connNumber == 1:
 			c.Close()
-		case after.Add(1) == 3:
+		case republishes.Add(1) == 3:
 			c.ack(tag)
 		}
 	})
@@ -217,7 +218,7 @@ func publishAcrossReconnect(t *testing.T, messages []Message, onPublish func(c *
 	var unanswered atomic.Int64
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
 		switch {
-		case c.number > 1:
+		case c.connNumber > 1:
 			onPublish(c, tag, m)
 		case m.id == "before":
 			c.ack(tag)
@@ -240,17 +241,17 @@ func publishAcrossReconnect(t *testing.T, messages []Message, onPublish func(c *
 // queue elects its own leader, so a confirm from the queue "soon" must not stop these attempts for the
 // queue "late".
 func TestEveryDestinationNeedsAFirstConfirm(t *testing.T) {
-	var late atomic.Int64
+	var lateAttempts atomic.Int64
 	_, confirmations := publishAcrossReconnect(t, []Message{{RoutingKey: "soon"}, {RoutingKey: "late"}},
 		func(c *fakeChannel, tag uint64, m published) {
-			if m.routingKey == "soon" || late.Add(1) == 3 {
+			if m.routingKey == "soon" || lateAttempts.Add(1) == 3 {
 				c.ack(tag)
 			}
 		})
 	for _, c := range confirmations {
 		require.NoError(t, c.Wait(testContext(t, 5*time.Second)))
 	}
-	require.EqualValues(t, 3, late.Load())
+	require.EqualValues(t, 3, lateAttempts.Load())
 }
 
 // After a reconnect, only one message is in flight until the first confirm arrives, so that reopening the
@@ -282,9 +283,9 @@ func TestFirstMessageCancelledDuringProbation(t *testing.T) {
 	ctx, giveUp := context.WithCancel(t.Context())
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
 		switch {
-		case m.id == "before" || m.id == "behind" && c.number > 1:
+		case m.id == "before" || m.id == "behind" && c.connNumber > 1:
 			c.ack(tag)
-		case m.id == "given up" && c.number > 1:
+		case m.id == "given up" && c.connNumber > 1:
 			giveUp()
 		case m.id == "behind":
 			c.Close()
@@ -304,7 +305,7 @@ func TestWedgedEndpoints(t *testing.T) {
 	silent := listen(t) // the kernel accepts connections, but nothing responds
 	defer silent.Close()
 	dying := startFakeBroker(t, ackAll)
-	dying.onOpen = func(*fakeConn) error { return errors.New("die") }
+	dying.onAccept = func(*fakeConn) error { return errors.New("die") }
 	good := startFakeBroker(t, ackAll)
 	var refusals atomic.Int64
 	p := newTestProducer(t, []string{"amqp://u:p@" + silent.Addr().String(), dying.uri(), good.uri()},
@@ -350,18 +351,18 @@ func TestFailuresAreLogged(t *testing.T) {
 	})
 }
 
-// stuckLog is a slog.Handler that blocks until the channel is closed.
-type stuckLog chan struct{}
+// blockingLogHandler is a slog.Handler that blocks until the channel is closed.
+type blockingLogHandler chan struct{}
 
-func (l stuckLog) Enabled(context.Context, slog.Level) bool  { return true }
-func (l stuckLog) Handle(context.Context, slog.Record) error { <-l; return nil }
-func (l stuckLog) WithAttrs([]slog.Attr) slog.Handler        { return l }
-func (l stuckLog) WithGroup(string) slog.Handler             { return l }
+func (l blockingLogHandler) Enabled(context.Context, slog.Level) bool  { return true }
+func (l blockingLogHandler) Handle(context.Context, slog.Record) error { <-l; return nil }
+func (l blockingLogHandler) WithAttrs([]slog.Attr) slog.Handler        { return l }
+func (l blockingLogHandler) WithGroup(string) slog.Handler             { return l }
 
 // A blocked logger does not block Close.
 func TestCloseWithAStuckLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log := make(stuckLog)
+		log := make(blockingLogHandler)
 		defer close(log)
 		p, err := NewProducer([]string{"amqp://user:password@broker:5672/"}, withNetwork(newMemoryNetwork()),
 			WithLogger(slog.New(log)))
@@ -378,12 +379,12 @@ func TestCloseWithAStuckLog(t *testing.T) {
 
 // With WithCredentials, the producer picks up a changed password.
 func TestCredentialsThatChange(t *testing.T) {
-	before := startFakeBroker(t, func(c *fakeChannel, _ uint64, _ published) { c.Close() })
-	before.password = "old"
-	after := startFakeBroker(t, ackAll)
-	after.password = "new"
+	oldBroker := startFakeBroker(t, func(c *fakeChannel, _ uint64, _ published) { c.Close() })
+	oldBroker.password = "old"
+	newBroker := startFakeBroker(t, ackAll)
+	newBroker.password = "new"
 	var calls atomic.Int64
-	p := newTestProducer(t, []string{before.uri(), after.uri()},
+	p := newTestProducer(t, []string{oldBroker.uri(), newBroker.uri()},
 		WithCredentials(func(context.Context) (string, string, error) {
 			switch calls.Add(1) {
 			case 1, 2: // the second broker refuses the old password
@@ -464,7 +465,7 @@ func TestChannelExceptionFailsOnlyOneMessage(t *testing.T) {
 // If an attempt was lost with its connection, the outcome is unknown even if a later attempt was nacked.
 func TestUnknownOutcome(t *testing.T) {
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, _ published) {
-		if c.number == 1 {
+		if c.connNumber == 1 {
 			_ = c.Close()
 			return
 		}

@@ -14,9 +14,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// startQuickBroker starts a broker that confirms every message, and returns its URI. It allocates as little
-// as possible, so that the benchmarks measure only the client.
-func startQuickBroker(t testing.TB) string {
+// startBenchmarkBroker starts a broker that confirms every message, and returns its URI. It allocates as
+// little as possible, so that the benchmarks measure only the client.
+func startBenchmarkBroker(t testing.TB) string {
 	t.Helper()
 	l := listen(t)
 	done := make(chan struct{})
@@ -27,7 +27,7 @@ func startQuickBroker(t testing.TB) string {
 			if err != nil {
 				return
 			}
-			go quickServe(conn)
+			go serveBenchmarkConn(conn)
 		}
 	}()
 	t.Cleanup(func() {
@@ -39,7 +39,7 @@ func startQuickBroker(t testing.TB) string {
 
 // serveBenchmarkConn serves one connection. Whenever it has read all available input, it confirms all
 // messages received so far with a single ack.
-func quickServe(conn net.Conn) {
+func serveBenchmarkConn(conn net.Conn) {
 	defer conn.Close()
 	c := &fakeConn{Conn: conn}
 	r := bufio.NewReaderSize(conn, 1<<16)
@@ -54,7 +54,7 @@ func quickServe(conn net.Conn) {
 	// 11.
 	ack := binary.BigEndian.AppendUint32(append([]byte{1, 0, 1, 0, 0, 0, 13}, 0, 60, 0, 80), 0)
 	ack = append(ack, 0, 0, 0, 0, 1, 0xCE)
-	var tag, acked, size, got uint64
+	var tag, acked, size, bodyBytesRead uint64
 	for {
 		if r.Buffered() == 0 && tag > acked {
 			binary.BigEndian.PutUint64(ack[11:], tag)
@@ -78,20 +78,20 @@ func quickServe(conn net.Conn) {
 			}
 		case 2: // content header
 			size = binary.BigEndian.Uint64(payload[4:])
-			got = 0
+			bodyBytesRead = 0
 		case 3: // body
-			got += uint64(len(payload) - 1)
+			bodyBytesRead += uint64(len(payload) - 1)
 		}
 		// A content frame has completed the message. Frame type 8 is a heartbeat.
-		if header[0] > 1 && header[0] != 8 && got == size {
+		if header[0] > 1 && header[0] != 8 && bodyBytesRead == size {
 			tag++
 		}
 	}
 }
 
-// publishBare is the baseline. It publishes as efficiently as possible with plain amqp091-go and a window
-// of confirms.
-func publishBare(t testing.TB, uri string, messages, window int, body []byte) {
+// publishWithPlainAMQP is the baseline. It publishes as efficiently as possible with plain amqp091-go and a
+// window of confirms.
+func publishWithPlainAMQP(t testing.TB, uri string, messages, window int, body []byte) {
 	conn, err := amqp.Dial(uri)
 	require.NoError(t, err)
 	defer conn.Close()
@@ -135,10 +135,10 @@ func publishWithProducer(t testing.TB, uri string, messages, window int, body []
 }
 
 func BenchmarkPublish(b *testing.B) {
-	uri := startQuickBroker(b)
+	uri := startBenchmarkBroker(b)
 	body := make([]byte, 1024)
 	for name, publish := range map[string]func(testing.TB, string, int, int, []byte){
-		"bare": publishBare, "producer": publishWithProducer,
+		"bare": publishWithPlainAMQP, "producer": publishWithProducer,
 	} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
@@ -150,7 +150,7 @@ func BenchmarkPublish(b *testing.B) {
 // The producer allocates at most twice as often per message as plain amqp091-go.
 func TestAllocationsPerMessage(t *testing.T) {
 	const messages = 20_000
-	uri := startQuickBroker(t)
+	uri := startBenchmarkBroker(t)
 	body := make([]byte, 1024)
 	perMessage := func(publish func(testing.TB, string, int, int, []byte)) float64 {
 		publish(t, uri, 1000, 256, body)
@@ -160,7 +160,7 @@ func TestAllocationsPerMessage(t *testing.T) {
 		runtime.ReadMemStats(&after)
 		return float64(after.Mallocs-before.Mallocs) / messages
 	}
-	bare := perMessage(publishBare)
+	bare := perMessage(publishWithPlainAMQP)
 	producer := perMessage(publishWithProducer)
 	t.Logf("allocations per message: bare %.1f, producer %.1f", bare, producer)
 	require.LessOrEqual(t, producer, 2*bare)

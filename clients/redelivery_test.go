@@ -13,12 +13,12 @@ func TestDedup(t *testing.T) {
 	d := newDedup(2)
 	// handle simulates a successful delivery, and reports whether the handler would have been called.
 	handle := func(id string) bool {
-		first, err := d.begin(ctx, id)
+		isNew, err := d.begin(ctx, id)
 		require.NoError(t, err)
-		if first {
+		if isNew {
 			d.end(id, true)
 		}
-		return first
+		return isNew
 	}
 	require.True(t, handle("a"))
 	require.False(t, handle("a"))
@@ -27,9 +27,9 @@ func TestDedup(t *testing.T) {
 	require.False(t, handle("b"))
 	require.True(t, handle("a"), "a must have been evicted")
 
-	first, err := d.begin(ctx, "failing")
+	isNew, err := d.begin(ctx, "failing")
 	require.NoError(t, err)
-	require.True(t, first)
+	require.True(t, isNew)
 	d.end("failing", false)
 	require.True(t, handle("failing"), "a failed message must be handled again")
 }
@@ -41,18 +41,18 @@ func TestDedupWaitsForTheFirst(t *testing.T) {
 		d := newDedup(10)
 		_, err := d.begin(context.Background(), "m")
 		require.NoError(t, err)
-		second := make(chan bool)
+		duplicateHandled := make(chan bool)
 		go func() {
 			handle, _ := d.begin(context.Background(), "m")
-			second <- handle
+			duplicateHandled <- handle
 		}()
 		select {
-		case <-second:
+		case <-duplicateHandled:
 			t.Fatal("begin did not wait for the first handler")
 		case <-time.After(20 * time.Millisecond):
 		}
 		d.end("m", succeeds)
-		require.Equal(t, !succeeds, <-second)
+		require.Equal(t, !succeeds, <-duplicateHandled)
 	}
 	d := newDedup(10)
 	_, err := d.begin(context.Background(), "m")
@@ -82,9 +82,10 @@ func TestStreamResumeOffset(t *testing.T) {
 // offsets, such as "next" and "90s", must therefore be converted to a fixed time.
 func TestStreamKeepsItsFirstStartOffset(t *testing.T) {
 	start := time.Unix(1_800_000_000, 0)
-	before := func(d time.Duration) time.Time { return start.Add(-maxClockSkew - d) }
+	beforeStart := func(d time.Duration) time.Time { return start.Add(-maxClockSkew - d) }
 	for from, want := range map[any]any{
-		"next": before(0), "last": before(0), "90s": before(90 * time.Second), "2D": before(48 * time.Hour),
+		"next": beforeStart(0), "last": beforeStart(0), "90s": beforeStart(90 * time.Second),
+		"2D":    beforeStart(48 * time.Hour),
 		"first": "first", int64(7): int64(7), start: start, "1000Y": "first", "99999999999999999999s": "first",
 	} {
 		o := newStreamOffsets()
@@ -95,10 +96,10 @@ func TestStreamKeepsItsFirstStartOffset(t *testing.T) {
 }
 
 func TestDelayedRetryByVersion(t *testing.T) {
-	for version, delays := range map[string]bool{
+	for version, want := range map[string]bool{
 		"3.13.7": false, "4.0.5": false, "4.2.9": false, "4.3.0": true, "4.3.0-rc.1": true, "4.10.0": true,
 		"5.0.0": true, "": true, "unknown": true,
 	} {
-		require.Equal(t, delays, supportsDelayedRetry(version), version)
+		require.Equal(t, want, supportsDelayedRetry(version), version)
 	}
 }

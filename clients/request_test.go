@@ -18,22 +18,22 @@ func withRequester(t *testing.T, onRequest func(c *fakeChannel, m published),
 		network := newMemoryNetwork()
 		b := serveFakeBroker(t, network.listen("broker:5672"), func(c *fakeChannel, tag uint64, m published) {
 			c.ack(tag)
-			if c.consumer != "" {
+			if c.consumerTag != "" {
 				onRequest(c, m)
 			}
 		})
-		b.onConsume = func(*fakeChannel) {}
+		b.afterSubscribe = func(*fakeChannel) {}
 		c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 		test(t, b, c, c.NewRequester())
 	})
 }
 
-// echo sends the request back as its own reply.
-func echo(c *fakeChannel, m published) { c.relay(1, c.header, m.body) }
+// echoRequest sends the request back as its own reply.
+func echoRequest(c *fakeChannel, m published) { c.deliverRaw(1, c.rawProperties, m.body) }
 
 // A request expires at the deadline of its context, unless it has its own expiration.
 func TestRequestExpires(t *testing.T) {
-	withRequester(t, echo, func(t *testing.T, _ *fakeBroker, _ *Client, r *Requester) {
+	withRequester(t, echoRequest, func(t *testing.T, _ *fakeBroker, _ *Client, r *Requester) {
 		for given, want := range map[string]string{"": "5000", "70": "70"} {
 			reply, err := r.Request(testContext(t, 5*time.Second), Message{Expiration: given})
 			require.NoError(t, err)
@@ -64,9 +64,9 @@ func TestCloseEndsRequests(t *testing.T) {
 
 // Returns that arrive while a requester is closing do not block other users of the connection.
 func TestReturnsWhileARequesterCloses(t *testing.T) {
-	withRequester(t, echo, func(t *testing.T, b *fakeBroker, c *Client, r *Requester) {
+	withRequester(t, echoRequest, func(t *testing.T, b *fakeBroker, c *Client, r *Requester) {
 		b.onChannelClose = func(c *fakeChannel) {
-			if c.consumer != "" {
+			if c.consumerTag != "" {
 				for range 50 {
 					c.returnUnroutable(published{})
 				}
@@ -90,14 +90,14 @@ func TestRequesterLeavesANodeWithoutPeers(t *testing.T) {
 	for _, partitioned := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			network := newMemoryNetwork()
-			answer := func(c *fakeChannel, tag uint64, m published) {
-				if c.number > 1 || !partitioned && m.routingKey != "dead" {
+			onPublish := func(c *fakeChannel, tag uint64, m published) {
+				if c.connNumber > 1 || !partitioned && m.routingKey != "dead" {
 					c.ack(tag)
-					echo(c, m)
+					echoRequest(c, m)
 				}
 			}
-			b := serveFakeBroker(t, network.listen("broker:5672"), answer)
-			b.onConsume = func(*fakeChannel) {}
+			b := serveFakeBroker(t, network.listen("broker:5672"), onPublish)
+			b.afterSubscribe = func(*fakeChannel) {}
 			c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 			r := c.NewRequester()
 			for range 10 {
@@ -126,9 +126,9 @@ func TestRequesterStaysWhenUnblocked(t *testing.T) {
 			c.unblock()
 			time.Sleep(defaultConfirmTimeout * 3 / 4)
 			c.ack(tag)
-			echo(c, published{})
+			echoRequest(c, published{})
 		})
-		b.onConsume = func(*fakeChannel) {}
+		b.afterSubscribe = func(*fakeChannel) {}
 		c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 		_, err := c.NewRequester().Request(testContext(t, time.Minute), Message{})
 		require.NoError(t, err)
@@ -148,19 +148,19 @@ func TestRequestToAMissingExchange(t *testing.T) {
 			}
 			c.ack(tag)
 		})
-		b.onConsume = func(*fakeChannel) {}
+		b.afterSubscribe = func(*fakeChannel) {}
 		c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 		r := c.NewRequester()
-		other := make(chan error, 1)
+		otherResult := make(chan error, 1)
 		go func() {
 			_, err := r.Request(t.Context(), Message{RoutingKey: "q"})
-			other <- err
+			otherResult <- err
 		}()
 		synctest.Wait()
 		_, err := r.Request(t.Context(), Message{Exchange: "missing"})
 		require.ErrorIs(t, err, ErrChannelException)
 		require.NotErrorIs(t, err, ErrNoReply)
-		require.ErrorIs(t, <-other, ErrNoReply)
+		require.ErrorIs(t, <-otherResult, ErrNoReply)
 	})
 }
 
@@ -168,7 +168,7 @@ func TestRequestToAMissingExchange(t *testing.T) {
 // request may have been handled. The requester cannot determine which of the two requests was refused, so
 // both fail with ErrNoReply, even if the earlier request was cancelled.
 func TestRequestsToADeletedExchange(t *testing.T) {
-	for _, gaveUp := range []bool{false, true} {
+	for _, cancelFirst := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			network := newMemoryNetwork()
 			b := serveFakeBroker(t, network.listen("broker:5672"), func(c *fakeChannel, tag uint64, _ published) {
@@ -176,24 +176,24 @@ func TestRequestsToADeletedExchange(t *testing.T) {
 					c.closeChannel(404, "NOT_FOUND - no exchange 'deleted' in vhost '/'")
 				}
 			})
-			b.onConsume = func(*fakeChannel) {}
+			b.afterSubscribe = func(*fakeChannel) {}
 			c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 			r := c.NewRequester()
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			first := make(chan error, 1)
+			firstResult := make(chan error, 1)
 			go func() {
 				_, err := r.Request(ctx, Message{Exchange: "deleted"})
-				first <- err
+				firstResult <- err
 			}()
 			synctest.Wait()
-			if gaveUp {
+			if cancelFirst {
 				cancel()
 				synctest.Wait()
 			}
 			_, err := r.Request(t.Context(), Message{Exchange: "deleted"})
 			require.ErrorIs(t, err, ErrNoReply)
-			require.ErrorIs(t, <-first, ErrNoReply)
+			require.ErrorIs(t, <-firstResult, ErrNoReply)
 		})
 	}
 }
@@ -204,16 +204,16 @@ func TestRequestsToADeletedExchange(t *testing.T) {
 func TestUnroutableReplies(t *testing.T) {
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
 		// Return every message that has the mandatory flag.
-		if c.flags&1 != 0 {
+		if c.publishFlags&1 != 0 {
 			c.returnUnroutable(m)
 		}
 		c.ack(tag)
 	})
 	p := newTestProducer(t, []string{b.uri()})
 	respond := Respond(p, func(context.Context, Delivery) (Message, error) { return Message{}, nil })
-	for replyTo, returned := range map[string]int64{directReplyTo + ".g1h2": 0, "replies": 1} {
+	for replyTo, wantReturned := range map[string]int64{directReplyTo + ".g1h2": 0, "replies": 1} {
 		before := p.Stats().Returned
 		require.NoError(t, respond(testContext(t, 5*time.Second), Delivery{Message: Message{ReplyTo: replyTo}}))
-		require.Equal(t, returned, p.Stats().Returned-before, replyTo)
+		require.Equal(t, wantReturned, p.Stats().Returned-before, replyTo)
 	}
 }

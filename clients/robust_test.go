@@ -82,7 +82,7 @@ func TestNodeThatFreezesWhileItBlocks(t *testing.T) {
 		<-release
 	})
 	defer close(release)
-	frozen.mute.Store(true)
+	frozen.muteHeartbeats.Store(true)
 	good := startFakeBroker(t, ackAll)
 	p := newTestProducer(t, []string{frozen.uri(), good.uri()}, WithHeartbeat(2*time.Second),
 		WithConfirmTimeout(time.Minute)) // messages of this size take seconds on a busy machine
@@ -103,7 +103,7 @@ func TestNodeThatFreezesWhileItBlocks(t *testing.T) {
 // they are unsent, blocked, nacked or unconfirmed.
 func TestMemoryIsBoundedByTheWindow(t *testing.T) {
 	const window = 10
-	for name, broker := range map[string]func(c *fakeChannel, tag uint64, m published){
+	for name, onPublish := range map[string]func(c *fakeChannel, tag uint64, m published){
 		"unanswered": func(*fakeChannel, uint64, published) {},
 		"blocked":    func(c *fakeChannel, _ uint64, _ published) { c.block() },
 		"nacked":     func(c *fakeChannel, tag uint64, _ published) { c.nack(tag) },
@@ -112,8 +112,8 @@ func TestMemoryIsBoundedByTheWindow(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network := newMemoryNetwork()
-				if broker != nil {
-					serveFakeBroker(t, network.listen("broker:5672"), broker)
+				if onPublish != nil {
+					serveFakeBroker(t, network.listen("broker:5672"), onPublish)
 				}
 				p := newTestProducer(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network),
 					WithWindow(window))
@@ -141,9 +141,9 @@ func TestMemoryIsBoundedByTheWindow(t *testing.T) {
 
 // Overdue confirms cause a reconnect even if their messages have already expired.
 func TestOverdueConfirmOfAnExpiredMessage(t *testing.T) {
-	wedged := startFakeBroker(t, func(*fakeChannel, uint64, published) {})
+	neverConfirms := startFakeBroker(t, func(*fakeChannel, uint64, published) {})
 	good := startFakeBroker(t, ackAll)
-	p := newTestProducer(t, []string{wedged.uri(), good.uri()}, WithConfirmTimeout(300*time.Millisecond))
+	p := newTestProducer(t, []string{neverConfirms.uri(), good.uri()}, WithConfirmTimeout(300*time.Millisecond))
 	eventually(t, func() bool { return p.Publish(testContext(t, 100*time.Millisecond), Message{}) == nil })
 }
 
@@ -234,7 +234,7 @@ func TestQueueThatIsNotAvailableYet(t *testing.T) {
 					}
 					return true
 				}
-				b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
+				b.afterSubscribe = func(c *fakeChannel) { c.deliver(1, "m") }
 			}, func(context.Context, Delivery) error {
 				handled.Add(1)
 				return nil
@@ -257,7 +257,7 @@ func TestQueueThatIsNotAvailableYet(t *testing.T) {
 func TestOneChannelAllowed(t *testing.T) {
 	b, stats := runConsumerFor(t, time.Hour, func(b *fakeBroker) {
 		b.limitChannels(1)
-		b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
+		b.afterSubscribe = func(c *fakeChannel) { c.deliver(1, "m") }
 	}, succeed)
 	require.Equal(t, 2, b.connections(), "the first connection is closed for exceeding the limit")
 	require.EqualValues(t, 1, stats.Reconnects)
@@ -266,18 +266,18 @@ func TestOneChannelAllowed(t *testing.T) {
 // A 30 s outage of a downstream service dead-letters no messages. Each message is retried a few times and
 // then handled.
 func TestDownstreamOutage(t *testing.T) {
-	const messages, limit = 20, 20
+	const messages, deliveryLimit = 20, 20
 	for name, countsDeliveries := range map[string]bool{"quorum queue": true, "classic queue": false} {
 		t.Run(name, func(t *testing.T) {
-			var tries, handled, dead atomic.Int64
+			var handlerCalls, handled, deadLettered atomic.Int64
 			outageEnd := time.Time{}
 			runConsumerFor(t, 3*time.Minute, func(b *fakeBroker) {
 				outageEnd = time.Now().Add(30 * time.Second)
 				var mu sync.Mutex
 				failures := map[string]int{}
 				ids := map[uint64]string{}
-				next := uint64(messages)
-				b.onConsume = func(c *fakeChannel) {
+				lastTag := uint64(messages)
+				b.afterSubscribe = func(c *fakeChannel) {
 					for i := range uint64(messages) {
 						ids[i+1] = fmt.Sprint("m", i)
 						c.deliver(i+1, ids[i+1])
@@ -292,20 +292,20 @@ func TestDownstreamOutage(t *testing.T) {
 					}
 					id := ids[tag]
 					failures[id]++
-					if failures[id] > limit {
-						dead.Add(1)
+					if failures[id] > deliveryLimit {
+						deadLettered.Add(1)
 						return
 					}
-					next++
-					ids[next] = id
+					lastTag++
+					ids[lastTag] = id
 					if countsDeliveries {
-						c.redeliver(next, id, failures[id])
+						c.redeliver(lastTag, id, failures[id])
 					} else {
-						c.deliver(next, id)
+						c.deliver(lastTag, id)
 					}
 				}
 			}, func(context.Context, Delivery) error {
-				tries.Add(1)
+				handlerCalls.Add(1)
 				if time.Now().Before(outageEnd) {
 					return errors.New("the downstream service is unavailable")
 				}
@@ -313,30 +313,30 @@ func TestDownstreamOutage(t *testing.T) {
 				return nil
 			}, WithPrefetch(messages))
 			require.EqualValues(t, messages, handled.Load())
-			require.Zero(t, dead.Load())
-			require.Less(t, tries.Load(), int64(messages*14))
+			require.Zero(t, deadLettered.Load())
+			require.Less(t, handlerCalls.Load(), int64(messages*14))
 		})
 	}
 }
 
 // WithRetryByQueue requeues immediately only if the broker's version supports delayed retry.
 func TestRetryByQueueDependsOnTheVersion(t *testing.T) {
-	for version, atOnce := range map[string]bool{"4.2.1": false, "4.3.0": true} {
-		var settled time.Duration
+	for version, wantImmediate := range map[string]bool{"4.2.1": false, "4.3.0": true} {
+		var requeuedAfter time.Duration
 		runConsumerFor(t, time.Minute, func(b *fakeBroker) {
 			b.version = version
 			began := time.Now()
-			b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
-			b.onSettle = func(*fakeChannel, string, uint64) { settled = time.Since(began) }
+			b.afterSubscribe = func(c *fakeChannel) { c.deliver(1, "m") }
+			b.onSettle = func(*fakeChannel, string, uint64) { requeuedAfter = time.Since(began) }
 		}, func(context.Context, Delivery) error { return errors.New("no") }, WithRetryByQueue())
-		require.Equal(t, atOnce, settled < 10*time.Millisecond, "%s: %v", version, settled)
+		require.Equal(t, wantImmediate, requeuedAfter < 10*time.Millisecond, "%s: %v", version, requeuedAfter)
 	}
 }
 
 // Messages that are waiting for a retry are requeued immediately when the consumer stops.
 func TestRetriesEndWithTheConsumer(t *testing.T) {
 	b := startFakeBroker(t, nil)
-	b.onConsume = func(c *fakeChannel) { c.deliver(1, "m") }
+	b.afterSubscribe = func(c *fakeChannel) { c.deliver(1, "m") }
 	c, stop := startConsumer(t, b, func(context.Context, Delivery) error { return errors.New("no") },
 		WithRetryBackoff(time.Hour, time.Hour))
 	eventually(t, func() bool { return c.Stats().Failed == 1 })
@@ -351,7 +351,7 @@ func TestIdleConsumerProbesLessOften(t *testing.T) {
 	began := time.Time{}
 	runConsumerFor(t, 10*time.Minute, func(b *fakeBroker) {
 		began = time.Now()
-		b.onConsume = func(c *fakeChannel) {
+		b.afterSubscribe = func(c *fakeChannel) {
 			time.AfterFunc(5*time.Minute, func() { c.deliver(1, "m") })
 		}
 		b.onGet = func(*fakeChannel) bool {
@@ -376,7 +376,7 @@ func TestIdleConsumerProbesLessOften(t *testing.T) {
 // An acknowledgement timeout is reported as ErrDeliveryTimeout, whether the broker closes the channel or
 // cancels the consumer.
 func TestDeliveryTimeoutIsReported(t *testing.T) {
-	for name, end := range map[string]func(c *fakeChannel){
+	for name, endSubscription := range map[string]func(c *fakeChannel){
 		"channel closed": func(c *fakeChannel) {
 			c.closeChannel(406,
 				"PRECONDITION_FAILED - delivery acknowledgement on channel 1 timed out. Timeout value used: 1800000 ms")
@@ -387,10 +387,10 @@ func TestDeliveryTimeoutIsReported(t *testing.T) {
 			causes := make(chan error, 10)
 			var subscriptions atomic.Int64
 			runConsumerFor(t, time.Minute, func(b *fakeBroker) {
-				b.onConsume = func(c *fakeChannel) {
+				b.afterSubscribe = func(c *fakeChannel) {
 					if subscriptions.Add(1) == 1 {
 						c.deliver(1, "m")
-						time.AfterFunc(time.Second, func() { end(c) })
+						time.AfterFunc(time.Second, func() { endSubscription(c) })
 					}
 				}
 			}, func(ctx context.Context, _ Delivery) error {
@@ -410,16 +410,16 @@ func TestDeliveryTimeoutIsReported(t *testing.T) {
 // connections open at a time.
 func TestSearchHoldsFewConnections(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
-	b.node = roundRobin("a", "b")
+	b.nodeName = roundRobin("a", "b")
 	var maxOpen atomic.Int64
-	b.onOpen = func(*fakeConn) error {
+	b.onAccept = func(*fakeConn) error {
 		maxOpen.Store(max(maxOpen.Load(), int64(b.openConnections())))
 		return nil
 	}
 	var calls atomic.Int32
 	p := newTestProducer(t, []string{b.uri()}, WithAffinity(fixedLocator("c", &calls)),
 		withAffinityInterval(time.Hour))
-	publishUntil(t, p, func() bool { return b.connections() == 1+maxReachAttempts && b.openConnections() == 1 })
+	publishUntil(t, p, func() bool { return b.connections() == 1+maxDialsPerSearch && b.openConnections() == 1 })
 	require.LessOrEqual(t, maxOpen.Load(), int64(1+maxDetours+2),
 		"only the current connection, maxDetours others, one opening and one closing may be open")
 }
@@ -434,7 +434,7 @@ func TestConsumerStopsWhileAWriteIsStuck(t *testing.T) {
 		<-release // the broker reads nothing during this time
 	})
 	defer close(release)
-	b.onConsume = func(c *fakeChannel) {
+	b.afterSubscribe = func(c *fakeChannel) {
 		c.deliver(1, "is being handled")
 		c.deliver(2, "waits for a handler")
 	}
@@ -446,10 +446,10 @@ func TestConsumerStopsWhileAWriteIsStuck(t *testing.T) {
 	})
 	client := newTestClient(t, []string{b.uri()}, WithHeartbeat(time.Minute), noteBlocked)
 	handling := make(chan struct{})
-	done := make(chan struct{})
+	releaseHandler := make(chan struct{})
 	consumer, err := client.NewConsumer("q", func(context.Context, Delivery) error {
 		close(handling)
-		<-done
+		<-releaseHandler
 		return nil
 	}, WithShutdownTimeout(time.Second))
 	require.NoError(t, err)
@@ -465,7 +465,7 @@ func TestConsumerStopsWhileAWriteIsStuck(t *testing.T) {
 	<-blocked
 	time.Sleep(100 * time.Millisecond) // wait until the write is stuck
 	cancel()
-	close(done)
+	close(releaseHandler)
 	select {
 	case err := <-runErr:
 		require.Error(t, err, "Run must report that the handled message will be redelivered")
@@ -478,7 +478,7 @@ func TestConsumerStopsWhileAWriteIsStuck(t *testing.T) {
 func TestLargeMessageOnASlowLink(t *testing.T) {
 	t.Parallel()
 	network := newMemoryNetwork()
-	network.rate = 1 << 20
+	network.bytesPerSecond = 1 << 20
 	serveFakeBroker(t, network.listen("broker:5672"), ackAll)
 	p := newTestProducer(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network),
 		WithConfirmTimeout(400*time.Millisecond)) // a single confirm can take at most 1.6 s

@@ -88,7 +88,7 @@ func (p *Producer) next(
 		s.wakeLocked()
 	}
 	if s.IsDone() || p.tracker.lost > 0 || p.ctx.Err() != nil ||
-		p.tracker.mayLeave() || p.tracker.nackRecovery() != keepChannel {
+		p.tracker.readyToMove() || p.tracker.nackRecovery() != keepChannel {
 		return nil, false
 	}
 	p.noteBlockingLocked(s)
@@ -156,17 +156,17 @@ func (p *Producer) oldestConfirm(s *session) (confirmation *amqp.DeferredConfirm
 	if m := p.tracker.sent.front; m != nil && m.confirm != nil {
 		return m.confirm, true
 	}
-	if s.ended {
+	if s.senderStopped {
 		return nil, false
 	}
-	s.idle = true
+	s.collectorIdle = true
 	return nil, true
 }
 
 // wakeLocked wakes the collector if it is sleeping.
 func (s *session) wakeLocked() {
-	if s.idle {
-		s.idle = false
+	if s.collectorIdle {
+		s.collectorIdle = false
 		s.wakeup <- struct{}{}
 	}
 }
@@ -212,7 +212,7 @@ func (p *Producer) confirmLocked(s *session, m *pendingMessage, now time.Time) {
 		return
 	}
 	s.Conn.MarkHealthy()
-	if !p.tracker.confirmed {
+	if !p.tracker.gotConfirm {
 		close(s.firstConfirm)
 	}
 	p.tracker.confirm(m, acked, s.takeReturnLocked(m), now)

@@ -22,9 +22,9 @@ type session struct {
 	firstConfirm chan struct{}    // closed when the first confirm arrives
 
 	// These fields are guarded by Producer.mu.
-	returned []amqp.Return // returns whose acks have not been processed yet
-	idle     bool          // whether the collector is waiting on wakeup
-	ended    bool          // whether the sender has stopped
+	returned      []amqp.Return // returns whose acks have not been processed yet
+	collectorIdle bool          // whether the collector is waiting on wakeup
+	senderStopped bool          // whether the sender has stopped
 }
 
 // These errors end a session when a new channel or connection may solve the problem.
@@ -59,7 +59,7 @@ func (p *Producer) run() {
 			s = p.serve(s)
 		}
 	}
-	if p.opener.connector.private {
+	if p.opener.connector.dedicated {
 		_ = p.opener.connector.close(p.closeContext())
 	}
 	p.mu.Lock()
@@ -107,14 +107,14 @@ func (p *Producer) closeContext() context.Context {
 // goroutine, the collector, processes the confirms. serve returns the next session, which is either on the
 // same connection or on the preferred node. It returns nil if the caller has to open the next session.
 func (p *Producer) serve(s *session) *session {
-	delay := p.begin(s)
-	stopSeeking := p.startSeeking(s, delay)
+	delay := p.beginSession(s)
+	stopNodeSearch := p.startNodeSearch(s, delay)
 	abandoned := make(chan struct{})
 	var collector sync.WaitGroup
 	collector.Go(func() { p.collect(s, abandoned) })
 	p.send(s)
-	stopSeeking()
-	p.end(s)
+	stopNodeSearch()
+	p.markSenderStopped(s)
 
 	next := p.takeSuccessor()
 	step := p.nextRecovery(s)
@@ -162,22 +162,22 @@ func (p *Producer) nextRecovery(s *session) recovery {
 	return step
 }
 
-// begin makes s the current session. It returns how long to wait before looking up the preferred node.
-func (p *Producer) begin(s *session) (delay time.Duration) {
+// beginSession makes s the current session. It returns how long to wait before looking up the preferred node.
+func (p *Producer) beginSession(s *session) (delay time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.current = s
-	if p.tracker.begin(s.connectedAt, s.OpenDuration, time.Now()) {
+	if p.tracker.beginSession(s.connectedAt, s.OpenDuration, time.Now()) {
 		return affinityDelay
 	}
 	return 0
 }
 
-// end notifies the collector that the sender has stopped.
-func (p *Producer) end(s *session) {
+// markSenderStopped notifies the collector that the sender has stopped.
+func (p *Producer) markSenderStopped(s *session) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s.ended = true
+	s.senderStopped = true
 	s.wakeLocked()
 }
 
@@ -192,7 +192,7 @@ func (p *Producer) requeue(s *session) (gotConfirm bool) {
 	defer p.mu.Unlock()
 	p.current = nil
 	p.tracker.requeue(cause)
-	return p.tracker.confirmed
+	return p.tracker.gotConfirm
 }
 
 // reopen replaces a session that received no confirms with a new channel on the same connection. It returns

@@ -45,12 +45,12 @@ func runWithLostConnections(t *testing.T, connections int, duration time.Duratio
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
 		b := serveFakeBroker(t, network.listen("broker:5672"), nil)
-		b.onConsume = func(c *fakeChannel) {
-			if c.number == 1 {
+		b.afterSubscribe = func(c *fakeChannel) {
+			if c.connNumber == 1 {
 				c.deliver(1, "m")
 			}
 			time.AfterFunc(time.Second, func() {
-				network.refuse(c.number == connections)
+				network.setRefuseDials(c.connNumber == connections)
 				_ = c.Close()
 			})
 		}
@@ -68,7 +68,7 @@ func TestStopDuringAProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
 		b := serveFakeBroker(t, network.listen("broker:5672"), nil)
-		b.onConsume = func(*fakeChannel) {}
+		b.afterSubscribe = func(*fakeChannel) {}
 		probed := false
 		b.onGet = func(*fakeChannel) bool {
 			probed = true
@@ -88,8 +88,8 @@ func TestStopDuringAProbe(t *testing.T) {
 func TestLongConnectionName(t *testing.T) {
 	b := startFakeBroker(t, nil)
 	tags := make(chan string, 100)
-	b.onConsume = func(c *fakeChannel) {
-		tags <- c.consumer
+	b.afterSubscribe = func(c *fakeChannel) {
+		tags <- c.consumerTag
 		c.deliver(1, "m")
 	}
 	_, stop := startConsumer(t, b, succeed, WithConnectionName("x"+strings.Repeat("é", 200)))

@@ -145,11 +145,11 @@ var errStalled = errors.New("the stream has new messages, but none are being del
 // declaration queries the leader for the message count.
 func (c *Consumer) watchStream(ctx context.Context, sub *subscription) {
 	const unknown = -1
-	idle := streamCountInterval << min(c.stalls.Load(), maxStreamDoublings)
+	idle := streamCountInterval << min(c.streamStalls.Load(), maxStreamDoublings)
 	lastActivity := sub.lastActivity.Load()
 	previousCount := unknown // the message count at the previous check
 	pause := idle
-	unreachable := 0 // consecutive checks in which the leader was unreachable
+	leaderlessChecks := 0 // consecutive checks in which the leader was unreachable
 	for {
 		select {
 		case <-ctx.Done():
@@ -163,14 +163,14 @@ func (c *Consumer) watchStream(ctx context.Context, sub *subscription) {
 			lastActivity = activity
 			previousCount = unknown
 			idle = streamCountInterval
-			c.stalls.Store(0)
+			c.streamStalls.Store(0)
 		}
 		if sub.timeUntilIdle(idle) > 0 || sub.Conn.IsBlocked() || sub.Conn.IsFull() {
 			continue
 		}
 
 		messages, err := c.countMessages(ctx, sub)
-		if c.discountProbe(ctx, sub, err) {
+		if c.ignoreProbeError(ctx, sub, err) {
 			continue
 		}
 		if err != nil {
@@ -183,22 +183,22 @@ func (c *Consumer) watchStream(ctx context.Context, sub *subscription) {
 		}
 
 		if previousCount != unknown && messages > previousCount && sub.lastActivity.Load() == lastActivity {
-			c.stalls.Add(1)
+			c.streamStalls.Add(1)
 			sub.Fail(errStalled)
 			return
 		}
 		pause = idle
 		// A count of zero means that there is no leader, or that a new leader has not counted the messages yet.
 		if messages == 0 && (previousCount > 0 || sub.healthy.Load()) {
-			unreachable++
-			if unreachable == 2 {
+			leaderlessChecks++
+			if leaderlessChecks == 2 {
 				sub.ReportSilence(errNoLeader, streamCountInterval)
 				return
 			}
 			continue
 		}
 		previousCount = messages
-		unreachable = 0
+		leaderlessChecks = 0
 	}
 }
 

@@ -31,10 +31,10 @@ type trackerEvents interface {
 type confirmTracker struct {
 	cfg    *producerConfig
 	shared bool // whether the connection is shared
-	// scale increases a timeout after consecutive failures.
-	scale  func(timeout time.Duration, failures int) time.Duration
-	events trackerEvents
-	stats  ProducerStats // InFlight is not set here; it is the length of window
+	// scaleTimeout increases a timeout after consecutive failures.
+	scaleTimeout func(timeout time.Duration, failures int) time.Duration
+	events       trackerEvents
+	stats        ProducerStats // InFlight is not set here; it is the length of window
 
 	window   messageList // all messages without an outcome, in the order of acceptance
 	queue    messageList // messages that are waiting to be sent, in order
@@ -45,10 +45,10 @@ type confirmTracker struct {
 	open         bool
 	connectedAt  time.Time     // when the producer started using the connection
 	openDuration time.Duration // how long it took to open the channel
-	confirmed    bool          // whether any ack or nack has arrived
+	gotConfirm   bool          // whether any ack or nack has arrived
 	lost         int           // messages that were in flight when the channel closed
 	blocked      bool          // whether the broker has blocked the connection
-	leaving      bool          // whether sending has stopped so that the producer can switch nodes
+	moving       bool          // whether sending has stopped so that the producer can switch nodes
 	probation    *probation    // nil unless the session is on probation
 
 	lastProgress    time.Time           // when the confirm timeout last restarted
@@ -66,7 +66,7 @@ func newConfirmTracker(
 	return &confirmTracker{
 		cfg:           cfg,
 		shared:        shared,
-		scale:         scale,
+		scaleTimeout:  scale,
 		events:        events,
 		window:        messageList{kind: inWindow},
 		queue:         messageList{kind: inStage},
@@ -96,31 +96,31 @@ func (t *confirmTracker) enqueue(m *pendingMessage) {
 //
 // A replacement session is put on probation, unless the producer left the previous session voluntarily with
 // no confirms outstanding. In that case nothing was lost, and probation would only reorder messages.
-func (t *confirmTracker) begin(
+func (t *confirmTracker) beginSession(
 	connectedAt time.Time, openDuration time.Duration, now time.Time,
 ) (replaces bool) {
 	replaces = t.smoothedLatency > 0
-	if replaces && !t.leaving {
+	if replaces && !t.moving {
 		t.probation = newProbation(now.Add(t.cfg.confirmTimeout))
 	}
 	t.open = true
 	t.connectedAt = connectedAt
 	t.openDuration = openDuration
-	t.confirmed = false
+	t.gotConfirm = false
 	t.lost = 0
-	t.leaving = false
+	t.moving = false
 	t.nacks.begin()
 	return replaces
 }
 
-// leave stops sending on the current session, so that the producer can switch to another node.
-func (t *confirmTracker) leave() {
-	t.leaving = true
+// beginMove stops sending on the current session, so that the producer can switch to another node.
+func (t *confirmTracker) beginMove() {
+	t.moving = true
 	t.events.wakeSender()
 }
 
 // readyToMove reports whether beginMove has been called and no confirms are outstanding.
-func (t *confirmTracker) mayLeave() bool { return t.leaving && t.sent.length == 0 }
+func (t *confirmTracker) readyToMove() bool { return t.moving && t.sent.length == 0 }
 
 // setBlocked records whether the broker has blocked the connection, and reports whether that has changed.
 func (t *confirmTracker) setBlocked(blocked bool, now time.Time) (changed bool) {
@@ -142,7 +142,7 @@ func (t *confirmTracker) setBlocked(blocked bool, now time.Time) (changed bool) 
 // ErrInvalidMessage.
 func (t *confirmTracker) next(limit int, now time.Time) *pendingMessage {
 	// Expired messages count towards the maximum in flight for as long as their confirms are outstanding.
-	if t.blocked || t.leaving || t.nacks.recovery != keepChannel || t.sent.length >= t.cfg.maxUnconfirmed() {
+	if t.blocked || t.moving || t.nacks.recovery != keepChannel || t.sent.length >= t.cfg.maxUnconfirmed() {
 		return nil
 	}
 	// While there are suspects, only one message is in flight at a time, so that the message that caused the
@@ -193,7 +193,7 @@ func (t *confirmTracker) markLost(m *pendingMessage) {
 // the message was not returned.
 func (t *confirmTracker) confirm(m *pendingMessage, acked bool, returnErr error, now time.Time) {
 	t.sent.remove(m)
-	t.confirmed = true
+	t.gotConfirm = true
 	t.stalls = 0
 	t.lastProgress = now
 	t.recordLatency(now.Sub(m.sentAt))
@@ -241,7 +241,7 @@ func (t *confirmTracker) expire(now time.Time) {
 	if t.probation != nil && now.After(t.probation.until) {
 		t.endProbation()
 	}
-	t.limitDrain(now)
+	t.cancelSlowReplacement(now)
 	timeout := transport.Timeout(t.cfg.publishTimeout)
 	for m := range t.window.all() {
 		if err := m.checkExpired(now, timeout); err != nil {
@@ -262,7 +262,7 @@ func (t *confirmTracker) requeue(cause error) {
 	t.open = false
 	messageAtFault := isCausedByMessage(cause)
 	alone := t.sent.length+t.lost == 1
-	t.leaving = t.leaving && t.sent.length+t.lost == 0
+	t.moving = t.moving && t.sent.length+t.lost == 0
 	causedByUs := !t.shared || isChannelException(cause)
 	tokenExpired := errors.Is(cause, errOldCredentials)
 	for m := range t.sent.all() {
@@ -309,7 +309,7 @@ func (t *confirmTracker) giveUp(m *pendingMessage, cause error) {
 	}
 	if m.phase == phaseSent {
 		m.unknown = true
-		t.replaceFirst(m)
+		t.releaseFirstSlot(m)
 	}
 	t.settle(m, ErrUnconfirmed, withReason(cause, t.events.lastError()))
 }

@@ -99,9 +99,9 @@ func (t *confirmTracker) markProven(d destination) {
 	t.releaseHeld()
 }
 
-// replaceFirst lets another message take the place of m as the first message to its destination. It is
+// releaseFirstSlot lets another message take the place of m as the first message to its destination. It is
 // called when the producer gives up on m.
-func (t *confirmTracker) replaceFirst(m *pendingMessage) {
+func (t *confirmTracker) releaseFirstSlot(m *pendingMessage) {
 	if t.probation == nil || t.probation.first[m.destination] != m {
 		return
 	}
@@ -163,6 +163,6 @@ func (t *confirmTracker) recordLatency(latency time.Duration) {
 // confirmTimeout returns how long the producer waits without receiving any confirm. The timeout is longer
 // if previous sessions timed out, or if recent confirms were slow.
 func (t *confirmTracker) confirmTimeout() time.Duration {
-	timeout := t.scale(t.cfg.confirmTimeout, t.stalls)
+	timeout := t.scaleTimeout(t.cfg.confirmTimeout, t.stalls)
 	return max(timeout, min(2*t.peakLatency, 5*t.cfg.confirmTimeout))
 }

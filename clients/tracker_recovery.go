@@ -29,7 +29,7 @@ func (t *confirmTracker) checkOverdue(now time.Time) (step recovery, waited time
 		if now.Sub(t.connectedAt) < max(reopenPeriod, reopenFactor*t.openDuration) {
 			return reopenChannel, 0
 		}
-		if !t.confirmed {
+		if !t.gotConfirm {
 			waited := t.firstConfirmTimeout(timeout)
 			if waited == timeout {
 				t.stalls++
@@ -129,8 +129,9 @@ func (t *confirmTracker) nackRecovery() recovery {
 	return t.nacks.recovery
 }
 
-// limitDrain cancels a pending replacement of the session if the outstanding confirms take too long.
-func (t *confirmTracker) limitDrain(now time.Time) {
+// cancelSlowReplacement cancels a pending replacement of the session if the outstanding confirms take too
+// long.
+func (t *confirmTracker) cancelSlowReplacement(now time.Time) {
 	if t.nacks.recovery != keepChannel && t.sent.length > 0 &&
 		now.Sub(t.nacks.decidedAt) > max(minDrainTimeout, 4*t.smoothedLatency) {
 		t.nacks.recovery = keepChannel

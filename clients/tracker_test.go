@@ -15,9 +15,9 @@ import (
 
 // eventLog implements trackerEvents and records the calls.
 type eventLog struct {
-	settled map[string][]error // the reported outcomes, by message ID
-	delayed []*pendingMessage  // the nacked messages that were scheduled for a retry
-	pause   time.Duration      // the delay of the most recent retry
+	settled        map[string][]error // the reported outcomes, by message ID
+	delayed        []*pendingMessage  // the nacked messages that were scheduled for a retry
+	lastRetryDelay time.Duration      // the delay of the most recent retry
 }
 
 func (events *eventLog) wakeSender()      {}
@@ -28,7 +28,7 @@ func (events *eventLog) settleLocked(m *pendingMessage, outcomeErr, _ error) {
 
 func (events *eventLog) retryAfter(m *pendingMessage, pause time.Duration) *time.Timer {
 	events.delayed = append(events.delayed, m)
-	events.pause = pause
+	events.lastRetryDelay = pause
 	return time.NewTimer(time.Hour)
 }
 
@@ -58,7 +58,7 @@ func newPending(id, key string) *pendingMessage {
 }
 
 // acceptMessages adds a message with the routing key "q" to the tracker for each ID.
-func accept(tr *confirmTracker, ids ...string) {
+func acceptMessages(tr *confirmTracker, ids ...string) {
 	for _, id := range ids {
 		tr.accept(newPending(id, "q"))
 	}
@@ -110,14 +110,14 @@ func TestListKeepsOrder(t *testing.T) {
 // fail, their outcome is unknown.
 func TestRequeuedInOrder(t *testing.T) {
 	tr, events := newTestTracker(3)
-	accept(tr, "0", "1", "2", "3")
-	tr.begin(epoch, 0, epoch)
+	acceptMessages(tr, "0", "1", "2", "3")
+	tr.beginSession(epoch, 0, epoch)
 	first := sendAll(tr, epoch)
 	require.Equal(t, []string{"0", "1", "2"}, messageIDs(first), "only a window of messages may be in flight")
 	tr.confirm(first[1], true, nil, epoch)
-	accept(tr, "4")
+	acceptMessages(tr, "4")
 	tr.requeue(errors.New("lost"))
-	tr.begin(epoch, 0, epoch)
+	tr.beginSession(epoch, 0, epoch)
 	require.Equal(t, []string{"0"}, messageIDs(sendAll(tr, epoch)),
 		"only one message may be in flight during probation")
 	tr.confirm(tr.sent.front, true, nil, epoch)
@@ -137,11 +137,11 @@ func TestRequeuedInOrder(t *testing.T) {
 // stalls, and does not run while the connection is blocked.
 func TestOverdueConfirmsAreDetected(t *testing.T) {
 	tr, _ := newTestTracker(10)
-	accept(tr, "0")
+	acceptMessages(tr, "0")
 	now := epoch
 	for _, timeout := range []time.Duration{1, 2, 4, 4} {
 		timeout *= testConfirmTimeout
-		tr.begin(now, 0, now)
+		tr.beginSession(now, 0, now)
 		require.Len(t, sendAll(tr, now), 1)
 		step, _ := tr.checkOverdue(now.Add(timeout))
 		require.Equal(t, keepChannel, step)
@@ -151,7 +151,7 @@ func TestOverdueConfirmsAreDetected(t *testing.T) {
 		require.Equal(t, timeout, waited)
 		tr.requeue(errors.New("overdue"))
 	}
-	tr.begin(now, 0, now)
+	tr.beginSession(now, 0, now)
 	sendAll(tr, now)
 	require.True(t, tr.setBlocked(true, now))
 	now = now.Add(time.Hour)
@@ -166,49 +166,50 @@ func TestOverdueConfirmsAreDetected(t *testing.T) {
 // large message.
 func TestConfirmTimeoutExcludesWriting(t *testing.T) {
 	tr, _ := newTestTracker(10)
-	accept(tr, "0", "1", "2")
-	step := func(now time.Time) recovery {
+	acceptMessages(tr, "0", "1", "2")
+	recoveryAt := func(now time.Time) recovery {
 		action, _ := tr.checkOverdue(now)
 		return action
 	}
-	answer := new(amqp.DeferredConfirmation)
-	tr.begin(epoch, 0, epoch)
+	confirmation := new(amqp.DeferredConfirmation)
+	tr.beginSession(epoch, 0, epoch)
 	m := tr.next(0, epoch)
 	now := epoch.Add(10 * testConfirmTimeout)
-	require.Equal(t, keepChannel, step(now))
-	tr.markWritten(m, answer, now)
-	require.Equal(t, keepChannel, step(now.Add(testConfirmTimeout)))
-	require.Equal(t, confirmsOverdue, step(now.Add(testConfirmTimeout+1)))
+	require.Equal(t, keepChannel, recoveryAt(now))
+	tr.markWritten(m, confirmation, now)
+	require.Equal(t, keepChannel, recoveryAt(now.Add(testConfirmTimeout)))
+	require.Equal(t, confirmsOverdue, recoveryAt(now.Add(testConfirmTimeout+1)))
 
 	// Repeat the check for the first message of a replacement session, which has a much shorter timeout.
 	tr.confirm(m, true, nil, now)
 	tr.next(0, now)
 	tr.requeue(errors.New("lost"))
-	tr.begin(now, 0, now)
+	tr.beginSession(now, 0, now)
 	m = tr.next(0, now)
 	require.Equal(t, "1", m.MessageId)
 	now = now.Add(testConfirmTimeout)
-	require.Equal(t, keepChannel, step(now), "the first-confirm timeout must not run during the write")
-	tr.markWritten(m, answer, now)
-	require.Equal(t, keepChannel, step(now.Add(testConfirmTimeout)), "the confirm may take as long as the write")
-	require.Equal(t, confirmsOverdue, step(now.Add(testConfirmTimeout+1)))
+	require.Equal(t, keepChannel, recoveryAt(now), "the first-confirm timeout must not run during the write")
+	tr.markWritten(m, confirmation, now)
+	require.Equal(t, keepChannel, recoveryAt(now.Add(testConfirmTimeout)),
+		"the confirm may take as long as the write")
+	require.Equal(t, confirmsOverdue, recoveryAt(now.Add(testConfirmTimeout+1)))
 }
 
 // If no first confirm arrives after a reconnect, the tracker first requests new channels, and then a new
 // connection.
 func TestOverdueFirstConfirms(t *testing.T) {
 	tr, _ := newTestTracker(10)
-	accept(tr, "0")
-	tr.begin(epoch, 0, epoch)
+	acceptMessages(tr, "0")
+	tr.beginSession(epoch, 0, epoch)
 	tr.confirm(sendAll(tr, epoch)[0], true, nil, epoch.Add(time.Millisecond))
-	accept(tr, "1")
+	acceptMessages(tr, "1")
 	sendAll(tr, epoch)
 	tr.requeue(errors.New("lost"))
-	began := epoch
+	connectedAt := epoch
 	now := epoch
-	renewed := 0
+	reopenedChannels := 0
 	for {
-		tr.begin(began, 0, now)
+		tr.beginSession(connectedAt, 0, now)
 		sendAll(tr, now)
 		step := keepChannel
 		for ; step == keepChannel; now = now.Add(time.Millisecond) {
@@ -218,9 +219,9 @@ func TestOverdueFirstConfirms(t *testing.T) {
 		if step == confirmsOverdue {
 			break
 		}
-		renewed++
+		reopenedChannels++
 	}
-	require.Equal(t, 6, renewed, "the timeout must start at 25 ms and grow by half each time")
+	require.Equal(t, 6, reopenedChannels, "the timeout must start at 25 ms and grow by half each time")
 	require.InDelta(t, reopenPeriod.Seconds(), now.Sub(epoch).Seconds(), 0.5)
 }
 
@@ -248,7 +249,7 @@ func TestTrackerInvariants(t *testing.T) {
 			},
 			"begin": func(t *rapid.T) {
 				if !open {
-					tr.begin(now, 0, now)
+					tr.beginSession(now, 0, now)
 					open = true
 				}
 			},
@@ -318,7 +319,7 @@ func TestTrackerInvariants(t *testing.T) {
 func TestCulpritOnASharedConnection(t *testing.T) {
 	// exceptions maps true to an exception that closes only the channel, and false to an exception that closes
 	// the connection.
-	closes := map[bool]error{
+	exceptions := map[bool]error{
 		true:  &amqp.Error{Code: amqp.NotFound, Server: true, Recover: true},
 		false: &amqp.Error{Code: amqp.NotImplemented, Server: true},
 	}
@@ -328,12 +329,12 @@ func TestCulpritOnASharedConnection(t *testing.T) {
 	}{{false, false, 1}, {false, true, 1}, {true, true, 1}, {true, false, 2}} {
 		tr, events := newTestTracker(10)
 		tr.shared = test.shared
-		accept(tr, "0")
+		acceptMessages(tr, "0")
 		sessions := 0
 		for ; len(events.settled) == 0; sessions++ {
-			tr.begin(epoch, 0, epoch)
+			tr.beginSession(epoch, 0, epoch)
 			require.Len(t, sendAll(tr, epoch), 1)
-			tr.requeue(closes[test.onlyChannel])
+			tr.requeue(exceptions[test.onlyChannel])
 		}
 		require.Equal(t, test.want, sessions, "%+v", test)
 		require.Equal(t, []error{ErrChannelException}, events.settled["0"])
@@ -345,10 +346,10 @@ func TestCulpritOnASharedConnection(t *testing.T) {
 // fails with ErrChannelException, but the outcome of its first attempt must remain unknown.
 func TestCulpritMayBeStored(t *testing.T) {
 	tr, events := newTestTracker(10)
-	accept(tr, "0", "1")
+	acceptMessages(tr, "0", "1")
 	culprit := tr.window.front
 	for range 2 {
-		tr.begin(epoch, 0, epoch)
+		tr.beginSession(epoch, 0, epoch)
 		sendAll(tr, epoch)
 		tr.requeue(&amqp.Error{Code: amqp.NotFound, Server: true, Recover: true})
 	}
@@ -361,16 +362,16 @@ func TestCulpritMayBeStored(t *testing.T) {
 // waiting for the retries.
 func TestNackedSuspectIsCleared(t *testing.T) {
 	tr, _ := newTestTracker(10)
-	accept(tr, "0", "1", "2", "3")
-	tr.begin(epoch, 0, epoch)
+	acceptMessages(tr, "0", "1", "2", "3")
+	tr.beginSession(epoch, 0, epoch)
 	sendAll(tr, epoch)
 	tr.requeue(&amqp.Error{Code: amqp.NotFound, Server: true, Recover: true})
-	tr.begin(epoch, 0, epoch)
+	tr.beginSession(epoch, 0, epoch)
 	for _, id := range []string{"0", "1", "2", "3"} {
 		require.Equal(t, []string{id}, messageIDs(sendAll(tr, epoch)), "suspects must be sent one at a time")
 		tr.confirm(tr.sent.front, false, nil, epoch)
 	}
-	accept(tr, "4", "5")
+	acceptMessages(tr, "4", "5")
 	require.Equal(t, []string{"4", "5"}, messageIDs(sendAll(tr, epoch)))
 }
 
@@ -381,16 +382,16 @@ func TestRefusedByAnExchange(t *testing.T) {
 	m := newPending("0", "q")
 	m.exchange = "x"
 	tr.accept(m)
-	tr.begin(epoch, 0, epoch)
+	tr.beginSession(epoch, 0, epoch)
 	var elapsed time.Duration
-	times := 0
-	for ; elapsed < 30*time.Second; times++ {
+	attempts := 0
+	for ; elapsed < 30*time.Second; attempts++ {
 		require.Len(t, sendAll(tr, epoch), 1)
 		tr.confirm(tr.sent.front, false, nil, epoch)
-		elapsed += events.pause
+		elapsed += events.lastRetryDelay
 		tr.retry(m)
 	}
-	require.LessOrEqual(t, times, 8)
+	require.LessOrEqual(t, attempts, 8)
 }
 
 // Moving to another node with no messages in flight does not start a probation, so later messages are sent
@@ -399,18 +400,18 @@ func TestRefusedByAnExchange(t *testing.T) {
 func TestMoveKeepsTheOrder(t *testing.T) {
 	for inFlight, want := range map[int][]string{0: {"1", "2", "3"}, 1: {"0", "3"}} {
 		tr, _ := newTestTracker(10)
-		accept(tr, "before", "0")
-		tr.begin(epoch, 0, epoch)
+		acceptMessages(tr, "before", "0")
+		tr.beginSession(epoch, 0, epoch)
 		sent := sendAll(tr, epoch)
-		tr.leave()
+		tr.beginMove()
 		for _, m := range sent[:2-inFlight] {
 			tr.confirm(m, true, nil, epoch.Add(time.Millisecond))
 		}
-		accept(tr, "1", "2")
+		acceptMessages(tr, "1", "2")
 		tr.accept(newPending("3", "another key"))
 		require.Empty(t, sendAll(tr, epoch))
 		tr.requeue(amqp.ErrClosed)
-		require.True(t, tr.begin(epoch, 0, epoch))
+		require.True(t, tr.beginSession(epoch, 0, epoch))
 		require.Equal(t, want, messageIDs(sendAll(tr, epoch)))
 	}
 }
@@ -421,11 +422,11 @@ func TestSessionWithOnlyNacksIsReplaced(t *testing.T) {
 	for _, shared := range []bool{false, true} {
 		tr, events := newTestTracker(10)
 		tr.shared = shared
-		accept(tr, "0")
+		acceptMessages(tr, "0")
 		now := epoch
 		// nackAfter advances the time, sends the message, nacks it and queues it again. It returns the recovery
 		// step that the tracker requests.
-		refuse := func(after time.Duration) recovery {
+		nackAfter := func(after time.Duration) recovery {
 			now = now.Add(after)
 			require.Len(t, sendAll(tr, now), 1)
 			tr.confirm(tr.sent.front, false, nil, now)
@@ -437,15 +438,15 @@ func TestSessionWithOnlyNacksIsReplaced(t *testing.T) {
 			if shared {
 				want = reopenChannel
 			}
-			tr.begin(now, 0, now)
-			require.Equal(t, keepChannel, refuse(0))
-			require.Equal(t, keepChannel, refuse(timeout-1))
-			require.Equal(t, want, refuse(1))
+			tr.beginSession(now, 0, now)
+			require.Equal(t, keepChannel, nackAfter(0))
+			require.Equal(t, keepChannel, nackAfter(timeout-1))
+			require.Equal(t, want, nackAfter(1))
 			tr.requeue(errors.New("refused"))
 			timeout *= 2
 		}
-		tr.begin(now, 0, now)
-		require.Equal(t, keepChannel, refuse(0))
+		tr.beginSession(now, 0, now)
+		require.Equal(t, keepChannel, nackAfter(0))
 		sendAll(tr, now)
 		tr.confirm(tr.sent.front, true, nil, now)
 		require.Empty(t, tr.nacks.since)
@@ -457,7 +458,7 @@ func TestSessionWithOnlyNacksIsReplaced(t *testing.T) {
 // healthy queues are not delayed any longer.
 func TestSessionStaysIfADestinationIsSilent(t *testing.T) {
 	tr, events := newTestTracker(10)
-	tr.begin(epoch, 0, epoch)
+	tr.beginSession(epoch, 0, epoch)
 	tr.accept(newPending("silent", "without a majority"))
 	tr.accept(newPending("full", "full"))
 	now := epoch
@@ -479,14 +480,14 @@ func TestSessionStaysIfADestinationIsSilent(t *testing.T) {
 // Queues that really are full cause only a few session replacements, however many routing keys lead to
 // them.
 func TestManyNacksReplaceFewSessions(t *testing.T) {
-	r := nackStreaks{since: make(map[destination]time.Time)}
+	streaks := nackStreaks{since: make(map[destination]time.Time)}
 	replacements := 0
 	for now := epoch; now.Before(epoch.Add(10 * time.Minute)); now = now.Add(10 * time.Millisecond) {
 		key := now.Sub(epoch).Truncate(20 * time.Second).String() // each key is nacked for 20 s
-		r.nack(destination{routingKey: key}, now, 100)
-		if r.recovery != keepChannel {
+		streaks.nack(destination{routingKey: key}, now, 100)
+		if streaks.recovery != keepChannel {
 			replacements++
-			r.begin()
+			streaks.begin()
 		}
 	}
 	require.Less(t, replacements, 50)

@@ -17,7 +17,8 @@ func (p *parser) check() {
 	p.dropInternalUserEntries()
 	for _, e := range p.entries {
 		if len(e.Text("name")) > maxNameLength {
-			p.add(e.positionOf("name"), string(e.Kind), fmt.Sprintf("has a name of %d bytes", len(e.Text("name"))),
+			p.addProblem(e.positionOf("name"), string(e.Kind),
+				fmt.Sprintf("has a name of %d bytes", len(e.Text("name"))),
 				fmt.Sprintf("use at most %d", maxNameLength))
 			continue
 		}
@@ -33,10 +34,10 @@ func (p *parser) checkKind(e entry) {
 	case User:
 		p.checkUser(e)
 	case Permission, TopicPermission:
-		if user := e.Text("user"); !p.has(ID{Kind: User, Name: user}) {
-			p.add(e.positionOf("user"), e.String(),
+		if user := e.Text("user"); !p.isDefined(ID{Kind: User, Name: user}) {
+			p.addProblem(e.positionOf("user"), e.String(),
 				fmt.Sprintf("refers to the user %q, which is not in the definitions files", user),
-				"add it to users"+suggest.DidYouMean(user, p.names(User, "")))
+				"add it to users"+suggest.DidYouMean(user, p.definedNames(User, "")))
 		}
 	case Exchange, Queue:
 		p.checkNameNotReserved(e)
@@ -44,13 +45,13 @@ func (p *parser) checkKind(e entry) {
 		if e.Kind == Queue && declaredType != "" && declaredType != e.QueueType() {
 			conflict := fmt.Sprintf("has the type %s, which conflicts with %s: %s", declaredType,
 				topology.QueueTypeArgument, e.QueueType())
-			p.add(e.positionOf("type"), e.String(), conflict, "keep only one of them")
+			p.addProblem(e.positionOf("type"), e.String(), conflict, "keep only one of them")
 		}
 	case Binding:
 		p.checkBinding(e)
 	case Parameter:
 		if e.hasPassword() {
-			p.add(e.positionOf("value"), e.String(), "contains a URI with a password",
+			p.addProblem(e.positionOf("value"), e.String(), "contains a URI with a password",
 				"replace the password with ${NAME}, and set the environment variable NAME when you run `warren up`")
 		}
 	}
@@ -75,7 +76,7 @@ func (p *parser) dropInternalUserEntries() {
 }
 
 // definedNames returns the sorted names of the entries of one kind in a virtual host.
-func (p *parser) names(kind Kind, vhost string) []string {
+func (p *parser) definedNames(kind Kind, vhost string) []string {
 	var names []string
 	for id := range p.seen {
 		if id.Kind == kind && id.VHost == vhost {
@@ -87,34 +88,35 @@ func (p *parser) names(kind Kind, vhost string) []string {
 }
 
 // isDefined reports whether the definitions files contain an entry with the given ID.
-func (p *parser) has(id ID) bool {
+func (p *parser) isDefined(id ID) bool {
 	_, ok := p.seen[id]
 	return ok
 }
 
 func (p *parser) checkVHostReference(e entry) {
-	if e.VHost == topology.DefaultVirtualHost || p.has(ID{Kind: VHost, Name: e.VHost}) {
+	if e.VHost == topology.DefaultVirtualHost || p.isDefined(ID{Kind: VHost, Name: e.VHost}) {
 		return
 	}
-	vhosts := append(p.names(VHost, ""), topology.DefaultVirtualHost)
-	p.add(e.positionOf("vhost"), e.String(), "refers to a virtual host that is not in the definitions files",
+	vhosts := append(p.definedNames(VHost, ""), topology.DefaultVirtualHost)
+	p.addProblem(e.positionOf("vhost"), e.String(),
+		"refers to a virtual host that is not in the definitions files",
 		"add it to vhosts"+suggest.DidYouMean(e.VHost, vhosts))
 }
 
 // checkReference reports a problem if the named exchange or queue is not defined. The relation describes
 // how the referrer uses it, such as "routes to".
 func (p *parser) checkReference(kind Kind, position Position, referrer ID, relation, name string) {
-	if kind == Exchange && Predeclared(name) || p.has(ID{Kind: kind, VHost: referrer.VHost, Name: name}) {
+	if kind == Exchange && Predeclared(name) || p.isDefined(ID{Kind: kind, VHost: referrer.VHost, Name: name}) {
 		return
 	}
-	p.add(position, referrer.String(),
+	p.addProblem(position, referrer.String(),
 		fmt.Sprintf("%s the %s %q, which is not in the definitions files", relation, kind, name),
-		"add it to "+sectionOf(kind).Key+suggest.DidYouMean(name, p.names(kind, referrer.VHost)))
+		"add it to "+sectionOf(kind).Key+suggest.DidYouMean(name, p.definedNames(kind, referrer.VHost)))
 }
 
 func (p *parser) checkNameNotReserved(e entry) {
 	if strings.HasPrefix(e.Name, "amq.") {
-		p.add(e.positionOf("name"), e.String(),
+		p.addProblem(e.positionOf("name"), e.String(),
 			"has a name that begins with \"amq.\", which is reserved by RabbitMQ",
 			"use another name, or remove the entry")
 	}
@@ -123,20 +125,21 @@ func (p *parser) checkNameNotReserved(e entry) {
 func (p *parser) checkUser(e entry) {
 	subject := e.String()
 	if _, ok := e.members["password"]; ok {
-		p.add(e.positionOf("password"), subject, "has a plaintext password",
+		p.addProblem(e.positionOf("password"), subject, "has a plaintext password",
 			"remove it to have the stack generate one, or run `warren import` to store it as a secret")
 	}
-	if p.target.reserves(e.Name) {
-		p.add(e.positionOf("name"), subject, "has a name that is reserved by the stack",
+	if p.target.isReservedUser(e.Name) {
+		p.addProblem(e.positionOf("name"), subject, "has a name that is reserved by the stack",
 			"use another name; the administrator's name and password are set in the stack's configuration")
 	}
 	if hash := e.Text(KeyPasswordHash); hash != "" && detectAlgorithm(hash) == "" {
-		p.add(e.positionOf(KeyPasswordHash), subject, "has an invalid password_hash",
+		p.addProblem(e.positionOf(KeyPasswordHash), subject, "has an invalid password_hash",
 			"use a hash from `rabbitmqctl hash_password` or from an export, or remove the key")
 	}
 	if hashing := e.Text(KeyHashing); hashing != "" &&
 		!slices.Contains(HashingAlgorithms, hashing) {
-		p.add(e.positionOf(KeyHashing), subject, fmt.Sprintf("has the unknown hashing_algorithm %q", hashing),
+		p.addProblem(e.positionOf(KeyHashing), subject,
+			fmt.Sprintf("has the unknown hashing_algorithm %q", hashing),
 			suggestOneOf(HashingAlgorithms, hashing))
 	}
 }
@@ -146,13 +149,13 @@ func (p *parser) checkBinding(e entry) {
 	if kind := e.Text("destination_type"); kind == "queue" || kind == "exchange" {
 		p.checkReference(Kind(kind), e.positionOf("destination"), e.ID, "routes to", e.Text("destination"))
 	} else {
-		p.add(e.positionOf("destination_type"), e.String(),
+		p.addProblem(e.positionOf("destination_type"), e.String(),
 			fmt.Sprintf("has the invalid destination_type %q", kind),
 			"use queue or exchange"+suggest.DidYouMean(kind, []string{"queue", "exchange"}))
 	}
 }
 
 // suggestOneOf returns the remedy for a value that is not one of the allowed words.
-func suggestOneOf(words []string, written string) string {
-	return "use one of " + strings.Join(words, ", ") + suggest.DidYouMean(written, words)
+func suggestOneOf(words []string, value string) string {
+	return "use one of " + strings.Join(words, ", ") + suggest.DidYouMean(value, words)
 }

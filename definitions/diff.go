@@ -97,7 +97,7 @@ func Diff(desired, actual *Application, owned Owned, passwords map[string]string
 			changes = []Change{change(Create)}
 		default:
 			verb := Update
-			if immutable(want.Kind) {
+			if isImmutable(want.Kind) {
 				verb = Refuse
 			}
 			if diffs := differences(want, existing); len(diffs) > 0 {
@@ -120,8 +120,8 @@ func Diff(desired, actual *Application, owned Owned, passwords map[string]string
 	return plan
 }
 
-// immutable reports whether definitions of this kind cannot be changed after they have been created.
-func immutable(kind Kind) bool { return kind == Exchange || kind == Queue }
+// isImmutable reports whether definitions of this kind cannot be changed after they have been created.
+func isImmutable(kind Kind) bool { return kind == Exchange || kind == Queue }
 
 // diffUser returns the changes for one user. If an operator has deleted the user or changed its password
 // since the last declaration, the change is a Restore, which is not applied by default because the operator
@@ -261,19 +261,19 @@ func (o Owned) MarshalJSON() ([]byte, error) {
 
 // UnmarshalJSON decodes the output of MarshalJSON.
 func (o *Owned) UnmarshalJSON(text []byte) error {
-	var written struct {
+	var record struct {
 		Version  int          `json:"version"`
 		Declared []ownedEntry `json:"declared"`
 	}
-	if err := json.Unmarshal(text, &written); err != nil {
+	if err := json.Unmarshal(text, &record); err != nil {
 		return err
 	}
-	if written.Version != 1 {
+	if record.Version != 1 {
 		return fmt.Errorf("the record has format version %d, but this release of Warren supports only version 1",
-			written.Version)
+			record.Version)
 	}
 	*o = Owned{}
-	for _, entry := range written.Declared {
+	for _, entry := range record.Declared {
 		(*o)[entry.ID] = entry.Fingerprint
 	}
 	return nil

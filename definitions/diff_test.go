@@ -28,7 +28,7 @@ func parse(t *testing.T, text string) *definitions.Application {
 }
 
 // shopDefinitions is a definitions file that contains a definition of every kind.
-const shop = `
+const shopDefinitions = `
 vhosts:
   - name: shop
     default_queue_type: quorum
@@ -75,19 +75,19 @@ global_parameters:
 // loadExport reads the definitions in testdata that were exported from a real cluster of the given series.
 func loadExport(t *testing.T, series string) *definitions.Application {
 	t.Helper()
-	loaded, err := os.ReadFile("testdata/definitions-" + series + ".json")
+	exportJSON, err := os.ReadFile("testdata/definitions-" + series + ".json")
 	require.NoError(t, err)
 	vhosts, err := os.ReadFile("testdata/vhosts-" + series + ".json")
 	require.NoError(t, err)
 	var export map[string]json.RawMessage
-	require.NoError(t, json.Unmarshal(loaded, &export))
-	app, err := definitions.FromExport(loaded, vhosts, export["exchanges"])
+	require.NoError(t, json.Unmarshal(exportJSON, &export))
+	app, err := definitions.FromExport(exportJSON, vhosts, export["exchanges"])
 	require.NoError(t, err)
 	return app
 }
 
 func TestDiffOfIdenticalDefinitionsIsEmpty(t *testing.T) {
-	app := parse(t, shop)
+	app := parse(t, shopDefinitions)
 	plan := definitions.Diff(app, app, nil, nil)
 	assert.Empty(t, plan.Changes)
 	assert.Len(t, plan.Present, len(app.Items))
@@ -96,7 +96,7 @@ func TestDiffOfIdenticalDefinitionsIsEmpty(t *testing.T) {
 }
 
 func TestDefinitionsAreCreatedInDependencyOrder(t *testing.T) {
-	app := parse(t, shop)
+	app := parse(t, shopDefinitions)
 	plan := definitions.Diff(app, &definitions.Application{}, nil, nil)
 	require.Len(t, plan.Changes, len(app.Items))
 	position := map[string]int{}
@@ -169,9 +169,9 @@ func TestPoliciesAreUpdated(t *testing.T) {
 func TestOnlyOwnedDefinitionsAreRemoved(t *testing.T) {
 	actual := parse(t, "vhosts: [{name: /}]\nexchanges: [{name: e, type: topic}]\nqueues: [{name: old}, "+
 		"{name: new}, {name: theirs}]\nbindings: [{source: e, destination: old}]")
-	before := parse(t, "vhosts: [{name: /}]\nexchanges: [{name: e, type: topic}]\nqueues: [{name: "+
+	previousFile := parse(t, "vhosts: [{name: /}]\nexchanges: [{name: e, type: topic}]\nqueues: [{name: "+
 		"old}]\nbindings: [{source: e, destination: old}]")
-	owned := definitions.Owned{}.AfterPlan(definitions.Diff(before, actual, nil, nil), nil, nil)
+	owned := definitions.Owned{}.AfterPlan(definitions.Diff(previousFile, actual, nil, nil), nil, nil)
 	desired := parse(t, "queues: [{name: new}]")
 	plan := definitions.Diff(desired, actual, owned, nil)
 	var removed []string
@@ -211,14 +211,14 @@ func TestUsers(t *testing.T) {
 	}
 	stackHash := definitions.HashPassword("mine")
 	otherHash := definitions.HashPassword("other")
-	none := &definitions.Application{}
+	emptyCluster := &definitions.Application{}
 	for name, test := range map[string]struct {
 		actual *definitions.Application
 		owned  definitions.Owned
 		want   definitions.Verb // empty if no change is expected
 	}{
-		"new user": {none, nil, definitions.Create},
-		"deleted manually": {none, definitions.Owned{id: definitions.Fingerprint(stackHash)},
+		"new user": {emptyCluster, nil, definitions.Create},
+		"deleted manually": {emptyCluster, definitions.Owned{id: definitions.Fingerprint(stackHash)},
 			definitions.Restore},
 		"up to date": {withHash(stackHash), definitions.Owned{id: definitions.Fingerprint(stackHash)}, ""},
 		"password changed in the stack": {withHash(otherHash),
@@ -242,9 +242,10 @@ func TestUsers(t *testing.T) {
 	}
 	// An operator has manually changed both the password and the tags. Only the password needs a Restore. The
 	// tags are reverted with an ordinary Update.
-	escalated := parse(t, "users: [{name: orders, tags: administrator, password_hash: '"+otherHash+
+	withManualChanges := parse(t, "users: [{name: orders, tags: administrator, password_hash: '"+otherHash+
 		"', hashing_algorithm: rabbit_password_hashing_sha256}]")
-	plan := definitions.Diff(desired, escalated, definitions.Owned{id: definitions.Fingerprint(stackHash)},
+	plan := definitions.Diff(desired, withManualChanges,
+		definitions.Owned{id: definitions.Fingerprint(stackHash)},
 		map[string]string{"orders": "mine"})
 	require.Len(t, plan.Changes, 2)
 	assert.Equal(t, "tags", plan.WithVerb(definitions.Update)[0].Differences[0].Property)
@@ -252,10 +253,10 @@ func TestUsers(t *testing.T) {
 	assert.Equal(t, definitions.Restore, plan.Changes[1].Verb, "the restore must be applied last")
 
 	// An explicitly empty hash means that the user has no password, even if the stack has one for it.
-	certificate := parse(t, "users: [{name: orders, password_hash: ''}]")
-	assert.Len(t, definitions.Diff(certificate, withHash(stackHash), nil, nil).WithVerb(definitions.Update), 1)
+	passwordless := parse(t, "users: [{name: orders, password_hash: ''}]")
+	assert.Len(t, definitions.Diff(passwordless, withHash(stackHash), nil, nil).WithVerb(definitions.Update), 1)
 	assert.Empty(t,
-		definitions.Diff(certificate, withHash(""), nil, map[string]string{"orders": "mine"}).Changes)
+		definitions.Diff(passwordless, withHash(""), nil, map[string]string{"orders": "mine"}).Changes)
 
 	// If no password is given for a user, the existing password is left unchanged.
 	assert.Empty(t, definitions.Diff(desired, withHash(otherHash), nil, nil).Changes)
@@ -283,11 +284,11 @@ func TestExportsAreRead(t *testing.T) {
 			assert.Contains(t, string(text), "amqp://u:${SH_DEST_PASSWORD}@h")
 			reparsed, err := definitions.Parse(diffTarget, definitions.Source{Name: "reparsed", Text: text})
 			require.NoError(t, err, "%s", text)
-			filled, err := reparsed.ExpandSecrets(func(name string) (string, bool) {
+			expanded, err := reparsed.ExpandSecrets(func(name string) (string, bool) {
 				return "pw", name == "SH_DEST_PASSWORD"
 			})
 			require.NoError(t, err)
-			assert.Empty(t, definitions.Diff(filled, actual, nil, nil).Changes, "%s", text)
+			assert.Empty(t, definitions.Diff(expanded, actual, nil, nil).Changes, "%s", text)
 			// A password variable that is unset is rejected, and so is one that is set but empty.
 			for _, set := range []bool{false, true} {
 				_, err = reparsed.ExpandSecrets(func(string) (string, bool) { return "", set })
@@ -298,18 +299,20 @@ func TestExportsAreRead(t *testing.T) {
 }
 
 func TestProtectionOfVirtualHosts(t *testing.T) {
-	cluster := func(protected string) *definitions.Application {
+	clusterWithProtection := func(protected string) *definitions.Application {
 		vhosts := `[{"name": "v", "protected_from_deletion": ` + protected + `}]`
 		actual, err := definitions.FromExport([]byte("{}"), []byte(vhosts), []byte("[]"))
 		require.NoError(t, err)
 		return actual
 	}
 	desired := parse(t, "vhosts: [{name: v, protected_from_deletion: true}]")
-	assert.Empty(t, definitions.Diff(desired, cluster("true"), nil, nil).Changes)
-	assert.Len(t, definitions.Diff(desired, cluster("false"), nil, nil).WithVerb(definitions.Update), 1)
-	assert.Empty(t, definitions.Diff(parse(t, "vhosts: [{name: v}]"), cluster("true"), nil, nil).Changes)
+	assert.Empty(t, definitions.Diff(desired, clusterWithProtection("true"), nil, nil).Changes)
+	assert.Len(t,
+		definitions.Diff(desired, clusterWithProtection("false"), nil, nil).WithVerb(definitions.Update), 1)
+	assert.Empty(t,
+		definitions.Diff(parse(t, "vhosts: [{name: v}]"), clusterWithProtection("true"), nil, nil).Changes)
 
-	text, err := definitions.Render(cluster("true"))
+	text, err := definitions.Render(clusterWithProtection("true"))
 	require.NoError(t, err)
 	assert.Equal(t, withoutPositions(desired), withoutPositions(parse(t, string(text))), "%s", text)
 }
@@ -348,7 +351,7 @@ func TestParseAcceptsUnmodifiedExport(t *testing.T) {
 }
 
 func TestRenderAndParseRoundTrip(t *testing.T) {
-	app := parse(t, shop)
+	app := parse(t, shopDefinitions)
 	text, err := definitions.Render(app)
 	require.NoError(t, err)
 	assert.Equal(t, withoutPositions(app), withoutPositions(parse(t, string(text))), "%s", text)
@@ -366,7 +369,7 @@ func withoutPositions(app *definitions.Application) []definitions.Item {
 }
 
 func TestUsersWithGeneratedPasswordsAndTheirVHosts(t *testing.T) {
-	app := parse(t, shop)
+	app := parse(t, shopDefinitions)
 	assert.Equal(t, []string{"orders"}, app.UsersWithoutHash())
 	assert.Equal(t, "shop", app.PrimaryVHost("orders"))
 	assert.Equal(t, "/", app.PrimaryVHost("nobody"))

@@ -312,8 +312,8 @@ func (v passwordVariables) hideInURI(address, name string) string {
 	}
 	password, _ := u.User.Password()
 	taken := func(name string) bool {
-		other, named := v[name]
-		return named && other != password
+		other, exists := v[name]
+		return exists && other != password
 	}
 	numbered := name
 	for n := 2; taken(numbered); n++ {

@@ -24,21 +24,22 @@ parameters:
     vhost: b
     name: 2nd-dc
     value: {src-uri: 'amqp://u:${FOUR}@h', src-queue: q, dest-uri: 'amqp://', dest-queue: q}`
-	read := func(text string, variables map[string]string) *definitions.Application {
+	parseWithVariables := func(text string, variables map[string]string) *definitions.Application {
 		app, err := definitions.Parse(target, definitions.Source{Name: "app.yaml", Text: []byte(text)})
 		require.NoError(t, err, "%s", text)
-		filled, err := app.ExpandSecrets(func(name string) (string, bool) {
+		expanded, err := app.ExpandSecrets(func(name string) (string, bool) {
 			password, set := variables[name]
 			return password, set
 		})
 		require.NoError(t, err, "%s", text)
-		return filled
+		return expanded
 	}
-	actual := read(file, map[string]string{"ONE": "1", "TWO": "2", "THREE": "3", "FOUR": "4"})
+	actual := parseWithVariables(file, map[string]string{"ONE": "1", "TWO": "2", "THREE": "3", "FOUR": "4"})
 	text, err := definitions.Render(actual)
 	require.NoError(t, err)
-	reparsed := read(string(text), map[string]string{"NORTH_PASSWORD": "1", "NORTH_PASSWORD_2": "2",
-		"NORTH_PASSWORD_3": "3", "_2ND_DC_SRC_PASSWORD": "4"})
+	reparsed := parseWithVariables(string(text),
+		map[string]string{"NORTH_PASSWORD": "1", "NORTH_PASSWORD_2": "2",
+			"NORTH_PASSWORD_3": "3", "_2ND_DC_SRC_PASSWORD": "4"})
 	assert.Empty(t, definitions.Diff(reparsed, actual, nil, nil).Changes, "%s", text)
 }
 

@@ -75,7 +75,7 @@ type Imported struct {
 func Import(old *Application, target Target, existing *Application) Imported {
 	m := &importer{
 		Imported: Imported{Passwords: map[string]string{}}, old: old, target: target, existing: existing,
-		kept: map[ID]Item{}, users: map[string]string{},
+		kept: map[ID]Item{}, newUserNames: map[string]string{},
 		policies:         compilePolicies(old.OfKind(Policy)),
 		operatorPolicies: compilePolicies(old.OfKind(OperatorPolicy)),
 	}
@@ -100,7 +100,7 @@ type importer struct {
 	target        Target
 	kept          map[ID]Item
 	// newUserNames maps each old user name to its new name, or to "" if the user is not imported.
-	users map[string]string
+	newUserNames map[string]string
 	// policies and operatorPolicies are the policies of the old cluster. newPolicies are the policies that
 	// will apply to the queues after the import.
 	policies, operatorPolicies, newPolicies policies
@@ -125,7 +125,7 @@ func (m *importer) skip(item Item, reason string) bool {
 
 // willExist reports whether a definition will exist after the import, because it has been imported, already
 // exists in the target, or is built into RabbitMQ.
-func (m *importer) has(id ID) bool {
+func (m *importer) willExist(id ID) bool {
 	_, kept := m.kept[id]
 	_, exists := m.existing.Find(id)
 	return kept || exists || id.Kind == Exchange && Predeclared(id.Name) ||
@@ -166,7 +166,7 @@ func (m *importer) keep(item Item) {
 				"it from the file until its clients have moved")
 	}
 	vhostItem := NewItem(VHost, map[string]any{"name": vhost})
-	if vhost != "" && !m.has(vhostItem.ID) || owner == vhostItem.ID && m.kept[owner].Name == "" {
+	if vhost != "" && !m.willExist(vhostItem.ID) || owner == vhostItem.ID && m.kept[owner].Name == "" {
 		m.note(vhostItem, "is used but not defined: it was added")
 		m.kept[vhostItem.ID] = vhostItem
 	}
@@ -198,7 +198,7 @@ func (m *importer) convert(item *Item) bool {
 			{Exchange, item.VHost, item.Text("source")},
 			{Kind(item.Text("destination_type")), item.VHost, item.Text("destination")},
 		} {
-			if !m.has(end) {
+			if !m.willExist(end) {
 				return m.skip(*item, fmt.Sprintf("refers to the missing %s %q", end.Kind, end.Name))
 			}
 		}
@@ -215,7 +215,7 @@ func (m *importer) convertUser(user *Item) bool {
 	hash, hashed := user.PasswordHash()
 	delete(properties, "password")
 	delete(properties, KeyHashing)
-	m.users[name] = ""
+	m.newUserNames[name] = ""
 	switch {
 	case slices.Contains(user.Tags(), topology.ManagedTag) || name == topology.AgentUsername:
 		m.note(*user, "is an internal Warren user of the old cluster: %s, nor were its permissions", notImported)
@@ -224,12 +224,12 @@ func (m *importer) convertUser(user *Item) bool {
 		m.warn(*user, "has the well-known default password: %s, nor were its permissions. Applications that log "+
 			"in as guest need another user", notImported)
 		return false
-	case m.target.reserves(name):
+	case m.target.isReservedUser(name):
 		m.warn(*user, "has the same name as the stack's administrator: it was renamed to %s-imported", name)
 		user.Name = name + "-imported"
 		properties["name"] = user.Name
 	}
-	m.users[name] = user.Name
+	m.newUserNames[name] = user.Name
 	switch {
 	case detectAlgorithm(hash) != "":
 		properties[KeyHashing] = detectAlgorithm(hash)
@@ -253,10 +253,10 @@ func (m *importer) convertUserReference(item *Item) bool {
 	if item.Kind == UserLimits {
 		key = "name"
 	}
-	user, converted := m.users[item.Text(key)]
+	user, converted := m.newUserNames[item.Text(key)]
 	switch {
 	case !converted:
-		if m.has(ID{Kind: User, Name: item.Text(key)}) && !m.target.reserves(item.Text(key)) {
+		if m.willExist(ID{Kind: User, Name: item.Text(key)}) && !m.target.isReservedUser(item.Text(key)) {
 			return true
 		}
 		return m.skip(*item, "is for a user that is not defined")
@@ -350,12 +350,12 @@ func (m *importer) convertQueue(queue Item) {
 func (m *importer) chooseQueueType(queue, policy Item, defaultsToQuorum bool) (queueType string) {
 	mirrored := func(policy Item) bool { return policy.Object(keyDefinition)["ha-mode"] != nil }
 	var reason, obstacle, advice string
-	operator := m.operatorPolicies.match(queue.ID, topology.ClassicQueue)
+	operatorPolicy := m.operatorPolicies.match(queue.ID, topology.ClassicQueue)
 	switch {
 	case mirrored(policy):
 		reason = "is mirrored by the policy " + policy.Name
-	case mirrored(operator):
-		reason = "is mirrored by the operator policy " + operator.Name
+	case mirrored(operatorPolicy):
+		reason = "is mirrored by the operator policy " + operatorPolicy.Name
 	case defaultsToQuorum:
 		reason = "is in a vhost whose default_queue_type is quorum"
 	default:

@@ -17,9 +17,9 @@ import (
 func TestImport(t *testing.T) {
 	// md5Hash is a password hash in the format that RabbitMQ used before 3.6.
 	digest := md5.Sum([]byte("saltold"))
-	oldHash := base64.StdEncoding.EncodeToString(append([]byte("salt"), digest[:]...))
-	const mirror = `"policies": [{"name": "ha", "pattern": "^(?!amq\\.)", "definition": {"ha-mode": "all"}}]`
-	const rights = `"configure": ".*", "write": ".*", "read": ".*"`
+	md5Hash := base64.StdEncoding.EncodeToString(append([]byte("salt"), digest[:]...))
+	const mirroringPolicy = `"policies": [{"name": "ha", "pattern": "^(?!amq\\.)", "definition": {"ha-mode": "all"}}]`
+	const fullPermissions = `"configure": ".*", "write": ".*", "read": ".*"`
 	for name, test := range map[string]struct {
 		// export is the content of the export's top-level JSON object, existing contains the definitions that the
 		// stack already has, and vhost is the virtual host that is passed to ParseExport.
@@ -28,11 +28,11 @@ func TestImport(t *testing.T) {
 		want, note string
 	}{
 		"mirrored queue": {
-			export: mirror + `, "queues": [{"name": "q", "arguments": {"x-queue-mode": "lazy", "x-max-length": 9}}]`,
+			export: mirroringPolicy + `, "queues": [{"name": "q", "arguments": {"x-queue-mode": "lazy", "x-max-length": 9}}]`,
 			want:   "queues: [{name: q, type: quorum, arguments: {x-max-length: 9, x-delivery-limit: -1}}]",
 			note:   "is mirrored by the policy ha: it becomes a quorum queue"},
 		"mirrored queues that cannot become quorum queues": {
-			export: mirror + `, "queues": [{"name": "a", "durable": false}, {"name": "b", "auto_delete": true},
+			export: mirroringPolicy + `, "queues": [{"name": "a", "durable": false}, {"name": "b", "auto_delete": true},
 				{"name": "c", "arguments": {"x-max-priority": 9}},
 				{"name": "d", "arguments": {"x-overflow": "reject-publish-dlx"}}]`,
 			want: `queues: [{name: a, type: classic, durable: false}, {name: b, type: classic, auto_delete: true},
@@ -40,7 +40,7 @@ func TestImport(t *testing.T) {
   {name: d, type: classic, arguments: {x-overflow: reject-publish-dlx}}]`,
 			note: "but has x-max-priority: it remains a classic queue"},
 		"a mirrored queue that expires": {
-			export: mirror + `, "queues": [{"name": "q", "arguments": {"x-expires": 9}}]`,
+			export: mirroringPolicy + `, "queues": [{"name": "q", "arguments": {"x-expires": 9}}]`,
 			want:   "queues: [{name: q, type: classic, arguments: {x-expires: 9}}]",
 			note:   "would not renew its expiry: it remains a classic queue"},
 		"a queue that expires through a policy while the stack defaults to quorum queues": {
@@ -74,13 +74,13 @@ func TestImport(t *testing.T) {
 			note: "x-queue-master-locator, which RabbitMQ 4.3 rejects: the argument was removed"},
 		"guest": {
 			export: `"users": [{"name": "guest", "password_hash": "` + definitions.HashPassword("guest") + `"}],
-				"permissions": [{"user": "guest", ` + rights + `}]`,
+				"permissions": [{"user": "guest", ` + fullPermissions + `}]`,
 			note: "it was not imported, nor were its permissions"},
 		"the administrator's name, and a hash from before RabbitMQ 3.6": {
-			export: `"users": [{"name": "admin", "password_hash": "` + oldHash + `", "tags": "b, a"}],
-				"permissions": [{"user": "admin", ` + rights + `}]`,
-			want: "users: [{name: admin-imported, password_hash: " + oldHash + ", tags: [a, b], hashing_algorithm: " +
-				"rabbit_password_hashing_md5}]\npermissions: [{user: admin-imported, " + rights + "}]",
+			export: `"users": [{"name": "admin", "password_hash": "` + md5Hash + `", "tags": "b, a"}],
+				"permissions": [{"user": "admin", ` + fullPermissions + `}]`,
+			want: "users: [{name: admin-imported, password_hash: " + md5Hash + ", tags: [a, b], hashing_algorithm: " +
+				"rabbit_password_hashing_md5}]\npermissions: [{user: admin-imported, " + fullPermissions + "}]",
 			note: "it was renamed to admin-imported"},
 		"invalid hash": {
 			export: `"users": [{"name": "u", "password_hash": "${HASH}", "hashing_algorithm": null}]`,
@@ -89,7 +89,7 @@ func TestImport(t *testing.T) {
 			export: `"users": [{"name": "app", "password": "s3cret"}]`, existing: "users: [name: app]",
 			note: "keeps its current password and tags"},
 		"undefined references": {
-			export: `"permissions": [{"user": "u", ` + rights + `}], "queues": [{"name": "q", "vhost": "v"}],
+			export: `"permissions": [{"user": "u", ` + fullPermissions + `}], "queues": [{"name": "q", "vhost": "v"}],
 				"bindings": [{"source": "e", "destination": "q", "vhost": "v"}, {"source": "", "destination": "q"}]`,
 			want: "vhosts: [name: v]\nqueues: [{name: q, vhost: v, type: classic}]",
 			note: `refers to the missing exchange "e"`},

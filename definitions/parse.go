@@ -42,7 +42,7 @@ const federationPlugin = "rabbitmq_federation"
 
 // isReservedUser reports whether a user name belongs to the stack, so that an application must not declare
 // it.
-func (t Target) reserves(user string) bool {
+func (t Target) isReservedUser(user string) bool {
 	return slices.Contains(t.Reserved, user) || user == topology.AgentUsername
 }
 
@@ -111,11 +111,11 @@ func (p *parser) tolerate(position Position, subject, problem, remedy, fallback 
 		p.notes = append(p.notes, Note{Subject: subject, Text: problem + ": " + fallback})
 		return
 	}
-	p.add(position, subject, problem, remedy)
+	p.addProblem(position, subject, problem, remedy)
 }
 
 // addProblem reports a problem with a subject such as "queue orders".
-func (p *parser) add(position Position, subject, problem, remedy string) {
+func (p *parser) addProblem(position Position, subject, problem, remedy string) {
 	p.problems = append(p.problems,
 		topology.Problem{File: position.File, Line: position.Line, Key: subject, Description: problem,
 			Remedy: remedy})
@@ -135,7 +135,7 @@ func (p *parser) parseDocument(source Source) (root value) {
 		return root // An empty file declares nothing.
 	}
 	if err != nil {
-		p.add(Position{File: source.Name, Line: errorLine(err)}, "the file",
+		p.addProblem(Position{File: source.Name, Line: errorLine(err)}, "the file",
 			"is neither YAML nor JSON",
 			strings.TrimPrefix(err.Error(), "yaml: "))
 		return root
@@ -146,16 +146,17 @@ func (p *parser) parseDocument(source Source) (root value) {
 		if err != nil {
 			line = errorLine(err)
 		}
-		p.add(Position{File: source.Name, Line: line}, "the file", "contains a second YAML document",
+		p.addProblem(Position{File: source.Name, Line: line}, "the file", "contains a second YAML document",
 			"remove the `---` line that starts it")
 	}
 	return p.parseRoot(source, document.Content[0])
 }
 
 func (p *parser) parseRoot(source Source, node *yaml.Node) value {
-	root := reader{p, source.Name, new(int)}.readValue(node, 0)
+	root := yamlReader{p, source.Name, new(int)}.readValue(node, 0)
 	if root.object == nil {
-		p.add(root.position, "the file", "is not a map", "use sections such as `queues:`, each containing a list")
+		p.addProblem(root.position, "the file", "is not a map",
+			"use sections such as `queues:`, each containing a list")
 	}
 	return root
 }
@@ -192,12 +193,12 @@ func (p *parser) parseSection(s section, m member) {
 		return // An empty section declares nothing.
 	}
 	if _, isList := m.data.([]any); !isList && Canonical(m.data) != "{}" {
-		p.add(m.position, "the section "+s.Key, "is not a list", "start each entry on a new line with `-`")
+		p.addProblem(m.position, "the section "+s.Key, "is not a list", "start each entry on a new line with `-`")
 		return
 	}
 	for _, v := range m.list {
 		if v.object == nil {
-			p.add(v.position, "an entry of "+s.Key, "is not a map",
+			p.addProblem(v.position, "an entry of "+s.Key, "is not a map",
 				"use keys and values, such as {"+strings.Join(s.RequiredKeys(), ": ..., ")+": ...}")
 			continue
 		}
@@ -226,7 +227,7 @@ func (p *parser) parseEntry(s section, v value) {
 			data, ok = f.convert(f.coerce(m.data))
 		}
 		if !ok {
-			p.add(m.position, subject, fmt.Sprintf("has the invalid value %s for %q", Canonical(m.data), key),
+			p.addProblem(m.position, subject, fmt.Sprintf("has the invalid value %s for %q", Canonical(m.data), key),
 				"specify "+string(f.Type))
 			valid = false
 			continue
@@ -240,7 +241,7 @@ func (p *parser) parseEntry(s section, v value) {
 	}
 	for _, key := range s.RequiredKeys() {
 		if _, set := v.object[key]; !set {
-			p.add(v.position, subject, fmt.Sprintf("is missing the key %q", key),
+			p.addProblem(v.position, subject, fmt.Sprintf("is missing the key %q", key),
 				"specify "+string(s.Fields[key].Type))
 			valid = false
 		}

@@ -32,25 +32,26 @@ const (
 )
 
 // yamlReader converts the YAML nodes of one file to values.
-type reader struct {
+type yamlReader struct {
 	*parser
 	file string
 	// valueCount is the number of values that have been read from the file so far.
-	count *int
+	valueCount *int
 }
 
-func (r reader) positionOf(node *yaml.Node) Position {
+func (r yamlReader) positionOf(node *yaml.Node) Position {
 	return Position{File: r.file, Line: node.Line}
 }
 
 // readValue converts a node and all of its children.
-func (r reader) readValue(node *yaml.Node, depth int) value {
+func (r yamlReader) readValue(node *yaml.Node, depth int) value {
 	v := value{position: r.positionOf(node)}
-	*r.count++
-	if depth > maxDepth || *r.count > maxValues {
-		if *r.count <= maxValues { // Report the problem only once.
-			*r.count = maxValues
-			r.add(v.position, "the value", "is nested too deeply", "remove any aliases that refer to themselves")
+	*r.valueCount++
+	if depth > maxDepth || *r.valueCount > maxValues {
+		if *r.valueCount <= maxValues { // Report the problem only once.
+			*r.valueCount = maxValues
+			r.addProblem(v.position, "the value", "is nested too deeply",
+				"remove any aliases that refer to themselves")
 		}
 		return v
 	}
@@ -83,7 +84,7 @@ func (r reader) readValue(node *yaml.Node, depth int) value {
 
 // readMembers adds the keys of a mapping to object. The mapping's own keys take precedence over merged (<<)
 // keys.
-func (r reader) readMembers(object map[string]member, node *yaml.Node, depth int) {
+func (r yamlReader) readMembers(object map[string]member, node *yaml.Node, depth int) {
 	var merged []*yaml.Node
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		key := node.Content[i]
@@ -114,7 +115,7 @@ func (r reader) readMembers(object map[string]member, node *yaml.Node, depth int
 
 // readScalar converts a string, a number, a boolean or null. A number that does not fit in an int64 becomes
 // a float64.
-func (r reader) readScalar(node *yaml.Node) any {
+func (r yamlReader) readScalar(node *yaml.Node) any {
 	switch node.ShortTag() {
 	case "!!null":
 		return nil
@@ -123,7 +124,7 @@ func (r reader) readScalar(node *yaml.Node) any {
 	}
 	var data any
 	if err := node.Decode(&data); err != nil {
-		r.add(r.positionOf(node), "the value "+strconv.Quote(node.Value), "cannot be read", err.Error())
+		r.addProblem(r.positionOf(node), "the value "+strconv.Quote(node.Value), "cannot be read", err.Error())
 		return nil
 	}
 	return NormalizeNumber(data)

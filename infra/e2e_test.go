@@ -50,9 +50,9 @@ func TestClusterLifecycle(t *testing.T) {
 	t.Log("every node runs, HAProxy has every server up, and both protocols work")
 	requireRunning(t, out)
 	requireServersUp(t, out)
-	status, _ := get(t.Context(), out.ManagementURL+"/api/overview", out.Username, out.Password)
+	status, _ := httpGet(t.Context(), out.ManagementURL+"/api/overview", out.Username, out.Password)
 	assert.Equal(t, 200, status)
-	status, _ = get(t.Context(), out.ManagementURL+"/api/overview", "guest", "guest")
+	status, _ = httpGet(t.Context(), out.ManagementURL+"/api/overview", "guest", "guest")
 	assert.Equal(t, 401, status)
 	for _, url := range append([]string{out.AMQPURL}, out.AMQPURLs...) {
 		requireAMQP(t, url)
@@ -68,13 +68,14 @@ func TestClusterLifecycle(t *testing.T) {
 	t.Log("a second deployment changes nothing")
 	result, err := s.Up(t.Context())
 	require.NoError(t, err)
-	assert.Equal(t, []string{"same"}, names(*result.Summary.ResourceChanges))
+	assert.Equal(t, []string{"same"}, mapKeys(*result.Summary.ResourceChanges))
 
 	t.Log("a new load balancer configuration does not replace HAProxy, and does not close or refuse connections")
 	connection, err := amqp.Dial(out.AMQPURL)
 	require.NoError(t, err)
 	defer connection.Close()
-	failures := collectFailures(t, 5*time.Millisecond, func() error { return greet(out.LoadBalancer.AMQPPort) })
+	failures := collectFailures(t, 5*time.Millisecond,
+		func() error { return probeAMQP(out.LoadBalancer.AMQPPort) })
 	newPassword := auto.ConfigValue{Value: "another", Secret: true}
 	require.NoError(t, s.Pulumi.SetConfig(t.Context(), "warren:statsPassword", newPassword))
 	result, err = s.Up(t.Context())
@@ -156,7 +157,7 @@ func eventually(t *testing.T, description string, check func(ctx context.Context
 func requireRunning(t *testing.T, out topology.Outputs) {
 	t.Helper()
 	eventually(t, "all nodes to run", func(ctx context.Context) error {
-		status, body := get(ctx, out.ManagementURL+"/api/nodes", out.Username, out.Password)
+		status, body := httpGet(ctx, out.ManagementURL+"/api/nodes", out.Username, out.Password)
 		if status != 200 {
 			return fmt.Errorf("the management API returned status %d", status)
 		}
@@ -184,7 +185,7 @@ func requireRunning(t *testing.T, out topology.Outputs) {
 func requireServersUp(t *testing.T, out topology.Outputs) {
 	t.Helper()
 	eventually(t, "HAProxy to find all servers up", func(ctx context.Context) error {
-		status, body := get(ctx, out.StatsURL+";csv", out.Username, out.StatsPassword)
+		status, body := httpGet(ctx, out.StatsURL+";csv", out.Username, out.StatsPassword)
 		if status != 200 {
 			return fmt.Errorf("the statistics page returned status %d", status)
 		}
@@ -243,7 +244,7 @@ func countAccepting(ports ...int) func(context.Context) (int, error) {
 	return func(context.Context) (int, error) {
 		n := 0
 		for _, port := range ports {
-			if greet(port) == nil {
+			if probeAMQP(port) == nil {
 				n++
 			}
 		}
@@ -274,7 +275,7 @@ func collectFailures(t *testing.T, interval time.Duration, try func() error) (fa
 }
 
 // probeAMQP sends the AMQP protocol header to a local port, and returns an error if no node responds.
-func greet(port int) error {
+func probeAMQP(port int) error {
 	// A node on a busy machine may respond late. If the node is down, the connection is refused immediately.
 	const timeout = 10 * time.Second
 	c, err := net.DialTimeout("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)), timeout)
@@ -294,7 +295,7 @@ func greet(port int) error {
 
 // httpGet sends an HTTP GET request with basic authentication, and returns the status and the body. The
 // status is 0 if there is no response.
-func get(ctx context.Context, url, user, password string) (int, []byte) {
+func httpGet(ctx context.Context, url, user, password string) (int, []byte) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
@@ -314,4 +315,4 @@ func get(ctx context.Context, url, user, password string) (int, []byte) {
 	return response.StatusCode, body.Bytes()
 }
 
-func names[V any](m map[string]V) []string { return slices.Collect(maps.Keys(m)) }
+func mapKeys[V any](m map[string]V) []string { return slices.Collect(maps.Keys(m)) }

@@ -82,7 +82,7 @@ func TestHostileCallersAndNames(t *testing.T) {
 	s.WarrenUp()
 	t.Logf("the repair took %.0f s", time.Since(start).Seconds())
 	eventually(t, "all queues to have their replicas", func(ctx context.Context) error {
-		_, body := get(ctx, out.ManagementURL+"/api/queues?disable_stats=true", out.Username, out.Password)
+		_, body := httpGet(ctx, out.ManagementURL+"/api/queues?disable_stats=true", out.Username, out.Password)
 		var listed []struct{ Members []string }
 		if err := json.Unmarshal(body, &listed); err != nil {
 			return err

@@ -39,11 +39,11 @@ func TestMonitoring(t *testing.T) {
 
 	t.Log("the monitoring pages require the password")
 	for _, page := range []string{out.Monitors()[0].PrometheusURL, out.Monitors()[0].AlertmanagerURL} {
-		status, _ := get(t.Context(), page+"/-/ready", "", "")
+		status, _ := httpGet(t.Context(), page+"/-/ready", "", "")
 		assert.Equal(t, 401, status, page)
-		status, _ = get(t.Context(), page+"/-/ready", out.Username, out.Password)
+		status, _ = httpGet(t.Context(), page+"/-/ready", out.Username, out.Password)
 		assert.Equal(t, 401, status, "the administrator's password must not open the pages")
-		status, _ = get(t.Context(), page+"/-/ready", out.Username, out.StatsPassword)
+		status, _ = httpGet(t.Context(), page+"/-/ready", out.Username, out.StatsPassword)
 		assert.Equal(t, 200, status, page)
 	}
 	requireNoSecrets(t, s, out.Password, out.StatsPassword)
@@ -70,7 +70,7 @@ func TestMonitoring(t *testing.T) {
 	t.Log("a second deployment changes nothing, and no alert fires")
 	result, err := s.Up(t.Context())
 	require.NoError(t, err)
-	assert.Equal(t, []string{"same"}, names(*result.Summary.ResourceChanges))
+	assert.Equal(t, []string{"same"}, mapKeys(*result.Summary.ResourceChanges))
 	require.NoError(t, wait.Sleep(t.Context(), 30*time.Second))
 	assert.Empty(t, prometheus.alerts("firing", "pending"))
 	assert.Equal(t, "0", prometheus.query(`sum(prometheus_rule_evaluation_failures_total)`))
@@ -79,7 +79,7 @@ func TestMonitoring(t *testing.T) {
 	requireLogs(t, s, out)
 
 	t.Log("one agent exports the cluster's metrics, and the next agent takes over when that node is killed")
-	exportedBy := func(agent string) {
+	requireOnlyExporter := func(agent string) {
 		prometheus.eventually(agent+" to be the only exporter", func() error {
 			all := prometheus.query(`count(warren_queues_down)`)
 			if own := prometheus.query(`count(warren_queues_down{agent="` + agent + `"})`); all != "1" || own != "1" {
@@ -88,9 +88,9 @@ func TestMonitoring(t *testing.T) {
 			return nil
 		})
 	}
-	exportedBy("rabbit1")
+	requireOnlyExporter("rabbit1")
 	require.NoError(t, s.Docker.Kill(t.Context(), out.Nodes[0].Container, "KILL"))
-	exportedBy("rabbit2")
+	requireOnlyExporter("rabbit2")
 
 	t.Log("without a majority the alert fires, and reaches Alertmanager")
 	start := time.Now()
@@ -103,7 +103,7 @@ func TestMonitoring(t *testing.T) {
 	})
 	t.Logf("NoMajority fires after %.0f s", time.Since(start).Seconds())
 	prometheus.eventually("the alert to reach Alertmanager", func() error {
-		_, body := get(t.Context(), out.Monitors()[0].AlertmanagerURL+"/api/v2/alerts", out.Username,
+		_, body := httpGet(t.Context(), out.Monitors()[0].AlertmanagerURL+"/api/v2/alerts", out.Username,
 			out.StatsPassword)
 		var alerts []struct {
 			Labels map[string]string `json:"labels"`
@@ -133,8 +133,8 @@ func TestMonitoring(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, 1, (*result.Summary.ResourceChanges)["replace"])
 	prometheus.eventually("the earlier alert to be in the stored data", func() error {
-		fired := `count(max_over_time(ALERTS{alertname="NoMajority",alertstate="firing"}[1h]))`
-		if n := prometheus.query(fired); n != "1" {
+		firedQuery := `count(max_over_time(ALERTS{alertname="NoMajority",alertstate="firing"}[1h]))`
+		if n := prometheus.query(firedQuery); n != "1" {
 			return fmt.Errorf("the query returned %s", n)
 		}
 		return nil
@@ -180,7 +180,7 @@ func startProducer(t *testing.T, s *livestack.Stack) (address string, stop func(
 	producer := s.Warren("produce", "--count", "0", "--rate", "20", "--metrics", address)
 	require.NoError(t, producer.Start())
 	eventually(t, "the application's metrics", func(ctx context.Context) error {
-		if status, _ := get(ctx, "http://"+address+"/metrics", "", ""); status != 200 {
+		if status, _ := httpGet(ctx, "http://"+address+"/metrics", "", ""); status != 200 {
 			return fmt.Errorf("the metrics endpoint returned status %d", status)
 		}
 		return nil
@@ -264,7 +264,7 @@ func (client prometheusClient) getData(path string, data any) {
 		wait.Within(client.t.Context(), time.Minute, time.Second, "a response from Prometheus",
 			func(ctx context.Context) error {
 				var status int
-				status, body = get(ctx, client.url+"/api/v1/"+path, client.out.Username, client.out.StatsPassword)
+				status, body = httpGet(ctx, client.url+"/api/v1/"+path, client.out.Username, client.out.StatsPassword)
 				if status == 0 { // This can happen on a busy machine.
 					return errors.New("no response")
 				}

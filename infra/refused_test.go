@@ -85,7 +85,7 @@ func TestRefusedDeploymentsChangeNothing(t *testing.T) {
 	s.ChangePassphrase("another passphrase")
 	result, err := s.Up(t.Context())
 	require.NoError(t, err)
-	assert.Equal(t, []string{"same"}, names(*result.Summary.ResourceChanges))
+	assert.Equal(t, []string{"same"}, mapKeys(*result.Summary.ResourceChanges))
 	assertUnchanged("another passphrase")
 
 	t.Log("another name")
@@ -115,6 +115,6 @@ func TestAPreviewOfAStoppedNodeChangesNothing(t *testing.T) {
 	requireRunning(t, out)
 	result, err := s.Up(t.Context())
 	require.NoError(t, err)
-	assert.Equal(t, []string{"same"}, names(*result.Summary.ResourceChanges))
+	assert.Equal(t, []string{"same"}, mapKeys(*result.Summary.ResourceChanges))
 	s.Destroy()
 }

@@ -120,12 +120,12 @@ func upgradeSeries(r *operator) {
 		plainPorts = append(plainPorts, node.AMQPPort-livestack.TLSOffset)
 	}
 	const balancerStartTime = "docker inspect --format '{{.State.StartedAt}}' warren-prod-haproxy"
-	started := r.run(balancerStartTime)
-	fewest := livetest.TrackMinimum(r.t, countAccepting(plainPorts...))
+	startTimeBefore := r.run(balancerStartTime)
+	minAcceptingNodes := livetest.TrackMinimum(r.t, countAccepting(plainPorts...))
 	r.Configure(map[string]any{"warren:image": r.repository + ":4.3"})
 	assert.Regexp(r.t, `upgrade: from version 4\.\d.* which is version 4\.3`, r.runDocumented(upCommand))
-	assert.GreaterOrEqual(r.t, fewest(), 2, "at least two nodes must accept clients at all times")
-	assert.Equal(r.t, started, r.run(balancerStartTime), "the load balancer keeps running")
+	assert.GreaterOrEqual(r.t, minAcceptingNodes(), 2, "at least two nodes must accept clients at all times")
+	assert.Equal(r.t, startTimeBefore, r.run(balancerStartTime), "the load balancer keeps running")
 	// The health check verifies that the nodes run this series.
 	assert.Equal(r.t, "4.3", r.Outputs().RabbitMQSeries)
 
@@ -138,8 +138,8 @@ func upgradeSeries(r *operator) {
 // with --upgrade.
 func upgradeMovedTag(r *operator) {
 	before := r.NodeIDs()
-	const image = "docker inspect --format '{{.Image}}' warren-prod-rabbit1"
-	old := strings.TrimSpace(r.run(image))
+	const printImageID = "docker inspect --format '{{.Image}}' warren-prod-rabbit1"
+	oldImageID := strings.TrimSpace(r.run(printImageID))
 	buildImage(r.t, r.repository+":4.3", "LABEL moved=yes")
 	_, err := r.Pulumi.Refresh(r.t.Context(), optrefresh.SuppressOutputs())
 	require.NoError(r.t, err)
@@ -151,7 +151,7 @@ func upgradeMovedTag(r *operator) {
 	for _, id := range r.NodeIDs() {
 		assert.NotContains(r.t, before, id)
 	}
-	assert.NotContains(r.t, r.run(image), old)
+	assert.NotContains(r.t, r.run(printImageID), oldImageID)
 }
 
 // correctFailedRestart deploys a setting with which nodes cannot start, with and without the trial node,

@@ -23,9 +23,9 @@ import (
 // benchFlags contains the flags of `warren-lab bench`.
 type benchFlags struct {
 	bench.Options
-	stack, outputs string
-	only, sides    []string
-	list, json     bool
+	stack, outputs     string
+	comparisons, sides []string
+	list, json         bool
 }
 
 func newBench() *cobra.Command {
@@ -50,19 +50,19 @@ func newBench() *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVarP(&f.stack, "stack", "s", "dev", "name of the running stack")
 	flags.StringVar(&f.outputs, "outputs", "", "read the stack outputs from `FILE` (- for standard input)")
-	flags.StringSliceVar(&f.only, "only", nil, "run only the comparisons or groups with these `NAMES`")
+	flags.StringSliceVar(&f.comparisons, "only", nil, "run only the comparisons or groups with these `NAMES`")
 	flags.StringArrayVar(&f.sides, "side", nil, "measure only the side `NAME` of each comparison (repeatable)")
 	flags.BoolVar(&f.list, "list", false, "list the comparisons and their sides, then exit")
 	flags.IntVar(&f.Repetitions, "repetitions", 5, "number of times to measure each side")
 	flags.DurationVar(&f.LoadTime, "load-time", 3*time.Second, "duration of each throughput measurement")
-	flags.DurationVar(&f.Cut, "cut", 20*time.Second,
+	flags.DurationVar(&f.FaultDuration, "cut", 20*time.Second,
 		"duration of a network partition, and of each fault in many-queues")
 	flags.DurationVar(&f.AlarmTime, "alarm-time", 10*time.Minute, "how long to watch for false alarms")
 	flags.IntSliceVar(&f.Queues, "queues", []int{1, 1000}, "queue counts to measure in many-queues")
 	flags.StringSliceVar(&f.Faults, "fault", bench.ManyQueuesFaults, "faults to inject in many-queues")
 	flags.Float64Var(&f.Scale, "scale", 1,
 		"multiplier for the message, connection and queue counts in the sizes benchmarks")
-	flags.StringVar(&f.Report, "report", "report", "directory to write the report to")
+	flags.StringVar(&f.ReportDir, "report", "report", "directory to write the report to")
 	flags.BoolVar(&f.json, "json", false, "print the results as JSON")
 
 	all := bench.Comparisons(f.Options)
@@ -78,7 +78,7 @@ func newBench() *cobra.Command {
 func (f *benchFlags) validate() error {
 	for flag, positive := range map[string]bool{
 		"repetitions": f.Repetitions > 0, "queues": slices.Min(f.Queues) > 0, "scale": f.Scale > 0,
-		"load-time": f.LoadTime > 0, "alarm-time": f.AlarmTime > 0, "cut": f.Cut > 0,
+		"load-time": f.LoadTime > 0, "alarm-time": f.AlarmTime > 0, "cut": f.FaultDuration > 0,
 	} {
 		if !positive {
 			return fmt.Errorf("--%s must be greater than 0", flag)
@@ -96,7 +96,7 @@ func (f *benchFlags) run(ctx context.Context, stdout, stderr io.Writer) error {
 	if err := f.validate(); err != nil {
 		return err
 	}
-	comparisons, err := bench.Select(bench.Comparisons(f.Options), f.only)
+	comparisons, err := bench.Select(bench.Comparisons(f.Options), f.comparisons)
 	if err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func (f *benchFlags) run(ctx context.Context, stdout, stderr io.Writer) error {
 	if f.json {
 		b.Tables = stderr
 	}
-	defer interrupt.Explain(ctx, stderr)()
+	defer interrupt.PrintNoticeOnCancel(ctx, stderr)()
 	run, err := b.Run(ctx, comparisons)
 	if err != nil {
 		return err
@@ -134,7 +134,7 @@ func (f *benchFlags) printResults(stdout io.Writer, run bench.Run) error {
 	if err := run.PrintSummary(stdout); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(stdout, "\nThe report is in %s.\n", filepath.Join(f.Report, bench.HTMLFile))
+	_, err := fmt.Fprintf(stdout, "\nThe report is in %s.\n", filepath.Join(f.ReportDir, bench.HTMLFile))
 	return err
 }
 

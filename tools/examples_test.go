@@ -53,6 +53,7 @@ var (
 	client         *clients.Client
 	producer       *clients.Producer
 	handle         clients.Handler
+	deadLettering  map[string]any
 
 	tracer interface {
 		Start(context.Context, string) (context.Context, interface{ RecordError(error); End() })

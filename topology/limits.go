@@ -16,8 +16,8 @@ const (
 	nodeDescriptors          = 8192
 	// HAProxy needs one descriptor for each side of a proxied connection, plus a fixed number for listeners,
 	// health checks and pipes.
-	descriptorsPerProxied = 2
-	balancerDescriptors   = 1024
+	descriptorsPerProxiedConnection = 2
+	balancerDescriptors             = 1024
 
 	// These are the connection limits of HAProxy's other ports. They are separate from the AMQP limit, so that
 	// the management UI and the statistics page still respond when AMQP clients have reached theirs.
@@ -77,14 +77,14 @@ type BalancerLimits struct {
 
 // BalancerLimits returns the limits that apply to each load balancer.
 func (c *Cluster) BalancerLimits() BalancerLimits {
-	const processLimit = (MaxOpenFiles-balancerDescriptors)/descriptorsPerProxied - maxOtherConnections
+	const processLimit = (MaxOpenFiles-balancerDescriptors)/descriptorsPerProxiedConnection - maxOtherConnections
 	amqp := min(min(len(c.Nodes), balancedNodes)*c.ConnectionMax, processLimit)
 	return BalancerLimits{
 		AMQPConnectionMax:       amqp,
 		ManagementConnectionMax: maxManagementConnections,
 		StatsConnectionMax:      maxStatsConnections,
 		MetricsConnectionMax:    maxMetricsConnections,
-		DescriptorLimit:         descriptorsPerProxied*(amqp+maxOtherConnections) + balancerDescriptors,
+		DescriptorLimit:         descriptorsPerProxiedConnection*(amqp+maxOtherConnections) + balancerDescriptors,
 		OldWorkers:              oldWorkers,
 	}
 }
@@ -101,7 +101,7 @@ const (
 	// log. Two logs can be in memory at once, because one is being written while the previous log is flushed
 	// to the queues' segment files. In addition, an idle node uses 130 MiB, which is a fifth of the watermark
 	// with a memory limit of 1 GiB.
-	walsInMemory = 5
+	watermarkToWALRatio = 5
 )
 
 // WALSize returns the size in bytes at which the write-ahead log is closed and flushed to the queues'
@@ -112,7 +112,7 @@ const (
 // The memory alarm would then never clear, because the log is flushed only when it is full, and blocked
 // publishers cannot fill it (observed with 1 GiB of memory and 64 KiB messages).
 func (c *Cluster) WALSize() int64 {
-	size := int64(float64(c.MemoryLimit.Bytes()) * c.MemoryHighWatermark / walsInMemory)
+	size := int64(float64(c.MemoryLimit.Bytes()) * c.MemoryHighWatermark / watermarkToWALRatio)
 	if size >= DefaultWALSize {
 		return 0
 	}

@@ -99,15 +99,15 @@ func TestNamesIncludeTheStackName(t *testing.T) {
 func TestEndpointsOfUsers(t *testing.T) {
 	c, err := stackconfig.New("dev", topology.Config{TLS: topology.TLSRequired})
 	require.NoError(t, err)
-	admin := c.Outputs(topology.Secrets{AdminPassword: "admin's"})
-	admin.Users = map[string]topology.UserOutput{"app": c.UserOutput("app", "p@ss", "shop")}
-	app := admin.AsUser("app")
-	assert.Equal(t, "amqps://app:p%40ss@127.0.0.1:5771/shop", app.AMQPURL)
-	assert.Equal(t, []string{app.AMQPURL}, app.BalancedAMQPURLs)
-	assert.Equal(t, "amqps://app:p%40ss@127.0.0.1:5773/shop", app.AMQPURLs[1])
-	assert.Equal(t, "admin's", app.Password, "the administrator's password must not change")
-	assert.Equal(t, admin, app.AsAdministrator())
-	assert.Equal(t, admin, admin.AsAdministrator())
+	adminOutputs := c.Outputs(topology.Secrets{AdminPassword: "admin's"})
+	adminOutputs.Users = map[string]topology.UserOutput{"app": c.UserOutput("app", "p@ss", "shop")}
+	appOutputs := adminOutputs.AsUser("app")
+	assert.Equal(t, "amqps://app:p%40ss@127.0.0.1:5771/shop", appOutputs.AMQPURL)
+	assert.Equal(t, []string{appOutputs.AMQPURL}, appOutputs.BalancedAMQPURLs)
+	assert.Equal(t, "amqps://app:p%40ss@127.0.0.1:5773/shop", appOutputs.AMQPURLs[1])
+	assert.Equal(t, "admin's", appOutputs.Password, "the administrator's password must not change")
+	assert.Equal(t, adminOutputs, appOutputs.AsAdministrator())
+	assert.Equal(t, adminOutputs, adminOutputs.AsAdministrator())
 	assert.Empty(t, topology.Outputs{}.AsAdministrator().AMQPURL)
 }
 

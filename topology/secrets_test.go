@@ -17,13 +17,13 @@ func TestSecretsAreRedacted(t *testing.T) {
 	slog.New(slog.NewTextHandler(&log, nil)).Info("secrets", "s", s, "p", &s)
 	asJSON, err := json.Marshal(map[string]any{"s": s, "p": &s})
 	require.NoError(t, err)
-	for _, shown := range []string{
+	for _, output := range []string{
 		s.String(), s.GoString(), fmt.Sprint(s), fmt.Sprintf("%v %+v %#v %s %q %x %d", s, s, s, s, s, s, s),
 		fmt.Sprintf("%+v", struct{ S Secrets }{s}), fmt.Sprintf("%+v", &s), log.String(), string(asJSON),
 	} {
-		assert.NotContains(t, shown, "hunter2")
-		assert.NotContains(t, shown, "68756e74657232", "the secret must not appear in hexadecimal either")
-		assert.Contains(t, shown, "redacted")
+		assert.NotContains(t, output, "hunter2")
+		assert.NotContains(t, output, "68756e74657232", "the secret must not appear in hexadecimal either")
+		assert.Contains(t, output, "redacted")
 	}
 }
 
@@ -31,8 +31,8 @@ func TestAgentPasswordDependsOnlyOnTheCookie(t *testing.T) {
 	password := Secrets{ErlangCookie: "COOKIE"}.AgentPassword()
 	assert.Equal(t, "rVFJ4kDjvcAT2Ootj48SXFLkgThvfKy5", password,
 		"changing the derivation would lock the agent out of existing clusters")
-	others := Secrets{ErlangCookie: "COOKIE", AdminPassword: "a", StatsPassword: "b"}
-	assert.Equal(t, password, others.AgentPassword())
+	withOtherPasswords := Secrets{ErlangCookie: "COOKIE", AdminPassword: "a", StatsPassword: "b"}
+	assert.Equal(t, password, withOtherPasswords.AgentPassword())
 	assert.NotEqual(t, password, Secrets{ErlangCookie: "COOKIF"}.AgentPassword())
 	assert.Regexp(t, `^[A-Za-z0-9_-]{32}$`, password, "the password must not need quoting")
 }

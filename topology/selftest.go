@@ -95,12 +95,12 @@ func (s SelfTest) Reason(feature Feature) (reason string, failed bool) {
 // CheckOTPForData returns an error if data that was written with one major version of Erlang/OTP cannot be
 // used with another. RabbitMQ does not support downgrades, and Khepri's log contains compiled functions
 // that an older Erlang cannot load. A version of 0 means unknown and is accepted.
-func CheckOTPForData(written, next int) error {
-	if next == 0 || next >= written {
+func CheckOTPForData(dataOTP, next int) error {
+	if next == 0 || next >= dataOTP {
 		return nil
 	}
 	return fmt.Errorf("the data was written with Erlang/OTP %d, and RabbitMQ does not support going back to "+
-		"OTP %d", written, next)
+		"OTP %d", dataOTP, next)
 }
 
 // CheckOTPForRollingRestart is like [CheckOTPForData], but for a rolling restart of a cluster of the given

@@ -18,7 +18,7 @@ import (
 var tlsSecrets = topology.Secrets{AdminPassword: "a", StatsPassword: "b", ErlangCookie: "c"}
 
 // clusterWithTLS returns the default cluster with the given TLS mode.
-func withTLS(t *testing.T, mode topology.TLS) *topology.Cluster {
+func clusterWithTLS(t *testing.T, mode topology.TLS) *topology.Cluster {
 	t.Helper()
 	c, err := stackconfig.New("test", topology.Config{TLS: mode})
 	require.NoError(t, err)
@@ -32,16 +32,16 @@ func TestPortsWithTLS(t *testing.T) {
 		}
 		return ports
 	}
-	assert.Equal(t, []int{5673, 15673, 5671, 15671, 8404}, hostPorts(withTLS(t, topology.TLSOff)))
+	assert.Equal(t, []int{5673, 15673, 5671, 15671, 8404}, hostPorts(clusterWithTLS(t, topology.TLSOff)))
 	assert.Equal(t, []int{5673, 5773, 15673, 15773, 5671, 5771, 15671, 15771, 8404, 8504},
-		hostPorts(withTLS(t, topology.TLSOptional)))
-	assert.Equal(t, []int{5773, 15773, 5771, 15771, 8504}, hostPorts(withTLS(t, topology.TLSRequired)))
-	hosts, err := stackconfig.New("test",
+		hostPorts(clusterWithTLS(t, topology.TLSOptional)))
+	assert.Equal(t, []int{5773, 15773, 5771, 15771, 8504}, hostPorts(clusterWithTLS(t, topology.TLSRequired)))
+	multiHost, err := stackconfig.New("test",
 		topology.Config{TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c")})
 	require.NoError(t, err)
-	assert.Equal(t, []int{5772, 15772, 5771, 15771, 8504}, hostPorts(hosts))
-	assert.NotContains(t, hosts.HostPorts(), topology.AMQPPort)
-	assert.NotContains(t, hosts.HostPorts(), topology.ManagementPort)
+	assert.Equal(t, []int{5772, 15772, 5771, 15771, 8504}, hostPorts(multiHost))
+	assert.NotContains(t, multiHost.HostPorts(), topology.AMQPPort)
+	assert.NotContains(t, multiHost.HostPorts(), topology.ManagementPort)
 }
 
 // In a multi-host stack, metrics are published for a Prometheus on another host, over TLS if it is enabled.
@@ -85,7 +85,7 @@ func TestMetricsPortsArePublishedOnlyWithHosts(t *testing.T) {
 
 func TestOutputsWithTLS(t *testing.T) {
 	for _, mode := range []topology.TLS{topology.TLSOptional, topology.TLSRequired} {
-		c := withTLS(t, mode)
+		c := clusterWithTLS(t, mode)
 		out := c.Outputs(tlsSecrets)
 		for _, url := range append([]string{out.AMQPURL, out.InternalAMQPURL}, out.AMQPURLs...) {
 			assert.True(t, strings.HasPrefix(url, "amqps://"), mode)
@@ -108,7 +108,7 @@ func TestNamesOfCertificates(t *testing.T) {
 		c.CertificateNames("rabbit1"))
 	assert.Equal(t, []string{"mq.example.com"}, c.ServerNames())
 	assert.Equal(t, "mq.example.com", c.Outputs(tlsSecrets).TLSServerName)
-	assert.Equal(t, []string{"127.0.0.1"}, withTLS(t, topology.TLSOptional).ServerNames())
+	assert.Equal(t, []string{"127.0.0.1"}, clusterWithTLS(t, topology.TLSOptional).ServerNames())
 }
 
 // HAProxy verifies a node on another host by host name, so a custom certificate must include that name.

@@ -32,14 +32,14 @@ func TestAgentCheckResponses(t *testing.T) {
 	defer server.Close()
 	address := server.Listener.Addr().String()
 	for _, c := range []struct {
-		verdict readiness
-		answer  string
+		readiness readiness
+		answer    string
 	}{
 		{readiness{State: stateReady}, "ready up\n"},
 		{readiness{stateDrain, "the node is stopping"}, "drain up #the node is stopping\n"},
 		{readiness{stateDown, "no majority"}, "ready down #no majority\n"},
 	} {
-		result = c.verdict
+		result = c.readiness
 		assert.Equal(t, c.answer, sendAgentCheck(t, address))
 	}
 }

@@ -15,16 +15,16 @@ import (
 
 // nodeData provides access to the RabbitMQ data on a node's volume.
 type nodeData struct {
-	// home is the mount point of the volume, and node is the node's name.
-	home, node string
+	// volumePath is the mount point of the volume, and node is the node's name.
+	volumePath, node string
 }
 
 // directory returns RabbitMQ's data directory for the node.
-func (d nodeData) directory() string { return filepath.Join(d.home, "mnesia", d.node) }
+func (d nodeData) directory() string { return filepath.Join(d.volumePath, "mnesia", d.node) }
 
 // identityFile returns the path of the file that records which cluster the data belongs to. The agent needs
 // this record while RabbitMQ is not running and so cannot be queried.
-func (d nodeData) identityFile() string { return filepath.Join(d.home, topology.IdentityFile) }
+func (d nodeData) identityFile() string { return filepath.Join(d.volumePath, topology.IdentityFile) }
 
 // serialFile returns the path of the file in which RabbitMQ counts its boots.
 func (d nodeData) serialFile() string { return filepath.Join(d.directory(), "rabbit_serial") }

@@ -15,7 +15,9 @@ import (
 
 var series43 = topology.Series{Major: 4, Minor: 3}
 
-func emptyVolume(t *testing.T) nodeData { return nodeData{home: t.TempDir(), node: "rabbit@rabbit1"} }
+func emptyVolume(t *testing.T) nodeData {
+	return nodeData{volumePath: t.TempDir(), node: "rabbit@rabbit1"}
+}
 
 // writeData creates the node's data directory with one file in it, named "msg".
 func writeData(t *testing.T, d nodeData) {
@@ -153,17 +155,17 @@ func TestFlagsFileIsKeptIfItSelectsTheMetadataStore(t *testing.T) {
 	d := emptyVolume(t)
 	// removesEmptyFile creates an empty feature flags file, and reports whether it is removed on RabbitMQ
 	// 4.minor.
-	drops := func(minor int) bool {
+	removesEmptyFile := func(minor int) bool {
 		require.NoError(t, os.WriteFile(d.directory()+flagsSuffix, nil, 0o600))
 		removed, err := d.removeEmptyFlagsFile(topology.Series{Major: 4, Minor: minor})
 		require.NoError(t, err)
 		return removed
 	}
 	writeData(t, d)
-	assert.True(t, drops(2), "during a first boot, there is no data to protect")
+	assert.True(t, removesEmptyFile(2), "during a first boot, there is no data to protect")
 	require.NoError(t, d.recordIdentity(rabbitmq.Identity{ClusterID: "id-1", Version: "4.2.9"}))
-	assert.False(t, drops(2), "in 4.2, the flag selects the metadata store")
-	assert.True(t, drops(3), "4.3 always uses Khepri")
+	assert.False(t, removesEmptyFile(2), "in 4.2, the flag selects the metadata store")
+	assert.True(t, removesEmptyFile(3), "4.3 always uses Khepri")
 }
 
 func TestInstalledFilesAreForOneAccountOnly(t *testing.T) {

@@ -124,10 +124,10 @@ func removeStaleFile(file string) error {
 
 // firstMissingFile searches RabbitMQ configuration files for paths inside directory, and returns the first
 // such path that does not exist. It returns an empty string if they all exist.
-func firstMissingFile(directory string, configurations ...string) string {
+func firstMissingFile(directory string, configFiles ...string) string {
 	reference := regexp.MustCompile(regexp.QuoteMeta(directory) + `/[A-Za-z0-9._-]+`)
-	for _, configuration := range configurations {
-		text, err := os.ReadFile(configuration)
+	for _, configFile := range configFiles {
+		text, err := os.ReadFile(configFile)
 		if err != nil {
 			// Some configuration files are optional. If a required one is missing, RabbitMQ reports that itself.
 			continue

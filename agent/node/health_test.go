@@ -18,13 +18,13 @@ import (
 )
 
 // sendPulse sends a pulse to the agent as a node does.
-func sendPulse(t *testing.T, text string) {
+func sendPulse(t *testing.T, pulse string) {
 	t.Helper()
 	conn, err := net.Dial("udp4", fmt.Sprintf("127.0.0.1:%d", topology.AgentPort))
 	require.NoError(t, err)
 	defer conn.Close()
 	// Ignore the error, because the write can fail until the agent is listening.
-	_, _ = conn.Write([]byte(text))
+	_, _ = conn.Write([]byte(pulse))
 }
 
 func TestReadinessFollowsThePulses(t *testing.T) {
@@ -33,10 +33,10 @@ func TestReadinessFollowsThePulses(t *testing.T) {
 	assert.Equal(t, stateReady, a.readiness().State, "a node is ready until its first pulse")
 
 	// awaitState keeps sending a pulse until the node's readiness is want.
-	awaitState := func(want readinessState, text string) {
+	awaitState := func(want readinessState, pulse string) {
 		t.Helper()
 		assert.Eventually(t, func() bool {
-			sendPulse(t, text)
+			sendPulse(t, pulse)
 			return a.readiness().State == want
 		}, 20*time.Second, 200*time.Millisecond)
 	}
@@ -55,7 +55,7 @@ func TestStoppingNodeWaitsForLoadBalancers(t *testing.T) {
 	server := httptest.NewServer(a.handler())
 	defer server.Close()
 	// sendCheck sends an agent check as a load balancer does.
-	ask := func() {
+	sendCheck := func() {
 		conn, err := net.Dial("tcp", server.Listener.Addr().String())
 		require.NoError(t, err)
 		defer conn.Close()
@@ -63,19 +63,19 @@ func TestStoppingNodeWaitsForLoadBalancers(t *testing.T) {
 		require.NoError(t, err)
 		_, _ = io.ReadAll(conn) // The handler records the check before it closes the connection.
 	}
-	ask()
+	sendCheck()
 	a.store.set(peer.Stopping, "")
-	known := make(chan struct{})
+	waitEnded := make(chan struct{})
 	go func() {
 		a.awaitLoadBalancers(t.Context())
-		close(known)
+		close(waitEnded)
 	}()
 	select {
-	case <-known:
+	case <-waitEnded:
 		t.Fatal("the wait ended before the load balancer had checked again")
 	case <-time.After(200 * time.Millisecond):
 	}
-	ask()
-	<-known
+	sendCheck()
+	<-waitEnded
 	assert.Zero(t, a.agentCheck.countUninformed(stateDrain, time.Now()))
 }

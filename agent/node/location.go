@@ -23,8 +23,8 @@ func CheckDataLocation() error { return checkDataLocation(topology.NodeVolumePat
 // directory is mounted at data and the node's volume is mounted at volume. Otherwise the volume is mounted
 // at data, and the path volume does not exist.
 func checkDataLocation(volume, data string) error {
-	usesDirectory := !isMissing(volume)
-	if !usesDirectory {
+	usesHostDirectory := !isMissing(volume)
+	if !usesHostDirectory {
 		volume = data
 	}
 	var location topology.DataLocation
@@ -37,11 +37,11 @@ func checkDataLocation(volume, data string) error {
 	if err := json.Unmarshal(text, &location); err != nil {
 		return fmt.Errorf("parsing %s: %w", topology.LocationFile, err)
 	}
-	if usesDirectory != (location.Directory != "") {
+	if usesHostDirectory != (location.Directory != "") {
 		return errors.New("the node's data was moved to a location that this container does not mount: run " +
 			"`warren up`")
 	}
-	if !usesDirectory {
+	if !usesHostDirectory {
 		return nil
 	}
 	token, err := os.ReadFile(filepath.Join(data, topology.TokenFile))

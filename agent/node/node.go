@@ -82,7 +82,7 @@ func New(desired plan.Desired, cookie string, log *slog.Logger) *Agent {
 		exited:        make(chan struct{}),
 		stoppingPeers: map[plan.NodeName]bool{},
 		peers:         peer.NewClient(nil),
-		data:          nodeData{home: topology.DataPath, node: string(desired.Self)},
+		data:          nodeData{volumePath: topology.DataPath, node: string(desired.Self)},
 	}
 	a.tools = rabbitmq.LocalTools{Start: a.reaper.Start, Wait: a.reaper.Wait}
 	a.rabbit = rabbitmq.ForAgent(cookie, a.tools, nil)

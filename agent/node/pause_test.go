@@ -13,8 +13,8 @@ import (
 // wantDelay is how much longer the pause lasts after the last keepalive.
 func TestPauseEndsAutomatically(t *testing.T) {
 	for name, test := range map[string]struct {
-		then  func(backup net.Conn, stop chan struct{})
-		lasts time.Duration
+		afterKeepalives func(backup net.Conn, stop chan struct{})
+		wantDelay       time.Duration
 	}{
 		"the backup disconnects": {func(backup net.Conn, _ chan struct{}) { _ = backup.Close() }, 0},
 		"the backup is silent":   {func(net.Conn, chan struct{}) {}, pauseTimeout},
@@ -31,10 +31,10 @@ func TestPauseEndsAutomatically(t *testing.T) {
 					time.Sleep(time.Minute)
 					_, _ = backup.Write([]byte{'\n'})
 				}
-				test.then(backup, stop)
+				test.afterKeepalives(backup, stop)
 			}()
 			holdPause(agent, pauseTimeout, stop)
-			assert.Equal(t, time.Hour+test.lasts, time.Since(began), name)
+			assert.Equal(t, time.Hour+test.wantDelay, time.Since(began), name)
 		})
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 // exporterCheckInterval is how often an agent checks whether it is responsible for exporting the cluster's
 // metrics.
-const electionInterval = 5 * time.Second
+const exporterCheckInterval = 5 * time.Second
 
 // exportClusterMetrics exports the metrics of the whole cluster whenever this agent's node is the first
 // seed that is up, until ctx is done. Only one agent exports them, because listing many queues is
@@ -24,7 +24,7 @@ const electionInterval = 5 * time.Second
 func (a *Agent) exportClusterMetrics(ctx context.Context) {
 	var watched []plan.NodeName
 	stop := func() {}
-	for wait.Sleep(ctx, electionInterval) == nil {
+	for wait.Sleep(ctx, exporterCheckInterval) == nil {
 		var nodes []plan.NodeName
 		if a.isExporter(ctx) {
 			var err error

@@ -63,7 +63,7 @@ func (s *statusStore) setMetrics(metrics []prometheus.Metric) {
 func (*statusStore) Describe(chan<- *prometheus.Desc) {}
 
 // Collect collects the metrics of the agent and of the cluster.
-func (s *statusStore) Collect(to chan<- prometheus.Metric) {
+func (s *statusStore) Collect(out chan<- prometheus.Metric) {
 	s.mu.Lock()
 	status := s.status
 	metrics := s.metrics
@@ -73,13 +73,13 @@ func (s *statusStore) Collect(to chan<- prometheus.Metric) {
 		if status.Phase == phase {
 			value = 1
 		}
-		to <- prometheus.MustNewConstMetric(phaseDesc, prometheus.GaugeValue, value, string(phase))
+		out <- prometheus.MustNewConstMetric(phaseDesc, prometheus.GaugeValue, value, string(phase))
 	}
 	for desc, t := range map[*prometheus.Desc]time.Time{sinceDesc: status.Since, clockDesc: time.Now()} {
-		to <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(t.UnixMilli())/1000)
+		out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(t.UnixMilli())/1000)
 	}
 	for _, m := range metrics {
-		to <- m
+		out <- m
 	}
 }
 

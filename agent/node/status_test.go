@@ -17,7 +17,7 @@ import (
 )
 
 // startAgents starts the HTTP servers of agents for the given seeds, and connects them to each other.
-func startAgents(t *testing.T, names ...plan.NodeName) (all []*Agent, servers []*httptest.Server) {
+func startAgents(t *testing.T, names ...plan.NodeName) (testAgents []*Agent, servers []*httptest.Server) {
 	t.Helper()
 	var seeds []plan.DesiredNode
 	addresses := map[string]string{}
@@ -34,16 +34,16 @@ func startAgents(t *testing.T, names ...plan.NodeName) (all []*Agent, servers []
 		t.Cleanup(server.Close)
 		a.peers = peers
 		addresses[name.Host()] = server.Listener.Addr().String()
-		all = append(all, a)
+		testAgents = append(testAgents, a)
 		servers = append(servers, server)
 	}
-	return all, servers
+	return testAgents, servers
 }
 
 func TestStatus(t *testing.T) {
-	all, _ := startAgents(t, "rabbit@rabbit1")
-	all[0].store.set(peer.Stopping, "some reason")
-	status, err := all[0].peers.Status(t.Context(), "rabbit1")
+	testAgents, _ := startAgents(t, "rabbit@rabbit1")
+	testAgents[0].store.set(peer.Stopping, "some reason")
+	status, err := testAgents[0].peers.Status(t.Context(), "rabbit1")
 	require.NoError(t, err)
 	assert.Equal(t, peer.Stopping, status.Phase)
 	assert.Equal(t, "some reason", status.Reason)
@@ -51,13 +51,13 @@ func TestStatus(t *testing.T) {
 }
 
 func TestMetricsIncludePhaseAndTime(t *testing.T) {
-	all, _ := startAgents(t, "rabbit@rabbit1")
-	all[0].store.set(peer.Stopping, "some reason")
-	ends := prometheus.NewDesc("warren_ends", "When it ends.", []string{"host"}, nil)
-	all[0].store.setMetrics([]prometheus.Metric{
-		prometheus.MustNewConstMetric(ends, prometheus.GaugeValue, 0.5, "rabbit2"),
+	testAgents, _ := startAgents(t, "rabbit@rabbit1")
+	testAgents[0].store.set(peer.Stopping, "some reason")
+	expiryDesc := prometheus.NewDesc("warren_ends", "When it ends.", []string{"host"}, nil)
+	testAgents[0].store.setMetrics([]prometheus.Metric{
+		prometheus.MustNewConstMetric(expiryDesc, prometheus.GaugeValue, 0.5, "rabbit2"),
 	})
-	body := assert.HTTPBody(all[0].handler().ServeHTTP, http.MethodGet, "/metrics", nil)
+	body := assert.HTTPBody(testAgents[0].handler().ServeHTTP, http.MethodGet, "/metrics", nil)
 	assert.Contains(t, body, `warren_agent_phase{phase="stopping"} 1`)
 	assert.Contains(t, body, `warren_agent_phase{phase="running"} 0`)
 	assert.Regexp(t, `warren_agent_time_seconds 1\.\d+e\+09\n`, body)
@@ -66,7 +66,7 @@ func TestMetricsIncludePhaseAndTime(t *testing.T) {
 }
 
 func TestTheFirstSeedThatIsUpExportsTheMetricsOfTheCluster(t *testing.T) {
-	all, servers := startAgents(t, "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3")
+	testAgents, servers := startAgents(t, "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3")
 	exporters := func(agents []*Agent) (names []string) {
 		for _, a := range agents {
 			if a.isExporter(t.Context()) {
@@ -75,16 +75,16 @@ func TestTheFirstSeedThatIsUpExportsTheMetricsOfTheCluster(t *testing.T) {
 		}
 		return names
 	}
-	for _, a := range all {
+	for _, a := range testAgents {
 		a.store.set(peer.Running, "")
 	}
-	assert.Empty(t, exporters(all), "all nodes are still booting")
-	for _, a := range all {
+	assert.Empty(t, exporters(testAgents), "all nodes are still booting")
+	for _, a := range testAgents {
 		a.hasBooted.Store(true)
 	}
-	assert.Equal(t, []string{"rabbit1"}, exporters(all))
-	all[0].store.set(peer.Stopping, "")
-	assert.Equal(t, []string{"rabbit2"}, exporters(all))
+	assert.Equal(t, []string{"rabbit1"}, exporters(testAgents))
+	testAgents[0].store.set(peer.Stopping, "")
+	assert.Equal(t, []string{"rabbit2"}, exporters(testAgents))
 	servers[1].Close()
-	assert.Equal(t, []string{"rabbit3"}, exporters(all[2:]), "rabbit2 is dead")
+	assert.Equal(t, []string{"rabbit3"}, exporters(testAgents[2:]), "rabbit2 is dead")
 }

@@ -99,17 +99,17 @@ func (a *Agent) runRequests(ctx context.Context, node string) error {
 		return err
 	}
 
-	answers := make([]string, len(requests))
+	rejections := make([]string, len(requests))
 	for i, r := range requests {
 		err := a.rabbit.Do(ctx, node, time.Minute, r.Method, r.Path, r.Body, nil)
 		if statusErr, ok := errors.AsType[*rabbitmq.StatusError](err); ok {
-			answers[i] = cmp.Or(statusErr.Reason, statusErr.Error())
+			rejections[i] = cmp.Or(statusErr.Reason, statusErr.Error())
 		} else if err != nil {
 			return err
 		}
 	}
 
-	text, err = json.Marshal(answers)
+	text, err = json.Marshal(rejections)
 	if err != nil {
 		return err
 	}

@@ -67,9 +67,9 @@ func (c *callRecorder) TransferLeadership(
 }
 
 func (c *callRecorder) ChangeReplica(
-	_ context.Context, node string, q rabbitmq.QueueName, on string, add bool,
+	_ context.Context, node string, q rabbitmq.QueueName, member string, add bool,
 ) error {
-	return c.record("eval %s %s %s %t", node, q.Name, on, add)
+	return c.record("eval %s %s %s %t", node, q.Name, member, add)
 }
 
 func (c *callRecorder) Start(context.Context) error        { return c.record("start") }
@@ -78,16 +78,16 @@ func (c *callRecorder) SetDataAside(context.Context) error { return c.record("as
 
 // twoNodeState returns a cluster of two serving nodes that run the given version.
 func twoNodeState(version string) plan.State {
-	v := plan.State{ClusterID: "id", Flags: []plan.FeatureFlag{
+	state := plan.State{ClusterID: "id", Flags: []plan.FeatureFlag{
 		{Name: "new", Stable: true}, {Name: "old", Stable: true, Enabled: true}, {Name: "experimental"},
 	}}
 	for _, n := range []plan.NodeName{rabbit1, rabbit2} {
-		v.Nodes = append(v.Nodes, plan.Node{
+		state.Nodes = append(state.Nodes, plan.Node{
 			Name: n, State: plan.Serving, Member: plan.Known(true), ClusterID: plan.Known("id"),
 			Version: plan.Known(version),
 		})
 	}
-	return v
+	return state
 }
 
 // Each case lists an action, the RabbitMQ version of the cluster if that matters, and the one call that
@@ -100,10 +100,10 @@ func TestEveryActionIsOneCall(t *testing.T) {
 		a.Verb = verb
 		return a
 	}
-	stream, dots, nonMember := quorum, quorum, quorum
+	stream, unaddressable, nonMember := quorum, quorum, quorum
 	nonMember.Node = "rabbit@left"
 	// The name ".." cannot be used in a URL of the management API.
-	dots.Queue.Name = ".."
+	unaddressable.Queue.Name = ".."
 	stream.QueueType = plan.Stream
 	for _, test := range []struct {
 		action  plan.Action
@@ -133,19 +133,20 @@ func TestEveryActionIsOneCall(t *testing.T) {
 		{withVerb(plan.AddReplica, stream), "4.3.6", "eval rabbit@rabbit2 q rabbit@rabbit1 true"},
 		{withVerb(plan.RemoveReplica, stream), "4.3.6", "eval rabbit@rabbit2 q rabbit@rabbit1 false"},
 		{withVerb(plan.RemoveReplica, nonMember), "4.3.6", "eval rabbit@rabbit1 q rabbit@left false"},
-		{withVerb(plan.AddReplica, dots), "4.3.6", "eval rabbit@rabbit2 .. rabbit@rabbit1 true"},
+		{withVerb(plan.AddReplica, unaddressable), "4.3.6", "eval rabbit@rabbit2 .. rabbit@rabbit1 true"},
 	} {
 		c := &callRecorder{}
-		actor := &reconcile.Executor{RabbitMQ: c, Tools: c, Host: c}
-		require.NoError(t, actor.Do(t.Context(), test.action, twoNodeState(test.version)))
+		executor := &reconcile.Executor{RabbitMQ: c, Tools: c, Host: c}
+		require.NoError(t, executor.Do(t.Context(), test.action, twoNodeState(test.version)))
 		assert.Equal(t, []string{test.want}, c.calls, test.action.String())
 	}
 }
 
 func TestResetAlsoStopsTheErlangVM(t *testing.T) {
 	c := &callRecorder{}
-	actor := &reconcile.Executor{RabbitMQ: c, Tools: c}
-	require.NoError(t, actor.Do(t.Context(), plan.Action{Verb: plan.ResetNode, Node: rabbit1}, twoNodeState("")))
+	executor := &reconcile.Executor{RabbitMQ: c, Tools: c}
+	require.NoError(t,
+		executor.Do(t.Context(), plan.Action{Verb: plan.ResetNode, Node: rabbit1}, twoNodeState("")))
 	assert.Equal(t, []string{
 		"rabbitmqctl -n rabbit@rabbit1 stop_app", "rabbitmqctl -n rabbit@rabbit1 reset",
 		"rabbitmqctl -n rabbit@rabbit1 stop",
@@ -154,19 +155,19 @@ func TestResetAlsoStopsTheErlangVM(t *testing.T) {
 
 func TestImpossibleActionsFail(t *testing.T) {
 	c := &callRecorder{}
-	actor := &reconcile.Executor{RabbitMQ: c, Tools: c}
-	err := actor.Do(t.Context(), plan.Action{Verb: plan.StopNode, Node: rabbit1}, twoNodeState(""))
+	executor := &reconcile.Executor{RabbitMQ: c, Tools: c}
+	err := executor.Do(t.Context(), plan.Action{Verb: plan.StopNode, Node: rabbit1}, twoNodeState(""))
 	require.ErrorContains(t, err, "in the node's own container")
-	err = actor.Do(t.Context(), plan.Action{Verb: plan.ForgetNode, Node: rabbit1}, plan.State{})
+	err = executor.Do(t.Context(), plan.Action{Verb: plan.ForgetNode, Node: rabbit1}, plan.State{})
 	require.ErrorContains(t, err, "no member of the cluster is running")
-	err = actor.Do(t.Context(), plan.Action{Verb: plan.DeleteNode, Node: rabbit1}, twoNodeState(""))
+	err = executor.Do(t.Context(), plan.Action{Verb: plan.DeleteNode, Node: rabbit1}, twoNodeState(""))
 	require.ErrorContains(t, err, "an agent cannot run")
 	assert.Empty(t, c.calls)
 }
 
 func TestTransfersAreBatched(t *testing.T) {
 	c := &callRecorder{}
-	actor := &reconcile.Executor{RabbitMQ: c, Tools: c}
-	require.NoError(t, actor.Transfer(t.Context(), make([]plan.Action, 333)))
+	executor := &reconcile.Executor{RabbitMQ: c, Tools: c}
+	require.NoError(t, executor.Transfer(t.Context(), make([]plan.Action, 333)))
 	assert.Equal(t, []string{"transfer  333"}, c.calls)
 }

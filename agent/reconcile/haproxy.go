@@ -39,8 +39,8 @@ func SetHAProxyFile(ctx context.Context, socket, kind, file, text string) error 
 }
 
 // expectResponse sends a command, and returns an error unless the response contains want.
-func expectResponse(ctx context.Context, socket, text, want string) error {
-	response, err := sendCommand(ctx, socket, text)
+func expectResponse(ctx context.Context, socket, command, want string) error {
+	response, err := sendCommand(ctx, socket, command)
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func expectResponse(ctx context.Context, socket, text, want string) error {
 
 // sendCommand sends a command to the runtime API and returns the response. HAProxy closes the connection
 // after responding.
-func sendCommand(ctx context.Context, socket, text string) (string, error) {
+func sendCommand(ctx context.Context, socket, command string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", socket)
@@ -65,7 +65,7 @@ func sendCommand(ctx context.Context, socket, text string) (string, error) {
 			return "", err
 		}
 	}
-	if _, err := io.WriteString(conn, text); err != nil {
+	if _, err := io.WriteString(conn, command); err != nil {
 		return "", fmt.Errorf("writing to HAProxy's runtime API: %w", err)
 	}
 	response, err := io.ReadAll(conn)

@@ -14,7 +14,9 @@ import (
 // startFakeHAProxy serves HAProxy's runtime API on a Unix socket. responses maps the first word of a
 // command to the response. The returned function stops the server and returns the commands that it has
 // received.
-func startFakeHAProxy(t *testing.T, answers map[string]string) (socket string, received func() []string) {
+func startFakeHAProxy(
+	t *testing.T, responses map[string]string,
+) (socket string, stopAndListCommands func() []string) {
 	t.Helper()
 	socket = filepath.Join(t.TempDir(), "s")
 	l, err := net.Listen("unix", socket)
@@ -28,7 +30,7 @@ func startFakeHAProxy(t *testing.T, answers map[string]string) (socket string, r
 			if err != nil {
 				return
 			}
-			commands <- handleCommand(conn, answers)
+			commands <- handleCommand(conn, responses)
 		}
 	}()
 	return socket, func() []string {
@@ -45,7 +47,7 @@ func startFakeHAProxy(t *testing.T, answers map[string]string) (socket string, r
 
 // handleCommand reads one command from conn, responds to it, and returns the command. A command that
 // contains "<<" has a payload, which ends with an empty line.
-func handleCommand(conn net.Conn, answers map[string]string) string {
+func handleCommand(conn net.Conn, responses map[string]string) string {
 	defer conn.Close()
 	reader := bufio.NewReader(conn)
 	text, _ := reader.ReadString('\n')
@@ -57,12 +59,12 @@ func handleCommand(conn net.Conn, answers map[string]string) string {
 		text += line
 	}
 	word, _, _ := strings.Cut(text, " ")
-	_, _ = conn.Write([]byte(answers[word]))
+	_, _ = conn.Write([]byte(responses[word]))
 	return text
 }
 
 func TestSetHAProxyFile(t *testing.T) {
-	socket, received := startFakeHAProxy(t, map[string]string{
+	socket, stopAndListCommands := startFakeHAProxy(t, map[string]string{
 		"abort": "No ongoing transaction!\n", "set": "Transaction created for certificate /c!\n",
 		"commit": "Committing /c.\nSuccess!\n",
 	})
@@ -70,15 +72,15 @@ func TestSetHAProxyFile(t *testing.T) {
 	require.NoError(t, SetHAProxyFile(t.Context(), socket, CAFile, "/ca", "root\n"))
 	assert.Equal(t, []string{"abort ssl cert /c\n", "set ssl cert /c <<\nkey\nchain\n\n",
 		"commit ssl cert /c\n", "abort ssl ca-file /ca\n", "set ssl ca-file /ca <<\nroot\n\n",
-		"commit ssl ca-file /ca\n"}, received())
+		"commit ssl ca-file /ca\n"}, stopAndListCommands())
 }
 
 func TestSetHAProxyFileErrors(t *testing.T) {
-	socket, received := startFakeHAProxy(t, map[string]string{"set": "unable to load certificate\n"})
+	socket, stopAndListCommands := startFakeHAProxy(t, map[string]string{"set": "unable to load certificate\n"})
 	err := SetHAProxyFile(t.Context(), socket, CertificateFile, "/c", "secret\n")
 	require.ErrorContains(t, err, "unable to load certificate")
 	assert.NotContains(t, err.Error(), "secret")
-	assert.Len(t, received(), 2, "a rejected certificate must not be committed")
+	assert.Len(t, stopAndListCommands(), 2, "a rejected certificate must not be committed")
 
 	assert.ErrorContains(t, SetHAProxyFile(t.Context(), socket, CertificateFile, "/c", "a\n\nb"), "empty line")
 	assert.Error(t, SetHAProxyFile(t.Context(), socket, CertificateFile, "/c", "a"), "the socket is closed")

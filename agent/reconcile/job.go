@@ -115,20 +115,20 @@ func saveStatus(status JobStatus) error {
 
 // watchdog fires when a job has made no progress for stallTimeout.
 type watchdog struct {
-	timer *time.Timer
-	steps map[string]bool
-	count int64
+	timer      *time.Timer
+	seenSteps  map[string]bool
+	lastCopied int64
 }
 
 func newWatchdog(stalled func()) *watchdog {
-	return &watchdog{timer: time.AfterFunc(stallTimeout, stalled), steps: map[string]bool{}}
+	return &watchdog{timer: time.AfterFunc(stallTimeout, stalled), seenSteps: map[string]bool{}}
 }
 
 // recordStep records an action or a wait. Only the first occurrence of each description counts as progress,
 // because a job may be repeating the same steps forever.
 func (w *watchdog) recordStep(description string) {
-	if !w.steps[description] {
-		w.steps[description] = true
+	if !w.seenSteps[description] {
+		w.seenSteps[description] = true
 		w.timer.Reset(stallTimeout)
 	}
 }
@@ -136,8 +136,8 @@ func (w *watchdog) recordStep(description string) {
 // recordCopied records the result of [plan.State.CopyProgress], which is 0 if no replica is being copied.
 // Any change to a non-zero value counts as progress.
 func (w *watchdog) recordCopied(count int64) {
-	if count != 0 && count != w.count {
-		w.count = count
+	if count != 0 && count != w.lastCopied {
+		w.lastCopied = count
 		w.timer.Reset(stallTimeout)
 	}
 }

@@ -18,23 +18,23 @@ func TestWatchdogFiresOnlyWithoutProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		stalled := make(chan time.Time, 1)
-		p := newWatchdog(func() { stalled <- time.Now() })
+		w := newWatchdog(func() { stalled <- time.Now() })
 		// Each new step counts as progress.
 		for i := range 40 {
 			time.Sleep(stallTimeout / 2)
-			p.recordStep(fmt.Sprintf("queue %d", i))
+			w.recordStep(fmt.Sprintf("queue %d", i))
 		}
 		// A growing replica counts as progress too, as when a single large queue is being copied.
 		for i := range 10 {
 			time.Sleep(stallTimeout / 2)
-			p.recordCopied(int64(i + 1))
+			w.recordCopied(int64(i + 1))
 		}
 		// Repeated steps and an unchanged amount of copied data do not count.
 		for range 10 {
 			time.Sleep(stallTimeout / 4)
-			p.recordStep("queue 38")
-			p.recordStep("queue 39")
-			p.recordCopied(10)
+			w.recordStep("queue 38")
+			w.recordStep("queue 39")
+			w.recordCopied(10)
 		}
 		// The watchdog must fire stallTimeout after the last of the 50 events that were progress.
 		assert.Equal(t, 50*stallTimeout/2+stallTimeout, (<-stalled).Sub(start))

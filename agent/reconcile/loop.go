@@ -26,8 +26,8 @@ const (
 
 // nextPause returns the time to sleep before the next observation. observeTime is how long the last
 // observation took, and waitedSoFar is how long the loop has been waiting for the same conditions.
-func pause(observeTime, waitTime time.Duration) time.Duration {
-	return max(shortestPause, min(max(observeTimeFactor*observeTime, waitTime/waitTimeDivisor), longestPause))
+func nextPause(observeTime, waitedSoFar time.Duration) time.Duration {
+	return max(shortestPause, min(max(observeTimeFactor*observeTime, waitedSoFar/waitTimeDivisor), longestPause))
 }
 
 // Observer reads the state of the cluster. observe.Observer implements it.
@@ -88,7 +88,7 @@ func (l *Loop) Run(ctx context.Context, finalVerbs ...plan.Verb) (plan.Decision,
 			return decision, nil
 		}
 		if !planNow {
-			delay := pause(observeTime, time.Since(l.unchangedSince))
+			delay := nextPause(observeTime, time.Since(l.unchangedSince))
 			// Keep the pause short while a node is stopping, because the Docker engine kills a container that takes
 			// too long to stop.
 			if l.Desired().Scope == plan.ScopeStop {

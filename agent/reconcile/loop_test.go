@@ -18,12 +18,12 @@ import (
 const r1, r2, r3 = "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"
 
 // fakeCluster is a cluster of three nodes that implements both Observer and Actor.
-type world struct {
+type fakeCluster struct {
 	state plan.State
 	// attempted records the verb of every action that the loop has run, including actions that failed.
-	done []plan.Verb
+	attempted []plan.Verb
 	// failuresLeft is the number of times that actions with each verb will fail before they succeed.
-	fail map[plan.Verb]int
+	failuresLeft map[plan.Verb]int
 	// fullObservations counts the calls of Observe, and nodeObservations counts the calls of ObserveNodes.
 	fullObservations int
 	nodeObservations int
@@ -32,8 +32,8 @@ type world struct {
 }
 
 // servingCluster returns a cluster in which all three nodes are serving.
-func serving() *world {
-	w := &world{fail: map[plan.Verb]int{}}
+func servingCluster() *fakeCluster {
+	w := &fakeCluster{failuresLeft: map[plan.Verb]int{}}
 	w.state = plan.State{ClusterID: "id", QueuesKnown: true, LostReplicasKnown: true}
 	for _, n := range []plan.NodeName{r1, r2, r3} {
 		w.state.Nodes = append(w.state.Nodes, plan.Node{
@@ -45,7 +45,7 @@ func serving() *world {
 	return w
 }
 
-func (w *world) node(name plan.NodeName) *plan.Node {
+func (w *fakeCluster) node(name plan.NodeName) *plan.Node {
 	for i := range w.state.Nodes {
 		if w.state.Nodes[i].Name == name {
 			return &w.state.Nodes[i]
@@ -54,34 +54,34 @@ func (w *world) node(name plan.NodeName) *plan.Node {
 	return nil
 }
 
-func (w *world) Observe(context.Context) plan.State {
+func (w *fakeCluster) Observe(context.Context) plan.State {
 	w.fullObservations++
-	return w.copy()
+	return w.copyState()
 }
 
-func (w *world) ObserveNodes(context.Context) plan.State {
+func (w *fakeCluster) ObserveNodes(context.Context) plan.State {
 	w.nodeObservations++
-	return w.copy()
+	return w.copyState()
 }
 
-func (w *world) Refresh(context.Context, plan.State, plan.QueueID) plan.State {
+func (w *fakeCluster) Refresh(context.Context, plan.State, plan.QueueID) plan.State {
 	if w.onRefresh != nil {
 		w.onRefresh(&w.state)
 	}
-	return w.copy()
+	return w.copyState()
 }
 
 // copyState returns a copy of the state that later changes to the nodes do not affect.
-func (w *world) copy() plan.State {
+func (w *fakeCluster) copyState() plan.State {
 	v := w.state
 	v.Nodes = append([]plan.Node(nil), v.Nodes...)
 	return v
 }
 
-func (w *world) Do(_ context.Context, action plan.Action, _ plan.State) error {
-	w.done = append(w.done, action.Verb)
-	if w.fail[action.Verb] > 0 {
-		w.fail[action.Verb]--
+func (w *fakeCluster) Do(_ context.Context, action plan.Action, _ plan.State) error {
+	w.attempted = append(w.attempted, action.Verb)
+	if w.failuresLeft[action.Verb] > 0 {
+		w.failuresLeft[action.Verb]--
 		return errors.New("interrupted")
 	}
 	n := w.node(action.Node)
@@ -96,15 +96,15 @@ func (w *world) Do(_ context.Context, action plan.Action, _ plan.State) error {
 	return nil
 }
 
-func (w *world) Transfer(_ context.Context, actions []plan.Action) error {
+func (w *fakeCluster) Transfer(_ context.Context, actions []plan.Action) error {
 	for range actions {
-		w.done = append(w.done, plan.TransferLeadership)
+		w.attempted = append(w.attempted, plan.TransferLeadership)
 	}
 	return nil
 }
 
 // loop returns a loop that runs against this cluster. It adds the three nodes to the desired state.
-func (w *world) loop(d plan.Desired) *reconcile.Loop {
+func (w *fakeCluster) loop(d plan.Desired) *reconcile.Loop {
 	for _, n := range []plan.NodeName{r1, r2, r3} {
 		d.Nodes = append(d.Nodes, plan.DesiredNode{Name: n, Type: "disc", Seed: true})
 	}
@@ -114,22 +114,22 @@ func (w *world) loop(d plan.Desired) *reconcile.Loop {
 }
 
 func TestActionsRunInOrderUntilFinalVerb(t *testing.T) {
-	w := serving()
+	w := servingCluster()
 	_, err := w.loop(plan.Desired{Scope: plan.ScopeStop, Self: r1}).Run(t.Context(), plan.StopNode)
 	require.NoError(t, err)
-	assert.Equal(t, []plan.Verb{plan.DrainNode, plan.StopNode}, w.done)
+	assert.Equal(t, []plan.Verb{plan.DrainNode, plan.StopNode}, w.attempted)
 }
 
 func TestAnActionThatFailsIsPlannedAgain(t *testing.T) {
-	w := serving()
-	w.fail[plan.DrainNode] = 1
+	w := servingCluster()
+	w.failuresLeft[plan.DrainNode] = 1
 	_, err := w.loop(plan.Desired{Scope: plan.ScopeStop, Self: r1}).Run(t.Context(), plan.StopNode)
 	require.NoError(t, err)
-	assert.Equal(t, []plan.Verb{plan.DrainNode, plan.DrainNode, plan.StopNode}, w.done)
+	assert.Equal(t, []plan.Verb{plan.DrainNode, plan.DrainNode, plan.StopNode}, w.attempted)
 }
 
 func TestActionWithUnmetPreconditionIsSkipped(t *testing.T) {
-	w := serving()
+	w := servingCluster()
 	ctx, cancel := context.WithCancel(t.Context())
 	w.onRefresh = func(v *plan.State) {
 		v.Nodes[1].State = plan.Down // Another node goes down between planning and acting.
@@ -137,11 +137,11 @@ func TestActionWithUnmetPreconditionIsSkipped(t *testing.T) {
 	}
 	_, err := w.loop(plan.Desired{Scope: plan.ScopeStop, Self: r1}).Run(ctx, plan.StopNode)
 	require.ErrorIs(t, err, context.Canceled)
-	assert.Empty(t, w.done)
+	assert.Empty(t, w.attempted)
 }
 
 func TestWaitingForNodesDoesNotObserveQueues(t *testing.T) {
-	w := serving()
+	w := servingCluster()
 	w.node(r1).State = plan.Starting
 	ctx, cancel := context.WithCancel(t.Context())
 	l := w.loop(plan.Desired{Scope: plan.ScopeJoin, Self: r1})
@@ -162,7 +162,7 @@ func TestWaitingForNodesDoesNotObserveQueues(t *testing.T) {
 // Every observation queries all nodes, so a waiting loop must pause to leave CPU time for the booting node.
 func TestWaitingLoopPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := serving()
+		w := servingCluster()
 		w.node(r1).State = plan.Starting
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
@@ -180,7 +180,7 @@ func TestWaitingLoopPauses(t *testing.T) {
 }
 
 func TestARefusalEndsTheLoop(t *testing.T) {
-	w := serving()
+	w := servingCluster()
 	// rabbit4 is not part of the stack and has to be removed, but it has the only copy of a durable queue.
 	w.state.Nodes = append(w.state.Nodes,
 		plan.Node{Name: "rabbit@rabbit4", State: plan.Serving, Member: plan.Known(true)})
@@ -193,11 +193,11 @@ func TestARefusalEndsTheLoop(t *testing.T) {
 	require.NoError(t, err)
 	require.NotEmpty(t, decision.Refusals)
 	assert.Equal(t, plan.DurableQueuesOnRemoval, decision.Refusals[0].Kind)
-	assert.Empty(t, w.done)
+	assert.Empty(t, w.attempted)
 }
 
 func TestDone(t *testing.T) {
-	w := serving()
+	w := servingCluster()
 	decision, err := w.loop(plan.Desired{Scope: plan.ScopeJoin, Self: r1}).Run(t.Context())
 	require.NoError(t, err)
 	assert.True(t, decision.Done())

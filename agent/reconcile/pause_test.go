@@ -11,7 +11,7 @@ import (
 // time that the loop has already waited, whichever is longer. It always stays between shortestPause and
 // longestPause.
 func TestPause(t *testing.T) {
-	for _, test := range []struct{ observeTime, waitTime, pause time.Duration }{
+	for _, test := range []struct{ observeTime, waitedSoFar, wantPause time.Duration }{
 		{0, 0, shortestPause},
 		{0, 8 * time.Second, shortestPause},
 		{0, 40 * time.Second, 2 * time.Second},
@@ -19,6 +19,6 @@ func TestPause(t *testing.T) {
 		{time.Second, 0, 2 * time.Second},
 		{10 * time.Second, time.Hour, longestPause},
 	} {
-		assert.Equal(t, test.pause, pause(test.observeTime, test.waitTime))
+		assert.Equal(t, test.wantPause, nextPause(test.observeTime, test.waitedSoFar))
 	}
 }

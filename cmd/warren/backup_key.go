@@ -69,7 +69,7 @@ func (f *archiveFlags) backupKey(out io.Writer, current backup.Key, archive stri
 	}
 	key := given
 	if len(current) > 0 && !f.changeKey {
-		key, err = f.keepKey(current, given)
+		key, err = f.keepCurrentKey(current, given)
 		if err != nil {
 			return nil, err
 		}
@@ -90,8 +90,8 @@ func (f *archiveFlags) backupKey(out io.Writer, current backup.Key, archive stri
 	return key, nil
 }
 
-// keepKey returns the stack's current key, or an error if the command line specifies a different key.
-func (f *archiveFlags) keepKey(current, given backup.Key) (backup.Key, error) {
+// keepCurrentKey returns the stack's current key, or an error if the command line specifies a different key.
+func (f *archiveFlags) keepCurrentKey(current, given backup.Key) (backup.Key, error) {
 	matching := backup.Key{}
 	for public, secret := range given {
 		if _, known := current[public]; known {

@@ -52,7 +52,7 @@ The exit status is 1 if any problem was found, including warnings.`,
 				}
 			}
 
-			stopNotice := explainDelay(cmd.ErrOrStderr())
+			stopNotice := printNoticeIfSlow(cmd.ErrOrStderr())
 			examination, err := doctor.Examine(ctx, c, fault.Leftovers)
 			stopNotice()
 			if err != nil {
@@ -105,7 +105,7 @@ func healLeftoverFaults(ctx context.Context, c *cluster.Cluster, out io.Writer) 
 		return err
 	}
 	defer release()
-	stopNotice := interrupt.Explain(ctx, out)
+	stopNotice := interrupt.PrintNoticeOnCancel(ctx, out)
 	defer stopNotice()
 
 	if err := scenario.Heal(ctx, scenario.ClusterRig{Cluster: c}, scenario.DefaultLimits().Heal); err != nil {

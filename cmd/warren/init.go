@@ -112,7 +112,7 @@ func anyFlagChanged(flags *pflag.FlagSet) bool {
 // initialQueue returns the name of the sample queue that `warren init` writes to app.yaml. It returns ""
 // outside a project created by `warren init`.
 func initialQueue() string {
-	if root, err := project.Find("."); err == nil && project.Read(root).Installed() {
+	if root, err := project.Find("."); err == nil && project.Read(root).IsStandalone() {
 		return "orders"
 	}
 	return ""

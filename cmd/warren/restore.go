@@ -89,8 +89,8 @@ else random passwords.`,
 	return cmd
 }
 
-// askForTrust lists the risks of an archive, and returns an error unless the operator accepts them.
-func (f restoreFlags) askForTrust(cmd *cobra.Command, risks ...string) error {
+// confirmTrust lists the risks of an archive, and returns an error unless the operator accepts them.
+func (f restoreFlags) confirmTrust(cmd *cobra.Command, risks ...string) error {
 	if f.trust {
 		return nil
 	}
@@ -117,7 +117,7 @@ func unpackProject(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) er
 
 	hasUnsignedRisks := len(unpackPlan.Risks) > 0 && !a.Signed
 	if hasUnsignedRisks || unpackPlan.RunsCommands {
-		if err := flags.askForTrust(cmd, unpackPlan.Risks...); err != nil {
+		if err := flags.confirmTrust(cmd, unpackPlan.Risks...); err != nil {
 			return err
 		}
 	}
@@ -205,7 +205,7 @@ func (p restorePrinter) PrintAddresses(stack string, outputs topology.Outputs) e
 func (o *options) restoreQueues(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) error {
 	if !a.Signed {
 		risk := "It is not signed, and its queues and messages would be added to the running cluster."
-		if err := flags.askForTrust(cmd, risk); err != nil {
+		if err := flags.confirmTrust(cmd, risk); err != nil {
 			return err
 		}
 	}

@@ -38,7 +38,7 @@ command heals the cluster before it exits.`,
 				cfg.Workloads = []traffic.Workload{workload}
 			}
 
-			stopNotice := interrupt.Explain(cmd.Context(), os.Stderr)
+			stopNotice := interrupt.PrintNoticeOnCancel(cmd.Context(), os.Stderr)
 			defer stopNotice()
 			c, done, err := v.openHealed(cmd.Context())
 			if err != nil {

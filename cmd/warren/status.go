@@ -50,7 +50,7 @@ The exit status is 1 if there is a failure. Warnings do not affect it.`,
 				return watchStatus(cmd.Context(), out, c, interval, format)
 			}
 
-			stopNotice := explainDelay(cmd.ErrOrStderr())
+			stopNotice := printNoticeIfSlow(cmd.ErrOrStderr())
 			status, err := doctor.Observe(cmd.Context(), c)
 			stopNotice()
 			if err != nil {
@@ -82,9 +82,9 @@ The exit status is 1 if there is a failure. Warnings do not affect it.`,
 	return cmd
 }
 
-// explainDelay prints a notice if the nodes are slow to respond and out is a terminal. Call stop once they
-// have responded.
-func explainDelay(out io.Writer) (stop func() bool) {
+// printNoticeIfSlow prints a notice if the nodes are slow to respond and out is a terminal. Call stop once
+// they have responded.
+func printNoticeIfSlow(out io.Writer) (stop func() bool) {
 	return time.AfterFunc(cluster.RequestTimeout, func() {
 		if terminal.Is(out) {
 			fmt.Fprintln(out, "Waiting for the nodes to respond. If they are busy, this can take a minute.")

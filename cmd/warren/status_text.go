@@ -35,7 +35,7 @@ func printStatus(out io.Writer, status doctor.Status, all bool) error {
 		table.row()
 		table.row("NODE", "SESSIONS BEFORE", fmt.Sprintf("OF %d NEW CONNECTIONS", status.Spread.Opened))
 		for _, node := range status.Spread.Nodes {
-			table.row(node.Node, node.Before, node.Landed)
+			table.row(node.Node, node.Before, node.Received)
 		}
 	}
 	table.row()

@@ -192,7 +192,7 @@ func (v *verifyFlags) run(ctx context.Context, out io.Writer) error {
 		return v.verifyRemote(ctx, out, workload)
 	}
 
-	stopNotice := interrupt.Explain(ctx, os.Stderr)
+	stopNotice := interrupt.PrintNoticeOnCancel(ctx, os.Stderr)
 	defer stopNotice()
 	c, done, err := v.openHealed(ctx)
 	if err != nil {
@@ -268,17 +268,17 @@ func (v *verifyFlags) scenarios(
 		s, err := scenario.Overlapping(ctx, rig, v.overlap, cmp.Or(v.duration, 2*time.Minute), v.seed)
 		return []scenario.Scenario{s}, err
 	}
-	possible, unavailableErr := scenario.AvailableFaults(rig.Cluster, faults)
+	available, unavailableErr := scenario.AvailableFaults(rig.Cluster, faults)
 	harmless := fault.Names(fault.Harmless())
 	isHarmful := func(f fault.Fault) bool { return !slices.Contains(harmless, f.Name) }
 	switch {
 	case errors.Is(unavailableErr, fault.ErrAvailabilityUnknown):
 		return nil, unavailableErr
-	case unavailableErr != nil && (len(v.faults) > 0 || !slices.ContainsFunc(possible, isHarmful)):
+	case unavailableErr != nil && (len(v.faults) > 0 || !slices.ContainsFunc(available, isHarmful)):
 		return nil, fmt.Errorf("these faults are not available on this cluster:\n%w", unavailableErr)
 	}
 	if v.random > 0 {
-		return []scenario.Scenario{scenario.Random(possible, v.random, v.seed, v.duration)}, nil
+		return []scenario.Scenario{scenario.Random(available, v.random, v.seed, v.duration)}, nil
 	}
 	return scenario.OnePerFault(faults, v.duration), nil // The report lists the skipped faults with the reasons.
 }
@@ -385,11 +385,11 @@ func listEntries(faults []fault.Fault, workloads []traffic.Workload) []listEntry
 func printListEntries(out io.Writer, entries []listEntry) error {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "FAULT\t")
-	for i, c := range entries {
-		if c.Workload && !entries[max(0, i-1)].Workload {
+	for i, entry := range entries {
+		if entry.Workload && !entries[max(0, i-1)].Workload {
 			fmt.Fprintln(table, "\t\nWORKLOAD\t")
 		}
-		fmt.Fprintf(table, "%s\t%s\n", c.Name, c.Description)
+		fmt.Fprintf(table, "%s\t%s\n", entry.Name, entry.Description)
 	}
 	return table.Flush()
 }

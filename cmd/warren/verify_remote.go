@@ -62,7 +62,7 @@ func (v *verifyFlags) verifyRemote(ctx context.Context, out io.Writer, workload 
 	}
 
 	printer := newScenarioPrinter(1)
-	stopNotice := interrupt.Explain(ctx, os.Stderr)
+	stopNotice := interrupt.PrintNoticeOnCancel(ctx, os.Stderr)
 	defer stopNotice()
 	suite := scenario.Suite{
 		Runner: scenario.Runner{Rig: rig, Limits: scenario.DefaultLimits(), Progress: printer.Show},

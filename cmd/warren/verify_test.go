@@ -208,10 +208,10 @@ func TestJudgeChecksSavedHistories(t *testing.T) {
 
 	out, err = execute(t, "judge", "--json", saveHistory(t, true))
 	require.ErrorIs(t, err, errVerificationFailed)
-	var verdicts []checker.Result
-	require.NoError(t, json.Unmarshal([]byte(out), &verdicts))
-	require.Len(t, verdicts, 1)
-	assert.Equal(t, []string{"gone"}, verdicts[0].Lost.IDs)
+	var results []checker.Result
+	require.NoError(t, json.Unmarshal([]byte(out), &results))
+	require.Len(t, results, 1)
+	assert.Equal(t, []string{"gone"}, results[0].Lost.IDs)
 
 	_, err = execute(t, "judge", "/does/not/exist")
 	assert.ErrorContains(t, err, "load history")

@@ -57,7 +57,7 @@ func (s *State) Delete(ctx context.Context, path string) error { return s.delete
 // leaves them alone. It does not update Actual.
 func (s *State) Declare(ctx context.Context, items []definitions.Item) error {
 	r := &applier{state: s, desired: &definitions.Application{}, hashes: map[string]string{}}
-	for _, group := range groupInSafeOrder(creations(items), desiredItem) {
+	for _, group := range groupInSafeOrder(createChangesFor(items), desiredItem) {
 		if err := r.declareAll(ctx, group); err != nil {
 			return err
 		}
@@ -69,18 +69,18 @@ func (s *State) Declare(ctx context.Context, items []definitions.Item) error {
 // call [State.Refresh] first if they were declared after the state was read. It fails rather than delete a
 // queue that has messages or consumers, or an exchange that still has bindings. It does not update Actual.
 func (s *State) Remove(ctx context.Context, ids []definitions.ID) error {
-	return (&applier{state: s}).removeAll(ctx, s.removals(ids))
+	return (&applier{state: s}).removeAll(ctx, s.removeChangesFor(ids))
 }
 
 // InUse returns one error for each definition whose removal would lose messages, take a queue away from its
 // consumers, or also delete something that is not in ids.
 func (s *State) InUse(ctx context.Context, ids []definitions.ID) ([]error, error) {
-	removals := s.removals(ids)
+	removals := s.removeChangesFor(ids)
 	return s.findInUse(ctx, removals, idsOf(removals))
 }
 
 // removeChangesFor returns a Remove change for each of the given definitions that exists.
-func (s *State) removals(ids []definitions.ID) []definitions.Change {
+func (s *State) removeChangesFor(ids []definitions.ID) []definitions.Change {
 	var changes []definitions.Change
 	for _, id := range ids {
 		if _, exists := s.Actual.Find(id); exists {

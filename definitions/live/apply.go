@@ -105,21 +105,21 @@ func (s *State) Apply(
 func (r *applier) apply(
 	ctx context.Context, plan definitions.Plan,
 ) (skipped []definitions.Change, err error) {
-	passwords := slices.DeleteFunc(slices.Clone(plan.Changes), func(c definitions.Change) bool {
+	passwordChanges := slices.DeleteFunc(slices.Clone(plan.Changes), func(c definitions.Change) bool {
 		return !changesPassword(c)
 	})
-	if err := r.declareAll(ctx, passwords); err != nil {
+	if err := r.declareAll(ctx, passwordChanges); err != nil {
 		return nil, err
 	}
 	// Record the new passwords right away. Otherwise a later run would assume that they were changed outside
 	// Warren.
-	if len(passwords) > 0 {
+	if len(passwordChanges) > 0 {
 		if err := r.recordResults(ctx); err != nil {
 			return nil, err
 		}
 	}
 	if err := r.state.Check(ctx, plan, r.options); err != nil {
-		if len(passwords) > 0 {
+		if len(passwordChanges) > 0 {
 			return nil, fmt.Errorf("only passwords were changed:\n%w", err)
 		}
 		return nil, fmt.Errorf("nothing was changed:\n%w", err)
@@ -159,7 +159,7 @@ func (r *applier) apply(
 }
 
 // createChangesFor returns a Create change for each item.
-func creations(items []definitions.Item) (changes []definitions.Change) {
+func createChangesFor(items []definitions.Item) (changes []definitions.Change) {
 	for _, item := range items {
 		changes = append(changes, definitions.Change{ID: item.ID, Verb: definitions.Create, Want: item})
 	}
@@ -292,12 +292,12 @@ func (r *applier) recordResults(ctx context.Context) error {
 	for _, result := range r.results {
 		switch result.Outcome {
 		case Created, Updated:
-			hash, wasOwned := r.state.Owned[result.ID]
+			fingerprint, wasOwned := r.state.Owned[result.ID]
 			owned.Add(result.ID, r.hashes)
 			if wasOwned && result.Kind == definitions.User && !definitions.HasPassword(result.Differences) {
 				// Keep the recorded fingerprint, so that a password that was changed outside Warren is still detected
 				// as such.
-				owned[result.ID] = hash
+				owned[result.ID] = fingerprint
 			}
 		case Removed:
 			delete(owned, result.ID)

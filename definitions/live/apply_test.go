@@ -18,39 +18,39 @@ const saveOwnedRequest = "PUT global-parameters/" + definitions.OwnersParameter
 // declare declares an application on an empty cluster.
 func declare(t *testing.T, b *fakeBroker, app *definitions.Application) error {
 	t.Helper()
-	_, err := b.state(t, &definitions.Application{}).Apply(t.Context(), app, Options{})
+	_, err := b.startCluster(t, &definitions.Application{}).Apply(t.Context(), app, Options{})
 	return err
 }
 
 // The broker rejects the declaration of the queue "refused" while the declaration of the queue "slow" is
 // still in progress. The request for "slow" must not be canceled.
 func TestFailureDoesNotCancelRunningRequests(t *testing.T) {
-	started := make(chan struct{})
-	refused := make(chan struct{})
-	finished := make(chan bool, 1)
+	slowStarted := make(chan struct{})
+	otherRejected := make(chan struct{})
+	slowFinished := make(chan bool, 1)
 	b := &fakeBroker{onChange: func(r *http.Request, change string) int {
 		switch change {
 		case "PUT queues/%2F/refused":
-			<-started
-			defer close(refused)
+			<-slowStarted
+			defer close(otherRejected)
 			return http.StatusBadRequest
 		case saveOwnedRequest:
 			return http.StatusCreated
 		}
 		// This is the request for "slow". Keep it open until shortly after the other request has been rejected.
-		close(started)
-		<-refused
+		close(slowStarted)
+		<-otherRejected
 		select {
 		case <-r.Context().Done():
-			finished <- false
+			slowFinished <- false
 		case <-time.After(200 * time.Millisecond):
-			finished <- true
+			slowFinished <- true
 		}
 		return http.StatusCreated
 	}}
 	err := declare(t, b, parse(t, "queues: [{name: refused}, {name: slow}]"))
 	require.ErrorContains(t, err, "declaring queue refused in vhost /")
-	assert.True(t, <-finished, "the slow request was canceled")
+	assert.True(t, <-slowFinished, "the slow request was canceled")
 }
 
 // A declaration can stop halfway because a change is rejected or the user presses Ctrl-C. The definitions
@@ -59,7 +59,7 @@ func TestAppliedChangesAreRecordedAfterAFailure(t *testing.T) {
 	hash := definitions.HashPassword("password")
 	file := "users: [{name: u, password_hash: " + hash + "}]\nqueues: [{name: q}]"
 	user := definitions.ID{Kind: definitions.User, Name: "u"}
-	old := definitions.ID{Kind: definitions.User, Name: "old"}
+	previouslyOwned := definitions.ID{Kind: definitions.User, Name: "old"}
 	for _, interrupted := range []bool{false, true} {
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
@@ -72,12 +72,12 @@ func TestAppliedChangesAreRecordedAfterAFailure(t *testing.T) {
 			}
 			return http.StatusNoContent
 		}}
-		state := b.state(t, &definitions.Application{})
-		state.Owned = definitions.Owned{old: "abc"}
+		state := b.startCluster(t, &definitions.Application{})
+		state.Owned = definitions.Owned{previouslyOwned: "abc"}
 		results, err := state.Apply(ctx, parse(t, file), Options{})
 		require.Error(t, err)
 		assert.Equal(t, []Result{{ID: user, Outcome: Created}}, results)
-		assert.Equal(t, definitions.Owned{old: "abc", user: definitions.Fingerprint(hash)}, state.Owned)
+		assert.Equal(t, definitions.Owned{previouslyOwned: "abc", user: definitions.Fingerprint(hash)}, state.Owned)
 		assert.Equal(t, saveOwnedRequest, b.changes[len(b.changes)-1])
 	}
 }
@@ -97,14 +97,14 @@ func TestNoRequestStartsAfterAFailure(t *testing.T) {
 		"only queues whose declaration started should be looked up")
 
 	b = &fakeBroker{onChange: fail}
-	require.Error(t, (&applier{state: b.state(t, app)}).removeAll(t.Context(), removalsOf(app)))
+	require.Error(t, (&applier{state: b.startCluster(t, app)}).removeAll(t.Context(), removalsOf(app)))
 	assert.Less(t, len(b.changes), len(app.Items))
 }
 
 // The declaration of a quorum queue fails after RabbitMQ has stored the queue's metadata. Apply must delete
 // the queue only if the failure was a server error and no replica is running.
 func TestAFailureLeavesNoQueueWithoutReplicas(t *testing.T) {
-	const record = `{"vhost":"/","name":"q","type":"quorum","state":"running","leader":"rabbit@rabbit1",
+	const queueResponse = `{"vhost":"/","name":"q","type":"quorum","state":"running","leader":"rabbit@rabbit1",
 		"members":["rabbit@rabbit1"],"online":["rabbit@rabbit1"]}`
 	for name, test := range map[string]struct {
 		// status is the response to the declaration, and replica is the Raft state of the queue's only replica.
@@ -119,7 +119,7 @@ func TestAFailureLeavesNoQueueWithoutReplicas(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b := &fakeBroker{
 				responses: map[string]string{
-					"queues/%2F/q": record,
+					"queues/%2F/q": queueResponse,
 					"queues/quorum/%2F/q/status": `[{"Node Name":"rabbit@rabbit1","Raft State":"` + test.replica +
 						`","Membership":"voter","Last Written":0,"Commit Index":0}]`,
 				},
@@ -150,8 +150,8 @@ parameters:
 		ExpandSecrets(func(string) (string, bool) { return "s3cret word", true })
 	require.NoError(t, err)
 	b := &fakeBroker{
-		onChange: func(*http.Request, string) int { return http.StatusBadRequest },
-		reason:   `"amqp://u:s3cret%20word@north:99999" not a valid URI: {port_out_of_range,99999}`,
+		onChange:    func(*http.Request, string) int { return http.StatusBadRequest },
+		errorReason: `"amqp://u:s3cret%20word@north:99999" not a valid URI: {port_out_of_range,99999}`,
 	}
 	err = declare(t, b, app)
 	require.ErrorContains(t, err, `"amqp://u:${NORTH_PASSWORD}@north:99999" not a valid URI`)
@@ -166,7 +166,7 @@ vhosts: [{name: mine}, {name: shop}]
 users: [{name: admin}]
 permissions: [{user: admin, vhost: mine, configure: .*, write: .*, read: .*}]`)
 	b := &fakeBroker{}
-	_, err := b.state(t, actual).Apply(t.Context(),
+	_, err := b.startCluster(t, actual).Apply(t.Context(),
 		parse(t, "vhosts: [{name: shop}]\nqueues: [{name: q, vhost: shop}]"), Options{})
 	require.NoError(t, err)
 	assert.Equal(t, []string{
@@ -174,7 +174,7 @@ permissions: [{user: admin, vhost: mine, configure: .*, write: .*, read: .*}]`)
 	}, b.changes)
 
 	b = &fakeBroker{}
-	_, err = b.state(t, actual).Apply(t.Context(), parse(t, "vhosts: [{name: shop}]"), Options{})
+	_, err = b.startCluster(t, actual).Apply(t.Context(), parse(t, "vhosts: [{name: shop}]"), Options{})
 	require.NoError(t, err)
 	assert.NotContains(t, b.changes, "PUT permissions/shop/admin",
 		"permissions are not needed when nothing changes")
@@ -184,8 +184,9 @@ permissions: [{user: admin, vhost: mine, configure: .*, write: .*, read: .*}]`)
 // other changes are refused.
 func TestPasswordsChangeEvenIfOtherChangesAreRefused(t *testing.T) {
 	b := &fakeBroker{}
-	state := b.state(t, parse(t, "users: [{name: app, password_hash: "+definitions.HashPassword("old")+", "+
-		"hashing_algorithm: rabbit_password_hashing_sha512}]\nqueues: [{name: q, arguments: {x-max-length: 1}}]"))
+	state := b.startCluster(t,
+		parse(t, "users: [{name: app, password_hash: "+definitions.HashPassword("old")+", "+
+			"hashing_algorithm: rabbit_password_hashing_sha512}]\nqueues: [{name: q, arguments: {x-max-length: 1}}]"))
 	desired := parse(t, "users: [{name: app}]\nqueues: [{name: q, arguments: {x-max-length: 2}}]")
 	options := Options{Passwords: map[string]string{"app": "new"}}
 	results, err := state.Apply(t.Context(), desired, options)
@@ -206,15 +207,15 @@ func TestPasswordsChangeEvenIfOtherChangesAreRefused(t *testing.T) {
 // The existing queue has a different type than the file specifies. The error must suggest `warren
 // move-queue`, unless the existing queue is a stream.
 func TestUnchangeableErrorExplainsTheRemedy(t *testing.T) {
-	refusal := func(existingType string) string {
+	errorFor := func(existingType string) string {
 		const file = "vhosts: [{name: shop}]\nqueues: [{name: orders, vhost: shop, type: "
 		plan := definitions.Diff(parse(t, file+"quorum}]"), parse(t, file+existingType+"}]"), nil, nil)
 		return (&UnchangeableError{plan.WithVerb(definitions.Refuse)[0], "prod"}).Error()
 	}
-	assert.Contains(t, refusal("classic"),
+	assert.Contains(t, errorFor("classic"),
 		"or rename it to orders-2 in the file, including in its bindings, and move "+
 			"the messages before you declare it again:\n    warren move-queue orders orders-2 --vhost shop --stack "+
 			"prod")
-	assert.Contains(t, refusal("stream"), "declare a stream with another name")
-	assert.NotContains(t, refusal("stream"), "move-queue")
+	assert.Contains(t, errorFor("stream"), "declare a stream with another name")
+	assert.NotContains(t, errorFor("stream"), "move-queue")
 }

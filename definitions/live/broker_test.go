@@ -32,12 +32,12 @@ type fakeBroker struct {
 	unauthorized bool
 	// getsWithoutStatistics is the number of initial GET requests during which the node responds as if it had
 	// not collected any statistics yet.
-	withoutStatistics int32
+	getsWithoutStatistics int32
 	// onChange, if set, is called for every request other than GET, and returns the response status. The
 	// change argument has the same format as the entries of changes.
 	onChange func(r *http.Request, change string) int
 	// errorReason, if set, is sent as the "reason" in the response to every request other than GET.
-	reason string
+	errorReason string
 
 	// getCount is the number of GET requests received.
 	getCount atomic.Int32
@@ -51,7 +51,7 @@ func (b *fakeBroker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodGet {
 		answer, exists := b.responses[path]
 		count := b.getCount.Add(1)
-		if count <= b.withoutStatistics && strings.HasPrefix(path, "nodes/") {
+		if count <= b.getsWithoutStatistics && strings.HasPrefix(path, "nodes/") {
 			// Without statistics, only the node's name is known. RabbitMQ encodes an object without fields as [].
 			answer = "[]"
 			if strings.Contains(r.URL.Query().Get("columns"), "name") {
@@ -79,15 +79,17 @@ func (b *fakeBroker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if b.onChange != nil {
 		w.WriteHeader(b.onChange(r, change))
 	}
-	if b.reason != "" {
-		_ = json.NewEncoder(w).Encode(map[string]string{"reason": b.reason})
+	if b.errorReason != "" {
+		_ = json.NewEncoder(w).Encode(map[string]string{"reason": b.errorReason})
 	}
 }
 
 // startCluster starts b and the other brokers, and returns a State for the cluster that they form. The
 // State sends its requests to b, and contains the given definitions as if it had read them from the
 // cluster.
-func (b *fakeBroker) state(t *testing.T, actual *definitions.Application, others ...*fakeBroker) *State {
+func (b *fakeBroker) startCluster(
+	t *testing.T, actual *definitions.Application, others ...*fakeBroker,
+) *State {
 	t.Helper()
 	outputs := topology.Outputs{
 		Username: "admin", Password: "secret", AMQPURLs: []string{serveAMQP(t)},

@@ -29,8 +29,8 @@ var passwords = map[string]string{"u0": "pass-0", "u1": "pass-1", "u2": "pass-2"
 	"u4": "pass-4"}
 
 const (
-	vhosts = 3
-	queues = 200
+	vhostCount = 3
+	queueCount = 200
 )
 
 // largeDefinitions returns a definitions file with three virtual hosts, five users, 200 queues, policies, a
@@ -40,7 +40,7 @@ func largeDefinitions() string {
 	section := func(name string) { fmt.Fprintf(&b, "%s:\n", name) }
 	entry := func(format string, args ...any) { fmt.Fprintf(&b, "  - {"+format+"}\n", args...) }
 	section("vhosts")
-	for v := range vhosts {
+	for v := range vhostCount {
 		entry("name: v%d, description: number %d, limits: {max-queues: %d}", v, v, 1000+v)
 	}
 	section("users")
@@ -49,7 +49,7 @@ func largeDefinitions() string {
 	}
 	section("permissions")
 	for u := range passwords {
-		for v := range vhosts {
+		for v := range vhostCount {
 			entry("user: %s, vhost: v%d, configure: '^q', write: .*, read: .*", u, v)
 		}
 	}
@@ -57,12 +57,12 @@ func largeDefinitions() string {
 	entry("user: u0, vhost: v0, exchange: e0, write: .*, read: .*")
 	entry("user: u0, vhost: v0, exchange: amq.topic, write: '', read: .*")
 	section("exchanges")
-	for v := range vhosts {
+	for v := range vhostCount {
 		entry("name: e%d, vhost: v%d, type: topic", v, v)
 		entry("name: dead, vhost: v%d, type: fanout", v)
 	}
 	section("queues")
-	for q := range queues {
+	for q := range queueCount {
 		kind := "classic"
 		switch q % 10 {
 		case 0:
@@ -74,11 +74,12 @@ func largeDefinitions() string {
 		if kind != "stream" {
 			extra = ", x-max-length: 1000, x-dead-letter-exchange: dead"
 		}
-		entry("name: q%03d, vhost: v%d, arguments: {x-queue-type: %s%s}", q, q%vhosts, kind, extra)
+		entry("name: q%03d, vhost: v%d, arguments: {x-queue-type: %s%s}", q, q%vhostCount, kind, extra)
 	}
 	section("bindings")
-	for q := range queues {
-		entry("source: e%d, vhost: v%d, destination: q%03d, routing_key: 'key.%d'", q%vhosts, q%vhosts, q, q)
+	for q := range queueCount {
+		entry("source: e%d, vhost: v%d, destination: q%03d, routing_key: 'key.%d'", q%vhostCount, q%vhostCount, q,
+			q)
 	}
 	entry("source: e0, vhost: v0, destination: dead, destination_type: exchange, routing_key: '#'")
 	section("parameters")
@@ -134,7 +135,7 @@ func readAndParse(t *testing.T, c *cluster.Cluster, file string) (*live.State, *
 
 // applyFile applies a definitions file to the cluster, and returns the number of definitions with each
 // outcome.
-func apply(
+func applyFile(
 	t *testing.T, c *cluster.Cluster, file string, options live.Options,
 ) (map[live.Outcome]int, error) {
 	t.Helper()
@@ -152,7 +153,7 @@ func apply(
 }
 
 // planFor returns the changes that are needed to apply a definitions file to the cluster.
-func plan(t *testing.T, c *cluster.Cluster, file string) definitions.Plan {
+func planFor(t *testing.T, c *cluster.Cluster, file string) definitions.Plan {
 	t.Helper()
 	state, app := readAndParse(t, c, file)
 	return definitions.Diff(app, state.Actual, state.Owned, passwords)
@@ -210,13 +211,13 @@ func TestLargeApplication(t *testing.T) {
 	file := largeDefinitions()
 
 	start := time.Now()
-	count, err := apply(t, c, file, live.Options{})
+	count, err := applyFile(t, c, file, live.Options{})
 	require.NoError(t, err)
 	_, app := readAndParse(t, c, file)
 	assert.Equal(t, map[live.Outcome]int{live.Created: len(app.Items)}, count)
 	t.Logf("%d definitions declared in %.1f s", len(app.Items), time.Since(start).Seconds())
 	start = time.Now()
-	count, err = apply(t, c, file, live.Options{})
+	count, err = applyFile(t, c, file, live.Options{})
 	require.NoError(t, err)
 	assert.Equal(t, map[live.Outcome]int{live.Present: len(app.Items)}, count,
 		"declaring is idempotent")
@@ -248,7 +249,7 @@ func testDrift(t *testing.T, c *cluster.Cluster, file string) {
 	})
 
 	verbs := map[string]definitions.Verb{}
-	for _, change := range plan(t, c, file).Changes {
+	for _, change := range planFor(t, c, file).Changes {
 		verbs[change.String()] = change.Verb
 	}
 	assert.Equal(t, definitions.Create, verbs["queue q002 in vhost v2"])
@@ -257,7 +258,7 @@ func testDrift(t *testing.T, c *cluster.Cluster, file string) {
 	assert.Equal(t, definitions.Restore, verbs["user u2"])
 	assert.NotContains(t, verbs, "queue theirs in vhost v0", "the queue was never in the file")
 
-	count, err := apply(t, c, file, live.Options{})
+	count, err := applyFile(t, c, file, live.Options{})
 	require.NoError(t, err)
 	// The skipped definitions are the two users, plus the limits and the three permissions of the deleted
 	// user.
@@ -265,15 +266,15 @@ func testDrift(t *testing.T, c *cluster.Cluster, file string) {
 	requireLogin(t, c, "u1", "by hand", "v0") // A manually set password is kept.
 	requireLoginRefused(t, c, "u2", "pass-2", "v0")
 
-	_, err = apply(t, c, file, live.Options{RestoreUsers: true})
+	_, err = applyFile(t, c, file, live.Options{RestoreUsers: true})
 	require.NoError(t, err)
 	requireLogin(t, c, "u1", "pass-1", "v0")
 	requireLogin(t, c, "u2", "pass-2", "v0")
-	assert.Empty(t, plan(t, c, file).Changes)
+	assert.Empty(t, planFor(t, c, file).Changes)
 
 	// When the stack's password for a user changes, only that user is updated.
 	passwords["u1"] = "rotated"
-	count, err = apply(t, c, file, live.Options{})
+	count, err = applyFile(t, c, file, live.Options{})
 	require.NoError(t, err)
 	assert.Equal(t, 1, count[live.Updated])
 	requireLogin(t, c, "u1", "rotated", "v0")
@@ -283,15 +284,15 @@ func testDrift(t *testing.T, c *cluster.Cluster, file string) {
 // testRefusedChange applies a file that changes the type of a queue, which is impossible, and a virtual
 // host limit, which is possible. Neither change may be applied.
 func testRefusedChange(t *testing.T, c *cluster.Cluster, file string) {
-	other := strings.Replace(file, "name: q005, vhost: v2, arguments: {x-queue-type: classic",
+	changedFile := strings.Replace(file, "name: q005, vhost: v2, arguments: {x-queue-type: classic",
 		"name: q005, vhost: v2, arguments: {x-queue-type: quorum", 1)
-	other = strings.Replace(other, "max-queues: 1002", "max-queues: 2002", 1)
-	_, err := apply(t, c, other, live.Options{})
+	changedFile = strings.Replace(changedFile, "max-queues: 1002", "max-queues: 2002", 1)
+	_, err := applyFile(t, c, changedFile, live.Options{})
 	var unchangeable *live.UnchangeableError
 	require.ErrorAs(t, err, &unchangeable)
 	require.ErrorContains(t, err, "nothing was changed")
 	require.ErrorContains(t, err, `x-queue-type is "classic", but the file specifies "quorum"`)
-	assert.Empty(t, plan(t, c, file).Changes, "the valid changes must not be applied either")
+	assert.Empty(t, planFor(t, c, file).Changes, "the valid changes must not be applied either")
 }
 
 // testPrune removes three queues and a topic permission from the file. The queue q003 contains a message
@@ -308,45 +309,45 @@ func testPrune(t *testing.T, c *cluster.Cluster, file string) {
 			kept = append(kept, line)
 		}
 	}
-	smaller := strings.Join(kept, "")
+	prunedFile := strings.Join(kept, "")
 
 	ctx := t.Context()
-	v0, err := login(c, c.Outputs().Username, c.Outputs().Password, "v0")
+	v0Connection, err := login(c, c.Outputs().Username, c.Outputs().Password, "v0")
 	require.NoError(t, err)
-	defer v0.Close()
-	channel, err := v0.Channel()
+	defer v0Connection.Close()
+	channel, err := v0Connection.Channel()
 	require.NoError(t, err)
 	require.NoError(t, channel.Confirm(false))
 	confirmation, err := channel.PublishWithDeferredConfirmWithContext(ctx, "", "q003", false, false,
 		amqp.Publishing{Body: []byte("kept")})
 	require.NoError(t, err)
 	require.True(t, confirmation.Wait())
-	v1, err := login(c, c.Outputs().Username, c.Outputs().Password, "v1")
+	v1Connection, err := login(c, c.Outputs().Username, c.Outputs().Password, "v1")
 	require.NoError(t, err)
-	defer v1.Close()
-	consuming, err := v1.Channel()
+	defer v1Connection.Close()
+	consumerChannel, err := v1Connection.Channel()
 	require.NoError(t, err)
-	_, err = consuming.Consume("q010", "", false, false, false, false, nil)
+	_, err = consumerChannel.Consume("q010", "", false, false, false, false, nil)
 	require.NoError(t, err)
 
-	count, err := apply(t, c, smaller, live.Options{})
+	count, err := applyFile(t, c, prunedFile, live.Options{})
 	require.NoError(t, err)
 	assert.Equal(t, 7, count[live.Skipped],
 		"without --prune, three queues, their bindings and a topic permission must be skipped")
 
-	_, err = apply(t, c, smaller, live.Options{Prune: true})
+	_, err = applyFile(t, c, prunedFile, live.Options{Prune: true})
 	require.ErrorContains(t, err, "queue q003 in vhost v0 cannot be removed: it contains 1 message")
 	require.ErrorContains(t, err, "queue q010 in vhost v1 cannot be removed: it has 1 consumer")
 	assert.NotContains(t, err.Error(), "q016")
-	assert.Len(t, plan(t, c, smaller).WithVerb(definitions.Remove), 7, "nothing was removed")
+	assert.Len(t, planFor(t, c, prunedFile).WithVerb(definitions.Remove), 7, "nothing was removed")
 
 	// Empty q003 and disconnect the consumer of q010. Pruning succeeds once the statistics show these changes.
 	_, err = channel.QueuePurge("q003", false)
 	require.NoError(t, err)
-	require.NoError(t, v1.Close())
+	require.NoError(t, v1Connection.Close())
 	require.NoError(t, wait.Within(ctx, time.Minute, time.Second, "the statistics",
 		func(ctx context.Context) error {
-			count, err = apply(t, c, smaller, live.Options{Prune: true})
+			count, err = applyFile(t, c, prunedFile, live.Options{Prune: true})
 			return err
 		}))
 	assert.Equal(t, 7, count[live.Removed])
@@ -358,10 +359,10 @@ func testPrune(t *testing.T, c *cluster.Cluster, file string) {
 	assert.True(t, exists, "the user's other topic permission must be kept")
 
 	// A virtual host is not removed while it contains a queue that was never in the file.
-	_, err = apply(t, c, "users: []", live.Options{Prune: true})
+	_, err = applyFile(t, c, "users: []", live.Options{Prune: true})
 	require.ErrorContains(t, err,
 		"vhost v0 cannot be removed: it has 1 queue not declared by the definitions files")
-	_, err = apply(t, c, file, live.Options{})
+	_, err = applyFile(t, c, file, live.Options{})
 	require.NoError(t, err)
 }
 
@@ -379,14 +380,14 @@ func testExportAndRestore(t *testing.T, c *cluster.Cluster, file string) {
 	}
 	pruneAll(t, c)
 
-	_, err = apply(t, c, string(exported), live.Options{})
+	_, err = applyFile(t, c, string(exported), live.Options{})
 	require.NoError(t, err)
 	restoredState, restored := readAndParse(t, c, string(exported))
 	assert.Empty(t, restoredState.Foreign(restored), "it must be possible to repeat a restore")
 	text, err := restoredState.Export()
 	require.NoError(t, err)
 	assert.Equal(t, string(exported), string(text))
-	assert.Len(t, plan(t, c, file).Changes, 0)
+	assert.Len(t, planFor(t, c, file).Changes, 0)
 }
 
 // pruneAll removes every definition that was declared from a file, and checks that the cluster is then
@@ -394,7 +395,7 @@ func testExportAndRestore(t *testing.T, c *cluster.Cluster, file string) {
 func pruneAll(t *testing.T, c *cluster.Cluster) {
 	require.NoError(t, wait.Within(t.Context(), 2*time.Minute, time.Second, "an empty cluster",
 		func(context.Context) error {
-			_, err := apply(t, c, "users: []", live.Options{Prune: true})
+			_, err := applyFile(t, c, "users: []", live.Options{Prune: true})
 			return err
 		}))
 	empty, _ := readAndParse(t, c, "")
@@ -406,7 +407,7 @@ func pruneAll(t *testing.T, c *cluster.Cluster) {
 func deleteTestDefinitions(c *cluster.Cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	for v := range vhosts {
+	for v := range vhostCount {
 		_ = livetest.CallAPI(ctx, c, func(api *rabbithole.Client) (*http.Response, error) {
 			return api.DeleteVhost(fmt.Sprintf("v%d", v))
 		})

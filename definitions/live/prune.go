@@ -126,7 +126,7 @@ func (s *State) usesOfQueue(
 		Messages  int            `json:"messages"`
 		Consumers int            `json:"consumers"`
 	}
-	queue.Messages = unknown // The response omits this field if there are no statistics.
+	queue.Messages = unknownCount // The response omits this field if there are no statistics.
 	// Do not use ?columns= here. RabbitMQ would return an empty list instead of an object for a queue that has
 	// no statistics yet.
 	exists, err := s.Find(ctx, pathOf("queues", id.VHost, id.Name), &queue)
@@ -137,7 +137,7 @@ func (s *State) usesOfQueue(
 		return nil, nil
 	}
 	// A replicated queue without a leader appears to be empty. Deleting it would delete all of its messages.
-	if queue.Type != topology.ClassicQueue && (queue.Messages == unknown || !queue.State.IsRunning()) {
+	if queue.Type != topology.ClassicQueue && (queue.Messages == unknownCount || !queue.State.IsRunning()) {
 		return []string{"may contain messages, which RabbitMQ cannot count at the moment: try again in a few " +
 			"seconds, and run `warren doctor` if the problem persists"}, nil
 	}
@@ -167,7 +167,7 @@ func (s *State) usesOfExchange(
 	if err := s.Get(ctx, path, &outgoing); err != nil {
 		return nil, fmt.Errorf("inspecting %s: %w", id, err)
 	}
-	others := len(outgoing)
+	remainingBindings := len(outgoing)
 	for _, binding := range s.Actual.OfKind(definitions.Binding) {
 		isSource := binding.Text("source") == id.Name
 		isDestination := binding.Text("destination_type") == "exchange" &&
@@ -175,15 +175,16 @@ func (s *State) usesOfExchange(
 		switch {
 		case binding.VHost != id.VHost:
 		case isSource && removing[binding.ID]:
-			others--
+			remainingBindings--
 		case !isSource && isDestination && !removing[binding.ID]:
-			others++
+			remainingBindings++
 		}
 	}
-	if others <= 0 {
+	if remainingBindings <= 0 {
 		return nil, nil
 	}
-	return []string{"has " + english.Plural(others, "binding") + " not declared by the definitions files"}, nil
+	return []string{"has " + english.Plural(remainingBindings, "binding") +
+		" not declared by the definitions files"}, nil
 }
 
 // usesOfVHost reports the contents of a virtual host that were never in the files. Permissions, and

@@ -38,7 +38,7 @@ func TestQueuesWithoutALeaderAreNotAssumedEmpty(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b := &fakeBroker{responses: map[string]string{"queues/%2F/q": test.queue}}
 			actual := parse(t, "queues: [{name: q, type: quorum}]")
-			s := b.state(t, actual)
+			s := b.startCluster(t, actual)
 			removals := removalsOf(actual)
 			refusals, err := s.findInUse(t.Context(), removals, idsOf(removals))
 			require.NoError(t, err)
@@ -70,7 +70,7 @@ topic_permissions:
   - {user: u, exchange: old, write: a, read: a}
   - {user: u, exchange: '', write: a, read: a}`)
 	b := &fakeBroker{}
-	s := b.state(t, actual)
+	s := b.startCluster(t, actual)
 	for _, permission := range actual.OfKind(definitions.TopicPermission) {
 		require.NoError(t, s.remove(t.Context(), permission, nil))
 	}
@@ -86,7 +86,7 @@ queues: [{name: mine, vhost: v}, {name: theirs, vhost: v}]
 bindings: [{source: e, vhost: v, destination: mine}, {source: e, vhost: v, destination: theirs}]`)
 	b := &fakeBroker{responses: map[string]string{"exchanges/v/e/bindings/source": "[{},{}]",
 		"queues/v": `[{"name":"mine"},{"name":"theirs"}]`}}
-	s := b.state(t, actual)
+	s := b.startCluster(t, actual)
 	vhost := definitions.ID{Kind: definitions.VHost, Name: "v"}
 	exchange := definitions.ID{Kind: definitions.Exchange, VHost: "v", Name: "e"}
 	removing := map[definitions.ID]bool{vhost: true, exchange: true}
@@ -123,7 +123,7 @@ func TestClientQueuesPreventPruning(t *testing.T) {
 		"exchanges/v/e/bindings/source": `[{"source":"e","destination":"theirs","destination_type":"queue"}]`,
 		"queues/v":                      `[{"name":"theirs","exclusive":true},{"name":"amq.gen-1","exclusive":false}]`,
 	}}
-	s := b.state(t, actual)
+	s := b.startCluster(t, actual)
 	exchange := actual.OfKind(definitions.Exchange)[0]
 	removals := []definitions.Change{{ID: exchange.ID}, {ID: actual.OfKind(definitions.VHost)[0].ID}}
 	refusals, err := s.findInUse(t.Context(), removals, idsOf(removals))
@@ -147,7 +147,7 @@ func TestNewQueuePreventsPruningItsVirtualHost(t *testing.T) {
 	b := &fakeBroker{responses: map[string]string{"queues/v": `[{"name":"q"}]`}}
 	vhost := actual.OfKind(definitions.VHost)[0]
 	removing := map[definitions.ID]bool{vhost.ID: true, actual.OfKind(definitions.Queue)[0].ID: true}
-	s := b.state(t, actual)
+	s := b.startCluster(t, actual)
 	err := s.remove(t.Context(), vhost, removing)
 	require.EqualError(t, err, "vhost v cannot be removed: it has 1 queue created in the meantime")
 	assert.Empty(t, b.changes)
@@ -160,7 +160,7 @@ func TestNewQueuePreventsPruningItsVirtualHost(t *testing.T) {
 func TestProtectedVirtualHostsAreNotPruned(t *testing.T) {
 	actual := parse(t, "vhosts: [{name: v, protected_from_deletion: true}]\nqueues: [{name: q, vhost: v}]")
 	b := &fakeBroker{responses: map[string]string{"queues/v": `[{"name":"q"}]`}}
-	s := b.state(t, actual)
+	s := b.startCluster(t, actual)
 	s.Owned = definitions.Owned{}
 	for _, item := range actual.Items {
 		s.Owned.Add(item.ID, nil)

@@ -118,7 +118,7 @@ func declareRequests(
 	var followUps []request
 	// Only the import endpoint accepts names that cannot appear in a path, and topic permissions for an
 	// exchange that does not exist.
-	if item.Kind == definitions.TopicPermission || hasNoPath(item) {
+	if item.Kind == definitions.TopicPermission || hasUnaddressableName(item) {
 		return []request{{method: http.MethodPost, path: "definitions", body: item.AsExport()}}
 	}
 	switch item.Kind {
@@ -150,7 +150,7 @@ func declareRequests(
 
 // hasUnaddressableName reports whether an exchange, a queue or a binding has a name such as "..", which
 // cannot be used in a path because the path would refer to a different resource.
-func hasNoPath(item definitions.Item) bool {
+func hasUnaddressableName(item definitions.Item) bool {
 	isQueueOrBinding := slices.Index(definitions.Kinds, item.Kind) >= slices.Index(definitions.Kinds,
 		definitions.Queue)
 	return (isQueueOrBinding || item.Kind == definitions.Exchange) &&
@@ -301,17 +301,18 @@ func policyRequests(policy, existing definitions.Item, hasClassic bool) []reques
 	rejects := func(i definitions.Item) bool {
 		return strings.HasPrefix(definitions.Text(i.Object("definition")["overflow"]), "reject")
 	}
-	unlimited := maps.Clone(policy.Object("definition"))
-	maps.DeleteFunc(unlimited, func(key string, _ any) bool { return strings.HasPrefix(key, "max-length") })
-	limited := len(unlimited) < len(policy.Object("definition"))
+	definitionWithoutLimits := maps.Clone(policy.Object("definition"))
+	maps.DeleteFunc(definitionWithoutLimits,
+		func(key string, _ any) bool { return strings.HasPrefix(key, "max-length") })
+	hasLimits := len(definitionWithoutLimits) < len(policy.Object("definition"))
 	alreadyRejects := rejects(existing) && existing.Text("pattern") == policy.Text("pattern")
-	if !hasClassic || !limited || !rejects(policy) || alreadyRejects {
+	if !hasClassic || !hasLimits || !rejects(policy) || alreadyRejects {
 		return requests
 	}
-	first := maps.Clone(fullBody)
-	first["definition"] = unlimited
+	bodyWithoutLimits := maps.Clone(fullBody)
+	bodyWithoutLimits["definition"] = definitionWithoutLimits
 	requests[0].delay = overflowDelay
-	return append([]request{{method: http.MethodPut, path: path, body: first}}, requests...)
+	return append([]request{{method: http.MethodPut, path: path, body: bodyWithoutLimits}}, requests...)
 }
 
 // hasClassicQueues reports whether a virtual host has classic queues.

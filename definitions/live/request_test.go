@@ -87,11 +87,11 @@ func TestLimitsThatAreNotWantedAreDeleted(t *testing.T) {
 func TestFallbackGivesEachNewUserAPassword(t *testing.T) {
 	app := parse(t, "users: [{name: a}, {name: b}, {name: old}]")
 	s := State{Actual: parse(t, "users: [{name: old}]")}
-	all := s.WithRandomPasswords(map[string]string{"a": "known"}, app)
-	assert.Equal(t, "known", all["a"])
-	assert.GreaterOrEqual(t, len(all["b"]), 20)
-	assert.NotEqual(t, all["b"], s.WithRandomPasswords(nil, app)["b"])
-	assert.NotContains(t, all, "old", "a new password would lock out the clients of an existing user")
+	passwords := s.WithRandomPasswords(map[string]string{"a": "known"}, app)
+	assert.Equal(t, "known", passwords["a"])
+	assert.GreaterOrEqual(t, len(passwords["b"]), 20)
+	assert.NotEqual(t, passwords["b"], s.WithRandomPasswords(nil, app)["b"])
+	assert.NotContains(t, passwords, "old", "a new password would lock out the clients of an existing user")
 }
 
 // If the limit took effect first, a classic queue would drop the messages over the limit.
@@ -99,16 +99,17 @@ func TestClassicQueueGetsOverflowSettingBeforeLimit(t *testing.T) {
 	policy := func(definitions string) definitions.Item {
 		return parse(t, `policies: [{name: p, pattern: '.*', definition: `+definitions+`}]`).Items[0]
 	}
-	full := policy("{max-length: 9, overflow: reject-publish, message-ttl: 1}")
-	requests := policyRequests(full, definitions.Item{}, true)
+	withLimitAndOverflow := policy("{max-length: 9, overflow: reject-publish, message-ttl: 1}")
+	requests := policyRequests(withLimitAndOverflow, definitions.Item{}, true)
 	assert.Len(t, requests, 2)
 	assert.Equal(t, map[string]any{"overflow": "reject-publish", "message-ttl": int64(1)},
 		requests[0].body.(map[string]any)["definition"])
-	assert.Equal(t, full.Object("definition"), requests[1].body.(map[string]any)["definition"])
+	assert.Equal(t, withLimitAndOverflow.Object("definition"), requests[1].body.(map[string]any)["definition"])
 	assert.Equal(t, overflowDelay, requests[1].delay)
 
-	assert.Len(t, policyRequests(full, definitions.Item{}, false), 1, "quorum queues apply both at once")
-	assert.Len(t, policyRequests(full, policy("{overflow: reject-publish}"), true), 1,
+	assert.Len(t, policyRequests(withLimitAndOverflow, definitions.Item{}, false), 1,
+		"quorum queues apply both at once")
+	assert.Len(t, policyRequests(withLimitAndOverflow, policy("{overflow: reject-publish}"), true), 1,
 		"the overflow setting is already in effect")
 	assert.Len(t, policyRequests(policy("{max-length: 9}"), definitions.Item{}, true), 1,
 		"this policy is meant to drop messages")

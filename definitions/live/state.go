@@ -29,7 +29,7 @@ const (
 )
 
 // unknownCount represents a count that RabbitMQ does not currently report.
-const unknown = -1
+const unknownCount = -1
 
 // Cluster provides access to a running cluster. Package operate/cluster implements it.
 type Cluster interface {
@@ -170,14 +170,14 @@ const maxListed = 5
 // Foreign lists the cluster's definitions that are missing from the given application or differ from it,
 // and that may therefore belong to another application. The result is empty for a new cluster, and for a
 // cluster that contains only a subset of the given application.
-func (s *State) Foreign(own *definitions.Application) []string {
-	same := map[definitions.ID]bool{{Kind: definitions.VHost, Name: "/"}: true}
-	for _, id := range definitions.Diff(own, s.Actual, s.Owned, nil).Present {
-		same[id] = true
+func (s *State) Foreign(app *definitions.Application) []string {
+	matching := map[definitions.ID]bool{{Kind: definitions.VHost, Name: "/"}: true}
+	for _, id := range definitions.Diff(app, s.Actual, s.Owned, nil).Present {
+		matching[id] = true
 	}
 	var names []string
 	for _, item := range s.Actual.Portable(s.reservedUsers(), topology.ManagedTag).Items {
-		if !same[item.ID] {
+		if !matching[item.ID] {
 			names = append(names, item.String())
 		}
 	}

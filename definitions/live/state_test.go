@@ -12,19 +12,19 @@ import (
 // If the administrator's password was changed manually, Read is the first step of `make up` that fails, so
 // its error must explain the cause.
 func TestRejectedAdministratorIsReported(t *testing.T) {
-	refusing := &fakeBroker{unauthorized: true}
-	_, err := Read(t.Context(), refusing.state(t, nil).cluster)
+	rejectingNode := &fakeBroker{unauthorized: true}
+	_, err := Read(t.Context(), rejectingNode.startCluster(t, nil).cluster)
 	assert.ErrorContains(t, err, "rabbit1 rejected the user name or password of the administrator admin")
 
-	accepting := &fakeBroker{responses: map[string]string{
+	acceptingNode := &fakeBroker{responses: map[string]string{
 		"definitions": "{}", "vhosts": "[]", "exchanges": "[]",
 		"nodes/rabbit@rabbit2": `{"enabled_plugins": []}`,
 	}}
-	state, err := Read(t.Context(), refusing.state(t, nil, accepting).cluster)
+	state, err := Read(t.Context(), rejectingNode.startCluster(t, nil, acceptingNode).cluster)
 	require.NoError(t, err, "only one node rejects the credentials")
 	assert.Equal(t, "rabbit2", state.node.Name)
 
-	_, err = Read(t.Context(), (&fakeBroker{}).state(t, nil).cluster)
+	_, err = Read(t.Context(), (&fakeBroker{}).startCluster(t, nil).cluster)
 	assert.ErrorContains(t, err, "reading the cluster's definitions",
 		"other failures must not be reported as rejected credentials")
 }
@@ -36,9 +36,9 @@ func TestReadWaitsUntilTheNodeReportsItsPlugins(t *testing.T) {
 			"definitions": "{}", "vhosts": "[]", "exchanges": "[]",
 			"nodes/rabbit@rabbit1": `{"enabled_plugins": ["rabbitmq_shovel"]}`,
 		},
-		withoutStatistics: 5,
+		getsWithoutStatistics: 5,
 	}
-	state, err := Read(t.Context(), b.state(t, nil).cluster)
+	state, err := Read(t.Context(), b.startCluster(t, nil).cluster)
 	require.NoError(t, err)
 	assert.Equal(t, []string{"rabbitmq_shovel"}, state.Plugins)
 }
@@ -51,17 +51,17 @@ func TestExportCanBeDeclared(t *testing.T) {
 users: [{name: guest}, {name: warren-migration}]
 topic_permissions: [{user: guest, exchange: gone, read: a, write: a}]
 queues: [{name: .., arguments: {x-ha-policy: all, x-dead-letter-exchange: gone}}]`)
-	export, err := (&fakeBroker{}).state(t, actual).Export()
+	export, err := (&fakeBroker{}).startCluster(t, actual).Export()
 	require.NoError(t, err)
 	b := &fakeBroker{}
-	_, err = b.state(t, &definitions.Application{}).Apply(t.Context(), parse(t, string(export)),
+	_, err = b.startCluster(t, &definitions.Application{}).Apply(t.Context(), parse(t, string(export)),
 		Options{Passwords: map[string]string{"guest": "generated"}})
 	require.NoError(t, err)
 	assert.Equal(t, []string{"PUT users/guest", "POST definitions", "POST definitions"}, b.changes[:3])
 }
 
 func TestPartiallyRestoredDefinitionsAreNotForeign(t *testing.T) {
-	s := (&fakeBroker{}).state(t, parse(t, "{users: [{name: app}], queues: [{name: a}]}"))
+	s := (&fakeBroker{}).startCluster(t, parse(t, "{users: [{name: app}], queues: [{name: a}]}"))
 	assert.Empty(t, s.Foreign(parse(t, "{users: [{name: app}], queues: [{name: a}, {name: b}]}")))
 	assert.Equal(t, []string{"queue a in vhost /"}, s.Foreign(parse(t, "users: [{name: app}]")))
 	assert.Len(t, s.Foreign(parse(t, "{users: [{name: app, tags: [management]}], queues: [{name: a}]}")), 1)

@@ -28,7 +28,7 @@ func TestTutorialsSetupRuns(t *testing.T) {
 	require.Equal(t, []string{"examples/application/tutorial.yaml"}, c.Outputs().Application)
 	file, err := os.ReadFile("../../examples/application/tutorial.yaml")
 	require.NoError(t, err)
-	count, err := apply(t, c, string(file), live.Options{})
+	count, err := applyFile(t, c, string(file), live.Options{})
 	require.NoError(t, err)
 	assert.Equal(t, map[live.Outcome]int{live.Present: 3}, count,
 		"the deployment should have declared all definitions")
@@ -47,5 +47,5 @@ func TestTutorialsSetupRuns(t *testing.T) {
 			Source: "ha_exchange", Destination: "ha_queue", DestinationType: "queue", RoutingKey: "ha_route",
 		})
 	})
-	assert.Empty(t, plan(t, c, string(file)).Changes)
+	assert.Empty(t, planFor(t, c, string(file)).Changes)
 }

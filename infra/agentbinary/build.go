@@ -197,16 +197,16 @@ func (b builder) hash(ctx context.Context, file string) (string, error) {
 	}
 	// A binary contains line numbers, which change whenever a comment does. The hash is therefore taken from a
 	// second build, whose sources have no comments and no line breaks.
-	temporary, err := os.MkdirTemp("", "warren-agent-")
+	tempDir, err := os.MkdirTemp("", "warren-agent-")
 	if err != nil {
 		return "", err
 	}
-	defer os.RemoveAll(temporary)
-	overlay, err := b.overlay(ctx, temporary)
+	defer os.RemoveAll(tempDir)
+	overlay, err := b.overlay(ctx, tempDir)
 	if err != nil {
 		return "", err
 	}
-	stripped := filepath.Join(temporary, "agent")
+	stripped := filepath.Join(tempDir, "agent")
 	err = b.build(ctx, agentPackage, "-ldflags=-s -w -buildid=", "-overlay", overlay, "-o", stripped)
 	if err != nil {
 		return "", err
@@ -226,14 +226,14 @@ func fileChecksum(file string) (string, error) {
 // overlay copies the agent's source files from this module to dir, without comments and line breaks. It
 // returns the path of a file for the -overlay flag of `go build`.
 func (b builder) overlay(ctx context.Context, dir string) (string, error) {
-	ownFiles := `{{if and .Module (eq .Module.Path "` + module + `")}}` +
+	listTemplate := `{{if and .Module (eq .Module.Path "` + module + `")}}` +
 		`{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}` +
 		`{{range .EmbedFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}`
-	files, err := b.run(ctx, "list", "-deps", "-f", ownFiles, module+"/"+agentPackage)
+	files, err := b.run(ctx, "list", "-deps", "-f", listTemplate, module+"/"+agentPackage)
 	if err != nil {
 		return "", err
 	}
-	replace := map[string]string{}
+	replacements := map[string]string{}
 	for file := range strings.FieldsFuncSeq(string(files), func(r rune) bool { return r == '\n' }) {
 		if strings.Contains(file, "@v") {
 			// Go does not allow overlays for files in the module cache. The comments in those files only change with
@@ -250,12 +250,12 @@ func (b builder) overlay(ctx context.Context, dir string) (string, error) {
 		case ".erl":
 			text = erlangComments.ReplaceAll(text, nil)
 		}
-		replace[file] = filepath.Join(dir, strconv.Itoa(len(replace)))
-		if err := os.WriteFile(replace[file], text, 0o600); err != nil {
+		replacements[file] = filepath.Join(dir, strconv.Itoa(len(replacements)))
+		if err := os.WriteFile(replacements[file], text, 0o600); err != nil {
 			return "", err
 		}
 	}
-	text, err := json.Marshal(map[string]any{"Replace": replace})
+	text, err := json.Marshal(map[string]any{"Replace": replacements})
 	if err != nil {
 		return "", err
 	}

@@ -189,8 +189,8 @@ func (d *deployment) checkUpgrade(ctx context.Context, state *live.State) error 
 		reasons = append(reasons, problem.String())
 	}
 	if series.DeniesDeprecatedFeatures() && !previous.DeniesDeprecatedFeatures() {
-		prefetching, _ := state.GlobalPrefetch(ctx) // This fails if statistics are disabled.
-		for _, client := range prefetching {
+		globalPrefetchClients, _ := state.GlobalPrefetch(ctx) // This fails if statistics are disabled.
+		for _, client := range globalPrefetchClients {
 			reasons = append(reasons, client+" with a global prefetch, which would apply to each consumer instead")
 		}
 	}
@@ -230,7 +230,9 @@ func describeChanges(changes []definitions.Change) (lines []string) {
 // after the resource predecessor. The resource changes whenever the definitions change, and a hook applies
 // them to the cluster before Pulumi records the change. As a result, the next deployment retries after a
 // failure, and --target skips the definitions.
-func (d *deployment) declareApplication(ctx *pulumi.Context, last pulumi.Resource) (*pulumi.Stash, error) {
+func (d *deployment) declareApplication(
+	ctx *pulumi.Context, predecessor pulumi.Resource,
+) (*pulumi.Stash, error) {
 	name := d.name("application")
 	count := english.Plural(len(d.changes), "change")
 	apply, err := ctx.RegisterResourceHook("declare-"+name, func(*pulumi.ResourceHookArgs) error {
@@ -249,7 +251,7 @@ func (d *deployment) declareApplication(ctx *pulumi.Context, last pulumi.Resourc
 	}
 	summary := pulumi.String(count + " at " + time.Now().Format(time.RFC3339))
 	stash, err := pulumi.NewStash(ctx, name, &pulumi.StashArgs{Input: summary}, option, pulumi.Parent(d.cluster),
-		after(created(last)))
+		after(created(predecessor)))
 	if err != nil {
 		return nil, err
 	}

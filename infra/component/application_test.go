@@ -46,11 +46,12 @@ func TestExampleDefinitionsAreValid(t *testing.T) {
 		app, err := readApplication("../..", cluster, "")
 		require.NoError(t, err, "%s on %s", test.file, test.image)
 		// By default, `warren produce` and `warren consume` rely on this binding.
-		bound := map[string]any{"routing_key": topology.DefaultRoutingKey, "destination": topology.DefaultQueue}
+		wantBinding := map[string]any{"routing_key": topology.DefaultRoutingKey,
+			"destination": topology.DefaultQueue}
 		matches := 0
 		for _, binding := range app.OfKind(definitions.Binding) {
 			if binding.Properties["source"] == topology.DefaultExchange {
-				assert.Subset(t, binding.Properties, bound)
+				assert.Subset(t, binding.Properties, wantBinding)
 				matches++
 			}
 		}
@@ -146,7 +147,7 @@ permissions: [{user: orders, vhost: shop, configure: a, write: a, read: a}]`)
 		"empty":  {`{"mail":""}`, []string{userPasswordsKey}, "warren:userPasswords.mail is empty"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			args := parse(map[string]string{userPasswordsKey: test.text}, test.encrypted...)
+			args := parseDevArgs(map[string]string{userPasswordsKey: test.text}, test.encrypted...)
 			err := joinProblems(args.parseProblems.Err(), checkPasswords(args.UserPasswords, app))
 			assert.ErrorContains(t, err, test.want)
 			assert.NotContains(t, err.Error(), "s3cret")
@@ -171,7 +172,7 @@ func TestChangesAreDescribedByName(t *testing.T) {
 }
 
 func TestAnUpgradeIsRefusedIfTheNewSeriesRejectsAPolicy(t *testing.T) {
-	for policy, refused := range map[string]bool{"{ha-mode: all}": true, "{expires: 5}": false} {
+	for policy, wantRefusal := range map[string]bool{"{ha-mode: all}": true, "{expires: 5}": false} {
 		actual, err := definitions.Parse(definitions.Target{},
 			definitions.Source{Text: []byte("policies: [{name: p, pattern: a, definition: " + policy + "}]")})
 		require.NoError(t, err)
@@ -180,8 +181,8 @@ func TestAnUpgradeIsRefusedIfTheNewSeriesRejectsAPolicy(t *testing.T) {
 			Live:     &preflight.LiveState{Last: preflight.LastDeployment{Series: "3.13"}},
 		}
 		err = d.checkUpgrade(t.Context(), &live.State{Actual: actual})
-		if refused {
-			assert.ErrorContains(t, err, "policy p in vhost / has ha-mode, which RabbitMQ 4.0 refuses")
+		if wantRefusal {
+			assert.ErrorContains(t, err, "policy p in vhost / has ha-mode, which RabbitMQ 4.0 rejects")
 		} else {
 			assert.NoError(t, err)
 			assert.Len(t, d.trialItems, 1, "the trial node must validate the existing definitions")

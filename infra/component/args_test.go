@@ -13,7 +13,7 @@ import (
 )
 
 func TestTwoClustersInOneProgram(t *testing.T) {
-	r := run(t, func(ctx *pulumi.Context) error {
+	r := runProgram(t, func(ctx *pulumi.Context) error {
 		for _, name := range []string{"orders", "payments"} {
 			if _, err := newCluster(ctx, name, ClusterArgs{}, &enginetest.Fake{}); err != nil {
 				return err
@@ -21,10 +21,11 @@ func TestTwoClustersInOneProgram(t *testing.T) {
 		}
 		return nil
 	})
-	image := r.Of(pulumitest.Image)["orders-rabbitmq-image"]
+	image := r.OfType(pulumitest.Image)["orders-rabbitmq-image"]
 	assert.Equal(t, topology.OfficialImage, image.Inputs["name"].StringValue())
-	assert.ElementsMatch(t, []string{"orders-network", "payments-network"}, names(r.Of(pulumitest.Network)))
-	containers := r.Of(pulumitest.Container)
+	assert.ElementsMatch(t, []string{"orders-network", "payments-network"},
+		mapKeys(r.OfType(pulumitest.Network)))
+	containers := r.OfType(pulumitest.Container)
 	assert.Len(t, containers, 2*10)
 	assert.Equal(t, "warren-warren-test-orders-rabbit1",
 		containers["orders-rabbit1"].Inputs["name"].StringValue())
@@ -53,7 +54,7 @@ func TestAMissingContainerIsRecreated(t *testing.T) {
 	docker.Containers = docker.Containers[:2]
 	r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
 	require.NoError(t, deployWith(t, r, docker, nil))
-	containers := r.Of(pulumitest.Container)
+	containers := r.OfType(pulumitest.Container)
 	assert.Equal(t, "1", containers["rabbit2"].Labels()[topology.LabelGeneration])
 	assert.NotEqual(t, "1", containers["rabbit3"].Labels()[topology.LabelGeneration])
 }
@@ -76,18 +77,19 @@ func TestNothingIsDeclaredOnAnEngineThatWasNotInspected(t *testing.T) {
 	deploy := func(docker *enginetest.Fake) error {
 		r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
 		err := deployWith(t, r, docker, nil)
-		assert.Empty(t, r.Of(pulumitest.Volume))
-		assert.Empty(t, r.Of(pulumitest.Container))
-		for _, network := range r.Of(pulumitest.Network) {
+		assert.Empty(t, r.OfType(pulumitest.Volume))
+		assert.Empty(t, r.OfType(pulumitest.Container))
+		for _, network := range r.OfType(pulumitest.Network) {
 			assert.Subset(t, network.IgnoreChanges, []string{"labels", "ipv6"}, "the network itself is not replaced")
 		}
 		return err
 	}
-	err := deploy(&enginetest.Fake{Unused: true})
+	err := deploy(&enginetest.Fake{PulumiUsesOtherEngine: true})
 	require.ErrorContains(t, err, "the component's engine argument")
 	require.ErrorContains(t, err, "WARREN_LOST=1")
 	leftovers := map[string]string{topology.LabelOwner: "4567"}
-	assert.ErrorContains(t, deploy(&enginetest.Fake{Unused: true, Volumes: 3, VolumeLabels: leftovers}),
+	assert.ErrorContains(t,
+		deploy(&enginetest.Fake{PulumiUsesOtherEngine: true, Volumes: 3, VolumeLabels: leftovers}),
 		"another")
 }
 

@@ -54,8 +54,8 @@ func TestContainersReplacedByAChange(t *testing.T) {
 			"reconcile rabbit2 rabbit2-join"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			old := declare(t, &enginetest.Fake{}, tc.before).Of(pulumitest.Container)
-			changed := declare(t, &enginetest.Fake{}, tc.after).Of(pulumitest.Container)
+			old := declare(t, &enginetest.Fake{}, tc.before).OfType(pulumitest.Container)
+			changed := declare(t, &enginetest.Fake{}, tc.after).OfType(pulumitest.Container)
 			var replaced []string
 			for _, name := range slices.Sorted(maps.Keys(old)) {
 				if !reflect.DeepEqual(comparedInputs(old[name]), comparedInputs(changed[name])) {

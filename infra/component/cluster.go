@@ -103,27 +103,28 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 	if err != nil {
 		return err
 	}
-	joined := after(ready...)
+	afterAllNodesJoin := after(ready...)
 
 	// If all nodes start together, the load balancers start at the same time, because HAProxy waits for the
 	// nodes by itself. In a rolling restart, the load balancers are updated after the nodes.
-	var before []pulumi.ResourceArrayOutput
+	var balancerDependencies []pulumi.ResourceArrayOutput
 	for _, n := range c.Nodes {
-		before = append(before, created(n.Container))
+		balancerDependencies = append(balancerDependencies, created(n.Container))
 	}
 	if len(order) > 1 {
-		before = append(before, ready...)
+		balancerDependencies = append(balancerDependencies, ready...)
 	}
 	for _, balancer := range d.Topology.Balancers() {
 		host := hosts[balancer.Host]
 		lb, err := newLoadBalancer(ctx, d.name(balancer.Name()),
-			loadBalancerArgs{dockerHost: host, balancer: balancer, dependsOn: before}, host.componentOpts...)
+			loadBalancerArgs{dockerHost: host, balancer: balancer, dependsOn: balancerDependencies},
+			host.componentOpts...)
 		if err != nil {
 			return err
 		}
 		c.LoadBalancers = append(c.LoadBalancers, lb)
 		// Load balancers are replaced one at a time, so that clients can always reach one.
-		before = slices.Concat(before, lb.ready)
+		balancerDependencies = slices.Concat(balancerDependencies, lb.ready)
 		ready = append(ready, lb.ready...)
 	}
 	c.LoadBalancer = c.LoadBalancers[0]
@@ -133,7 +134,7 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 	// that host.
 	hasUnreachableHost := len(d.Live.Unreachable) > 0
 	c.ReconcileJob, err = reconcileHost.newReconcileJob(ctx, d.name(topology.ReconcileJobHost),
-		append(ignoreChangesIf(hasUnreachableHost, slices.Clip(reconcileHost.resourceOpts)), joined)...)
+		append(ignoreChangesIf(hasUnreachableHost, slices.Clip(reconcileHost.resourceOpts)), afterAllNodesJoin)...)
 	if err != nil {
 		return err
 	}
@@ -146,16 +147,16 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 	}
 	ready = append(ready, formed, d.awaitLoadBalancers(ctx, ready))
 
-	previous := []pulumi.ResourceArrayOutput{formed}
+	monitorDependencies := []pulumi.ResourceArrayOutput{formed}
 	for _, monitor := range d.Topology.Monitors() {
-		m, err := newMonitoring(ctx, hosts[monitor.Host], monitor, after(previous...))
+		m, err := newMonitoring(ctx, hosts[monitor.Host], monitor, after(monitorDependencies...))
 		if err != nil {
 			return err
 		}
 		c.Monitoring = append(c.Monitoring, m)
 		ready = append(ready, m.ready...)
 		// Monitors are replaced one at a time, so that one of them can always send alerts.
-		previous = slices.Concat(previous, m.ready)
+		monitorDependencies = slices.Concat(monitorDependencies, m.ready)
 	}
 
 	// This resource depends on all the others. As long as it is protected, Pulumi therefore deletes nothing,

@@ -26,17 +26,17 @@ import (
 func TestResources(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{Nodes: topology.NodesConfig{Count: 5}})
 
-	assert.ElementsMatch(t, []string{"network"}, names(r.Of(pulumitest.Network)))
-	assert.ElementsMatch(t, []string{"rabbitmq-image", "haproxy-image"}, names(r.Of(pulumitest.Image)))
+	assert.ElementsMatch(t, []string{"network"}, mapKeys(r.OfType(pulumitest.Network)))
+	assert.ElementsMatch(t, []string{"rabbitmq-image", "haproxy-image"}, mapKeys(r.OfType(pulumitest.Image)))
 	assert.ElementsMatch(t, []string{
 		"rabbit1-data", "rabbit2-data", "rabbit3-data", "rabbit4-data", "rabbit5-data", "haproxy-config",
-	}, names(r.Of(pulumitest.Volume)))
+	}, mapKeys(r.OfType(pulumitest.Volume)))
 	assert.ElementsMatch(t, []string{
 		"rabbit1", "rabbit2", "rabbit3", "rabbit4", "rabbit5",
 		"rabbit1-join", "rabbit2-join", "rabbit3-join",
 		"rabbit4-join", "rabbit5-join",
 		"haproxy", "haproxy-config", "reconcile", "trial",
-	}, names(r.Of(pulumitest.Container)))
+	}, mapKeys(r.OfType(pulumitest.Container)))
 }
 
 func TestComponents(t *testing.T) {
@@ -63,20 +63,21 @@ func TestPhysicalNamesContainTheStackName(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{})
 
 	for _, typ := range []string{pulumitest.Network, pulumitest.Volume, pulumitest.Container} {
-		for _, res := range r.Of(typ) {
+		for _, res := range r.OfType(typ) {
 			physical := res.Inputs["name"].StringValue()
 			hasPrefix := physical == "warren-test" || strings.HasPrefix(physical, "warren-test-")
 			assert.Truef(t, hasPrefix, "%s is named %s", res.Name, physical)
 		}
 	}
-	assert.Equal(t, "warren-test-rabbit2", r.Of(pulumitest.Container)["rabbit2"].Inputs["name"].StringValue())
-	assert.Equal(t, "rabbit2", r.Of(pulumitest.Container)["rabbit2"].Inputs["hostname"].StringValue())
+	assert.Equal(t, "warren-test-rabbit2",
+		r.OfType(pulumitest.Container)["rabbit2"].Inputs["name"].StringValue())
+	assert.Equal(t, "rabbit2", r.OfType(pulumitest.Container)["rabbit2"].Inputs["hostname"].StringValue())
 }
 
 func TestNodesStartTogetherInANewCluster(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{})
 
-	for _, res := range r.Of(pulumitest.Container) {
+	for _, res := range r.OfType(pulumitest.Container) {
 		for _, other := range res.DependsOn {
 			assert.Falsef(t, strings.HasSuffix(other, "-join") && res.Name != "reconcile",
 				"%s waits for %s", res.Name, other)
@@ -87,7 +88,7 @@ func TestNodesStartTogetherInANewCluster(t *testing.T) {
 func TestNodesOfAServingClusterAreChangedOneByOne(t *testing.T) {
 	r := declare(t, servingEngine(), topology.Config{})
 
-	nodes := r.Of(pulumitest.Container)
+	nodes := r.OfType(pulumitest.Container)
 	assert.NotContains(t, nodes["rabbit1"].DependsOn, "rabbit3-join")
 	assert.Contains(t, nodes["rabbit2"].DependsOn, "rabbit1-join")
 	assert.Contains(t, nodes["rabbit3"].DependsOn, "rabbit2-join")
@@ -102,7 +103,7 @@ func TestNodesOfAServingClusterAreChangedOneByOne(t *testing.T) {
 
 func TestTheReconcileJobAndTheLoadBalancerComeAfterTheNodes(t *testing.T) {
 	for _, docker := range []*enginetest.Fake{{}, servingEngine()} {
-		containers := declare(t, docker, topology.Config{}).Of(pulumitest.Container)
+		containers := declare(t, docker, topology.Config{}).OfType(pulumitest.Container)
 		assert.Subset(t, containers["haproxy"].DependsOn, []string{"rabbit1", "rabbit2", "rabbit3"})
 		assert.Subset(t, containers["reconcile"].DependsOn,
 			[]string{"rabbit1-join", "rabbit2-join", "rabbit3-join"})
@@ -113,7 +114,7 @@ func TestTheReconcileJobAndTheLoadBalancerComeAfterTheNodes(t *testing.T) {
 // has a volume. In a rolling restart, each volume must therefore wait until the previous node has joined.
 func TestVolumesWaitForThePreviousNode(t *testing.T) {
 	volumes := declare(t, servingEngine(),
-		topology.Config{Nodes: topology.NodesConfig{Count: 5}}).Of(pulumitest.Volume)
+		topology.Config{Nodes: topology.NodesConfig{Count: 5}}).OfType(pulumitest.Volume)
 	assert.Contains(t, volumes["rabbit3-data"].DependsOn, "rabbit2-join")
 	assert.Contains(t, volumes["rabbit4-data"].DependsOn, "rabbit3-join")
 	assert.Contains(t, volumes["rabbit5-data"].DependsOn, "rabbit4-join")
@@ -122,7 +123,7 @@ func TestVolumesWaitForThePreviousNode(t *testing.T) {
 func TestAllResourcesHaveOwnerAndStackLabels(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{})
 	for _, typ := range []string{pulumitest.Network, pulumitest.Volume, pulumitest.Container} {
-		for name, res := range r.Of(typ) {
+		for name, res := range r.OfType(typ) {
 			assert.Equalf(t, "0123", res.Labels()[topology.LabelOwner], "%s %s", typ, name)
 			assert.Equalf(t, enginetest.Stack, res.Labels()[topology.LabelStack], "%s %s", typ, name)
 		}
@@ -138,7 +139,7 @@ func TestStoppedContainersAreReplacedByTheProgramNotByTheProvider(t *testing.T) 
 	for i := range docker.Containers {
 		docker.Containers[i].Labels[topology.LabelGeneration] = "1"
 	}
-	containers := declare(t, docker, topology.Config{}).Of(pulumitest.Container)
+	containers := declare(t, docker, topology.Config{}).OfType(pulumitest.Container)
 	for name, c := range containers {
 		assert.Falsef(t, c.Inputs["mustRun"].BoolValue(), name)
 	}
@@ -150,7 +151,7 @@ func TestStoppedContainersAreReplacedByTheProgramNotByTheProvider(t *testing.T) 
 func TestNodesAddedToAStackWithDataCannotFormANewCluster(t *testing.T) {
 	possibleFounders := func(docker *enginetest.Fake, count int) (founders []string) {
 		config := topology.Config{Nodes: topology.NodesConfig{Count: count}}
-		for name, c := range declare(t, docker, config).Of(pulumitest.Container) {
+		for name, c := range declare(t, docker, config).OfType(pulumitest.Container) {
 			if c.Labels()[topology.LabelRole] == topology.RoleNode && c.Labels()[topology.LabelHadData] == "false" {
 				founders = append(founders, name)
 			}
@@ -202,26 +203,26 @@ func TestUploads(t *testing.T) {
 		"/etc/warren/erlang.cookie":     "0400",
 		"/etc/warren/definitions.json":  "0400",
 		"/etc/warren/agent":             "0555",
-	}, r.Of(pulumitest.Container)["rabbit1"].Permissions())
+	}, r.OfType(pulumitest.Container)["rabbit1"].Permissions())
 	assert.Equal(t, map[string]string{
 		"/etc/warren/erlang.cookie":    "0400",
 		"/etc/warren/definitions.json": "0400",
 		"/etc/warren/agent":            "0555",
-	}, r.Of(pulumitest.Container)["rabbit1-join"].Permissions())
+	}, r.OfType(pulumitest.Container)["rabbit1-join"].Permissions())
 	assert.Equal(t, map[string]string{
 		"/etc/warren/erlang.cookie": "0400",
 		"/etc/warren/agent":         "0555",
-	}, r.Of(pulumitest.Container)["reconcile"].Permissions())
+	}, r.OfType(pulumitest.Container)["reconcile"].Permissions())
 	assert.Equal(t, map[string]string{
 		"/etc/warren/serve-haproxy": "0555",
-	}, r.Of(pulumitest.Container)["haproxy"].Permissions())
+	}, r.OfType(pulumitest.Container)["haproxy"].Permissions())
 	assert.Equal(t, map[string]string{
 		"/etc/warren/haproxy.cfg":   "0400",
 		"/etc/warren/offer-haproxy": "0555",
-	}, r.Of(pulumitest.Container)["haproxy-config"].Permissions())
+	}, r.OfType(pulumitest.Container)["haproxy-config"].Permissions())
 
 	for _, name := range []string{"rabbit1", "rabbit1-join", "reconcile"} {
-		for _, upload := range pulumitest.Array(r.Of(pulumitest.Container)[name].Inputs["uploads"]) {
+		for _, upload := range pulumitest.Array(r.OfType(pulumitest.Container)[name].Inputs["uploads"]) {
 			if u := upload.ObjectValue(); u["file"].StringValue() == topology.AgentPath {
 				assert.Equal(t, testAgent.Source, u["source"].StringValue())
 				assert.False(t, u["content"].HasValue(), "the binary would be in Pulumi's state")
@@ -234,7 +235,7 @@ func TestPortsAreBound(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{BindAddress: "192.0.2.7"})
 
 	published := map[string][]float64{}
-	for _, res := range r.Of(pulumitest.Container) {
+	for _, res := range r.OfType(pulumitest.Container) {
 		for _, port := range pulumitest.Array(res.Inputs["ports"]) {
 			assert.Equalf(t, "192.0.2.7", port.ObjectValue()["ip"].StringValue(), res.Name)
 			published[res.Name] = append(published[res.Name], port.ObjectValue()["external"].NumberValue())
@@ -249,7 +250,7 @@ func TestPortsAreBound(t *testing.T) {
 // Jobs have no restart policy. If a job ran again when the Docker engine restarts, it would undo an
 // operator's manual changes.
 func TestOnlyADeploymentRunsJobs(t *testing.T) {
-	containers := declare(t, &enginetest.Fake{}, topology.Config{}).Of(pulumitest.Container)
+	containers := declare(t, &enginetest.Fake{}, topology.Config{}).OfType(pulumitest.Container)
 	for _, job := range []string{"rabbit2-join", "reconcile", "haproxy-config"} {
 		assert.False(t, containers[job].Inputs.HasValue("restart"), job)
 	}
@@ -267,11 +268,11 @@ func TestAJobThatFailsFailsTheProgram(t *testing.T) {
 		return err
 	}, pulumitest.WithRecorder(r))
 	require.ErrorIs(t, err, ErrReported)
-	assert.NotContains(t, r.Of(pulumitest.Stash), "c-"+topology.ProtectResource)
+	assert.NotContains(t, r.OfType(pulumitest.Stash), "c-"+topology.ProtectResource)
 }
 
 func TestTheTrialNodeMatchesARealNodeButHasNoNetworkOrData(t *testing.T) {
-	containers := declare(t, &enginetest.Fake{}, topology.Config{}).Of(pulumitest.Container)
+	containers := declare(t, &enginetest.Fake{}, topology.Config{}).OfType(pulumitest.Container)
 	trial, node := containers["trial"], containers["rabbit1"]
 	assert.Contains(t, node.DependsOn, "trial")
 	assert.Equal(t, node.Permissions(), trial.Permissions())
@@ -284,12 +285,12 @@ func TestTheTrialNodeMatchesARealNodeButHasNoNetworkOrData(t *testing.T) {
 
 func TestMemoryLimit(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{MemoryLimit: "512MiB"})
-	node := r.Of(pulumitest.Container)["rabbit1"].Inputs
+	node := r.OfType(pulumitest.Container)["rabbit1"].Inputs
 	assert.Equal(t, 512.0, node["memory"].NumberValue())
 	assert.Equal(t, 512.0, node["memorySwap"].NumberValue())
 
 	unlimited := topology.Config{MemoryLimit: "none", MemoryHighWatermark: 0.2}
-	node = declare(t, &enginetest.Fake{}, unlimited).Of(pulumitest.Container)["rabbit1"].Inputs
+	node = declare(t, &enginetest.Fake{}, unlimited).OfType(pulumitest.Container)["rabbit1"].Inputs
 	assert.False(t, node.HasValue("memory"))
 	assert.False(t, node.HasValue("memorySwap"))
 }
@@ -297,15 +298,15 @@ func TestMemoryLimit(t *testing.T) {
 func TestNodesRestartWithTheEngine(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{})
 	for _, name := range []string{"rabbit1", "haproxy"} {
-		assert.Equal(t, "unless-stopped", r.Of(pulumitest.Container)[name].Inputs["restart"].StringValue())
+		assert.Equal(t, "unless-stopped", r.OfType(pulumitest.Container)[name].Inputs["restart"].StringValue())
 	}
 }
 
 // desiredStateOf returns the desired state that is passed to the agent in a container.
-func desiredOf(t *testing.T, container string, config topology.Config) (desired plan.Desired) {
+func desiredStateOf(t *testing.T, container string, config topology.Config) (desired plan.Desired) {
 	t.Helper()
 	r := declare(t, &enginetest.Fake{}, config)
-	for _, variable := range r.Of(pulumitest.Container)[container].Inputs["envs"].ArrayValue() {
+	for _, variable := range r.OfType(pulumitest.Container)[container].Inputs["envs"].ArrayValue() {
 		if name, text, _ := strings.Cut(variable.StringValue(), "="); name == topology.DesiredVariable {
 			require.NoError(t, json.Unmarshal([]byte(text), &desired))
 			return desired
@@ -318,7 +319,7 @@ func desiredOf(t *testing.T, container string, config topology.Config) (desired 
 // The agent of a RAM node must be given the node's type. Otherwise the node could form a new cluster, in
 // which it would become a disc node.
 func TestARAMNodeIsGivenItsType(t *testing.T) {
-	desired := desiredOf(t, "rabbit2", topology.Config{
+	desired := desiredStateOf(t, "rabbit2", topology.Config{
 		Image: "rabbitmq:3.10", NodeTypes: map[string]topology.NodeType{"rabbit2": topology.RAM},
 	})
 	require.Len(t, desired.Nodes, 3)
@@ -329,14 +330,14 @@ func TestARAMNodeIsGivenItsType(t *testing.T) {
 // balancers' certificates to Prometheus.
 func TestAgentsAreGivenTheLoadBalancersWithCertificates(t *testing.T) {
 	assert.Equal(t, map[string]string{"haproxy-h1": "haproxy", "haproxy-h2": "192.0.2.2"},
-		desiredOf(t, "rabbit1", topology.Config{Hosts: threeHosts(), TLS: topology.TLSOptional}).LoadBalancers)
-	assert.Empty(t, desiredOf(t, "rabbit1", topology.Config{}).LoadBalancers,
+		desiredStateOf(t, "rabbit1", topology.Config{Hosts: threeHosts(), TLS: topology.TLSOptional}).LoadBalancers)
+	assert.Empty(t, desiredStateOf(t, "rabbit1", topology.Config{}).LoadBalancers,
 		"there are no certificates without TLS")
 }
 
 func TestNodesAreLabeledWithTheirSeries(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{})
-	assert.Equal(t, "4.3", r.Of(pulumitest.Container)["rabbit1"].Labels()[topology.LabelSeries])
+	assert.Equal(t, "4.3", r.OfType(pulumitest.Container)["rabbit1"].Labels()[topology.LabelSeries])
 }
 
 // servingEngine returns a fake engine that runs a healthy three-node cluster.
@@ -369,26 +370,26 @@ func declareWithState(
 	t *testing.T, cluster *topology.Cluster, engines engine.Group, live *preflight.LiveState,
 ) *pulumitest.Recorder {
 	t.Helper()
-	res := &deployment{
+	d := &deployment{
 		component: cluster.Stack, args: ClusterArgs{PlainNames: true}, agent: getTestAgent,
 		Topology: cluster, Engines: engines, Live: live, Owner: "0123",
 		Secrets: topology.Secrets{AdminPassword: "s3cret-a", StatsPassword: "s3cret-s", ErlangCookie: "s3cretc"},
 	}
-	return run(t, func(ctx *pulumi.Context) error {
-		require.NoError(t, res.register(ctx))
-		require.NoError(t, res.prepareCertificates(ctx, time.Now()))
-		require.NoError(t, res.prepare(ctx))
-		return res.declare(ctx)
+	return runProgram(t, func(ctx *pulumi.Context) error {
+		require.NoError(t, d.register(ctx))
+		require.NoError(t, d.prepareCertificates(ctx, time.Now()))
+		require.NoError(t, d.prepare(ctx))
+		return d.declare(ctx)
 	})
 }
 
-// run runs a Pulumi program and returns a recorder with the resources that it declared.
-func run(t *testing.T, pulumiCtx pulumi.RunFunc) *pulumitest.Recorder {
+// runProgram runs a Pulumi program and returns a recorder with the resources that it declared.
+func runProgram(t *testing.T, program pulumi.RunFunc) *pulumitest.Recorder {
 	t.Helper()
 	r := &pulumitest.Recorder{}
-	require.NoError(t, pulumi.RunErr(pulumiCtx, pulumitest.WithRecorder(r)))
+	require.NoError(t, pulumi.RunErr(program, pulumitest.WithRecorder(r)))
 	return r
 }
 
 // mapKeys returns the keys of a map in no particular order.
-func names[V any](m map[string]V) []string { return slices.Collect(maps.Keys(m)) }
+func mapKeys[V any](m map[string]V) []string { return slices.Collect(maps.Keys(m)) }

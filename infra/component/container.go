@@ -77,7 +77,9 @@ func attachToNetwork(network pulumi.StringInput, host string) docker.ContainerNe
 }
 
 // publishPort publishes a container port on the host's address, or on the stack's bind address.
-func publish(cluster *topology.Cluster, host string, containerPort, hostPort int) docker.ContainerPortArgs {
+func publishPort(
+	cluster *topology.Cluster, host string, containerPort, hostPort int,
+) docker.ContainerPortArgs {
 	return docker.ContainerPortArgs{
 		Internal: pulumi.Int(containerPort),
 		External: pulumi.Int(hostPort),
@@ -85,13 +87,13 @@ func publish(cluster *topology.Cluster, host string, containerPort, hostPort int
 	}
 }
 
-// publishAll publishes several ports of a container.
-func publishAll(
+// publishPorts publishes several ports of a container.
+func publishPorts(
 	cluster *topology.Cluster, host string, ports []topology.PublishedPort,
 ) docker.ContainerPortArray {
 	var array docker.ContainerPortArray
 	for _, p := range ports {
-		array = append(array, publish(cluster, host, p.ContainerPort, p.HostPort))
+		array = append(array, publishPort(cluster, host, p.ContainerPort, p.HostPort))
 	}
 	return array
 }

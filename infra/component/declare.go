@@ -33,7 +33,7 @@ var ErrReported = errors.New("the deployment failed: see the other errors for th
 // The hook first calls beforeCreation, which can refuse the replacement by returning an error. That function
 // may be nil, and is also called during a preview.
 func (h *dockerHost) newContainer(
-	ctx *pulumi.Context, name string, args *docker.ContainerArgs, before func() error,
+	ctx *pulumi.Context, name string, args *docker.ContainerArgs, beforeCreation func() error,
 	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
 	start, err := ctx.RegisterResourceHook("start-"+name, func(hook *pulumi.ResourceHookArgs) error {
@@ -42,7 +42,7 @@ func (h *dockerHost) newContainer(
 	if err != nil {
 		return nil, err
 	}
-	return h.newStoppedContainer(ctx, name, args, before,
+	return h.newStoppedContainer(ctx, name, args, beforeCreation,
 		append(slices.Clip(opts), pulumi.ResourceHooks(&pulumi.ResourceHookBinding{
 			AfterCreate: []*pulumi.ResourceHook{start},
 		}))...)
@@ -50,12 +50,12 @@ func (h *dockerHost) newContainer(
 
 // newStoppedContainer is like newContainer, but does not start the container.
 func (h *dockerHost) newStoppedContainer(
-	ctx *pulumi.Context, name string, args *docker.ContainerArgs, before func() error,
+	ctx *pulumi.Context, name string, args *docker.ContainerArgs, beforeCreation func() error,
 	opts ...pulumi.ResourceOption,
 ) (*docker.Container, error) {
 	removeOldContainer, err := beforeCreate(ctx, "make-way-for-"+name, func(pulumi.URN) error {
-		if before != nil {
-			if err := before(); err != nil {
+		if beforeCreation != nil {
+			if err := beforeCreation(); err != nil {
 				return err
 			}
 		}

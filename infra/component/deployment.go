@@ -69,7 +69,7 @@ type deployment struct {
 	// Agents maps the name of each host to the agent binary for its architecture.
 	Agents map[string]agentbinary.Binary
 	// These are the contents of files that are uploaded to containers.
-	bootDefinitions, administrator, alertmanagerConf string
+	bootDefinitions, administratorDefinitions, alertmanagerConf string
 
 	// changes describes the changes to the application's definitions, in human-readable form.
 	changes []string
@@ -314,7 +314,7 @@ func (d *deployment) prepare(ctx *pulumi.Context) error {
 	if err != nil {
 		return err
 	}
-	d.administrator, err = render.Administrator(d.Topology, d.Secrets)
+	d.administratorDefinitions, err = render.Administrator(d.Topology, d.Secrets)
 	if err != nil {
 		return err
 	}

@@ -21,9 +21,9 @@ import (
 func TestTheNodesSettingDeterminesTheNodes(t *testing.T) {
 	r, err := deploy(t, &enginetest.Fake{}, map[string]string{"nodes": "5"})
 	require.NoError(t, err)
-	assert.Equal(t, []string{enginetest.Stack}, names(r.Of(topology.ClusterType)))
+	assert.Equal(t, []string{enginetest.Stack}, mapKeys(r.OfType(topology.ClusterType)))
 	assert.ElementsMatch(t, []string{"rabbit1", "rabbit2", "rabbit3", "rabbit4", "rabbit5"},
-		names(r.Of(NodeType)))
+		mapKeys(r.OfType(NodeType)))
 }
 
 func TestTheComponentRunsThePreflightChecks(t *testing.T) {
@@ -33,7 +33,7 @@ func TestTheComponentRunsThePreflightChecks(t *testing.T) {
 		return err
 	}, pulumitest.WithRecorder(r))
 	require.ErrorContains(t, err, "the machine has only")
-	assert.Empty(t, r.Of(pulumitest.Network))
+	assert.Empty(t, r.OfType(pulumitest.Network))
 }
 
 func TestAllInvalidSettingsAreReportedAtOnce(t *testing.T) {
@@ -83,7 +83,7 @@ func TestOutputs(t *testing.T) {
 		Definitions:   "users: [{name: orders}]" + permissionsFor("orders"),
 		UserPasswords: map[string]string{"orders": "s3cret"},
 	}
-	run(t, func(ctx *pulumi.Context) error {
+	runProgram(t, func(ctx *pulumi.Context) error {
 		c, err := newCluster(ctx, "orders", args, &enginetest.Fake{})
 		require.NoError(t, err)
 		// An output must be marked as secret if, and only if, it contains a password.
@@ -94,7 +94,7 @@ func TestOutputs(t *testing.T) {
 			})
 			assert.Equal(t, slices.Contains(SecretOutputs, name), pulumi.IsSecret(c.Output(name)), name)
 		}
-		assert.Subset(t, names(c.Outputs), []string{
+		assert.Subset(t, mapKeys(c.Outputs), []string{
 			"amqpUrl", "amqpUrls", "managementUrl", "statsUrl", "username", "password", "users", "nodes",
 			"caCertificate", "warrenVersion",
 		})
@@ -136,7 +136,7 @@ func getTestAgent(context.Context, string, string) (agentbinary.Binary, error) {
 
 // parseDevArgs returns the arguments for a development stack with the given settings. The keys in encrypted
 // count as stored encrypted.
-func parse(settings map[string]string, encrypted ...string) *ClusterArgs {
+func parseDevArgs(settings map[string]string, encrypted ...string) *ClusterArgs {
 	args := ParseArgs(settings, func(key string) bool { return slices.Contains(encrypted, key) })
 	args.Name = enginetest.Stack
 	args.PlainNames = true
@@ -160,7 +160,7 @@ func deployWith(
 ) error {
 	t.Helper()
 	return pulumi.RunErr(func(ctx *pulumi.Context) error {
-		_, err := newCluster(ctx, enginetest.Stack, *parse(settings, encrypted...), docker)
+		_, err := newCluster(ctx, enginetest.Stack, *parseDevArgs(settings, encrypted...), docker)
 		return err
 	}, pulumitest.WithRecorder(r))
 }

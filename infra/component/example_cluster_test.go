@@ -45,7 +45,7 @@ func TestClusterInAUsersOwnStack(t *testing.T) {
 	t.Log("a second deployment changes nothing")
 	up, err = s.Up(t.Context())
 	require.NoError(t, err)
-	assert.Equal(t, []string{"same"}, names(*up.Summary.ResourceChanges))
+	assert.Equal(t, []string{"same"}, mapKeys(*up.Summary.ResourceChanges))
 
 	t.Log("renaming the stack is refused, because it would delete the messages")
 	name := s.Name
@@ -57,7 +57,7 @@ func TestClusterInAUsersOwnStack(t *testing.T) {
 	s.Configure(map[string]any{"shop:ports": ports})
 	up, err = s.Up(t.Context())
 	require.NoError(t, err)
-	assert.Equal(t, []string{"same"}, names(*up.Summary.ResourceChanges))
+	assert.Equal(t, []string{"same"}, mapKeys(*up.Summary.ResourceChanges))
 
 	t.Log("destroying the stack leaves nothing behind")
 	s.Destroy()

@@ -126,7 +126,7 @@ func publishToHosts(cluster *topology.Cluster, host string) docker.ContainerPort
 	}
 	var ports docker.ContainerPortArray
 	for _, port := range cluster.HostPorts() {
-		ports = append(ports, publish(cluster, host, port, port))
+		ports = append(ports, publishPort(cluster, host, port, port))
 	}
 	return ports
 }
@@ -206,16 +206,16 @@ func (h *dockerHost) newVolume(
 	// The ID of a volume is its name, so a lost volume has the same ID as its replacement. Pulumi must
 	// therefore delete the lost volume before it creates the replacement. That also removes the containers
 	// that used the volume from the state.
-	renew := pulumi.DeleteBeforeReplace(true)
+	renewalOption := pulumi.DeleteBeforeReplace(true)
 	if renewal == "" {
-		renew = ignoreLabels
+		renewalOption = ignoreLabels
 	}
 	var array docker.VolumeLabelArray
 	for key, value := range h.resourceLabels(role, renewal, extra) {
 		array = append(array, docker.VolumeLabelArgs{Label: key, Value: value})
 	}
 	return docker.NewVolume(ctx, resourceName, &docker.VolumeArgs{Name: pulumi.String(name), Labels: array},
-		append(slices.Clip(opts), renew, noReplace, pulumi.DependsOn(h.stashes))...)
+		append(slices.Clip(opts), renewalOption, noReplace, pulumi.DependsOn(h.stashes))...)
 }
 
 // ignoreNetworkDefaults prevents Pulumi from replacing a network because of the defaults that an engine

@@ -23,11 +23,11 @@ func threeHosts() []topology.Host {
 	}
 }
 
-const provider = "pulumi:providers:docker"
+const dockerProviderType = "pulumi:providers:docker"
 
 func TestEveryHostHasAProvider(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{Hosts: threeHosts()})
-	providers := r.Of(provider)
+	providers := r.OfType(dockerProviderType)
 	assert.Len(t, providers, 3)
 	assert.Equal(t, "unix:///run/h1.sock", providers["engine-h1"].Inputs["host"].StringValue())
 	assert.Equal(t, "/certs", providers["engine-h2"].Inputs["certPath"].StringValue())
@@ -39,23 +39,24 @@ func TestEveryHostHasAProvider(t *testing.T) {
 		"reconcile":    "h1", "haproxy-h1": "h1", "haproxy-h1-config": "h1", "haproxy-h2": "h2",
 		"haproxy-h2-config": "h2", "trial-h1": "h1", "trial-h2": "h2", "trial-h3": "h3",
 	}
-	containers := r.Of(pulumitest.Container)
-	assert.ElementsMatch(t, names(want), names(containers))
+	containers := r.OfType(pulumitest.Container)
+	assert.ElementsMatch(t, mapKeys(want), mapKeys(containers))
 	for name, host := range want {
 		assert.Equal(t, "engine-"+host, containers[name].Provider, name)
 	}
-	for name, res := range r.Of(pulumitest.Volume) {
+	for name, res := range r.OfType(pulumitest.Volume) {
 		assert.NotEmpty(t, res.Provider, name)
 	}
-	assert.ElementsMatch(t, []string{"network-h1", "network-h2", "network-h3"}, names(r.Of(pulumitest.Network)))
-	assert.Equal(t, "engine-h2", r.Of(pulumitest.Network)["network-h2"].Provider)
-	assert.Equal(t, "engine-h2", r.Of(pulumitest.Image)["rabbitmq-image-h2"].Provider)
-	assert.Equal(t, "engine-h2", r.Of(pulumitest.Image)["haproxy-h2-image"].Provider)
+	assert.ElementsMatch(t, []string{"network-h1", "network-h2", "network-h3"},
+		mapKeys(r.OfType(pulumitest.Network)))
+	assert.Equal(t, "engine-h2", r.OfType(pulumitest.Network)["network-h2"].Provider)
+	assert.Equal(t, "engine-h2", r.OfType(pulumitest.Image)["rabbitmq-image-h2"].Provider)
+	assert.Equal(t, "engine-h2", r.OfType(pulumitest.Image)["haproxy-h2-image"].Provider)
 }
 
 func TestContainersAreReachedFromOtherHosts(t *testing.T) {
 	config := topology.Config{Hosts: threeHosts()}
-	containers := declare(t, &enginetest.Fake{}, config).Of(pulumitest.Container)
+	containers := declare(t, &enginetest.Fake{}, config).OfType(pulumitest.Container)
 	ports := func(name string) map[float64]string {
 		addresses := map[float64]string{}
 		for _, p := range pulumitest.Array(containers[name].Inputs["ports"]) {
@@ -65,13 +66,13 @@ func TestContainersAreReachedFromOtherHosts(t *testing.T) {
 		}
 		return addresses
 	}
-	published := map[float64]string{5672: "192.0.2.2", 15672: "192.0.2.2"}
+	wantPorts := map[float64]string{5672: "192.0.2.2", 15672: "192.0.2.2"}
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
 	for _, port := range cluster.HostPorts() {
-		published[float64(port)] = "192.0.2.2"
+		wantPorts[float64(port)] = "192.0.2.2"
 	}
-	assert.Equal(t, published, ports("rabbit2"))
+	assert.Equal(t, wantPorts, ports("rabbit2"))
 	assert.Empty(t, ports("reconcile"))
 	assert.Empty(t, ports("rabbit2-join"), "a join job accepts no connections")
 
@@ -93,7 +94,7 @@ func TestContainersAreReachedFromOtherHosts(t *testing.T) {
 // node.
 func TestNodesOnOtherHostsAreReachedOverTLS(t *testing.T) {
 	containers := declare(t, &enginetest.Fake{},
-		topology.Config{Hosts: threeHosts(), TLS: topology.TLSRequired}).Of(pulumitest.Container)
+		topology.Config{Hosts: threeHosts(), TLS: topology.TLSRequired}).OfType(pulumitest.Container)
 	for _, name := range []string{"rabbit2-join", "reconcile"} {
 		files := containers[name].Permissions()
 		assert.Equal(t, "0444", files[topology.UploadedReachPath], name)
@@ -117,8 +118,8 @@ func TestNodesOnOtherHostsAreReachedOverTLS(t *testing.T) {
 
 func TestOneEngineHasNoHosts(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{})
-	assert.Empty(t, r.Of(provider))
-	for name, res := range r.Of(pulumitest.Container) {
+	assert.Empty(t, r.OfType(dockerProviderType))
+	for name, res := range r.OfType(pulumitest.Container) {
 		assert.NotContains(t, res.Inputs, "hosts", name)
 		assert.Empty(t, res.Provider, name)
 	}
@@ -139,7 +140,7 @@ func unreachableNode(name plan.NodeName) plan.Node {
 // unreachable. want maps resource names to whether they must be left unchanged.
 func assertUnchanged(t *testing.T, host string, want map[string]bool, nodes ...plan.Node) {
 	t.Helper()
-	config := monitored
+	config := monitoredConfig
 	config.Hosts = threeHosts()
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
@@ -181,7 +182,7 @@ func TestResourcesOnAnUnreachableHostAreLeftUnchanged(t *testing.T) {
 
 func TestHostsOfLoadBalancersShareTheVirtualAddress(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{Hosts: threeHosts(), VirtualAddress: "192.0.2.99"})
-	containers := r.Of(pulumitest.Container)
+	containers := r.OfType(pulumitest.Container)
 	require.Contains(t, containers, "haproxy-h1-keepalived")
 	assert.NotContains(t, containers, "haproxy-h3-keepalived", "h3 has no load balancer")
 	keepalived := containers["haproxy-h2-keepalived"]
@@ -208,7 +209,7 @@ func TestHostsOfLoadBalancersShareTheVirtualAddress(t *testing.T) {
 		ObjectValue()["ip"].StringValue(), "nodes still publish on their host's address")
 
 	without := declare(t, &enginetest.Fake{}, topology.Config{Hosts: threeHosts()})
-	for name := range without.Of(pulumitest.Container) {
+	for name := range without.OfType(pulumitest.Container) {
 		assert.NotContains(t, name, topology.KeepalivedHost)
 	}
 }

@@ -52,7 +52,7 @@ func previousStashes() map[string]any {
 func cookies(r *pulumitest.Recorder) []any {
 	var values []any
 	for _, name := range []string{"rabbit1", "rabbit2", "rabbit3"} {
-		for _, upload := range pulumitest.Array(r.Of(pulumitest.Container)[name].Inputs["uploads"]) {
+		for _, upload := range pulumitest.Array(r.OfType(pulumitest.Container)[name].Inputs["uploads"]) {
 			if upload.ObjectValue()["file"].StringValue() == topology.CookiePath {
 				values = append(values, pulumitest.Plain(upload.ObjectValue()["content"]))
 			}
@@ -65,10 +65,10 @@ func TestSecretsAndOwnerComeFromTheState(t *testing.T) {
 	r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
 	require.NoError(t, deployWith(t, r, deployedEngine(), nil))
 	assert.Equal(t, []any{"COOKIE", "COOKIE", "COOKIE"}, cookies(r))
-	assert.Equal(t, "0123", r.Of(pulumitest.Container)["rabbit1"].Labels()[topology.LabelOwner])
-	assert.True(t, r.Of(pulumitest.Stash)["secrets"].Inputs["input"].IsSecret())
+	assert.Equal(t, "0123", r.OfType(pulumitest.Container)["rabbit1"].Labels()[topology.LabelOwner])
+	assert.True(t, r.OfType(pulumitest.Stash)["secrets"].Inputs["input"].IsSecret())
 	for _, dependent := range []pulumitest.Resource{
-		r.Of(pulumitest.Network)["network"], r.Of(pulumitest.Volume)["haproxy-config"],
+		r.OfType(pulumitest.Network)["network"], r.OfType(pulumitest.Volume)["haproxy-config"],
 	} {
 		assert.Subset(t, dependent.DependsOn, []string{"owner", "secrets"}, "the stashes must be deleted last")
 	}
@@ -88,7 +88,7 @@ func TestChangingTheCookieIsRefused(t *testing.T) {
 	err := deployWith(t, r, deployedEngine(), map[string]string{"erlangCookie": "NEW"},
 		"erlangCookie")
 	require.ErrorContains(t, err, "cookie")
-	assert.Empty(t, r.Of(pulumitest.Container))
+	assert.Empty(t, r.OfType(pulumitest.Container))
 }
 
 // Another clone of the repository has its own Pulumi state, even if it uses the same passphrase. It must
@@ -96,8 +96,8 @@ func TestChangingTheCookieIsRefused(t *testing.T) {
 func TestAnotherCloneIsRefused(t *testing.T) {
 	r := &pulumitest.Recorder{}
 	require.ErrorContains(t, deployWith(t, r, deployedEngine(), nil), "another")
-	assert.Empty(t, r.Of(pulumitest.Container))
-	assert.Empty(t, r.Of(pulumitest.Volume))
+	assert.Empty(t, r.OfType(pulumitest.Container))
+	assert.Empty(t, r.OfType(pulumitest.Volume))
 }
 
 // A state without outputs has not deployed anything, so resources without an owner label cannot belong to
@@ -106,16 +106,17 @@ func TestANewStateDoesNotAdoptResourcesWithoutAnOwner(t *testing.T) {
 	docker := &enginetest.Fake{Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
 	r := &pulumitest.Recorder{}
 	require.ErrorContains(t, deployWith(t, r, docker, nil), "another")
-	assert.Empty(t, r.Of(pulumitest.Container))
+	assert.Empty(t, r.OfType(pulumitest.Container))
 }
 
 // The state contains a deployed stack, but the engine has none of its resources. Either the deployment is
 // running on the wrong machine, or the whole stack was deleted.
 func TestADeployedStackThatIsMissingFromTheEngineIsRefused(t *testing.T) {
 	r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
-	require.ErrorContains(t, deployWith(t, r, &enginetest.Fake{Unused: true}, nil), "nothing of stack test")
-	assert.Empty(t, r.Of(pulumitest.Volume))
-	assert.Empty(t, r.Of(pulumitest.Container))
+	require.ErrorContains(t, deployWith(t, r, &enginetest.Fake{PulumiUsesOtherEngine: true}, nil),
+		"nothing of stack test")
+	assert.Empty(t, r.OfType(pulumitest.Volume))
+	assert.Empty(t, r.OfType(pulumitest.Container))
 }
 
 // A first deployment that was killed has stored its owner and secrets, but no outputs.

@@ -24,17 +24,17 @@ func (h *dockerHost) newImage(
 ) (pulumi.StringInput, error) {
 	opts = slices.Clip(opts)
 	remote := &docker.RemoteImageArgs{Name: pulumi.String(reference), KeepLocally: pulumi.Bool(true)}
-	renew := pulumi.IgnoreChanges([]string{"triggers"})
+	renewalOption := pulumi.IgnoreChanges([]string{"triggers"})
 	if renewal := h.Live.ImageRenewal(h.host, reference); renewal != "" {
 		remote.Triggers = pulumi.StringMap{"renewed": pulumi.String(renewal)}
-		renew = pulumi.Composite()
+		renewalOption = pulumi.Composite()
 	}
-	image, err := docker.NewRemoteImage(ctx, name, remote, append(opts, renew)...)
+	image, err := docker.NewRemoteImage(ctx, name, remote, append(opts, renewalOption)...)
 	if err != nil {
 		return nil, err
 	}
 	var tagged pulumi.StringInput = image.ImageId
-	if id := h.Live.Image(h.host, reference); id != "" {
+	if id := h.Live.ImageID(h.host, reference); id != "" {
 		tagged = pulumi.String(id)
 	}
 	followTag := pulumi.IgnoreChanges([]string{"input"})
@@ -108,7 +108,7 @@ func (h *dockerHost) compareImages(
 		return fmt.Sprintf("%s%s is now %s. The stack stays at %s. To upgrade, run %s", reference,
 			preflight.OnHost(h.host), description, h.engine.DescribeImage(ctx, pinned), upgrade), nil
 	}
-	host, running := h.Live.ImageOf(role, h.host)
+	host, running := h.Live.ImageOfRole(role, h.host)
 	if running == "" || running == pinned {
 		return "", nil
 	}

@@ -28,7 +28,7 @@ func newJoinJob(
 		Address: cluster.Host(args.node.Host).Address,
 	}
 	files := docker.ContainerUploadArray{
-		secretFile(topology.UploadedDefinitionsPath, args.administrator),
+		secretFile(topology.UploadedDefinitionsPath, args.administratorDefinitions),
 	}
 	if n.TLSVolume != nil {
 		files = append(files, args.TLS.tlsFiles(cluster, args.node)...)

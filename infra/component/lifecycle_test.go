@@ -38,7 +38,7 @@ func TestRemoveContainer(t *testing.T) {
 }
 
 func TestAwaitGoal(t *testing.T) {
-	refused, err := json.Marshal(reconcile.JobStatus{Refusals: []plan.Refusal{{
+	refusedStatus, err := json.Marshal(reconcile.JobStatus{Refusals: []plan.Refusal{{
 		Kind: plan.DurableQueuesOnRemoval, Rule: plan.RuleDurableQueues, Nodes: []plan.NodeName{"rabbit@rabbit5"},
 		Queues: []plan.QueueID{{VHost: "/", Name: "orders"}},
 	}}})
@@ -62,7 +62,7 @@ func TestAwaitGoal(t *testing.T) {
 		status, wantErr string
 	}{
 		"a job succeeds":          {job, time.Minute, states{done}, "", ""},
-		"a job reports a refusal": {job, time.Minute, states{failed}, string(refused), "orders"},
+		"a job reports a refusal": {job, time.Minute, states{failed}, string(refusedStatus), "orders"},
 		"a job makes no progress": {
 			job, 0, states{failed}, `{"waiting": "x serves"}`, "The job was waiting until x serves.",
 		},

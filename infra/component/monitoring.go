@@ -124,7 +124,7 @@ func alertmanagerCluster(
 	if len(monitor.Peers()) == 0 {
 		return nil, nil
 	}
-	tcp := publish(h.Topology, h.host, topology.AlertmanagerClusterPort, topology.AlertmanagerClusterPort)
+	tcp := publishPort(h.Topology, h.host, topology.AlertmanagerClusterPort, topology.AlertmanagerClusterPort)
 	if !h.Topology.HasTLS() {
 		udp := tcp
 		udp.Protocol = pulumi.String("udp")
@@ -238,7 +238,7 @@ func (s monitoringService) declare(
 		Volumes: docker.ContainerVolumeArray{docker.ContainerVolumeArgs{
 			VolumeName: volume.Name, ContainerPath: pulumi.String(s.dataDir),
 		}},
-		Ports:            append(s.extraPorts, publish(cluster, h.host, s.containerPort, s.hostPort)),
+		Ports:            append(s.extraPorts, publishPort(cluster, h.host, s.containerPort, s.hostPort)),
 		NetworksAdvanced: attachToNetwork(h.network.Name, s.name),
 		Healthcheck:      listeningHealthcheck(s.containerPort),
 		Memory:           mebibytes(s.memory),

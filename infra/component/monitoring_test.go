@@ -14,12 +14,12 @@ import (
 )
 
 // monitoredConfig contains the settings of a stack with monitoring.
-var monitored = topology.Config{Monitoring: topology.MonitoringConfig{Enabled: true}}
+var monitoredConfig = topology.Config{Monitoring: topology.MonitoringConfig{Enabled: true}}
 
 func TestMonitoringIsOffByDefault(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, topology.Config{})
 	for _, typ := range []string{pulumitest.Container, pulumitest.Volume, pulumitest.Image} {
-		for name := range r.Of(typ) {
+		for name := range r.OfType(typ) {
 			assert.NotContains(t, name, "prometheus")
 			assert.NotContains(t, name, "alertmanager")
 		}
@@ -27,16 +27,16 @@ func TestMonitoringIsOffByDefault(t *testing.T) {
 }
 
 func TestMonitoringStartsAfterTheCluster(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, monitored)
+	r := declare(t, &enginetest.Fake{}, monitoredConfig)
 	for _, name := range []string{"prometheus", "alertmanager"} {
-		c := r.Of(pulumitest.Container)[name]
+		c := r.OfType(pulumitest.Container)[name]
 		assert.Contains(t, c.DependsOn, "reconcile", "%s must be created last and deleted first", name)
 		assert.Equal(t, "monitoring", c.Parent)
 		assert.Equal(t, "warren-test-"+name, c.Inputs["name"].StringValue())
 		assert.Equal(t, "65534:65534", c.Inputs["user"].StringValue(), "the container must not run as root")
 		assert.Equal(t, name, c.Labels()[topology.LabelRole])
 		assert.Positive(t, c.Inputs["memory"].NumberValue(), "the container must have a memory limit")
-		assert.Contains(t, r.Of(pulumitest.Volume), name+"-data", "the data must outlive the container")
+		assert.Contains(t, r.OfType(pulumitest.Volume), name+"-data", "the data must outlive the container")
 		for _, port := range pulumitest.Array(c.Inputs["ports"]) {
 			assert.Equal(t, "127.0.0.1", port.ObjectValue()["ip"].StringValue())
 		}
@@ -44,10 +44,11 @@ func TestMonitoringStartsAfterTheCluster(t *testing.T) {
 }
 
 func TestGrafanaIsDeployedIfItsImageIsConfigured(t *testing.T) {
-	assert.NotContains(t, declare(t, &enginetest.Fake{}, monitored).Of(pulumitest.Container), "grafana")
-	config := monitored
+	assert.NotContains(t, declare(t, &enginetest.Fake{}, monitoredConfig).OfType(pulumitest.Container),
+		"grafana")
+	config := monitoredConfig
 	config.Monitoring.GrafanaImage = "grafana/grafana:12.2.0"
-	c := declare(t, &enginetest.Fake{}, config).Of(pulumitest.Container)["grafana"]
+	c := declare(t, &enginetest.Fake{}, config).OfType(pulumitest.Container)["grafana"]
 	assert.Equal(t, "warren-test-grafana", c.Inputs["name"].StringValue())
 	assert.Empty(t, pulumitest.Array(c.Inputs["entrypoints"]), "the image's entry point must be used")
 	assert.Contains(t, c.DependsOn, "reconcile")
@@ -62,18 +63,18 @@ func TestGrafanaIsDeployedIfItsImageIsConfigured(t *testing.T) {
 // Changing an alert must not replace any node.
 func TestNodesDoNotDependOnMonitoring(t *testing.T) {
 	without := declare(t, servingEngine(), topology.Config{})
-	with := declare(t, servingEngine(), monitored)
-	for name, before := range without.Of(pulumitest.Container) {
-		after := with.Of(pulumitest.Container)[name]
+	with := declare(t, servingEngine(), monitoredConfig)
+	for name, before := range without.OfType(pulumitest.Container) {
+		after := with.OfType(pulumitest.Container)[name]
 		assert.Equal(t, pulumitest.Plain(before.Inputs["uploads"]), pulumitest.Plain(after.Inputs["uploads"]), name)
 		assert.Equal(t, before.DependsOn, after.DependsOn, name)
 	}
 }
 
 func TestMonitoringRevealsNoSecret(t *testing.T) {
-	r := declare(t, &enginetest.Fake{}, monitored)
+	r := declare(t, &enginetest.Fake{}, monitoredConfig)
 	for _, name := range []string{"prometheus", "alertmanager"} {
-		for key, value := range r.Of(pulumitest.Container)[name].Inputs {
+		for key, value := range r.OfType(pulumitest.Container)[name].Inputs {
 			if key != "uploads" {
 				assert.NotContains(t, fmt.Sprint(pulumitest.Plain(value)), "s3cret-s", "%s of %s", key, name)
 				continue
@@ -90,7 +91,7 @@ func TestMonitoringRevealsNoSecret(t *testing.T) {
 }
 
 func TestMonitoringOfAStackWithTLSHasCertificates(t *testing.T) {
-	config := monitored
+	config := monitoredConfig
 	config.TLS = topology.TLSRequired
 	r := declare(t, &enginetest.Fake{}, config)
 	for name, want := range map[string][]string{
@@ -98,7 +99,7 @@ func TestMonitoringOfAStackWithTLSHasCertificates(t *testing.T) {
 		"alertmanager": {monitoring.CertificatePath},
 	} {
 		files := map[string]bool{}
-		for _, upload := range pulumitest.Array(r.Of(pulumitest.Container)[name].Inputs["uploads"]) {
+		for _, upload := range pulumitest.Array(r.OfType(pulumitest.Container)[name].Inputs["uploads"]) {
 			file := upload.ObjectValue()["file"].StringValue()
 			files[file] = true
 			if file == monitoring.CertificatePath {
@@ -112,16 +113,16 @@ func TestMonitoringOfAStackWithTLSHasCertificates(t *testing.T) {
 }
 
 func TestMonitoringRunsOnTwoHosts(t *testing.T) {
-	config := monitored
+	config := monitoredConfig
 	config.Hosts = threeHosts()
 	r := declare(t, &enginetest.Fake{}, config)
 	for _, host := range []string{"h1", "h2"} {
-		assert.Equal(t, "engine-"+host, r.Of(pulumitest.Container)["prometheus-"+host].Provider)
-		assert.Equal(t, "engine-"+host, r.Of(pulumitest.Container)["alertmanager-"+host].Provider)
+		assert.Equal(t, "engine-"+host, r.OfType(pulumitest.Container)["prometheus-"+host].Provider)
+		assert.Equal(t, "engine-"+host, r.OfType(pulumitest.Container)["alertmanager-"+host].Provider)
 	}
-	assert.NotContains(t, r.Of(pulumitest.Container), "prometheus-h3")
+	assert.NotContains(t, r.OfType(pulumitest.Container), "prometheus-h3")
 	var ports []float64
-	for _, p := range pulumitest.Array(r.Of(pulumitest.Container)["haproxy-h2"].Inputs["ports"]) {
+	for _, p := range pulumitest.Array(r.OfType(pulumitest.Container)["haproxy-h2"].Inputs["ports"]) {
 		ports = append(ports, p.ObjectValue()["external"].NumberValue())
 	}
 	assert.Contains(t, ports, 8405.0, "the Prometheus on the other host scrapes this port")

@@ -67,7 +67,7 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 		return args.removeOldContainer(ctx.Context(), ctx)
 	})
 	dependencies := append(slices.Clip(args.dependsOn), created(args.trial))
-	if args.Live.Moves(args.Topology, args.node) {
+	if args.Live.IsMoving(args.Topology, args.node) {
 		// When a node moves to another host, Pulumi deletes the old volume, and with it the old container, before
 		// it calls any hook. A hook would be too late to stop the node gracefully, so removeOld runs as a
 		// dependency of the node's resources instead.
@@ -130,7 +130,7 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 	}
 
 	oldEngine := a.engine
-	if a.Live.Moves(cluster, a.node) {
+	if a.Live.IsMoving(cluster, a.node) {
 		docker, err := engine.Connect(a.Live.Last.HostOf(a.node))
 		if err != nil {
 			return err
@@ -154,7 +154,7 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 	}
 
 	oldDirectory := a.Live.Last.Data[a.node.Name].Path
-	if oldDirectory == "" || !a.Live.Moves(cluster, a.node) {
+	if oldDirectory == "" || !a.Live.IsMoving(cluster, a.node) {
 		return nil
 	}
 	// The node is about to become a voter on another host, so it must never start with its old data again.
@@ -203,7 +203,7 @@ func newNodeContainer(
 	c.Entrypoints = pulumi.ToStringArray([]string{topology.AgentPath, "run"})
 	directory := cluster.DataDirectoryOf(args.node)
 	c.Volumes = append(dataMounts(n.Volume, directory), tlsMount(n.TLSVolume)...)
-	c.Ports = append(publishAll(cluster, args.node.Host, cluster.ClientPorts(args.node)),
+	c.Ports = append(publishPorts(cluster, args.node.Host, cluster.ClientPorts(args.node)),
 		publishToHosts(cluster, args.node.Host)...)
 	c.NetworksAdvanced = attachToNetwork(args.network.Name, args.node.Name)
 	c.Hosts = extraHosts(cluster, args.node.Host)

@@ -26,7 +26,7 @@ func TestPluginFilesAreUploadedToEveryNode(t *testing.T) {
 		require.NoError(t, err)
 		for _, node := range []string{"rabbit1", "rabbit2", "rabbit3"} {
 			paths := map[string]bool{}
-			for _, upload := range pulumitest.Array(r.Of(pulumitest.Container)[node].Inputs["uploads"]) {
+			for _, upload := range pulumitest.Array(r.OfType(pulumitest.Container)[node].Inputs["uploads"]) {
 				fields := upload.ObjectValue()
 				if !fields["source"].HasValue() || fields["source"].StringValue() != file {
 					continue
@@ -44,15 +44,16 @@ func TestPluginFilesAreUploadedToEveryNode(t *testing.T) {
 }
 
 func TestInvalidPluginFiles(t *testing.T) {
-	text := filepath.Join(t.TempDir(), "text-1.ez")
-	require.NoError(t, os.WriteFile(text, []byte("text"), 0o600))
+	textFile := filepath.Join(t.TempDir(), "text-1.ez")
+	require.NoError(t, os.WriteFile(textFile, []byte("text"), 0o600))
 	cluster, err := stackconfig.New("dev", topology.Config{
-		PluginFiles: []string{"missing-1.ez", text, pulumitest.PluginArchive(t, "renamed-1.ez", "our_plugin", "1")},
+		PluginFiles: []string{"missing-1.ez", textFile,
+			pulumitest.PluginArchive(t, "renamed-1.ez", "our_plugin", "1")},
 	})
 	require.NoError(t, err)
 	err = readPlugins("..", cluster)
 	for _, want := range []string{
-		"3 mistakes", `names "missing-1.ez", which cannot be read`, "is no archive", "brings the plugin our_plugin",
+		"3 mistakes", `names "missing-1.ez", which cannot be read`, "is not a plugin archive", "contains the plugin our_plugin",
 	} {
 		assert.ErrorContains(t, err, want)
 	}

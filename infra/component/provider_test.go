@@ -14,7 +14,7 @@ import (
 func fullConfig() topology.Config {
 	config := topology.Config{
 		Hosts: threeHosts(), VirtualAddress: "192.0.2.99", TLS: topology.TLSOptional,
-		Monitoring: monitored.Monitoring,
+		Monitoring: monitoredConfig.Monitoring,
 	}
 	config.Monitoring.GrafanaImage = "grafana/grafana:12.2.0"
 	return config
@@ -25,7 +25,7 @@ func fullConfig() topology.Config {
 // defaults for changes.
 func TestTheProviderOnlyCreatesAndRemoves(t *testing.T) {
 	roles := map[string]bool{}
-	for name, c := range declare(t, &enginetest.Fake{}, fullConfig()).Of(pulumitest.Container) {
+	for name, c := range declare(t, &enginetest.Fake{}, fullConfig()).OfType(pulumitest.Container) {
 		roles[c.Labels()[topology.LabelRole]] = true
 		assert.True(t, c.Inputs["attach"].BoolValue(), name)
 		assert.False(t, c.Inputs["start"].BoolValue() || c.Inputs.HasValue("wait"), name)
@@ -40,7 +40,7 @@ func TestTheProviderOnlyCreatesAndRemoves(t *testing.T) {
 func TestLogOptionsAreSecret(t *testing.T) {
 	config := fullConfig()
 	config.LogDriver, config.LogOptions = "splunk", map[string]string{"splunk-token": "s3cret"}
-	for name, c := range declare(t, &enginetest.Fake{}, config).Of(pulumitest.Container) {
+	for name, c := range declare(t, &enginetest.Fake{}, config).OfType(pulumitest.Container) {
 		options := c.Inputs["logOpts"]
 		assert.Equal(t, map[string]any{"splunk-token": "s3cret"}, pulumitest.Plain(options), name)
 		assert.Truef(t, options.IsSecret(), "the log options of %s", name)

@@ -31,24 +31,24 @@ type certificates struct {
 // one is configured. All other certificates are issued by a CA that is stored in the state.
 func (d *deployment) prepareCertificates(ctx *pulumi.Context, now time.Time) error {
 	cluster := d.Topology
-	own := d.args.Certificate
+	operatorCertificate := d.args.Certificate
 	if !cluster.HasTLS() {
 		return nil
 	}
 	d.TLS = certificates{Servers: map[string]string{}, InterNode: map[string]string{}}
-	if !own.IsSet() || cluster.TLSInterNode {
+	if !operatorCertificate.IsSet() || cluster.TLSInterNode {
 		if err := d.issueCertificates(ctx, now); err != nil {
 			return err
 		}
 	}
-	if !own.IsSet() {
+	if !operatorCertificate.IsSet() {
 		return nil
 	}
-	d.TLS.Authority = own.Authority
+	d.TLS.Authority = operatorCertificate.Authority
 	for _, host := range serverHostNames(cluster) {
-		d.TLS.Servers[host] = own.Pair().PEM()
+		d.TLS.Servers[host] = operatorCertificate.Pair().PEM()
 	}
-	chain, err := certificate.Parse(own.Certificate)
+	chain, err := certificate.Parse(operatorCertificate.Certificate)
 	if err != nil {
 		return err
 	}

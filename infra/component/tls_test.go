@@ -42,8 +42,8 @@ func TestAStackWithTLS(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r, err := deploy(t, &enginetest.Fake{}, config, certificate.KeyKey)
 			require.NoError(t, err)
-			containers := r.Of(pulumitest.Container)
-			assert.Len(t, r.Of(pulumitest.Volume), 7,
+			containers := r.OfType(pulumitest.Container)
+			assert.Len(t, r.OfType(pulumitest.Volume), 7,
 				"expected two volumes for each node and one for the load balancer")
 			for _, container := range []string{"rabbit1-join", "haproxy-config"} {
 				assert.Contains(t, containers, container)
@@ -70,16 +70,16 @@ func TestInvalidCertificateSettings(t *testing.T) {
 		"private key in the CA setting": {
 			map[string]string{certificate.AuthorityKey: config[certificate.AuthorityKey] +
 				config[certificate.KeyKey]}, []string{certificate.KeyKey},
-			[]string{"tlsCaCertificate has a private key, which everybody could read there"},
+			[]string{"tlsCaCertificate contains a private key, but Warren treats this setting as public"},
 		},
 		"too long for HAProxy": {
 			map[string]string{certificate.CertificateKey: strings.Repeat(
 				config[certificate.CertificateKey], 40)}, []string{certificate.KeyKey},
-			[]string{"tlsCertificate is too long"},
+			[]string{"tlsCertificate is too large"},
 		},
 		"missing name": {
 			map[string]string{"tlsNames": `["mq.example.com"]`}, []string{certificate.KeyKey},
-			[]string{"tlsCertificate is not for mq.example.com"},
+			[]string{"tlsCertificate is not valid for mq.example.com"},
 		},
 		"missing node names with several hosts": {
 			map[string]string{"tlsNames": `["127.0.0.1"]`, "hosts": `[
@@ -87,13 +87,14 @@ func TestInvalidCertificateSettings(t *testing.T) {
 				{"name": "h2", "address": "192.0.2.2", "engine": "ssh://root@192.0.2.2"},
 				{"name": "h3", "address": "192.0.2.3", "engine": "ssh://root@192.0.2.3"}]`},
 			[]string{certificate.KeyKey},
-			[]string{"tlsCertificate is not for rabbit1, rabbit2, rabbit3, by which clients reach the stack"},
+			[]string{"tlsCertificate is not valid for rabbit1, rabbit2, rabbit3, which clients use to reach the " +
+				"stack"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			values := maps.Clone(config)
 			maps.Copy(values, test.changes)
-			_, err := parse(values, test.encrypted...).resolve(time.Now())
+			_, err := parseDevArgs(values, test.encrypted...).resolve(time.Now())
 			for _, text := range test.want {
 				assert.ErrorContains(t, err, text)
 			}
@@ -108,7 +109,7 @@ func TestAnExpiredClientCAIsRefused(t *testing.T) {
 	} {
 		pair, err := certificate.NewAuthority("clients", issuedAt)
 		require.NoError(t, err)
-		_, err = parse(map[string]string{
+		_, err = parseDevArgs(map[string]string{
 			"tls": "required", "tlsClientCaCertificate": pair.Chain,
 		}).resolve(time.Now())
 		if name == "valid" {
@@ -132,7 +133,7 @@ func TestInterNodeTLS(t *testing.T) {
 			values["tlsInterNode"] = "true"
 			r, err := deploy(t, &enginetest.Fake{}, values, certificate.KeyKey)
 			require.NoError(t, err)
-			containers := r.Of(pulumitest.Container)
+			containers := r.OfType(pulumitest.Container)
 			for container, files := range map[string]map[string]string{
 				"rabbit1":   {topology.InterNodeOptionsPath: "0444"},
 				"reconcile": {topology.UploadedInterNodePath: "0400", topology.InterNodeOptionsPath: "0444"},

@@ -58,7 +58,7 @@ func CheckDirectory(dir string) error {
 			names = append(names, entry.Name())
 		}
 	}
-	if len(names) == 0 || project.Read(dir).Installed() {
+	if len(names) == 0 || project.Read(dir).IsStandalone() {
 		return nil
 	}
 	return fmt.Errorf("this directory is not empty: it contains %s. Nothing was changed: run this in a new "+
@@ -77,7 +77,7 @@ func Create(ctx context.Context, dir, stack string, choices Choices, out io.Writ
 	if err != nil {
 		return nil, err
 	}
-	if err := project.GetPulumi(ctx, out); err != nil {
+	if err := project.EnsurePulumi(ctx, out); err != nil {
 		return nil, err
 	}
 	maps.DeleteFunc(files, func(name string, _ []byte) bool {

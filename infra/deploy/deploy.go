@@ -75,8 +75,8 @@ func Activate(
 	if err != nil {
 		return root, nil, err
 	}
-	if project.Read(root).Installed() {
-		if err := project.GetPulumi(ctx, out); err != nil {
+	if project.Read(root).IsStandalone() {
+		if err := project.EnsurePulumi(ctx, out); err != nil {
 			return root, nil, err
 		}
 		if err := writeSupportFiles(root); err != nil {

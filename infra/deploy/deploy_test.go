@@ -21,14 +21,14 @@ import (
 type testProject struct {
 	t *testing.T
 	// dir is the project directory, and binDir is the directory on PATH that contains the fake programs.
-	dir, path string
+	dir, binDir string
 }
 
 // newProject creates a project whose backend contains the stack dev. The fake pulumi exports state as that
 // stack's state.
 func newProject(t *testing.T, state string) *testProject {
 	t.Helper()
-	p := &testProject{t: t, dir: filepath.Join(t.TempDir(), "a project"), path: t.TempDir()}
+	p := &testProject{t: t, dir: filepath.Join(t.TempDir(), "a project"), binDir: t.TempDir()}
 	p.write("Pulumi.yaml", "name: warren\nruntime: go\nmain: infra\n")
 	p.write("Pulumi.dev.yaml", "config: {warren:protect: false}\n")
 	p.write("Pulumi.staging.yaml", "config: {}\n")
@@ -37,7 +37,7 @@ func newProject(t *testing.T, state string) *testProject {
 	p.write("images/build", "#!/bin/sh\necho \"$*\"")
 	t.Setenv("PULUMI_BACKEND_URL", "file://"+p.file(".warren/state"))
 	t.Setenv("PULUMI_CONFIG_PASSPHRASE", "")
-	t.Setenv("PATH", p.path+":"+os.Getenv("PATH"))
+	t.Setenv("PATH", p.binDir+":"+os.Getenv("PATH"))
 	p.fakePulumi("")
 	return p
 }
@@ -60,7 +60,7 @@ case "$*" in
 "stack rm "*) rm "$project/backend/stacks/$4" "Pulumi.$4.yaml" ;;
 "preview "*) echo "{}" ;;
 esac`
-	require.NoError(p.t, os.WriteFile(filepath.Join(p.path, "pulumi"), []byte(script), 0o700))
+	require.NoError(p.t, os.WriteFile(filepath.Join(p.binDir, "pulumi"), []byte(script), 0o700))
 }
 
 func (p *testProject) file(name string) string { return filepath.Join(p.dir, name) }

@@ -77,7 +77,7 @@ func (s *Stack) buildImages(ctx context.Context, docker *engine.Client, referenc
 	for _, reference := range references {
 		args = append(args, strings.TrimPrefix(reference, topology.ImagePrefix))
 	}
-	if s.settings.installed {
+	if s.settings.standalone {
 		dir = filepath.Join(s.root, ".warren", "build", "images")
 		info, err := docker.Info(ctx)
 		if err != nil {

@@ -56,7 +56,7 @@ func TestLostHostIsRemovedFromTheState(t *testing.T) {
 	assert.NotContains(t, imported, "pending_operations")
 	assert.Contains(t, imported, "12345678901234567890", "large numbers must not be rounded")
 	assert.Contains(t, imported, `"magic"`)
-	resources := parse(t, imported).resources()
+	resources := mustParseState(t, imported).resources()
 	require.Len(t, resources, 4)
 	assert.Equal(t, []any{"urn:pulumi:dev::warren::N$c::rabbit1"}, resources[3]["dependencies"])
 }
@@ -85,7 +85,7 @@ esac`)
 func TestHostsOfAnUnfinishedDeploymentAreKnown(t *testing.T) {
 	text := strings.ReplaceAll(threeHostState, "engine-h3\", \"type\": \"pulumi:providers:docker\"",
 		"engine-h4\", \"type\": \"pulumi:providers:docker\", \"inputs\": {\"host\": \"unix:///nosuch4\"}")
-	hosts := parse(t, text).lastDeployment().Hosts
+	hosts := mustParseState(t, text).lastDeployment().Hosts
 	require.Len(t, hosts, 4)
 	assert.Equal(t, topology.Host{Name: "h4", Engine: "unix:///nosuch4"}, hosts[3])
 }

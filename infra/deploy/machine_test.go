@@ -92,7 +92,7 @@ func TestDownResumesAfterBeingKilled(t *testing.T) {
 // The engine's address may be encrypted, or set in a Pulumi environment. In that case, the volumes on this
 // machine's engine are irrelevant.
 func TestMachineCheckIsSkippedIfTheEngineAddressIsUnreadable(t *testing.T) {
-	for file, refused := range map[string]bool{
+	for file, wantRefusal := range map[string]bool{
 		"config: {warren:protect: false, docker:host: {secure: v1:abc}}": false,
 		"{config: {warren:protect: false}, environment: [prod]}":         false,
 		"config: {warren:protect: false}":                                true,
@@ -103,7 +103,7 @@ func TestMachineCheckIsSkippedIfTheEngineAddressIsUnreadable(t *testing.T) {
 			p := newProject(t, singleEngineState)
 			p.write("Pulumi.dev.yaml", file)
 			s, _ := p.open("dev")
-			assert.Equal(t, refused, s.Down(t.Context()) != nil)
+			assert.Equal(t, wantRefusal, s.Down(t.Context()) != nil)
 		})
 	}
 }

@@ -20,7 +20,7 @@ func TestAFlagDoesNotLiftTheProtection(t *testing.T) {
 }
 
 func TestDestroyNeedsProtectFalseInTheStackFile(t *testing.T) {
-	for file, refused := range map[string]bool{
+	for file, wantRefusal := range map[string]bool{
 		"config: {}": true, "config: {warren:protect: true}": true, "config: {warren:protect: flase}": true,
 		"config: {warren:protect: false}": false, "config: {protect: false}": false,
 	} {
@@ -29,7 +29,7 @@ func TestDestroyNeedsProtectFalseInTheStackFile(t *testing.T) {
 		s, _ := p.open("dev")
 		state := p.state(s)
 		_, err := s.unprotect(t.Context(), state)
-		if refused {
+		if wantRefusal {
 			assert.ErrorContains(t, err, "write `warren:protect: false` into Pulumi.dev.yaml", file)
 			assert.NotContains(t, p.calls(), "unprotect", file)
 		} else {

@@ -32,7 +32,7 @@ const interruptedState = `{"version": 3, "deployment": {
 			"name": "warren-dev-rabbit2"}}}
 	]}}`
 
-func parse(t *testing.T, text string) state {
+func mustParseState(t *testing.T, text string) state {
 	t.Helper()
 	st, err := parseState([]byte(text))
 	require.NoError(t, err)
@@ -40,11 +40,11 @@ func parse(t *testing.T, text string) state {
 }
 
 func TestPendingOperationsOfAKilledRun(t *testing.T) {
-	st := parse(t, interruptedState)
+	st := mustParseState(t, interruptedState)
 	assert.Equal(t, []string{"warren-dev-rabbit1"}, st.pendingCreates(containerType))
 	assert.Equal(t, []string{"warren-dev"}, st.pendingCreates(networkType))
 	assert.Equal(t, "0123", st.lastDeployment().Owner)
-	assert.Empty(t, parse(t, emptyState).pending())
+	assert.Empty(t, mustParseState(t, emptyState).pending())
 }
 
 // fakeEngine is a Docker engine that records what is stopped and removed.
@@ -56,7 +56,7 @@ type fakeEngine struct {
 	// status is the status of all containers.
 	status string
 	// events records the requests to stop or remove an object, such as "stopped c" or "container c".
-	removed []string
+	events []string
 }
 
 func (e *fakeEngine) client(t *testing.T) *engine.Client {
@@ -77,7 +77,7 @@ func (e *fakeEngine) client(t *testing.T) *engine.Client {
 	}
 	record := func(prefix string) http.HandlerFunc {
 		return func(_ http.ResponseWriter, r *http.Request) {
-			e.removed = append(e.removed, prefix+r.PathValue("name"))
+			e.events = append(e.events, prefix+r.PathValue("name"))
 		}
 	}
 	fake := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
@@ -96,8 +96,8 @@ func TestOnlyResourcesMissingFromTheStateAreRemoved(t *testing.T) {
 		containers: map[string]string{"^/?warren-dev-rabbit1$": "orphan", "^/?warren-dev-rabbit2$": "old"},
 		networks:   map[string]string{"^/?warren-dev$": "known"},
 	}
-	require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), parse(t, interruptedState)))
-	assert.Equal(t, []string{"container orphan"}, docker.removed)
+	require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), mustParseState(t, interruptedState)))
+	assert.Equal(t, []string{"container orphan"}, docker.events)
 	assert.Equal(t,
 		"The last run on stack dev did not finish creating container warren-dev-rabbit1: removing it.\n",
 		output.String())
@@ -110,35 +110,35 @@ func TestANodeThatServesIsStoppedBeforeItIsRemoved(t *testing.T) {
 	docker := &fakeEngine{
 		containers: map[string]string{"^/?warren-dev-rabbit1$": "c"}, status: "Up 2 minutes (healthy)",
 	}
-	require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), parse(t, interruptedState)))
-	assert.Equal(t, []string{"stopped c", "container c"}, docker.removed)
+	require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), mustParseState(t, interruptedState)))
+	assert.Equal(t, []string{"stopped c", "container c"}, docker.events)
 }
 
 // The containers of another clone have the same names as this stack's, and differ only in their owner
 // label.
 func TestResourcesOfAnotherStateAreNotRemoved(t *testing.T) {
-	for owner, removed := range map[string][]string{"0123": {"container c", "network n"}, "4567": nil,
+	for owner, wantEvents := range map[string][]string{"0123": {"container c", "network n"}, "4567": nil,
 		"": {"container c", "network n"}} {
 		s, _ := newProject(t, emptyState).open("dev")
 		docker := &fakeEngine{
 			containers: map[string]string{"^/?warren-dev-rabbit1$": "c"},
 			networks:   map[string]string{"^/?warren-dev$": "n"}, owner: owner,
 		}
-		require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), parse(t, interruptedState)))
-		assert.Equal(t, removed, docker.removed, owner)
+		require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), mustParseState(t, interruptedState)))
+		assert.Equal(t, wantEvents, docker.events, owner)
 	}
 }
 
 func TestAPartlyCreatedNetworkIsRemoved(t *testing.T) {
 	s, _ := newProject(t, emptyState).open("dev")
 	docker := &fakeEngine{networks: map[string]string{"^/?warren-dev$": "orphan"}}
-	require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), parse(t, interruptedState)))
-	assert.Equal(t, []string{"network orphan"}, docker.removed)
+	require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), mustParseState(t, interruptedState)))
+	assert.Equal(t, []string{"network orphan"}, docker.events)
 }
 
 func TestNothingIsRemovedIfNothingWasCreated(t *testing.T) {
 	s, _ := newProject(t, emptyState).open("dev")
 	docker := &fakeEngine{}
-	require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), parse(t, interruptedState)))
-	assert.Empty(t, docker.removed)
+	require.NoError(t, s.removeOrphansFrom(t.Context(), docker.client(t), mustParseState(t, interruptedState)))
+	assert.Empty(t, docker.events)
 }

@@ -90,7 +90,7 @@ func (t *RestoreTarget) Connect(ctx context.Context) (*topology.Cluster, engine.
 	}
 
 	config, problems := stackconfig.Decode(s.settings.warrenSettings())
-	if s.settings.installed {
+	if s.settings.standalone {
 		config = stackconfig.ForProduction(config)
 	}
 	cluster, err := stackconfig.New(s.name, config, problems...)

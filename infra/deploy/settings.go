@@ -22,8 +22,8 @@ import (
 type settings struct {
 	// project is the name of the Pulumi project.
 	project string
-	// installed reports whether the project was created by `warren init`.
-	installed bool
+	// standalone reports whether the project was created by `warren init`.
+	standalone bool
 	// values contains the unencrypted settings of the stack file, by full keys such as "warren:image".
 	values map[string]string
 	// engineHidden reports whether docker:host may be set although it is not in values. That is the case if it
@@ -48,7 +48,7 @@ func readSettings(root, stack string, overrides []string) (settings, error) {
 	_, setInProject := pulumiProject.Config[engineKey]
 	s := settings{
 		project: pulumiProject.Name.String(), values: map[string]string{},
-		installed: pulumiProject.Runtime.Name() == project.Runtime,
+		standalone: pulumiProject.Runtime.Name() == project.Runtime,
 		engineHidden: setInProject || file.Environment != nil ||
 			file.Config[config.MustParseKey(engineKey)].Secure(),
 	}
@@ -115,7 +115,7 @@ func (s settings) images() []string {
 	}
 	m := &c.Monitoring
 	_ = json.Unmarshal([]byte(s.get("monitoring")), m) // The Pulumi program reports an invalid value.
-	if s.installed {
+	if s.standalone {
 		c = stackconfig.ForProduction(c)
 	}
 	c.Image = cmp.Or(c.Image, topology.DefaultImage)

@@ -68,28 +68,28 @@ func PlanUnpack(
 	if err != nil {
 		return nil, fmt.Errorf("the archive is refused: %w", err)
 	}
-	var archived project.File
-	if err := yaml.Unmarshal(files[projectFile], &archived); err != nil {
+	var archivedProject project.File
+	if err := yaml.Unmarshal(files[projectFile], &archivedProject); err != nil {
 		return nil, fmt.Errorf("the archive's %s is invalid: %q", projectFile, err.Error())
 	}
 
 	u := &UnpackPlan{contents: map[string][]byte{}}
-	effective := archived
+	effectiveProject := archivedProject
 	u.Root, err = project.Find(dir)
 	inProject := err == nil
 	if inProject {
-		effective = project.Read(u.Root)
+		effectiveProject = project.Read(u.Root)
 	} else {
 		u.Root = dir
 	}
 	switch {
-	case !inProject && !archived.Installed():
+	case !inProject && !archivedProject.IsStandalone():
 		return nil,
 			errors.New("the stack was not deployed from a project created by `warren init`. If it was deployed " +
 				"from a clone of Warren, run this command in a clone")
-	case effective.Name != archived.Name:
+	case effectiveProject.Name != archivedProject.Name:
 		return nil, fmt.Errorf("the archive belongs to the project %q, but %s contains another one: run this "+
-			"command in an empty directory", archived.Name, u.Root)
+			"command in an empty directory", archivedProject.Name, u.Root)
 	}
 
 	stackFile := project.StackFile(stack)
@@ -103,12 +103,12 @@ func PlanUnpack(
 		return nil, err
 	}
 	if _, isNew := u.contents[projectFile]; isNew {
-		if err := u.reviewProject(archived); err != nil {
+		if err := u.reviewProject(archivedProject); err != nil {
 			return nil, fmt.Errorf("the archive is refused: its %s %w. To use its data anyway, write a project "+
-				"named %q yourself, and run this command there", projectFile, err, archived.Name)
+				"named %q yourself, and run this command there", projectFile, err, archivedProject.Name)
 		}
 	}
-	if err := u.reviewStack(ctx, effective, stackFile, files[stackFile], hosts); err != nil {
+	if err := u.reviewStack(ctx, effectiveProject, stackFile, files[stackFile], hosts); err != nil {
 		return nil, err
 	}
 	return u, nil
@@ -321,14 +321,14 @@ func (u *UnpackPlan) reviewStack(
 		}
 	}
 	for i, host := range u.Hosts {
-		var chosen topology.Host
+		var requestedHost topology.Host
 		if i < len(hosts) {
-			chosen, err = parseHost(ctx, hosts[i])
+			requestedHost, err = parseHost(ctx, hosts[i])
 			if err != nil {
 				return err
 			}
 		}
-		if host.Engine != chosen.Engine || host.Address != chosen.Address {
+		if host.Engine != requestedHost.Engine || host.Address != requestedHost.Address {
 			u.addRisk("It deploys to the engine at %q.", host.Engine)
 		}
 		if len(host.SSHOptions) > 0 {
@@ -416,7 +416,7 @@ func parseStackFile(p project.File, text []byte, isNew bool) (s settings, risks 
 	for _, path := range securePaths(text) {
 		encrypted[path[0]] = true
 	}
-	s = settings{project: p.Name, installed: p.Installed(), values: map[string]string{}}
+	s = settings{project: p.Name, standalone: p.IsStandalone(), values: map[string]string{}}
 	for _, key := range slices.Sorted(maps.Keys(file.Config)) {
 		match := settingKey.FindStringSubmatch(key)
 		var namespace, name string

@@ -26,7 +26,7 @@ func firewallProblems(ctx context.Context, machines []machine, cluster *topology
 		}
 		host := engine.HostPorts{
 			Client: m.Client, Address: cluster.Host(m.Host).Address, Listening: len(running) > 0,
-			Ports: portsForHosts(cluster, m.Host),
+			Ports: portsUsedByOtherHosts(cluster, m.Host),
 		}
 		if host.Listening {
 			host.Ports = slices.DeleteFunc(host.Ports, func(port int) bool {
@@ -44,11 +44,11 @@ func firewallProblems(ctx context.Context, machines []machine, cluster *topology
 	return describeUnreachablePorts(hosts, unreachable, testedHosts), err
 }
 
-// portsForHosts returns the ports of a host that the other hosts connect to.
-func portsForHosts(cluster *topology.Cluster, host string) []int {
+// portsUsedByOtherHosts returns the ports of a host that the other hosts connect to.
+func portsUsedByOtherHosts(cluster *topology.Cluster, host string) []int {
 	var ports []int
 	for _, p := range hostPorts(cluster, host) {
-		if p.forHosts {
+		if p.usedByOtherHosts {
 			ports = append(ports, p.number)
 		}
 	}

@@ -67,7 +67,7 @@ func TestIdlePortsOfARunningStack(t *testing.T) {
 	streamPort := func(address string) container.PortSummary {
 		return container.PortSummary{IP: netip.MustParseAddr(address), PublicPort: topology.FirstStreamPort}
 	}
-	check := func(newHost *enginetest.Fake) ([]string, error) {
+	checkWithNewHost := func(newHost *enginetest.Fake) ([]string, error) {
 		return firewallProblems(t.Context(), []machine{
 			{Client: engineWith("192.0.2.2:6000", streamPort("192.0.2.1")).ClientFor("h1")},
 			{Client: engineWith("192.0.2.1:6000", streamPort("192.0.2.2")).ClientFor("h2")},
@@ -75,10 +75,10 @@ func TestIdlePortsOfARunningStack(t *testing.T) {
 		}, cluster)
 	}
 	withoutImage := map[string]http.HandlerFunc{"POST /containers/create": enginetest.NotFound}
-	problems, err := check(&enginetest.Fake{Handlers: withoutImage})
+	problems, err := checkWithNewHost(&enginetest.Fake{Handlers: withoutImage})
 	assert.Empty(t, problems)
 	assert.ErrorContains(t, err, "host h3: ", "the check has not run on the new host")
-	problems, err = check(engineWith(""))
+	problems, err = checkWithNewHost(engineWith(""))
 	require.NoError(t, err)
 	assert.Len(t, problems, 2, "the new host reaches the ports, so they are blocked between the other hosts")
 }
@@ -88,7 +88,7 @@ func TestPortsForHosts(t *testing.T) {
 	cluster, err := stackconfig.New("test", config)
 	require.NoError(t, err)
 	portsOf := func(host string) string {
-		return formatPorts(slices.Sorted(slices.Values(portsForHosts(cluster, host))))
+		return formatPorts(slices.Sorted(slices.Values(portsUsedByOtherHosts(cluster, host))))
 	}
 	assert.Equal(t, "4369, 5672, 6000 to 6015, 8405, 15672, 15692, 15700, 25672", portsOf("h1"))
 	assert.Equal(t, "4369, 5672, 6000 to 6015, 15672, 15692, 15700, 25672", portsOf("h3"),

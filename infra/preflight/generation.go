@@ -101,10 +101,10 @@ func (s *LiveState) HadData(cluster *topology.Cluster, n topology.Node, group Gr
 	return !group.Action.MayBootstrap.Or(exists && !c.HadData && !c.Lost)
 }
 
-// OpenFiles returns the open file limit of the running nodes on a host, or 0 if none is running. The limit
-// of a container that is not running proves nothing, because it may be the reason why that container does
-// not start.
-func (s *LiveState) OpenFiles(cluster *topology.Cluster, host string) int {
+// OpenFileLimit returns the open file limit of the running nodes on a host, or 0 if none is running. The
+// limit of a container that is not running proves nothing, because it may be the reason why that container
+// does not start.
+func (s *LiveState) OpenFileLimit(cluster *topology.Cluster, host string) int {
 	for _, n := range cluster.Nodes {
 		if c := s.Containers[ObjectKey{host, cluster.ContainerName(n)}]; c.Running && c.OpenFiles > 0 {
 			return c.OpenFiles

@@ -41,7 +41,7 @@ func TestReachable(t *testing.T) {
 		require.NoError(t, err)
 		var engines engine.Group
 		for i, h := range cluster.Hosts {
-			engines = append(engines, (&enginetest.Fake{Down: c.down[i]}).ClientFor(h.Name))
+			engines = append(engines, (&enginetest.Fake{DialError: c.down[i]}).ClientFor(h.Name))
 		}
 		reached, unreachable, err := Reachable(t.Context(), engines, cluster, c.last)
 		if c.wantErr != "" {
@@ -62,7 +62,7 @@ func TestAFirstDeploymentNamesTheProblemsOfTheOtherHostsToo(t *testing.T) {
 	for i, h := range cluster.Hosts {
 		fake := &enginetest.Fake{}
 		if i == 2 {
-			fake.Down = errors.New("no route")
+			fake.DialError = errors.New("no route")
 		}
 		engines = append(engines, fake.ClientFor(h.Name))
 	}

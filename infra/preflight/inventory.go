@@ -103,14 +103,14 @@ func OnHost(name string) string {
 	return " on host " + name
 }
 
-// Image returns the ID of an image on a host, or an empty string if the host does not have the image.
-func (s *LiveState) Image(host, reference string) string {
+// ImageID returns the ID of an image on a host, or an empty string if the host does not have the image.
+func (s *LiveState) ImageID(host, reference string) string {
 	return s.images[ObjectKey{host, reference}]
 }
 
-// ImageOf finds a container with the given role, and returns its host and the ID of its image. It prefers a
-// container on the given host. The ID is empty if no host has such a container.
-func (s *LiveState) ImageOf(role, host string) (imageHost, id string) {
+// ImageOfRole finds a container with the given role, and returns its host and the ID of its image. It
+// prefers a container on the given host. The ID is empty if no host has such a container.
+func (s *LiveState) ImageOfRole(role, host string) (imageHost, id string) {
 	byName := func(a, b ObjectKey) int { return cmp.Compare(a.Name, b.Name) }
 	for _, key := range slices.SortedFunc(maps.Keys(s.Containers), byName) {
 		if c := s.Containers[key]; c.Role == role && (id == "" || key.Host == host) {

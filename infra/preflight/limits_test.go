@@ -20,9 +20,9 @@ import (
 type limitedEngine struct {
 	*enginetest.Fake
 	// maxOpenFiles is the highest open file limit that the engine allows.
-	granted int64
-	// disk is the output of the disk probe on a remote engine.
-	disk string
+	maxOpenFiles int64
+	// diskProbeOutput is the output of the disk probe on a remote engine.
+	diskProbeOutput string
 	// created records the configuration of each probe container.
 	created []*container.HostConfig
 }
@@ -45,13 +45,13 @@ func newLimitedEngine(t *testing.T, local bool) *limitedEngine {
 // local engine prints the open file limit, or fails if the container requests more than maxOpenFiles.
 func (l *limitedEngine) start(w http.ResponseWriter, r *http.Request) {
 	if !l.Local {
-		l.Logs["probe"] = l.disk
+		l.Logs["probe"] = l.diskProbeOutput
 		return
 	}
-	limit := l.granted
+	limit := l.maxOpenFiles
 	for _, u := range l.created[len(l.created)-1].Ulimits {
 		limit = u.Hard
-		if limit > l.granted {
+		if limit > l.maxOpenFiles {
 			enginetest.RespondError(http.StatusInternalServerError,
 				"OCI runtime create failed: error setting rlimit type 7: operation not permitted")(w, r)
 			return
@@ -62,20 +62,20 @@ func (l *limitedEngine) start(w http.ResponseWriter, r *http.Request) {
 
 func TestConnectionMaxAboveTheOpenFileLimitIsRefused(t *testing.T) {
 	docker := newLimitedEngine(t, true)
-	docker.granted = 20_000
+	docker.maxOpenFiles = 20_000
 	ports := livestack.FreePorts(t)
-	assert.NoError(t, check(t, docker.Fake, topology.Config{Ports: ports}))
+	assert.NoError(t, runPreflight(t, docker.Fake, topology.Config{Ports: ports}))
 
 	withConnections := func(n int) topology.Config { return topology.Config{ConnectionMax: n, Ports: ports} }
-	err := check(t, docker.Fake, withConnections(5905))
+	err := runPreflight(t, docker.Fake, withConnections(5905))
 	assert.ErrorContains(t, err, "warren:connectionMax is 5905. A node then needs 20002 open files, "+
 		"and the Docker engine allows 20000: set it to at most 5904")
-	assert.NoError(t, check(t, docker.Fake, withConnections(5904)))
+	assert.NoError(t, runPreflight(t, docker.Fake, withConnections(5904)))
 	assert.Len(t, docker.Removed, len(docker.created), "all probe containers must be removed")
-	docker.granted = 1 << 30
-	assert.NoError(t, check(t, docker.Fake, withConnections(500_000)))
+	docker.maxOpenFiles = 1 << 30
+	assert.NoError(t, runPreflight(t, docker.Fake, withConnections(500_000)))
 
-	assert.NoError(t, check(t, &enginetest.Fake{Local: true}, withConnections(5905)),
+	assert.NoError(t, runPreflight(t, &enginetest.Fake{Local: true}, withConnections(5905)),
 		"a check that cannot run must not block the deployment")
 }
 
@@ -86,10 +86,10 @@ func TestOnlyRunningNodesKeepTheirLimitOnOpenFiles(t *testing.T) {
 	require.NoError(t, err)
 	for running, want := range map[bool]int{true: 50_000, false: 20_000} {
 		docker := newLimitedEngine(t, true)
-		docker.granted = 20_000
+		docker.maxOpenFiles = 20_000
 		node := ObjectKey{Name: cluster.ContainerName(cluster.Nodes[0])}
 		live := &LiveState{Containers: map[ObjectKey]Container{node: {OpenFiles: 50_000, Running: running}}}
-		limit, problems, err := machine{Client: docker.Client()}.openFiles(t.Context(), cluster, live)
+		limit, problems, err := machine{Client: docker.Client()}.openFileLimit(t.Context(), cluster, live)
 		require.NoError(t, err)
 		assert.Empty(t, problems)
 		assert.Equal(t, want, limit)
@@ -98,13 +98,13 @@ func TestOnlyRunningNodesKeepTheirLimitOnOpenFiles(t *testing.T) {
 
 func TestTheDiskOfARemoteEngineIsChecked(t *testing.T) {
 	docker := newLimitedEngine(t, false)
-	docker.disk = "1000 4096\n"
-	assert.ErrorContains(t, check(t, docker.Fake, topology.Config{}), "0.0 GiB of free disk space")
-	docker.disk = "1000000000 4096\n"
-	assert.NoError(t, check(t, docker.Fake, topology.Config{}))
+	docker.diskProbeOutput = "1000 4096\n"
+	assert.ErrorContains(t, runPreflight(t, docker.Fake, topology.Config{}), "0.0 GiB of free disk space")
+	docker.diskProbeOutput = "1000000000 4096\n"
+	assert.NoError(t, runPreflight(t, docker.Fake, topology.Config{}))
 	assert.Len(t, docker.Removed, len(docker.created), "all probe containers must be removed")
-	docker.disk = "stat: not found\n"
-	assert.NoError(t, check(t, docker.Fake, topology.Config{}),
+	docker.diskProbeOutput = "stat: not found\n"
+	assert.NoError(t, runPreflight(t, docker.Fake, topology.Config{}),
 		"a check that cannot run must not block the deployment")
 }
 
@@ -118,7 +118,7 @@ func TestNameConflictsAreRefused(t *testing.T) {
 			Labels: map[string]string{topology.LabelStack: enginetest.Stack}},
 		{Names: []string{"/other"}},
 	}}
-	err := check(t, docker, topology.Config{Nodes: topology.NodesConfig{
+	err := runPreflight(t, docker, topology.Config{Nodes: topology.NodesConfig{
 		List: []topology.Node{{Name: "x-rabbit1"}, {Name: "x-rabbit2"}, {Name: "x-rabbit3"}},
 	}})
 	var problems *Error

@@ -118,7 +118,7 @@ func machineProblems(
 // hostFindings contains the results of the checks of one host.
 type hostFindings struct {
 	problems, notRun []string
-	// openFiles is the open file limit for the host's nodes, or 0 if it is not known.
+	// openFileLimit is the open file limit for the host's nodes, or 0 if it is not known.
 	openFiles int
 }
 
@@ -149,7 +149,7 @@ func (m machine) check(
 	f.add("the free disk space", problems, err)
 	problems, err = m.addressProblems(ctx, cluster)
 	f.add("the host's address", problems, err)
-	f.openFiles, problems, err = m.openFiles(ctx, cluster, live)
+	f.openFiles, problems, err = m.openFileLimit(ctx, cluster, live)
 	f.add("the limit on open files", problems, err)
 	return f, nil
 }
@@ -162,7 +162,7 @@ func (m machine) addressProblems(ctx context.Context, cluster *topology.Cluster)
 		return nil, nil
 	}
 	running, err := m.Running(ctx, engine.OfStack(cluster.Stack))
-	if err != nil || publishes(running, address) {
+	if err != nil || publishesOn(running, address) {
 		return nil, err
 	}
 	hasAddress, err := m.HasAddress(ctx, cluster.Image, address)
@@ -174,7 +174,7 @@ func (m machine) addressProblems(ctx context.Context, cluster *topology.Cluster)
 }
 
 // publishesOn reports whether one of the containers publishes a port at an address.
-func publishes(containers []container.Summary, address string) bool {
+func publishesOn(containers []container.Summary, address string) bool {
 	return slices.ContainsFunc(containers, func(c container.Summary) bool {
 		return slices.ContainsFunc(c.Ports, func(p container.PortSummary) bool { return p.IP.String() == address })
 	})
@@ -244,18 +244,18 @@ func clockProblems(machines []machine) []string {
 // openFileLimit returns the open file limit for the nodes of a host. Running nodes keep their limit if it is
 // high enough. Otherwise a probe container measures the limit that the engine allows. It returns a problem
 // if the nodes need a higher limit for their connections.
-func (m machine) openFiles(
+func (m machine) openFileLimit(
 	ctx context.Context, cluster *topology.Cluster, live *LiveState,
 ) (limit int, problems []string, err error) {
 	need := cluster.OpenFiles()
 	wanted := cluster.WantedOpenFiles()
-	if current := live.OpenFiles(cluster, m.Host); current >= need && current <= wanted {
+	if current := live.OpenFileLimit(cluster, m.Host); current >= need && current <= wanted {
 		return current, nil, nil
 	}
 	if countNodes(cluster, m.Host) == 0 {
 		return 0, nil, nil
 	}
-	granted, err := m.OpenFiles(ctx, cluster.Image, wanted)
+	granted, err := m.OpenFileLimit(ctx, cluster.Image, wanted)
 	if err != nil || granted >= need {
 		return granted, nil, err
 	}

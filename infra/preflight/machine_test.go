@@ -46,8 +46,8 @@ func TestPreflightOfHostsPasses(t *testing.T) {
 }
 
 func TestPreflightNamesAllHostsThatDoNotAnswer(t *testing.T) {
-	err := checkHosts(t, &enginetest.Fake{Down: errors.New("refused")}, &enginetest.Fake{},
-		&enginetest.Fake{Down: errors.New("no route")})
+	err := checkHosts(t, &enginetest.Fake{DialError: errors.New("refused")}, &enginetest.Fake{},
+		&enginetest.Fake{DialError: errors.New("no route")})
 	var problems *Error
 	require.ErrorAs(t, err, &problems)
 	require.Len(t, problems.Problems, 2)

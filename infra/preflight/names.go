@@ -106,16 +106,16 @@ func nameProblems(
 	var problems []string
 	checkName := func(kind, name string, labels map[string]string, names map[string]string) {
 		description, needed := names[name]
-		owner := labels[topology.LabelStack]
-		if !needed || owner == cluster.Stack {
+		ownerStack := labels[topology.LabelStack]
+		if !needed || ownerStack == cluster.Stack {
 			return
 		}
-		ownership := "belongs to stack " + owner
-		if owner == "" {
+		ownership := "belongs to stack " + ownerStack
+		if ownerStack == "" {
 			ownership = "does not belong to Warren"
 		}
 		remedy := "choose another name for the stack or the node, or remove it"
-		if kind == "volume" && owner == "" {
+		if kind == "volume" && ownerStack == "" {
 			remedy = unlabeledVolumeRemedy(cluster, name)
 		}
 		problems = append(problems, fmt.Sprintf("the %s %s %s, but %s of stack %s needs that name: %s", kind, name,

@@ -59,7 +59,7 @@ type Container struct {
 	HasRun bool
 	// HadData is true if the stack already had data when the node's container was created.
 	HadData bool
-	// OpenFiles is the open file limit of a node's container, or 0 if it is not known.
+	// OpenFileLimit is the open file limit of a node's container, or 0 if it is not known.
 	OpenFiles int
 	// Role is the value of the label [topology.LabelRole]. Image is the ID of the container's image.
 	Role, Image string
@@ -190,7 +190,7 @@ func parseContainer(c container.Summary) Container {
 // returned. If no agent responds, the result is empty.
 func queryAgents(
 	ctx context.Context, engines map[string]*engine.Client, cluster *topology.Cluster,
-	containers []container.Summary, first string,
+	containers []container.Summary, preferredNode string,
 ) (best plan.State) {
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
@@ -208,7 +208,7 @@ func queryAgents(
 	}
 
 	mostRunning := -1
-	for _, c := range runningNodeContainers(containers, first) {
+	for _, c := range runningNodeContainers(containers, preferredNode) {
 		result, err := engines[c.ID].ExecWith(ctx, c.ID, client.ExecCreateOptions{
 			User: "rabbitmq",
 			Env:  []string{"HOME=" + topology.DataPath, topology.DesiredVariable + "=" + string(desired)},
@@ -257,13 +257,13 @@ func missesRunningNode(view plan.State, c container.Summary) bool {
 
 // runningNodeContainers returns the containers of the running nodes, starting with the container of
 // preferredNode.
-func runningNodeContainers(containers []container.Summary, first string) []container.Summary {
+func runningNodeContainers(containers []container.Summary, preferredNode string) []container.Summary {
 	var preferred, others []container.Summary
 	for _, c := range containers {
 		if c.State != container.StateRunning || c.Labels[topology.LabelRole] != topology.RoleNode {
 			continue
 		}
-		if c.Labels[topology.LabelNode] == first {
+		if c.Labels[topology.LabelNode] == preferredNode {
 			preferred = append(preferred, c)
 		} else {
 			others = append(others, c)
@@ -311,9 +311,9 @@ func addEngineFacts(
 func addEngineFactsToNode(
 	n *plan.Node, containers []container.Summary, volumes []volume.Volume, agentResponded bool,
 ) {
-	host := n.Name.Host()
+	nodeName := n.Name.Host()
 	c := slices.IndexFunc(containers, func(c container.Summary) bool {
-		return c.Labels[topology.LabelRole] == topology.RoleNode && c.Labels[topology.LabelNode] == host
+		return c.Labels[topology.LabelRole] == topology.RoleNode && c.Labels[topology.LabelNode] == nodeName
 	})
 	n.HasContainer = plan.Known(c >= 0)
 	switch {
@@ -340,7 +340,7 @@ func addEngineFactsToNode(
 		}
 	}
 	v := slices.IndexFunc(volumes, func(v volume.Volume) bool {
-		return v.Labels[topology.LabelRole] == topology.RoleNode && v.Labels[topology.LabelNode] == host
+		return v.Labels[topology.LabelRole] == topology.RoleNode && v.Labels[topology.LabelNode] == nodeName
 	})
 	// A node without a volume has no data, unless it is running. A running node may have its volume on a host
 	// that is being removed from the stack, whose volumes are not listed.

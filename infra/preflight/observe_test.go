@@ -132,7 +132,8 @@ func TestTheAgentsViewOverridesTheHealthCheck(t *testing.T) {
 // A node that has not been created yet is not running in any agent's view, so querying more agents would
 // not help. Unnecessary queries are expensive, because each starts a process that contacts all nodes.
 func TestNewNodesCauseNoExtraQueries(t *testing.T) {
-	five, err := stackconfig.New(enginetest.Stack, topology.Config{Nodes: topology.NodesConfig{Count: 5}})
+	fiveNodeCluster,
+		err := stackconfig.New(enginetest.Stack, topology.Config{Nodes: topology.NodesConfig{Count: 5}})
 	require.NoError(t, err)
 	view := plan.State{Nodes: []plan.Node{
 		{Name: "rabbit@rabbit1", State: plan.Serving}, {Name: "rabbit@rabbit2", State: plan.Serving},
@@ -145,7 +146,7 @@ func TestNewNodesCauseNoExtraQueries(t *testing.T) {
 			Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy"),
 			Run: enginetest.Prints(string(text)),
 		}
-		_, err = Observe(t.Context(), docker.Group(), five, LastDeployment{})
+		_, err = Observe(t.Context(), docker.Group(), fiveNodeCluster, LastDeployment{})
 		require.NoError(t, err)
 		return len(docker.Execs)
 	}

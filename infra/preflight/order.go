@@ -102,16 +102,16 @@ func (s *LiveState) addHostChanges(cluster *topology.Cluster, desired *plan.Desi
 		if s.IsUnreachable(n.Host) {
 			desired.Unreachable = append(desired.Unreachable, name)
 		}
-		if s.Moves(cluster, n) {
+		if s.IsMoving(cluster, n) {
 			desired.MovedNodes = append(desired.MovedNodes, name)
 		}
 	}
 }
 
-// Moves reports whether a node still has to move to another host. It returns false if an unfinished
+// IsMoving reports whether a node still has to move to another host. It returns false if an unfinished
 // deployment has already moved the node, so that its container exists on the new host and not on the old
 // one.
-func (s *LiveState) Moves(cluster *topology.Cluster, n topology.Node) bool {
+func (s *LiveState) IsMoving(cluster *topology.Cluster, n topology.Node) bool {
 	name := cluster.ContainerName(n)
 	_, onNewHost := s.Containers[ObjectKey{n.Host, name}]
 	_, onOldHost := s.Containers[ObjectKey{s.Last.NodeHosts[n.Name], name}]
@@ -124,7 +124,7 @@ func (s *LiveState) checkNodeMoves(cluster *topology.Cluster) error {
 	var moves []string
 	for _, n := range cluster.Nodes {
 		for _, other := range s.Last.Nodes {
-			if s.Moves(cluster, n) && other != n.Name && s.Last.NodeHosts[other] == n.Host {
+			if s.IsMoving(cluster, n) && other != n.Name && s.Last.NodeHosts[other] == n.Host {
 				moves = append(moves, fmt.Sprintf("%s from host %s to host %s, where %s is", n.Name,
 					s.Last.NodeHosts[n.Name], n.Host, other))
 			}

@@ -75,9 +75,9 @@ func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 		return live
 	}
 	// In the last deployment, rabbit2 was on host h9.
-	moved := map[string]string{"rabbit2": "h9"}
-	assert.True(t, observe(nil, moved).Moves(cluster, cluster.Nodes[1]))
-	assert.False(t, observe(nodes[1:], moved).Moves(cluster, cluster.Nodes[1]),
+	previousHosts := map[string]string{"rabbit2": "h9"}
+	assert.True(t, observe(nil, previousHosts).IsMoving(cluster, cluster.Nodes[1]))
+	assert.False(t, observe(nodes[1:], previousHosts).IsMoving(cluster, cluster.Nodes[1]),
 		"an unfinished deployment has already moved the node")
 
 	live := observe(nodes[1:], nil)
@@ -130,5 +130,5 @@ func TestANodeThatMovesHasItsData(t *testing.T) {
 	moved := live.node(cluster.Nodes[2])
 	assert.True(t, moved.HasData.Is(true))
 	assert.True(t, moved.ClusterID.Is("id"))
-	assert.True(t, live.Moves(cluster, cluster.Nodes[2]), "the node must wait until it can safely be stopped")
+	assert.True(t, live.IsMoving(cluster, cluster.Nodes[2]), "the node must wait until it can safely be stopped")
 }

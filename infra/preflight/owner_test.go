@@ -90,13 +90,13 @@ func TestAnEngineWithoutTheNetworkIsRefused(t *testing.T) {
 		return live.CheckEngine(t.Context(), docker.Client(), cluster, "id")
 	}
 	require.NoError(t, check(&enginetest.Fake{}))
-	require.ErrorContains(t, check(&enginetest.Fake{Unused: true}), lostAdvice)
+	require.ErrorContains(t, check(&enginetest.Fake{PulumiUsesOtherEngine: true}), lostAdvice)
 
-	err := check(&enginetest.Fake{Unused: true, Volumes: 1})
+	err := check(&enginetest.Fake{PulumiUsesOtherEngine: true, Volumes: 1})
 	require.ErrorContains(t, err, "run this command there")
 	assert.NotContains(t, err.Error(), lostAdvice, "a volume still exists")
 	t.Setenv(topology.LostVariable, "1")
-	assert.NotContains(t, check(&enginetest.Fake{Unused: true}).Error(), lostAdvice,
+	assert.NotContains(t, check(&enginetest.Fake{PulumiUsesOtherEngine: true}).Error(), lostAdvice,
 		"the loss has already been confirmed")
 }
 
@@ -126,7 +126,7 @@ func TestTheNetworkIsOnlyRenewedOnTheClustersEngine(t *testing.T) {
 // removed the network.
 func TestALossAfterAnInterruptedFirstDeploymentCanBeConfirmed(t *testing.T) {
 	cluster := threeNodeCluster(t)
-	docker := &enginetest.Fake{Unused: true}
+	docker := &enginetest.Fake{PulumiUsesOtherEngine: true}
 	observe := func() *LiveState {
 		live, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 		require.NoError(t, err)

@@ -24,8 +24,8 @@ type hostPort struct {
 	address string
 	number  int
 	purpose string
-	// forHosts is true if other hosts of the stack connect to the port.
-	forHosts bool
+	// usedByOtherHosts is true if other hosts of the stack connect to the port.
+	usedByOtherHosts bool
 }
 
 // hostPorts returns the ports that the stack publishes on a host.
@@ -81,9 +81,9 @@ func portProblems(
 		return nil, err
 	}
 	ports := hostPorts(cluster, host)
-	var listens map[int]bool
+	var listening map[int]bool
 	if host != "" {
-		listens = listeningPorts(ctx, address, ports)
+		listening = listeningPorts(ctx, address, ports)
 	}
 	var problems []string
 	for _, port := range ports {
@@ -104,7 +104,7 @@ func portProblems(
 			problems = append(problems, fmt.Sprintf("port %d (%s) belongs to the container %s: %s",
 				port.number, port.purpose, strings.TrimPrefix(holder.Names[0], "/"), remedy))
 		case host != "":
-			if listens[port.number] {
+			if listening[port.number] {
 				problems = append(problems, fmt.Sprintf("port %d (%s) is used at %s by a process outside Docker: %s",
 					port.number, port.purpose, address, remedy))
 			}

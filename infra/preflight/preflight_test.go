@@ -32,7 +32,7 @@ func observeNewStack(t *testing.T, docker engine.Group, cluster *topology.Cluste
 }
 
 // runPreflight runs the preflight checks for a new stack with the given settings.
-func check(t *testing.T, docker *enginetest.Fake, config topology.Config) error {
+func runPreflight(t *testing.T, docker *enginetest.Fake, config topology.Config) error {
 	t.Helper()
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
@@ -45,17 +45,17 @@ func check(t *testing.T, docker *enginetest.Fake, config topology.Config) error 
 }
 
 func TestPreflightPasses(t *testing.T) {
-	assert.NoError(t, check(t, &enginetest.Fake{}, topology.Config{}))
+	assert.NoError(t, runPreflight(t, &enginetest.Fake{}, topology.Config{}))
 }
 
 func TestPreflightNoEngine(t *testing.T) {
-	err := check(t, &enginetest.Fake{Down: errors.New("no route")}, topology.Config{})
+	err := runPreflight(t, &enginetest.Fake{DialError: errors.New("no route")}, topology.Config{})
 	assert.ErrorContains(t, err, "no Docker engine answers at tcp://elsewhere:2375 (")
 	assert.ErrorContains(t, err, "no route): install or start one, or set DOCKER_HOST")
 }
 
 func TestPreflightReportsAllProblemsAtOnce(t *testing.T) {
-	err := check(t, &enginetest.Fake{
+	err := runPreflight(t, &enginetest.Fake{
 		Memory: 1 << 30,
 		Containers: []container.Summary{{
 			Names: []string{"/other"},
@@ -92,12 +92,12 @@ func TestChecksThatCannotRunAreReported(t *testing.T) {
 
 func TestPreflightDisk(t *testing.T) {
 	config := topology.Config{DiskFreeLimit: "4000TB", Ports: livestack.FreePorts(t)}
-	err := check(t, &enginetest.Fake{Local: true, Root: t.TempDir()}, config)
+	err := runPreflight(t, &enginetest.Fake{Local: true, Root: t.TempDir()}, config)
 	assert.ErrorContains(t, err, "warren:diskFreeLimit (3725290.3 GiB)")
 
 	// If the engine's directory is not accessible from this process, a container measures the disk.
 	inaccessible := &enginetest.Fake{Local: true, Root: "/absent", Logs: map[string]string{"created": "1 4096"}}
-	assert.ErrorContains(t, check(t, inaccessible, config), "has 0.0 GiB of free disk space")
+	assert.ErrorContains(t, runPreflight(t, inaccessible, config), "has 0.0 GiB of free disk space")
 }
 
 func TestPreflightPorts(t *testing.T) {
@@ -116,14 +116,14 @@ func TestPreflightPorts(t *testing.T) {
 		}}
 	}
 
-	err = check(t, &enginetest.Fake{Local: true}, config)
+	err = runPreflight(t, &enginetest.Fake{Local: true}, config)
 	assert.ErrorContains(t, err, "port "+strconv.Itoa(port)+" (load balancer, statistics) cannot be used: "+
 		"another process listens there")
 
-	err = check(t, &enginetest.Fake{Local: true, Containers: publishing("other")}, config)
+	err = runPreflight(t, &enginetest.Fake{Local: true, Containers: publishing("other")}, config)
 	assert.ErrorContains(t, err, "belongs to the container c")
 
-	err = check(t, &enginetest.Fake{Local: true, Containers: publishing(enginetest.Stack)}, config)
+	err = runPreflight(t, &enginetest.Fake{Local: true, Containers: publishing(enginetest.Stack)}, config)
 	assert.NoError(t, err, "the stack's own container")
 
 	// A crashing container restarts repeatedly, and the container list only shows its ports some of the time.
@@ -133,21 +133,21 @@ func TestPreflightPorts(t *testing.T) {
 	}
 	for _, state := range []container.ContainerState{container.StateRestarting, container.StateExited} {
 		crashing.State = state
-		err = check(t, &enginetest.Fake{
+		err = runPreflight(t, &enginetest.Fake{
 			Local: true, Containers: []container.Summary{crashing},
 			PublishedPorts: map[string][]int{"crashing": {1, port}},
 		}, config)
 		assert.NoError(t, err, "the stack's own container is %s", state)
 	}
 	crashing.Labels = map[string]string{topology.LabelStack: "other"}
-	err = check(t, &enginetest.Fake{
+	err = runPreflight(t, &enginetest.Fake{
 		Local: true, Containers: []container.Summary{crashing},
 		PublishedPorts: map[string][]int{"crashing": {port}},
 	}, config)
 	assert.ErrorContains(t, err, "another process listens there")
 
 	config.BindAddress = "192.0.2.1"
-	err = check(t, &enginetest.Fake{Local: true}, config)
+	err = runPreflight(t, &enginetest.Fake{Local: true}, config)
 	assert.ErrorContains(t, err, "this machine has no address 192.0.2.1: correct warren:bindAddress")
 }
 
@@ -163,7 +163,7 @@ func TestPreflightRefusesWhatThePlannerRefuses(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			nodes := enginetest.Nodes("healthy", "healthy", "healthy")
 			nodes[1].Labels[tc.label] = tc.value
-			err := check(t, &enginetest.Fake{Volumes: 3, Containers: nodes}, topology.Config{})
+			err := runPreflight(t, &enginetest.Fake{Volumes: 3, Containers: nodes}, topology.Config{})
 			assert.ErrorContains(t, err, tc.wantErr)
 			assert.ErrorContains(t, err, "rabbit2")
 		})

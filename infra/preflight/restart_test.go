@@ -81,7 +81,8 @@ func TestANodeThatIsNeededIsNotChanged(t *testing.T) {
 
 		docker.Run = enginetest.Prints(agentView(t, "rabbit@rabbit3"))
 		err = live.AwaitSafeToStop(t.Context(), engines, cluster, second, second.Nodes[0])
-		assert.ErrorContains(t, err, "rabbit2 was not restarted: that is not safe until all other members serve")
+		assert.ErrorContains(t, err,
+			"rabbit2 was not restarted: that is not safe until all other members are serving")
 		third := order[2]
 		live.Observed.Nodes[2].State = plan.Down
 		assert.NoError(t, live.AwaitSafeToStop(t.Context(), engines, cluster, third, third.Nodes[0]),

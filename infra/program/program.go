@@ -33,7 +33,7 @@ const (
 // if the cause has already been written to Pulumi's log.
 func Run(defaults Defaults, opts ...pulumi.RunOption) error {
 	var args *component.ClusterArgs
-	capture := func(info *pulumi.RunInfo) { args = argsFromConfig(info) }
+	captureArgs := func(info *pulumi.RunInfo) { args = argsFromConfig(info) }
 	return pulumi.RunErr(func(ctx *pulumi.Context) error {
 		args.Name = ctx.Stack()
 		args.PlainNames = true
@@ -53,7 +53,7 @@ func Run(defaults Defaults, opts ...pulumi.RunOption) error {
 			return os.WriteFile(file, text, 0o600)
 		}
 		return nil
-	}, append(opts, capture)...)
+	}, append(opts, captureArgs)...)
 }
 
 // argsFromConfig converts a stack's configuration to the component's arguments.

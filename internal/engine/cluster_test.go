@@ -35,10 +35,10 @@ func TestProbesOfTheEngine(t *testing.T) {
 	before, err := docker.Containers(t.Context(), nil)
 	require.NoError(t, err)
 
-	lowLimit, err := docker.OpenFiles(t.Context(), cluster.Image, 1024)
+	lowLimit, err := docker.OpenFileLimit(t.Context(), cluster.Image, 1024)
 	require.NoError(t, err)
 	assert.Equal(t, 1024, lowLimit)
-	maxLimit, err := docker.OpenFiles(t.Context(), cluster.Image, 1<<30)
+	maxLimit, err := docker.OpenFileLimit(t.Context(), cluster.Image, 1<<30)
 	require.NoError(t, err)
 	assert.Less(t, maxLimit, 1<<30, "no kernel allows this many open files")
 	assert.GreaterOrEqual(t, maxLimit, 1024)

@@ -26,9 +26,9 @@ func (c *Client) Probe(ctx context.Context, image string, command []string, file
 		&container.HostConfig{NetworkMode: network.NetworkNone}, files...)
 }
 
-// OpenFiles returns the open file limit that a container gets when it requests the wanted limit. The result
-// is lower than wanted if the engine has a lower limit that it cannot raise.
-func (c *Client) OpenFiles(ctx context.Context, image string, wanted int) (int, error) {
+// OpenFileLimit returns the open file limit that a container gets when it requests the wanted limit. The
+// result is lower than wanted if the engine has a lower limit that it cannot raise.
+func (c *Client) OpenFileLimit(ctx context.Context, image string, wanted int) (int, error) {
 	config := &container.Config{Image: image, Entrypoint: []string{"sh", "-c", "ulimit -Hn"}}
 	host := &container.HostConfig{NetworkMode: network.NetworkNone}
 	host.Ulimits = []*container.Ulimit{{Name: "nofile", Soft: int64(wanted), Hard: int64(wanted)}}

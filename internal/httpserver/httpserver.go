@@ -101,8 +101,8 @@ func (l *evictingListener) add(c *conn) *conn {
 		return nil
 	}
 	maxCount := 0
-	for from := range l.count {
-		maxCount = max(maxCount, l.count[from])
+	for address := range l.count {
+		maxCount = max(maxCount, l.count[address])
 	}
 	oldest := l.open[slices.IndexFunc(l.open, func(c *conn) bool { return l.count[c.remoteIP] == maxCount })]
 	if oldest.remoteIP == c.remoteIP && c.acceptedAt.Sub(oldest.acceptedAt) < gracePeriod {

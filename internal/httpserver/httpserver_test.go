@@ -50,7 +50,7 @@ func TestBodiesAndLargeHeadersAreRefusedWhileConnectionsAreHeld(t *testing.T) {
 // addressOf(i). One more connection must then evict the connection at evictedIndex.
 func TestBusiestAddressLosesItsOldestConnection(t *testing.T) {
 	for name, test := range map[string]struct {
-		from         func(i int) netip.Addr
+		addressOf    func(i int) netip.Addr
 		evictedIndex int
 	}{
 		"one flooding address": {func(int) netip.Addr { return netip.MustParseAddr("192.0.2.2") }, 2},
@@ -60,11 +60,12 @@ func TestBusiestAddressLosesItsOldestConnection(t *testing.T) {
 		l.add(&conn{remoteIP: ipOf("127.0.0.1:1")})
 		l.add(&conn{remoteIP: ipOf("192.0.2.1:1")})
 		for i := range maxConnections - 2 {
-			require.Nil(t, l.add(&conn{remoteIP: test.from(i)}))
+			require.Nil(t, l.add(&conn{remoteIP: test.addressOf(i)}))
 		}
-		assert.Same(t, l.open[test.evictedIndex], l.add(&conn{remoteIP: test.from(255), acceptedAt: time.Now()}),
+		assert.Same(t, l.open[test.evictedIndex],
+			l.add(&conn{remoteIP: test.addressOf(255), acceptedAt: time.Now()}),
 			name)
-		reconnect := &conn{remoteIP: test.from(0)}
+		reconnect := &conn{remoteIP: test.addressOf(0)}
 		assert.Same(t, reconnect, l.add(reconnect), "%s: a client that reconnects immediately must be dropped",
 			name)
 	}

@@ -30,7 +30,7 @@ func Context(parent context.Context) (context.Context, context.CancelFunc) {
 // PrintNoticeOnCancel arranges for a notice to be printed to out when ctx is canceled. The notice says that
 // the cluster is being repaired before the command exits. Calling stop prevents the notice from being
 // printed.
-func Explain(ctx context.Context, out io.Writer) (stop func() bool) {
+func PrintNoticeOnCancel(ctx context.Context, out io.Writer) (stop func() bool) {
 	return context.AfterFunc(ctx, func() {
 		// Start a new line, because the terminal has echoed ^C on the current one.
 		fmt.Fprintln(out, "\nInterrupted. Repairing the cluster before exiting, which may take several minutes. "+

@@ -31,7 +31,7 @@ func TestAnInterruptIsExplained(t *testing.T) {
 		for _, stopped := range []bool{false, true} {
 			ctx, interrupt := context.WithCancel(t.Context())
 			var out strings.Builder
-			stop := Explain(ctx, &out)
+			stop := PrintNoticeOnCancel(ctx, &out)
 			if stopped {
 				stop()
 			}

@@ -14,10 +14,10 @@ var streamName = rabbitmq.QueueName{VHost: "/", Name: "q"}
 
 // clusterWithElectingStream returns a cluster whose third node has just been killed while it led a stream.
 // The stream's other replicas have stopped and are about to restart.
-func clusterWithElectingStream() *world {
+func clusterWithElectingStream() *fakeObservedCluster {
 	w := threeNodes()
 	w.stop(r3)
-	stream := quorum()
+	stream := quorumQueue()
 	stream.Type = "stream"
 	w.queues = []rabbitmq.Queue{stream}
 	w.streams = map[rabbitmq.QueueName][]rabbitmq.StreamReplica{streamName: {{Node: r1}, {Node: r2},
@@ -26,7 +26,7 @@ func clusterWithElectingStream() *world {
 }
 
 // electStreamLeader completes the election of the stream "q", with the first node as its new leader.
-func electStreamLeader(w *world) {
+func electStreamLeader(w *fakeObservedCluster) {
 	w.streams[streamName] = []rabbitmq.StreamReplica{{Node: r1, Running: true, IsLeader: true},
 		{Node: r2, Running: true},
 		{Node: r3}}
@@ -35,9 +35,9 @@ func electStreamLeader(w *world) {
 func TestQueueCountsAsElectingForALimitedTime(t *testing.T) {
 	w := clusterWithElectingStream()
 	o := w.observer()
-	assert.True(t, oneQueue(t, o).Electing)
+	assert.True(t, observeOnlyQueue(t, o).Electing)
 	w.now = w.now.Add(electionTimeout)
-	assert.False(t, oneQueue(t, o).Electing)
+	assert.False(t, observeOnlyQueue(t, o).Electing)
 
 	t.Log("a queue counts as electing while other elections are completing")
 	other := w.queues[0]
@@ -53,18 +53,18 @@ func TestQueueCountsAsElectingForALimitedTime(t *testing.T) {
 func TestQueueWithoutMajorityIsNotElecting(t *testing.T) {
 	w := clusterWithElectingStream()
 	w.stop(r2)
-	assert.False(t, oneQueue(t, w.observer()).Electing)
+	assert.False(t, observeOnlyQueue(t, w.observer()).Electing)
 
 	t.Log("the replicas of a half-deleted queue are stopped while its nodes are running")
 	w = threeNodes()
-	w.queues = []rabbitmq.Queue{quorum()}
-	gone := []rabbitmq.Replica{member(r1, "noproc", "", -1, -1), member(r2, "noproc", "", -1, -1),
-		member(r3, "noproc", "", -1, -1)}
-	w.statuses = [][]rabbitmq.Replica{gone}
-	assert.False(t, oneQueue(t, w.observer()).Electing)
+	w.queues = []rabbitmq.Queue{quorumQueue()}
+	replicas := []rabbitmq.Replica{raftMember(r1, "noproc", "", -1, -1), raftMember(r2, "noproc", "", -1, -1),
+		raftMember(r3, "noproc", "", -1, -1)}
+	w.statuses = [][]rabbitmq.Replica{replicas}
+	assert.False(t, observeOnlyQueue(t, w.observer()).Electing)
 	// With two of its three replicas running, the queue can elect a leader.
-	gone[0].State, gone[1].State = "candidate", "follower"
-	assert.True(t, oneQueue(t, w.observer()).Electing)
+	replicas[0].State, replicas[1].State = "candidate", "follower"
+	assert.True(t, observeOnlyQueue(t, w.observer()).Electing)
 }
 
 func TestObserveAfterElections(t *testing.T) {

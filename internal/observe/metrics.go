@@ -351,7 +351,7 @@ func (e Exporter) watchAddress(ctx context.Context, publish func(prometheus.Metr
 	reached := false
 	for e.VirtualAddress != "" && ctx.Err() == nil {
 		switch {
-		case e.addressAnswers(ctx):
+		case e.addressAcceptsConnections(ctx):
 			reached = true
 			publish(virtualAddressAnswers(1))
 		case reached && ctx.Err() == nil:
@@ -361,7 +361,7 @@ func (e Exporter) watchAddress(ctx context.Context, publish func(prometheus.Metr
 	}
 }
 
-func (e Exporter) addressAnswers(ctx context.Context) bool {
+func (e Exporter) addressAcceptsConnections(ctx context.Context) bool {
 	conn, err := (&net.Dialer{Timeout: responseTimeout}).DialContext(ctx, "tcp", e.VirtualAddress)
 	if err != nil {
 		return false

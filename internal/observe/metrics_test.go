@@ -23,28 +23,28 @@ var allNodes = []string{r1, r2, r3}
 
 // listedQuorumQueue returns a quorum queue as the management API lists it. It has replicas on all three
 // nodes, of which the given ones are online.
-func listedQuorum(leader string, online ...string) rabbitmq.Queue {
+func listedQuorumQueue(leader string, online ...string) rabbitmq.Queue {
 	return rabbitmq.Queue{Type: "quorum", Leader: leader, Members: allNodes, Online: online}
 }
 
 func TestProblemCounts(t *testing.T) {
-	singleReplica := listedQuorum(r1, r1)
+	singleReplica := listedQuorumQueue(r1, r1)
 	singleReplica.Members = []string{r1}
 	singleRequested := singleReplica
 	singleRequested.Arguments = map[string]any{"x-quorum-initial-group-size": 1.0}
-	stream := listedQuorum(r1, r1, r2)
+	stream := listedQuorumQueue(r1, r1, r2)
 	stream.Type = "stream"
 	for name, tc := range map[string]struct {
 		queue rabbitmq.Queue
 		nodes int
 		want  problemCounts
 	}{
-		"healthy":                      {listedQuorum(r1, r1, r2, r3), 3, problemCounts{}},
-		"a replica is offline":         {listedQuorum(r1, r1, r2), 3, problemCounts{replicasOffline: 1}},
+		"healthy":                      {listedQuorumQueue(r1, r1, r2, r3), 3, problemCounts{}},
+		"a replica is offline":         {listedQuorumQueue(r1, r1, r2), 3, problemCounts{replicasOffline: 1}},
 		"a stream replica is offline":  {stream, 3, problemCounts{replicasOffline: 1}},
-		"no majority":                  {listedQuorum(r1, r1), 3, problemCounts{withoutLeader: 1}},
-		"the leader is gone":           {listedQuorum(r1, r2, r3), 3, problemCounts{withoutLeader: 1}},
-		"no replica is online":         {listedQuorum("", []string{}...), 3, problemCounts{withoutLeader: 1}},
+		"no majority":                  {listedQuorumQueue(r1, r1), 3, problemCounts{withoutLeader: 1}},
+		"the leader is gone":           {listedQuorumQueue(r1, r2, r3), 3, problemCounts{withoutLeader: 1}},
+		"no replica is online":         {listedQuorumQueue("", []string{}...), 3, problemCounts{withoutLeader: 1}},
 		"one replica of three":         {singleReplica, 3, problemCounts{missingReplicas: 1}},
 		"one replica, as requested":    {singleRequested, 3, problemCounts{}},
 		"one replica on a single node": {singleReplica, 1, problemCounts{}},
@@ -63,15 +63,15 @@ func TestProblemCounts(t *testing.T) {
 
 // fakeExporterCluster is a fake cluster that implements the interfaces that an [Exporter] uses. Its nodes
 // can report different lists of queues.
-type fakeCluster struct {
+type fakeExporterCluster struct {
 	tasks map[topology.Task]rabbitmq.TaskRecord
 	// queues contains the list that each node reports. A node without an entry refuses connections.
 	queues       map[string][]rabbitmq.Queue
 	certificates map[string][]*x509.Certificate
 	// frozen lists the nodes that accept requests but never respond.
 	frozen []string
-	// withoutQueues lists the running nodes whose queues have stopped.
-	withoutQueues []string
+	// queuesStopped lists the running nodes whose queues have stopped.
+	queuesStopped []string
 	booting       []string
 	// freezesOnList is a node that freezes when it is asked to list its queues.
 	freezesOnList string
@@ -81,7 +81,7 @@ type fakeCluster struct {
 	queried []string
 }
 
-func (f *fakeCluster) Queues(ctx context.Context, node string) ([]rabbitmq.Queue, error) {
+func (f *fakeExporterCluster) Queues(ctx context.Context, node string) ([]rabbitmq.Queue, error) {
 	f.queried = append(f.queried, node)
 	if node == f.freezesOnList {
 		<-ctx.Done()
@@ -93,19 +93,19 @@ func (f *fakeCluster) Queues(ctx context.Context, node string) ([]rabbitmq.Queue
 	return f.queues[node], nil
 }
 
-func (f *fakeCluster) Status(ctx context.Context, host string) (peer.Status, error) {
+func (f *fakeExporterCluster) Status(ctx context.Context, host string) (peer.Status, error) {
 	node := "rabbit@" + host
 	if slices.Contains(f.frozen, node) {
 		<-ctx.Done()
 		return peer.Status{}, ctx.Err()
 	}
 	return peer.Status{Node: &peer.Node{
-		Name: node, QueuesStopped: slices.Contains(f.withoutQueues, node),
+		Name: node, QueuesStopped: slices.Contains(f.queuesStopped, node),
 		Booting: slices.Contains(f.booting, node),
 	}}, nil
 }
 
-func (f *fakeCluster) GrantPermissions(ctx context.Context, node string) error {
+func (f *fakeExporterCluster) GrantPermissions(ctx context.Context, node string) error {
 	if slices.Contains(f.frozen, node) {
 		<-ctx.Done()
 		return ctx.Err()
@@ -116,11 +116,13 @@ func (f *fakeCluster) GrantPermissions(ctx context.Context, node string) error {
 	return nil
 }
 
-func (f *fakeCluster) Tasks(context.Context, string) (map[topology.Task]rabbitmq.TaskRecord, error) {
+func (f *fakeExporterCluster) Tasks(context.Context, string) (map[topology.Task]rabbitmq.TaskRecord, error) {
 	return f.tasks, nil
 }
 
-func (f *fakeCluster) Certificates(_ context.Context, host string, port int) ([]*x509.Certificate, error) {
+func (f *fakeExporterCluster) Certificates(
+	_ context.Context, host string, port int,
+) ([]*x509.Certificate, error) {
 	if slices.Contains(f.frozen, "rabbit@"+host) {
 		time.Sleep(5 * time.Second) // This is the real client's timeout.
 	}
@@ -131,21 +133,21 @@ func (f *fakeCluster) Certificates(_ context.Context, host string, port int) ([]
 }
 
 var (
-	healthyQueues    = []rabbitmq.Queue{listedQuorum(r1, r1, r2, r3)}
-	leaderlessQueues = []rabbitmq.Queue{listedQuorum(r1, r1)}
+	healthyQueues    = []rabbitmq.Queue{listedQuorumQueue(r1, r1, r2, r3)}
+	leaderlessQueues = []rabbitmq.Queue{listedQuorumQueue(r1, r1)}
 	now              = time.Unix(1_700_000_000, 0)
 )
 
 // exporter returns an exporter for the cluster's three nodes and two load balancers, one of which is on
 // another host.
-func (f *fakeCluster) exporter() Exporter {
+func (f *fakeExporterCluster) exporter() Exporter {
 	return Exporter{RabbitMQ: f, Agents: f, Nodes: allNodes, LoadBalancers: map[string]string{
 		"haproxy-h1": "haproxy", "haproxy-h2": "192.0.2.2",
 	}}
 }
 
 // pollGauges polls the cluster once, and returns the result as gaugeValues does.
-func pollGauges(t *testing.T, f *fakeCluster) map[string]float64 {
+func pollGauges(t *testing.T, f *fakeExporterCluster) map[string]float64 {
 	t.Helper()
 	metrics, _ := f.exporter().poll(t.Context(), now, responseTimeout)
 	return gaugeValues(t, metrics)
@@ -177,7 +179,7 @@ func gaugeValues(t *testing.T, metrics []prometheus.Metric) map[string]float64 {
 }
 
 func TestHealthyClusterNeedsOnlyOneListing(t *testing.T) {
-	f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
+	f := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
 		r3: healthyQueues}}
 	all := pollGauges(t, f)
 	assert.Equal(t, []string{r1}, f.queried)
@@ -186,26 +188,26 @@ func TestHealthyClusterNeedsOnlyOneListing(t *testing.T) {
 }
 
 func TestListingWithFewestProblemsIsUsed(t *testing.T) {
-	f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: leaderlessQueues, r2: healthyQueues,
+	f := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: leaderlessQueues, r2: healthyQueues,
 		r3: healthyQueues}}
 	assert.Zero(t, pollGauges(t, f)["warren_queues_without_leader"],
 		"rabbit1 is partitioned, so its result must be ignored")
-	f = &fakeCluster{queues: map[string][]rabbitmq.Queue{r2: leaderlessQueues, r3: leaderlessQueues}}
+	f = &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r2: leaderlessQueues, r3: leaderlessQueues}}
 	assert.InDelta(t, 1, pollGauges(t, f)["warren_queues_without_leader"], 0)
 }
 
 // A replica can stop while its node keeps running, for example after a temporary disk failure. RabbitMQ
 // still lists it as online.
 func TestStoppedReplicaOnRunningNodeIsOffline(t *testing.T) {
-	f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
+	f := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
 		r3: healthyQueues}}
 	assert.Zero(t, pollGauges(t, f)["warren_queues_with_offline_replicas"])
-	f.withoutQueues = []string{r3}
+	f.queuesStopped = []string{r3}
 	f.queried = nil
 	all := pollGauges(t, f)
 	assert.InDelta(t, 1, all["warren_queues_with_offline_replicas"], 0)
 	assert.Zero(t, all["warren_queues_without_leader"])
-	f.withoutQueues = []string{r1, r3}
+	f.queuesStopped = []string{r1, r3}
 	assert.InDelta(t, 1, pollGauges(t, f)["warren_queues_without_leader"], 0)
 	assert.Equal(t, []string{r1, r2}, f.queried, "a node whose queues have stopped must not be queried")
 	assert.Equal(t, allNodes, healthyQueues[0].Online, "the listed queues must not be modified")
@@ -214,11 +216,11 @@ func TestStoppedReplicaOnRunningNodeIsOffline(t *testing.T) {
 // A booting node can already be a leader, because its replicas start before its plugins. RabbitMQ lists
 // those replicas as offline.
 func TestANodeMayLeadWhileItBoots(t *testing.T) {
-	f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: {listedQuorum(r3, r1, r2)}}}
+	f := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: {listedQuorumQueue(r3, r1, r2)}}}
 	assert.InDelta(t, 1, pollGauges(t, f)["warren_queues_without_leader"], 0, "rabbit3 is down")
 	f.booting = []string{r3}
 	assert.Zero(t, pollGauges(t, f)["warren_queues_without_leader"])
-	f.queues[r1] = []rabbitmq.Queue{listedQuorum(r3, r1)}
+	f.queues[r1] = []rabbitmq.Queue{listedQuorumQueue(r3, r1)}
 	assert.InDelta(t, 1, pollGauges(t, f)["warren_queues_without_leader"], 0,
 		"a leader without a majority must not count")
 }
@@ -227,7 +229,7 @@ func TestANodeMayLeadWhileItBoots(t *testing.T) {
 // that a single poll cannot fire an alert.
 func TestFrozenNodesDelayOnlyOnePoll(t *testing.T) {
 	queues := map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues, r3: healthyQueues}
-	for name, f := range map[string]*fakeCluster{
+	for name, f := range map[string]*fakeExporterCluster{
 		"two nodes are frozen": {queues: queues, frozen: []string{r1, r2}},
 		"one node freezes":     {queues: queues, freezesOnList: r1},
 	} {
@@ -244,7 +246,7 @@ func TestFrozenNodesDelayOnlyOnePoll(t *testing.T) {
 // a slow listing may only mean that the other nodes waited for that node, so the pause must grow less.
 func TestPauseIsShorterWhileANodeIsUnresponsive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
+		f := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
 			r3: healthyQueues}, listDuration: 4 * time.Second}
 		_, summary := f.exporter().poll(t.Context(), now, responseTimeout)
 		assert.Equal(t, maxPause, pollPause(summary, queueSummary{}))
@@ -258,13 +260,13 @@ func TestPauseIsShorterWhileANodeIsUnresponsive(t *testing.T) {
 // alert can fire without a list of queues.
 func TestSlowListsGetMoreTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, end := context.WithTimeout(t.Context(), time.Hour)
-		defer end()
-		f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		f := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
 			r3: healthyQueues}, listDuration: 30 * time.Second}
 		f.exporter().Watch(ctx, func(gauges []prometheus.Metric) {
 			if _, listed := gaugeValues(t, gauges)["warren_queues_down"]; listed {
-				end()
+				cancel()
 			}
 		})
 		assert.ErrorIs(t, ctx.Err(), context.Canceled, "the listing must eventually succeed")
@@ -272,20 +274,21 @@ func TestSlowListsGetMoreTime(t *testing.T) {
 }
 
 func TestOnlyQuorumQueueLeadersAreCounted(t *testing.T) {
-	own := rabbitmq.Queue{Type: "classic", State: "running", Leader: r1, Exclusive: true}
+	exclusive := rabbitmq.Queue{Type: "classic", State: "running", Leader: r1, Exclusive: true}
 	all := pollGauges(t,
-		&fakeCluster{queues: map[string][]rabbitmq.Queue{r1: {own, own, listedQuorum(r1, allNodes...)}}})
+		&fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: {exclusive, exclusive,
+			listedQuorumQueue(r1, allNodes...)}}})
 	assert.InDelta(t, 1, all["warren_quorum_queues_ledrabbit1"], 0)
 	assert.Contains(t, all, "warren_quorum_queues_ledrabbit2", "a node without leaders must have a sample too")
 }
 
 func TestUnknownMetricsAreOmitted(t *testing.T) {
-	assert.Empty(t, pollGauges(t, &fakeCluster{}))
+	assert.Empty(t, pollGauges(t, &fakeExporterCluster{}))
 }
 
 func TestEarliestExpiryInChainIsExported(t *testing.T) {
 	const month = 30 * 24 * 3600
-	f := &fakeCluster{certificates: map[string][]*x509.Certificate{
+	f := &fakeExporterCluster{certificates: map[string][]*x509.Certificate{
 		"rabbit2": {{NotAfter: now.Add(time.Hour)}, {NotAfter: now}}, "haproxy": {{NotAfter: now.Add(time.Minute)}},
 		"192.0.2.2": {{NotAfter: now.Add(time.Second)}},
 	}}
@@ -300,7 +303,7 @@ func TestEarliestExpiryInChainIsExported(t *testing.T) {
 
 // Without TLS, no certificates are requested, because a firewall may let the connection attempt hang.
 func TestNoCertificatesAreRequestedWithoutTLS(t *testing.T) {
-	f := &fakeCluster{certificates: map[string][]*x509.Certificate{"rabbit2": {{NotAfter: now}}}}
+	f := &fakeExporterCluster{certificates: map[string][]*x509.Certificate{"rabbit2": {{NotAfter: now}}}}
 	c := f.exporter()
 	assert.NotEmpty(t, c.certificates(t.Context()))
 	c.LoadBalancers = nil
@@ -308,12 +311,12 @@ func TestNoCertificatesAreRequestedWithoutTLS(t *testing.T) {
 }
 
 func TestSlowListingsArePolledLessOften(t *testing.T) {
-	after := func(elapsed time.Duration) time.Duration {
+	pauseAfter := func(elapsed time.Duration) time.Duration {
 		return pollPause(queueSummary{listDuration: elapsed}, queueSummary{})
 	}
-	assert.Equal(t, 15*time.Second, after(100*time.Millisecond))
-	assert.Equal(t, 100*time.Second, after(2*time.Second))
-	assert.Equal(t, 3*time.Minute, after(9*time.Second), "the pause must be capped")
+	assert.Equal(t, 15*time.Second, pauseAfter(100*time.Millisecond))
+	assert.Equal(t, 100*time.Second, pauseAfter(2*time.Second))
+	assert.Equal(t, 3*time.Minute, pauseAfter(9*time.Second), "the pause must be capped")
 }
 
 // A new problem must be checked again within the 30 s that alerts wait, so that a single poll cannot fire
@@ -328,7 +331,7 @@ func TestNewProblemIsRecheckedSoon(t *testing.T) {
 
 func TestWatchPublishesMetrics(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues}}
+	f := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues}}
 	f.exporter().Watch(ctx, func(gauges []prometheus.Metric) {
 		assert.NotEmpty(t, gauges)
 		cancel()
@@ -340,9 +343,9 @@ func TestTheVirtualAddressIsTried(t *testing.T) {
 	balancer, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	c := Exporter{VirtualAddress: balancer.Addr().String()}
-	assert.True(t, c.addressAnswers(t.Context()))
+	assert.True(t, c.addressAcceptsConnections(t.Context()))
 	require.NoError(t, balancer.Close())
-	assert.False(t, c.addressAnswers(t.Context()))
+	assert.False(t, c.addressAcceptsConnections(t.Context()))
 }
 
 // A virtual address that has never responded is not reported as down, because a firewall may block only
@@ -358,7 +361,7 @@ func TestVirtualAddressIsUnknownUntilFirstSuccess(t *testing.T) {
 }
 
 func TestTasksThatNeverRanOrAreNotExpectedHaveOneMetric(t *testing.T) {
-	f := &fakeCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues},
+	f := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues},
 		tasks: map[topology.Task]rabbitmq.TaskRecord{
 			topology.TaskBackup: {Began: now}, topology.TaskRenew: {Due: now},
 		}}

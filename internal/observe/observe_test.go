@@ -22,17 +22,17 @@ const r1, r2, r3 = "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"
 var errRefused = errors.New("connection refused")
 
 // fakeObservedCluster is a fake cluster that implements [RabbitMQ] and [Peers].
-type world struct {
+type fakeObservedCluster struct {
 	// versions contains the RabbitMQ version of each node that responds, and clusterIDs contains the ID of
 	// each node's cluster. listens marks the nodes that accept clients, and vms marks the nodes whose Erlang
 	// VM is running.
-	versions map[string]string
-	cluster  map[string]string
-	listens  map[string]bool
-	vms      map[string]bool
-	members  []rabbitmq.Node
-	agents   map[string]peer.Status
-	queues   []rabbitmq.Queue
+	versions   map[string]string
+	clusterIDs map[string]string
+	listens    map[string]bool
+	vms        map[string]bool
+	members    []rabbitmq.Node
+	agents     map[string]peer.Status
+	queues     []rabbitmq.Queue
 	// statuses contains successive responses to a request for a quorum queue's status. The last response is
 	// repeated.
 	statuses [][]rabbitmq.Replica
@@ -47,22 +47,22 @@ type world struct {
 	selfReport    rabbitmq.SelfReport
 	// apiRequests counts the requests that RabbitMQ would log, and commands counts the calls that would start
 	// an Erlang VM.
-	apiRequests, commands int
-	grantFails            bool
-	now                   time.Time
+	apiRequests, toolCalls int
+	grantFails             bool
+	now                    time.Time
 }
 
 // threeNodes returns a cluster of three serving nodes.
-func threeNodes() *world {
+func threeNodes() *fakeObservedCluster {
 	no := false
-	w := &world{
-		versions: map[string]string{}, cluster: map[string]string{}, listens: map[string]bool{},
+	w := &fakeObservedCluster{
+		versions: map[string]string{}, clusterIDs: map[string]string{}, listens: map[string]bool{},
 		vms:    map[string]bool{},
 		agents: map[string]peer.Status{}, now: time.Unix(1_000_000, 0),
 	}
 	for _, n := range []string{r1, r2, r3} {
 		w.versions[n] = "4.3.6"
-		w.cluster[n] = "id-1"
+		w.clusterIDs[n] = "id-1"
 		w.listens[n], w.vms[n] = true, true
 		w.members = append(w.members, rabbitmq.Node{Name: n, Type: "disc", Running: true, BeingDrained: &no})
 	}
@@ -70,7 +70,7 @@ func threeNodes() *world {
 }
 
 // stop stops RabbitMQ and the Erlang VM on a node.
-func (w *world) stop(node string) {
+func (w *fakeObservedCluster) stop(node string) {
 	delete(w.versions, node)
 	delete(w.vms, node)
 	delete(w.listens, node)
@@ -81,13 +81,13 @@ func (w *world) stop(node string) {
 	}
 }
 
-func (w *world) observer() *Observer {
+func (w *fakeObservedCluster) observer() *Observer {
 	o := New(w, w, []plan.NodeName{r1, r2, r3})
 	o.now = func() time.Time { return w.now }
 	return o
 }
 
-func (w *world) Status(_ context.Context, host string) (peer.Status, error) {
+func (w *fakeObservedCluster) Status(_ context.Context, host string) (peer.Status, error) {
 	status, known := w.agents["rabbit@"+host]
 	if !known {
 		return status, errRefused
@@ -95,35 +95,35 @@ func (w *world) Status(_ context.Context, host string) (peer.Status, error) {
 	return status, nil
 }
 
-func (w *world) Identity(_ context.Context, node string) (rabbitmq.Identity, error) {
-	version, runs := w.versions[node]
-	if !runs {
+func (w *fakeObservedCluster) Identity(_ context.Context, node string) (rabbitmq.Identity, error) {
+	version, isRunning := w.versions[node]
+	if !isRunning {
 		return rabbitmq.Identity{}, errRefused
 	}
-	return rabbitmq.Identity{ClusterID: w.cluster[node], Version: version}, nil
+	return rabbitmq.Identity{ClusterID: w.clusterIDs[node], Version: version}, nil
 }
 
-func (w *world) Listens(_ context.Context, node string, port int) bool {
+func (w *fakeObservedCluster) Listens(_ context.Context, node string, port int) bool {
 	if port == topology.DistributionPort {
 		return w.vms[node]
 	}
 	return w.listens[node]
 }
 
-func (w *world) Nodes(_ context.Context, node string) ([]rabbitmq.Node, error) {
+func (w *fakeObservedCluster) Nodes(_ context.Context, node string) ([]rabbitmq.Node, error) {
 	w.apiRequests++
-	if w.cluster[node] != "id-1" {
+	if w.clusterIDs[node] != "id-1" {
 		return []rabbitmq.Node{{Name: node, Type: "disc", Running: true}}, nil
 	}
 	return w.members, nil
 }
 
-func (w *world) Alarms(context.Context, string) (map[string][]string, error) {
+func (w *fakeObservedCluster) Alarms(context.Context, string) (map[string][]string, error) {
 	w.apiRequests++
 	return map[string][]string{r2: {"disk"}}, nil
 }
 
-func (w *world) GrantPermissions(context.Context, string) error {
+func (w *fakeObservedCluster) GrantPermissions(context.Context, string) error {
 	w.apiRequests++
 	if w.grantFails {
 		return errRefused
@@ -131,12 +131,14 @@ func (w *world) GrantPermissions(context.Context, string) error {
 	return nil
 }
 
-func (w *world) Queues(context.Context, string) ([]rabbitmq.Queue, error) {
+func (w *fakeObservedCluster) Queues(context.Context, string) ([]rabbitmq.Queue, error) {
 	w.apiRequests++
 	return w.queues, nil
 }
 
-func (w *world) Queue(_ context.Context, _ string, name rabbitmq.QueueName) (rabbitmq.Queue, error) {
+func (w *fakeObservedCluster) Queue(
+	_ context.Context, _ string, name rabbitmq.QueueName,
+) (rabbitmq.Queue, error) {
 	for _, q := range w.queues {
 		if q.VHost == name.VHost && q.Name == name.Name {
 			return q, nil
@@ -145,7 +147,7 @@ func (w *world) Queue(_ context.Context, _ string, name rabbitmq.QueueName) (rab
 	return rabbitmq.Queue{}, &rabbitmq.StatusError{Code: 404}
 }
 
-func (w *world) nextStatus() []rabbitmq.Replica {
+func (w *fakeObservedCluster) nextStatus() []rabbitmq.Replica {
 	status := w.statuses[0]
 	if len(w.statuses) > 1 {
 		w.statuses = w.statuses[1:]
@@ -153,7 +155,7 @@ func (w *world) nextStatus() []rabbitmq.Replica {
 	return status
 }
 
-func (w *world) QuorumStatuses(
+func (w *fakeObservedCluster) QuorumStatuses(
 	_ context.Context, _ string, queues []rabbitmq.QueueName,
 ) (map[rabbitmq.QueueName]rabbitmq.Group, error) {
 	if w.statusErr != nil {
@@ -169,58 +171,62 @@ func (w *world) QuorumStatuses(
 	return groups, nil
 }
 
-func (w *world) QuorumGroups(
+func (w *fakeObservedCluster) QuorumGroups(
 	context.Context, string,
 ) (map[rabbitmq.QueueName]rabbitmq.Group, map[rabbitmq.QueueName]int, error) {
-	w.commands++
+	w.toolCalls++
 	return w.groups, nil, nil
 }
 
-func (w *world) CountQueues(context.Context, string) (int, error) { return len(w.queues), nil }
+func (w *fakeObservedCluster) CountQueues(context.Context, string) (int, error) {
+	return len(w.queues), nil
+}
 
-func (w *world) Messages(context.Context, string) (map[rabbitmq.QueueName]int, error) {
+func (w *fakeObservedCluster) Messages(context.Context, string) (map[rabbitmq.QueueName]int, error) {
 	return nil, nil
 }
 
-func (w *world) Consumers(context.Context, string) (map[rabbitmq.QueueName]int, error) {
+func (w *fakeObservedCluster) Consumers(context.Context, string) (map[rabbitmq.QueueName]int, error) {
 	return nil, nil
 }
 
-func (w *world) Raft(_ context.Context, node string) (rabbitmq.RaftGroups, error) {
+func (w *fakeObservedCluster) Raft(_ context.Context, node string) (rabbitmq.RaftGroups, error) {
 	return w.raft[node], nil
 }
 
-func (w *world) Streams(context.Context, string) (map[rabbitmq.QueueName][]rabbitmq.StreamReplica, error) {
-	w.commands++
+func (w *fakeObservedCluster) Streams(
+	context.Context, string,
+) (map[rabbitmq.QueueName][]rabbitmq.StreamReplica, error) {
+	w.toolCalls++
 	return w.streams, nil
 }
 
-func (w *world) Users(context.Context, string) ([]rabbitmq.User, error) {
+func (w *fakeObservedCluster) Users(context.Context, string) ([]rabbitmq.User, error) {
 	return []rabbitmq.User{{Name: "admin", Tags: []string{"administrator", "warren"}}}, nil
 }
 
-func (w *world) FeatureFlags(context.Context, string) ([]rabbitmq.FeatureFlag, error) {
+func (w *fakeObservedCluster) FeatureFlags(context.Context, string) ([]rabbitmq.FeatureFlag, error) {
 	return []rabbitmq.FeatureFlag{{Name: "b", State: "disabled", Stability: "stable"},
 		{Name: "a", State: "enabled", Stability: "experimental"}}, nil
 }
 
-func (w *world) LostReplicas(context.Context, string) (map[string][]rabbitmq.QueueName, error) {
+func (w *fakeObservedCluster) LostReplicas(context.Context, string) (map[string][]rabbitmq.QueueName, error) {
 	return map[string][]rabbitmq.QueueName{r2: {{VHost: "/", Name: "q"}}}, nil
 }
 
-func (w *world) AppState(context.Context, string) (rabbitmq.AppState, error) {
-	w.commands++
+func (w *fakeObservedCluster) AppState(context.Context, string) (rabbitmq.AppState, error) {
+	w.toolCalls++
 	w.now = w.now.Add(w.appStateDelay)
 	return w.app, nil
 }
 
-func (w *world) InMaintenance(context.Context, string) (bool, error) {
-	w.commands++
+func (w *fakeObservedCluster) InMaintenance(context.Context, string) (bool, error) {
+	w.toolCalls++
 	return true, nil
 }
 
-func (w *world) SelfReport(context.Context, string) (rabbitmq.SelfReport, error) {
-	w.commands++
+func (w *fakeObservedCluster) SelfReport(context.Context, string) (rabbitmq.SelfReport, error) {
+	w.toolCalls++
 	return w.selfReport, nil
 }
 
@@ -252,7 +258,7 @@ func TestObserveHealthyCluster(t *testing.T) {
 		state.LostReplicas)
 	assert.True(t, state.QueuesKnown)
 	assert.True(t, state.LostReplicasKnown)
-	assert.Zero(t, w.commands, "observing must not start an Erlang VM")
+	assert.Zero(t, w.toolCalls, "observing must not start an Erlang VM")
 }
 
 func TestObserveNodesAvoidsManagementAPIWhenHealthy(t *testing.T) {
@@ -265,33 +271,34 @@ func TestObserveNodesAvoidsManagementAPIWhenHealthy(t *testing.T) {
 func TestNodeStates(t *testing.T) {
 	yes := true
 	for name, test := range map[string]struct {
-		change func(*world)
+		change func(*fakeObservedCluster)
 		want   plan.NodeState
 	}{
-		"stopped": {func(w *world) { w.stop(r3) }, plan.Down},
-		"unreachable from the observer only": {func(w *world) {
+		"stopped": {func(w *fakeObservedCluster) { w.stop(r3) }, plan.Down},
+		"unreachable from the observer only": {func(w *fakeObservedCluster) {
 			w.stop(r3)
 			w.members[2].Running = true
 		}, plan.StateUnknown},
-		"VM has just started": {func(w *world) { w.stop(r3); w.vms[r3] = true }, plan.Starting},
-		"running without metrics": {func(w *world) {
+		"VM has just started": {func(w *fakeObservedCluster) { w.stop(r3); w.vms[r3] = true }, plan.Starting},
+		"running without metrics": {func(w *fakeObservedCluster) {
 			w.stop(r3)
 			w.vms[r3], w.listens[r3], w.members[2].Running = true, true, true
 		}, plan.StateUnknown},
-		"not listening yet": {func(w *world) { w.listens[r3] = false }, plan.Starting},
-		"drained": {func(w *world) {
+		"not listening yet": {func(w *fakeObservedCluster) { w.listens[r3] = false }, plan.Starting},
+		"drained": {func(w *fakeObservedCluster) {
 			w.listens[r3] = false
 			w.members[2].BeingDrained = &yes
 		}, plan.Maintenance},
-		"drained and silent": {func(w *world) {
+		"drained and silent": {func(w *fakeObservedCluster) {
 			w.stop(r3)
 			w.vms[r3], w.members[2].Running, w.members[2].BeingDrained = true, true, &yes
 		}, plan.Maintenance},
-		"drained and then stopped": {func(w *world) {
+		"drained and then stopped": {func(w *fakeObservedCluster) {
 			w.stop(r3)
 			w.members[2].BeingDrained = &yes
 		}, plan.Down},
-		"draining but still listening": {func(w *world) { w.members[2].BeingDrained = &yes }, plan.Maintenance},
+		"draining but still listening": {func(w *fakeObservedCluster) { w.members[2].BeingDrained = &yes },
+			plan.Maintenance},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := threeNodes()
@@ -310,14 +317,14 @@ func TestSilentNodeIsQueriedWithTool(t *testing.T) {
 	w.app = rabbitmq.AppStopped
 	o := w.observer()
 	assert.Equal(t, plan.Starting, thirdNodeState(o.Observe(t.Context())))
-	assert.Zero(t, w.commands)
+	assert.Zero(t, w.toolCalls)
 	w.now = w.now.Add(bootGracePeriod)
 	assert.Equal(t, plan.AppStopped, thirdNodeState(o.Observe(t.Context())))
 	assert.Equal(t, plan.AppStopped, thirdNodeState(o.Observe(t.Context())))
-	assert.Equal(t, 1, w.commands, "the result must be cached")
+	assert.Equal(t, 1, w.toolCalls, "the result must be cached")
 	w.now = w.now.Add(minToolPause)
 	o.Observe(t.Context())
-	assert.Equal(t, 2, w.commands)
+	assert.Equal(t, 2, w.toolCalls)
 }
 
 // While a node is booting, its agent reports that, so no Erlang VM is started to check.
@@ -331,7 +338,7 @@ func TestBootingNodeIsNotQueriedWithTool(t *testing.T) {
 	o.Observe(t.Context())
 	w.now = w.now.Add(time.Minute)
 	assert.Equal(t, plan.Starting, thirdNodeState(o.Observe(t.Context())))
-	assert.Zero(t, w.commands)
+	assert.Zero(t, w.toolCalls)
 	w.agents[r3].Node.Booting = false
 	assert.Equal(t, plan.AppStopped, thirdNodeState(o.Observe(t.Context())),
 		"the node has booted and was then stopped")
@@ -350,10 +357,10 @@ func TestSlowNodeIsQueriedLessOften(t *testing.T) {
 	o.Observe(t.Context())
 	w.now = w.now.Add(toolPauseFactor*slow - time.Second)
 	o.Observe(t.Context())
-	assert.Equal(t, 1, w.commands, "the pause must grow with the response time")
+	assert.Equal(t, 1, w.toolCalls, "the pause must grow with the response time")
 	w.now = w.now.Add(time.Second)
 	o.Observe(t.Context())
-	assert.Equal(t, 2, w.commands)
+	assert.Equal(t, 2, w.toolCalls)
 }
 
 // RabbitMQ goes on with a drain even if it fails to mark the node as being drained. The observer must still
@@ -366,7 +373,7 @@ func TestANodeThatIsDrainedAndNotMarked(t *testing.T) {
 	w.now = w.now.Add(bootGracePeriod)
 	assert.Equal(t, plan.StateUnknown, thirdNodeState(o.Observe(t.Context())),
 		"only the metrics are unavailable")
-	assert.Zero(t, w.commands)
+	assert.Zero(t, w.toolCalls)
 	w.listens[r3] = false
 	assert.Equal(t, plan.Maintenance, thirdNodeState(o.Observe(t.Context())))
 }
@@ -394,7 +401,7 @@ func TestMaintenanceModeBefore311(t *testing.T) {
 
 func TestANodeInAClusterOfItsOwn(t *testing.T) {
 	w := threeNodes()
-	w.cluster[r3] = "id-2"
+	w.clusterIDs[r3] = "id-2"
 	w.members = w.members[:2]
 	w.queues = []rabbitmq.Queue{{VHost: "/", Name: "mine", Type: "classic", Node: r3}}
 	state := w.observer().Observe(t.Context())
@@ -420,13 +427,13 @@ func TestADrainedNodeInAClusterOfItsOwn(t *testing.T) {
 	assert.Equal(t, plan.Maintenance, outsider.State)
 	assert.True(t, outsider.Alone.Is(true))
 	assert.True(t, outsider.QueueCount.Is(2))
-	asked := w.commands
+	callsBefore := w.toolCalls
 	assert.Equal(t, plan.Maintenance, o.Observe(t.Context()).Nodes[2].State)
-	assert.Equal(t, asked, w.commands, "the result must be cached")
+	assert.Equal(t, callsBefore, w.toolCalls, "the result must be cached")
 }
 
 func TestAgentsReportVolumeContents(t *testing.T) {
-	w := &world{agents: map[string]peer.Status{
+	w := &fakeObservedCluster{agents: map[string]peer.Status{
 		r1: {Phase: peer.Preparing, Node: &peer.Node{Name: r1}},
 		r2: {Phase: peer.Stopping, Node: &peer.Node{Name: r2, HasData: true, ClusterID: "id-1", Version: "4.3.6"}},
 	}, now: time.Unix(0, 0)}
@@ -458,22 +465,22 @@ func TestQueuesAreUnknownWithoutPermissions(t *testing.T) {
 
 // raftMember returns a replica of a quorum queue. state is its Raft state, or "noproc" if it is not
 // running. written and committed are its last written index and its commit index.
-func member(node, state, membership string, written, committed rabbitmq.Index) rabbitmq.Replica {
+func raftMember(node, state, membership string, written, committed rabbitmq.Index) rabbitmq.Replica {
 	return rabbitmq.Replica{Node: node, State: state, Membership: membership, LastWritten: written,
 		CommitIndex: committed}
 }
 
 // quorumQueue returns the quorum queue "q", which has replicas on all three nodes and its leader on the
 // first.
-func quorum() rabbitmq.Queue {
+func quorumQueue() rabbitmq.Queue {
 	return rabbitmq.Queue{
 		VHost: "/", Name: "q", Type: "quorum", Durable: true, State: "running", Node: r1, Leader: r1,
 		Members: []string{r1, r2, r3},
 	}
 }
 
-// oneQueue observes a cluster that has exactly one queue, and returns that queue.
-func oneQueue(t *testing.T, o *Observer) plan.Queue {
+// observeOnlyQueue observes a cluster that has exactly one queue, and returns that queue.
+func observeOnlyQueue(t *testing.T, o *Observer) plan.Queue {
 	t.Helper()
 	state := o.Observe(t.Context())
 	require.Len(t, state.Queues, 1)
@@ -482,15 +489,15 @@ func oneQueue(t *testing.T, o *Observer) plan.Queue {
 
 func TestVoterAndCaughtUpFlags(t *testing.T) {
 	w := threeNodes()
-	w.queues = []rabbitmq.Queue{quorum()}
+	w.queues = []rabbitmq.Queue{quorumQueue()}
 	// The status is queried twice, because the followers appear to lag in the first response.
 	w.statuses = [][]rabbitmq.Replica{
-		{member(r1, "leader", "voter", 100, 100), member(r2, "follower", "voter", 90, 80),
-			member(r3, "follower", "promotable", 5, 5)},
-		{member(r1, "leader", "voter", 200, 200), member(r2, "follower", "voter", 150, 140),
-			member(r3, "follower", "promotable", 9, 9)},
+		{raftMember(r1, "leader", "voter", 100, 100), raftMember(r2, "follower", "voter", 90, 80),
+			raftMember(r3, "follower", "promotable", 5, 5)},
+		{raftMember(r1, "leader", "voter", 200, 200), raftMember(r2, "follower", "voter", 150, 140),
+			raftMember(r3, "follower", "promotable", 9, 9)},
 	}
-	q := oneQueue(t, w.observer())
+	q := observeOnlyQueue(t, w.observer())
 	assert.EqualValues(t, r1, q.Leader)
 	assert.True(t, q.Replicas[1].CaughtUp.Is(true),
 		"the replica has everything that was committed at the first query")
@@ -500,47 +507,47 @@ func TestVoterAndCaughtUpFlags(t *testing.T) {
 
 func TestReplicaIsLostAfterBeingMissingFromServingNode(t *testing.T) {
 	w := threeNodes()
-	w.queues = []rabbitmq.Queue{quorum()}
+	w.queues = []rabbitmq.Queue{quorumQueue()}
 	w.statuses = [][]rabbitmq.Replica{
-		{member(r1, "leader", "voter", 9, 9), member(r2, "noproc", "", -1, -1),
-			member(r3, "follower", "voter", 9, 9)},
+		{raftMember(r1, "leader", "voter", 9, 9), raftMember(r2, "noproc", "", -1, -1),
+			raftMember(r3, "follower", "voter", 9, 9)},
 	}
 	o := w.observer()
-	q := oneQueue(t, o)
+	q := observeOnlyQueue(t, o)
 	assert.True(t, q.Replicas[1].Online.Is(false))
 	assert.False(t, q.Replicas[1].Lost, "the replica may be about to start")
 	w.now = w.now.Add(lostAfter)
-	assert.True(t, oneQueue(t, o).Replicas[1].Lost)
+	assert.True(t, observeOnlyQueue(t, o).Replicas[1].Lost)
 
 	w.stop(r2)
-	assert.False(t, oneQueue(t, o).Replicas[1].Lost, "its node is down")
+	assert.False(t, observeOnlyQueue(t, o).Replicas[1].Lost, "its node is down")
 	w.versions[r2] = "4.3.6"
 	w.vms[r2], w.listens[r2] = true, true
-	assert.False(t, oneQueue(t, o).Replicas[1].Lost, "its node has just started")
+	assert.False(t, observeOnlyQueue(t, o).Replicas[1].Lost, "its node has just started")
 
 	w.agents[r2] = peer.Status{Node: &peer.Node{HasData: true, QueuesStopped: true}}
 	w.now = w.now.Add(lostAfter)
-	assert.False(t, oneQueue(t, o).Replicas[1].Lost,
+	assert.False(t, observeOnlyQueue(t, o).Replicas[1].Lost,
 		"its node's queues have stopped, and a restart brings them back")
 }
 
 // slowThirdNode is a cluster whose third node reports its identity after a delay.
-type slowThird struct {
-	*world
+type slowThirdNode struct {
+	*fakeObservedCluster
 	delay time.Duration
 }
 
-func (s slowThird) Identity(ctx context.Context, node string) (rabbitmq.Identity, error) {
+func (s slowThirdNode) Identity(ctx context.Context, node string) (rabbitmq.Identity, error) {
 	if node == r3 && wait.Sleep(ctx, s.delay) != nil {
 		return rabbitmq.Identity{}, ctx.Err()
 	}
-	return s.world.Identity(ctx, node)
+	return s.fakeObservedCluster.Identity(ctx, node)
 }
 
 func TestProbeWaitsForBusyNodeButNotFrozenNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeNodes()
-		o := New(slowThird{w, 4 * frozenAfter}, w, []plan.NodeName{r1, r2, r3})
+		o := New(slowThirdNode{w, 4 * frozenAfter}, w, []plan.NodeName{r1, r2, r3})
 		began := time.Now()
 		assert.Equal(t, plan.StateUnknown, thirdNodeState(o.ObserveNodes(t.Context())))
 		assert.Equal(t, frozenAfter, time.Since(began))
@@ -553,14 +560,15 @@ func TestProbeWaitsForBusyNodeButNotFrozenNode(t *testing.T) {
 
 func TestNoReplicaOfALeaderlessQueueIsLost(t *testing.T) {
 	w := threeNodes()
-	w.queues = []rabbitmq.Queue{quorum()}
+	w.queues = []rabbitmq.Queue{quorumQueue()}
 	w.statuses = [][]rabbitmq.Replica{
-		{member(r1, "noproc", "", -1, -1), member(r2, "noproc", "", -1, -1), member(r3, "noproc", "", -1, -1)},
+		{raftMember(r1, "noproc", "", -1, -1), raftMember(r2, "noproc", "", -1, -1),
+			raftMember(r3, "noproc", "", -1, -1)},
 	}
 	o := w.observer()
-	oneQueue(t, o)
+	observeOnlyQueue(t, o)
 	w.now = w.now.Add(lostAfter)
-	for _, r := range oneQueue(t, o).Replicas {
+	for _, r := range observeOnlyQueue(t, o).Replicas {
 		assert.False(t, r.Lost)
 		assert.True(t, r.Online.Is(false))
 	}
@@ -572,39 +580,39 @@ func TestOlderSeriesUseRaftMetrics(t *testing.T) {
 		w.versions[node] = "3.10.8"
 	}
 	name := rabbitmq.QueueName{VHost: "/", Name: "q"}
-	w.queues = []rabbitmq.Queue{quorum()}
+	w.queues = []rabbitmq.Queue{quorumQueue()}
 	w.raft = map[string]rabbitmq.RaftGroups{
 		r1: {Queues: map[rabbitmq.QueueName]rabbitmq.RaftGroup{name: {Stored: 9, CommitIndex: 9}}},
 		r2: {Queues: map[rabbitmq.QueueName]rabbitmq.RaftGroup{name: {Stored: 9, CommitIndex: 8}}},
 		r3: {Queues: map[rabbitmq.QueueName]rabbitmq.RaftGroup{name: {Stored: 9, CommitIndex: 9}}},
 	}
-	q := oneQueue(t, w.observer())
+	q := observeOnlyQueue(t, w.observer())
 	assert.EqualValues(t, r1, q.Leader)
 	assert.True(t, q.Replicas[0].CaughtUp.Is(true))
 	assert.True(t, q.Replicas[1].CaughtUp.Is(true))
 	assert.True(t, q.Replicas[1].Voter.Is(true))
-	assert.Zero(t, w.commands)
+	assert.Zero(t, w.toolCalls)
 
 	t.Log("under load, some metrics are out of date, so the replicas are queried directly")
 	w.raft[r2].Queues[name] = rabbitmq.RaftGroup{Stored: 3, CommitIndex: 3}
 	w.groups = map[rabbitmq.QueueName]rabbitmq.Group{name: {Committed: 20, Replicas: []rabbitmq.Replica{
-		member(r1, "follower", "voter", 21, 20), member(r2, "leader", "voter", 22, 21),
-		member(r3, "noproc", "", -1, -1),
+		raftMember(r1, "follower", "voter", 21, 20), raftMember(r2, "leader", "voter", 22, 21),
+		raftMember(r3, "noproc", "", -1, -1),
 	}}}
-	q = oneQueue(t, w.observer())
+	q = observeOnlyQueue(t, w.observer())
 	assert.EqualValues(t, r2, q.Leader)
 	assert.True(t, q.Replicas[0].CaughtUp.Is(true))
 	assert.True(t, q.Replicas[1].CaughtUp.Is(true))
 	assert.True(t, q.Replicas[2].Online.Is(false))
-	assert.Equal(t, 1, w.commands)
+	assert.Equal(t, 1, w.toolCalls)
 
 	t.Log("a replica without metrics may be lost or busy, so the replicas are queried directly")
 	w.raft[r2].Queues[name] = rabbitmq.RaftGroup{Stored: 9, CommitIndex: 9}
 	w.raft[r3] = rabbitmq.RaftGroups{}
-	assert.True(t, oneQueue(t, w.observer()).Replicas[2].Online.Is(false))
-	assert.Equal(t, 2, w.commands)
+	assert.True(t, observeOnlyQueue(t, w.observer()).Replicas[2].Online.Is(false))
+	assert.Equal(t, 2, w.toolCalls)
 	w.groups = nil
-	_, known := oneQueue(t, w.observer()).Replicas[2].Online.Get()
+	_, known := observeOnlyQueue(t, w.observer()).Replicas[2].Online.Get()
 	assert.False(t, known, "without any result, the replica's state must be unknown")
 }
 
@@ -612,19 +620,19 @@ func TestOlderSeriesUseRaftMetrics(t *testing.T) {
 // reported as lost or half deleted during that time.
 func TestRecoveringReplicaIsNotLost(t *testing.T) {
 	w := threeNodes()
-	w.queues = []rabbitmq.Queue{quorum()}
+	w.queues = []rabbitmq.Queue{quorumQueue()}
 	w.queues[0].Leader = ""
 	w.statuses = [][]rabbitmq.Replica{
-		{member(r1, "recover", "voter", 9, 9), member(r2, "recover", "voter", 9, 9),
-			member(r3, "recover", "voter", 9, 9)},
-		{member(r1, "leader", "voter", 9, 9), member(r2, "follower", "voter", 9, 9),
-			member(r3, "recover", "voter", 5, 5)},
+		{raftMember(r1, "recover", "voter", 9, 9), raftMember(r2, "recover", "voter", 9, 9),
+			raftMember(r3, "recover", "voter", 9, 9)},
+		{raftMember(r1, "leader", "voter", 9, 9), raftMember(r2, "follower", "voter", 9, 9),
+			raftMember(r3, "recover", "voter", 5, 5)},
 	}
 	o := w.observer()
 	state := o.Observe(t.Context())
 	assert.False(t, state.HalfDeleted(&state.Queues[0]))
 	w.now = w.now.Add(2 * lostAfter)
-	assert.False(t, oneQueue(t, o).Replicas[2].Lost)
+	assert.False(t, observeOnlyQueue(t, o).Replicas[2].Lost)
 }
 
 // RabbitMQ 4.0 cannot report the status of a queue that has a replica on a stopped node. The observer must
@@ -632,11 +640,12 @@ func TestRecoveringReplicaIsNotLost(t *testing.T) {
 func TestFallbackWhenQuorumStatusFails(t *testing.T) {
 	w := threeNodes()
 	w.stop(r3)
-	w.queues = []rabbitmq.Queue{quorum()}
+	w.queues = []rabbitmq.Queue{quorumQueue()}
 	w.statusErr = &rabbitmq.StatusError{Code: 500}
 	w.groups = map[rabbitmq.QueueName]rabbitmq.Group{{VHost: "/", Name: "q"}: {Committed: 9,
-		Replicas: []rabbitmq.Replica{member(r1, "leader", "voter", 9, 9), member(r2, "follower", "voter", 9, 9)}}}
-	q := oneQueue(t, w.observer())
+		Replicas: []rabbitmq.Replica{raftMember(r1, "leader", "voter", 9, 9),
+			raftMember(r2, "follower", "voter", 9, 9)}}}
+	q := observeOnlyQueue(t, w.observer())
 	assert.EqualValues(t, r1, q.Leader)
 	assert.True(t, q.Replicas[1].Available())
 	assert.True(t, q.Replicas[2].Online.Is(false))
@@ -644,7 +653,7 @@ func TestFallbackWhenQuorumStatusFails(t *testing.T) {
 
 func TestStreamReplicasUseCounters(t *testing.T) {
 	w := threeNodes()
-	info := quorum()
+	info := quorumQueue()
 	info.Type = "stream"
 	info.Leader, info.Members = "", nil // 3.10 omits these fields for streams.
 	w.queues = []rabbitmq.Queue{info}
@@ -652,7 +661,7 @@ func TestStreamReplicasUseCounters(t *testing.T) {
 		{Node: r1, NodeResponded: true, Running: true, IsLeader: true, Offset: 50, Committed: 40},
 		{Node: r2, Running: true, Offset: 41, Committed: 30}, {Node: r3, Running: true, Offset: 20, Committed: 20},
 	}}
-	q := oneQueue(t, w.observer())
+	q := observeOnlyQueue(t, w.observer())
 	assert.EqualValues(t, r1, q.Leader)
 	assert.True(t, q.Replicas[1].CaughtUp.Is(true))
 	assert.True(t, q.Replicas[2].CaughtUp.Is(false))
@@ -661,7 +670,7 @@ func TestStreamReplicasUseCounters(t *testing.T) {
 	w.streams[rabbitmq.QueueName{VHost: "/", Name: "q"}] = []rabbitmq.StreamReplica{
 		{Node: r1, NodeResponded: true, Running: true, IsLeader: true}, {Node: r2}, {Node: r3, NodeResponded: true},
 	}
-	q = oneQueue(t, w.observer())
+	q = observeOnlyQueue(t, w.observer())
 	_, known := q.Replicas[1].Online.Get()
 	assert.False(t, known)
 	assert.True(t, q.Replicas[2].Online.Is(false))
@@ -669,11 +678,11 @@ func TestStreamReplicasUseCounters(t *testing.T) {
 
 func TestUnreportedStreamReplicasAreUnknown(t *testing.T) {
 	w := threeNodes()
-	info := quorum()
+	info := quorumQueue()
 	info.Type = "stream"
 	w.queues = []rabbitmq.Queue{info}
 	w.stop(r3)
-	q := oneQueue(t, w.observer())
+	q := observeOnlyQueue(t, w.observer())
 	require.Len(t, q.Replicas, 3)
 	_, known := q.Replicas[0].Online.Get()
 	assert.False(t, known)
@@ -694,9 +703,9 @@ func TestRequestedReplicas(t *testing.T) {
 
 func TestRefreshObservesNodesAndOneQueue(t *testing.T) {
 	w := threeNodes()
-	w.queues = []rabbitmq.Queue{quorum()}
-	w.statuses = [][]rabbitmq.Replica{{member(r1, "leader", "voter", 9, 9),
-		member(r2, "follower", "voter", 9, 9), member(r3, "follower", "voter", 9, 9)}}
+	w.queues = []rabbitmq.Queue{quorumQueue()}
+	w.statuses = [][]rabbitmq.Replica{{raftMember(r1, "leader", "voter", 9, 9),
+		raftMember(r2, "follower", "voter", 9, 9), raftMember(r3, "follower", "voter", 9, 9)}}
 	o := w.observer()
 	state := o.Observe(t.Context())
 	w.stop(r3)
@@ -732,14 +741,14 @@ func TestNodeWithClosedDistributionPortIsUnreachable(t *testing.T) {
 }
 
 // probes returns the probes that the warren command would pass to FromOutside.
-func (w *world) probes(t *testing.T) (probes []Probe) {
+func (w *fakeObservedCluster) probes(t *testing.T) (probes []Probe) {
 	for _, name := range []string{r1, r2, r3} {
 		p := Probe{Name: plan.NodeName(name), VM: w.vms[name], AMQP: w.listens[name]}
 		if id, err := w.Identity(t.Context(), name); err == nil {
 			p.Identity = &id
 			p.Members, _ = w.Nodes(t.Context(), name)
 		}
-		if status, answers := w.agents[name]; answers {
+		if status, responds := w.agents[name]; responds {
 			p.Agent = &status
 		}
 		probes = append(probes, p)
@@ -749,20 +758,23 @@ func (w *world) probes(t *testing.T) (probes []Probe) {
 
 func TestFromOutsideMatchesObserver(t *testing.T) {
 	yes := true
-	for name, change := range map[string]func(*world){
-		"healthy":            func(*world) {},
-		"a node has stopped": func(w *world) { w.stop(r3) },
-		"a node is drained": func(w *world) {
+	for name, change := range map[string]func(*fakeObservedCluster){
+		"healthy":            func(*fakeObservedCluster) {},
+		"a node has stopped": func(w *fakeObservedCluster) { w.stop(r3) },
+		"a node is drained": func(w *fakeObservedCluster) {
 			w.agents[r3] = peer.Status{Node: &peer.Node{HasData: true, ClusterID: "id-1", Version: "4.3.6"}}
 			w.stop(r3)
 			w.vms[r3], w.members[2].Running, w.members[2].BeingDrained = true, true, &yes
 		},
-		"a node is in a cluster of its own": func(w *world) { w.cluster[r3], w.members = "id-2", w.members[:2] },
+		"a node is in a cluster of its own": func(w *fakeObservedCluster) {
+			w.clusterIDs[r3], w.members = "id-2",
+				w.members[:2]
+		},
 	} {
 		w := threeNodes()
-		w.queues = []rabbitmq.Queue{quorum()}
-		w.statuses = [][]rabbitmq.Replica{{member(r1, "leader", "voter", 9, 9),
-			member(r2, "follower", "voter", 9, 9)}}
+		w.queues = []rabbitmq.Queue{quorumQueue()}
+		w.statuses = [][]rabbitmq.Replica{{raftMember(r1, "leader", "voter", 9, 9),
+			raftMember(r2, "follower", "voter", 9, 9)}}
 		change(w)
 		inside := w.observer().Observe(t.Context())
 		w.grantFails = true // FromOutside must not try to grant permissions.
@@ -776,18 +788,18 @@ func TestFromOutsideMatchesObserver(t *testing.T) {
 
 func TestQuickObservationUsesListedStreams(t *testing.T) {
 	w := threeNodes()
-	stream := quorum()
+	stream := quorumQueue()
 	stream.Type = "stream"
 	stream.Online = []string{r1, r2}
 	w.queues = []rabbitmq.Queue{stream}
 	queues, err := Queues(t.Context(), w, r1)
 	require.NoError(t, err)
 	assert.Equal(t, []plan.NodeName{r3}, queues[0].Offline())
-	assert.Zero(t, w.commands)
+	assert.Zero(t, w.toolCalls)
 
 	t.Log("a tool is used if the list does not include the leader")
 	w.queues[0].Leader = ""
 	_, err = Queues(t.Context(), w, r1)
 	require.NoError(t, err)
-	assert.Equal(t, 1, w.commands)
+	assert.Equal(t, 1, w.toolCalls)
 }

@@ -79,7 +79,7 @@ func FromOutside(ctx context.Context, r RabbitMQ, probes []Probe, detail Detail)
 		state.QueuesKnown = true
 		if detail == Full {
 			s.readAlarms(ctx)
-			s.readLost(ctx)
+			s.readLostReplicas(ctx)
 		}
 		break
 	}

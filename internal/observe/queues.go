@@ -29,7 +29,7 @@ func (o *Observer) readCluster(ctx context.Context, source plan.NodeName, state 
 			state.Users = append(state.Users, plan.User(u))
 		}
 	}
-	s.readLost(ctx)
+	s.readLostReplicas(ctx)
 	s.readRaft(ctx)
 	s.readMetadata(ctx)
 	if listed, err := o.listQueues(ctx, s.source); err == nil {
@@ -63,7 +63,7 @@ func (s *scan) readAlarms(ctx context.Context) {
 	}
 }
 
-func (s *scan) readLost(ctx context.Context) {
+func (s *scan) readLostReplicas(ctx context.Context) {
 	lost, err := s.rabbit.LostReplicas(ctx, s.source)
 	s.state.LostReplicasKnown = err == nil
 	for _, member := range slices.Sorted(maps.Keys(lost)) {

@@ -33,17 +33,17 @@ func (m missedSeeds) Choose(label string, n int) int {
 }
 
 func TestSeedsThatMissedEachOtherAreMerged(t *testing.T) {
-	split := 0
+	splitRuns := 0
 	for seed := range uint64(300) {
 		r := model.Run(missedSeeds{rand.New(rand.NewPCG(seed, 0))}, plan.Plan)
 		assert.Empty(t, r.Violation, "%s", r)
 		if strings.Contains(r.String(), "forms cluster2") {
-			split++
-			first, _, _ := strings.Cut(r.String(), "no more faults from here on")
-			assert.Contains(t, first, "up: done", "the first deployment must merge the clusters: %s", r)
+			splitRuns++
+			firstDeployment, _, _ := strings.Cut(r.String(), "no more faults from here on")
+			assert.Contains(t, firstDeployment, "up: done", "the first deployment must merge the clusters: %s", r)
 		}
 	}
-	assert.Positive(t, split, "at least one schedule must form a second cluster")
+	assert.Positive(t, splitRuns, "at least one schedule must form a second cluster")
 }
 
 // This is a regression test. A first deployment was interrupted after one of the seeds had formed a
@@ -53,18 +53,18 @@ func TestSeedsThatMissedEachOtherAreMerged(t *testing.T) {
 func TestNewSeedDoesNotFormASecondCluster(t *testing.T) {
 	// mayBootstrap plans a deployment in which only the numbered nodes already have containers, and reports
 	// whether the nodes may form a new cluster.
-	mayBootstrap := func(previousSeedData plan.Maybe[bool], created ...int) bool {
+	mayBootstrap := func(previousSeedData plan.Maybe[bool], withContainer ...int) bool {
 		state := withoutData(&plan.State{Nodes: serving(4).Nodes}, 1, 2, 3, 4)
 		for i := range state.Nodes {
 			state.Nodes[i].Member, state.Nodes[i].Deployed = plan.Maybe[bool]{}, plan.Known(false)
 		}
-		for _, number := range created {
+		for _, number := range withContainer {
 			nodeOf(state, number).HasContainer, nodeOf(state, number).StackHadData = plan.Known(true),
 				plan.Known(false)
 		}
 		nodeOf(state, 4).HasData = previousSeedData
 		d := plan.Plan(*state, desiredStack(plan.ScopeDeployment, 1, 2, 3, 4))
-		assert.Equal(t, []string{"cancel-reconcile", "change 1 2 3 4", "form"}, verbs(d))
+		assert.Equal(t, []string{"cancel-reconcile", "change 1 2 3 4", "form"}, actionSummaries(d))
 		return d.Actions[1].MayBootstrap.Is(true)
 	}
 	silent, empty := plan.Maybe[bool]{}, plan.Known(false)
@@ -85,9 +85,9 @@ func TestAContainerThatNeverCameUpIsDeleted(t *testing.T) {
 	n.Deployed = plan.Known(false)
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	n.HasContainer = plan.Known(true)
-	assert.Contains(t, verbs(plan.Plan(*state, desired)), "delete 4")
+	assert.Contains(t, actionSummaries(plan.Plan(*state, desired)), "delete 4")
 	n.HasContainer = plan.Known(false)
-	assert.NotContains(t, verbs(plan.Plan(*state, desired)), "delete 4", "there is nothing to delete")
+	assert.NotContains(t, actionSummaries(plan.Plan(*state, desired)), "delete 4", "there is nothing to delete")
 }
 
 // A leaving node has formed a cluster of its own. Deleting the node would delete its queues.

@@ -10,8 +10,10 @@ import (
 	"warren/internal/plan"
 )
 
-// unmetOf returns the unmet preconditions that prevent a node from being changed.
-func unmetOf(t *testing.T, state plan.State, desired plan.Desired, node plan.NodeName) []plan.Condition {
+// unmetPreconditions returns the unmet preconditions that prevent a node from being changed.
+func unmetPreconditions(
+	t *testing.T, state plan.State, desired plan.Desired, node plan.NodeName,
+) []plan.Condition {
 	t.Helper()
 	actions := plan.Plan(state, desired).Actions
 	i := slices.IndexFunc(actions, func(a plan.Action) bool { return slices.Contains(a.Nodes, node) })
@@ -26,10 +28,10 @@ func TestChangeDoesNotWaitForUnreachableHosts(t *testing.T) {
 	first, last := desired.Nodes[0].Name, desired.Nodes[6].Name
 	desired.ChangedNodes = []plan.NodeName{first}
 	state := *withNodeState(serving(7), plan.Down, 7)
-	assert.NotEmpty(t, unmetOf(t, state, desired, first),
+	assert.NotEmpty(t, unmetPreconditions(t, state, desired, first),
 		"a node that is down for an unknown reason blocks the change")
 	desired.Unreachable = []plan.NodeName{last}
-	assert.Empty(t, unmetOf(t, state, desired, first))
+	assert.Empty(t, unmetPreconditions(t, state, desired, first))
 }
 
 // A queue that has no majority even though all its nodes are serving does not block a rolling restart,
@@ -43,9 +45,11 @@ func TestChangeDoesNotWaitForBrokenQueue(t *testing.T) {
 		r := &broken.Replicas[i+1]
 		r.Online, r.CaughtUp = plan.Known(false), plan.Known(false)
 	}
-	assert.Empty(t, unmetOf(t, *state, desired, desired.Nodes[0].Name))
+	assert.Empty(t, unmetPreconditions(t, *state, desired, desired.Nodes[0].Name))
 	broken.Replicas[2].Online = plan.Maybe[bool]{}
-	assert.NotEmpty(t, unmetOf(t, *state, desired, desired.Nodes[0].Name), "the state of a replica is unknown")
+	assert.NotEmpty(t, unmetPreconditions(t, *state, desired, desired.Nodes[0].Name),
+		"the state of a replica is unknown")
 	broken.Replicas[2].Online = plan.Known(false)
-	assert.NotEmpty(t, unmetOf(t, *withNodeState(state, plan.Maintenance, 2), desired, desired.Nodes[0].Name))
+	assert.NotEmpty(t,
+		unmetPreconditions(t, *withNodeState(state, plan.Maintenance, 2), desired, desired.Nodes[0].Name))
 }

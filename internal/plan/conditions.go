@@ -136,7 +136,7 @@ func (p *planner) setDataAside(node NodeName) Action {
 	)}
 }
 
-func (p *planner) foundCluster(node NodeName) Action {
+func (p *planner) bootstrapCluster(node NodeName) Action {
 	return Action{Verb: BootstrapCluster, Node: node, Preconditions: p.enforced(
 		requires(HasNoData, node),
 		RuleOnlyCopy.forNode(BootstrapAllowed, node),

@@ -181,7 +181,8 @@ func TestNodeInAnotherClusterIsNotAMember(t *testing.T) {
 	for _, nodeState := range []plan.NodeState{plan.Serving, plan.Maintenance} {
 		other.State = nodeState
 		d := plan.Plan(*state, desired)
-		require.Equal(t, []string{"cancel-reconcile", "change 2 3 4", "change 1", "form"}, verbs(d), nodeState)
+		require.Equal(t, []string{"cancel-reconcile", "change 2 3 4", "change 1", "form"}, actionSummaries(d),
+			nodeState)
 		assert.Empty(t, d.Actions[1].ForNode(rabbit(2)).Unmet(*state, desired), nodeState)
 		assert.NotEmpty(t, d.Actions[2].Unmet(*state, desired), "the last running node must not be changed")
 	}
@@ -207,16 +208,16 @@ func TestADrainedNodeIsChangedWhenTheOthersAreBack(t *testing.T) {
 func TestLostReplicaRecordIsNotOverwritten(t *testing.T) {
 	q0, q1 := quorum("q0", 1, 2, 5), quorum("q1", 1, 2, 3)
 	state := serving(5, q0, q1)
-	remember := plan.Action{Verb: plan.RecordLostReplicas, Node: rabbit(1), Queues: []plan.QueueID{q1.QueueID},
+	record := plan.Action{Verb: plan.RecordLostReplicas, Node: rabbit(1), Queues: []plan.QueueID{q1.QueueID},
 		Preconditions: []plan.Condition{
 			{Predicate: plan.RecordStaysComplete, Rule: plan.RuleRecordLost, Node: rabbit(1)},
 		}}
 	d := desiredStack(plan.ScopeJoin, 1, 2, 3, 4, 5)
-	assert.Empty(t, remember.Unmet(*state, d))
+	assert.Empty(t, record.Unmet(*state, d))
 	state.LostReplicas = []plan.LostReplicas{{Node: rabbit(1), Queues: []plan.QueueID{q0.QueueID}}}
-	assert.Empty(t, remember.Unmet(*state, d), "the recorded replica is restored")
+	assert.Empty(t, record.Unmet(*state, d), "the recorded replica is restored")
 	state.Queues[0].Replicas = state.Queues[0].Replicas[1:]
-	assert.Len(t, remember.Unmet(*state, d), 1, "the recorded replica is still missing")
+	assert.Len(t, record.Unmet(*state, d), 1, "the recorded replica is still missing")
 }
 
 // Nodes that failed to start because of an invalid setting have not lost any data. Some of them cannot be

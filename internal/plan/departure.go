@@ -6,9 +6,9 @@ import (
 	"warren/topology"
 )
 
-// refuseDeparting refuses to remove the leaving nodes if that would be unsafe even after every node that
-// can recover has recovered. It reports whether it added a refusal.
-func (p *planner) refuseDeparting() bool {
+// refuseUnsafeDepartures refuses to remove the leaving nodes if that would be unsafe even after every node
+// that can recover has recovered. It reports whether it added a refusal.
+func (p *planner) refuseUnsafeDepartures() bool {
 	before := len(p.Refusals)
 	leaving := p.LeavingNodes()
 	if len(leaving) == 0 {

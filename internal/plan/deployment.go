@@ -9,15 +9,15 @@ import (
 // deployment decides which of the stack's containers and volumes are changed, and in which order. A single
 // refusal cancels the whole deployment.
 func (p *planner) deployment() {
-	p.refuseForeign()
+	p.refuseForeignVolumes()
 	if p.Desired.Destroy {
 		p.destroy()
 	} else {
-		p.refuseCookie()
-		p.refuseDistribution()
+		p.refuseCookieChange()
+		p.refuseDistributionChange()
 		p.refuseUpgrade()
 		p.refuseBootstrap()
-		p.refuseTypes()
+		p.refuseTypeChanges()
 		p.refuseDepartures()
 		p.refuseStrays()
 		p.refuseRejoining()
@@ -53,7 +53,7 @@ func (p *planner) destroy() {
 // If no node is serving or known to have data, all nodes are changed together and may form a new cluster.
 // The exception is described at mayBootstrapTwice.
 func (p *planner) orderChanges() {
-	var all, missing, emptied, drained, up, added []NodeName
+	var all, down, emptied, drained, up, added []NodeName
 	for _, want := range p.Desired.Nodes {
 		n := p.Node(want.Name)
 		all = append(all, n.Name)
@@ -67,7 +67,7 @@ func (p *planner) orderChanges() {
 		case n.HasData.Is(false):
 			emptied = append(emptied, n.Name)
 		default:
-			missing = append(missing, n.Name)
+			down = append(down, n.Name)
 		}
 	}
 	p.add(Action{Verb: CancelReconcile})
@@ -79,8 +79,8 @@ func (p *planner) orderChanges() {
 	case !p.rules.has(RuleOneAtATime):
 		p.changeEach(all)
 	default:
-		if len(missing) > 0 {
-			p.add(p.changeNodes(missing...))
+		if len(down) > 0 {
+			p.add(p.changeNodes(down...))
 		}
 		p.changeEach(emptied)
 		p.changeEach(drained)
@@ -116,9 +116,9 @@ func (p *planner) changeEach(nodes []NodeName) {
 	}
 }
 
-// refuseForeign refuses to change volumes that were created from a different Pulumi state, for example by a
-// second clone, before the state was lost, or before the stack was renamed.
-func (p *planner) refuseForeign() {
+// refuseForeignVolumes refuses to change volumes that were created from a different Pulumi state, for
+// example by a second clone, before the state was lost, or before the stack was renamed.
+func (p *planner) refuseForeignVolumes() {
 	owners := map[string][]NodeName{}
 	var order []string
 	for _, n := range p.Nodes {
@@ -152,9 +152,9 @@ func (p *planner) refuseDuplicateNodes() {
 	}
 }
 
-// refuseCookie refuses to change the Erlang cookie while containers with the old cookie exist. Nodes with
-// different cookies cannot communicate, so a rolling restart cannot apply the change.
-func (p *planner) refuseCookie() {
+// refuseCookieChange refuses to change the Erlang cookie while containers with the old cookie exist. Nodes
+// with different cookies cannot communicate, so a rolling restart cannot apply the change.
+func (p *planner) refuseCookieChange() {
 	var nodes []NodeName
 	for _, n := range p.Nodes {
 		if cookie, known := n.Cookie.Get(); known && p.Desired.Cookie != "" && cookie != p.Desired.Cookie &&
@@ -167,10 +167,10 @@ func (p *planner) refuseCookie() {
 	}
 }
 
-// refuseDistribution refuses to turn inter-node TLS on or off while any node of a multi-node stack is
+// refuseDistributionChange refuses to turn inter-node TLS on or off while any node of a multi-node stack is
 // running. A node with TLS cannot communicate with a node without it, so a rolling restart cannot apply the
 // change.
-func (p *planner) refuseDistribution() {
+func (p *planner) refuseDistributionChange() {
 	var nodes []NodeName
 	for _, n := range p.Nodes {
 		distribution, known := n.Distribution.Get()
@@ -266,10 +266,10 @@ func (p *planner) refuseBootstrap() {
 	}
 }
 
-// refuseTypes refuses to change the type of a member. RabbitMQ would reset the node, which deletes its
+// refuseTypeChanges refuses to change the type of a member. RabbitMQ would reset the node, which deletes its
 // queues and its replicas even though they are voters. It also refuses RAM nodes with Khepri, because they
 // cannot join.
-func (p *planner) refuseTypes() {
+func (p *planner) refuseTypeChanges() {
 	var changed, ram []NodeName
 	for _, want := range p.Desired.Nodes {
 		if want.Type == topology.RAM {
@@ -298,7 +298,7 @@ func (p *planner) refuseDepartures() {
 	if len(p.LeavingNodes()) > 0 && p.waitUnlessListed() {
 		return
 	}
-	p.refuseDeparting()
+	p.refuseUnsafeDepartures()
 }
 
 // refuseStrays refuses to delete a node that is running in another cluster, if it has queues or that

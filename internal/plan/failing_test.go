@@ -38,12 +38,12 @@ func TestPendingRemovalDoesNotBlockOtherQueuesFromGrowing(t *testing.T) {
 	}
 	state.Nodes = append(state.Nodes,
 		plan.Node{Name: "rabbit@gone", State: plan.Down, Member: plan.Known(false)})
-	gone := plan.Replica{Node: "rabbit@gone", Online: plan.Known(false), Voter: yes}
+	orphanedReplica := plan.Replica{Node: "rabbit@gone", Online: plan.Known(false), Voter: yes}
 	// The first queue has an extra replica on a node that has left, and the second queue is missing a replica.
 	// Their names are ".." and ".".
-	for i, on := range [][]plan.Replica{append(replicas[:3:3], gone), replicas[:2]} {
+	for i, queueReplicas := range [][]plan.Replica{append(replicas[:3:3], orphanedReplica), replicas[:2]} {
 		state.Queues = append(state.Queues, plan.Queue{QueueID: plan.QueueID{VHost: "/", Name: ".."[i:]},
-			Type: plan.Quorum, Group: plan.Group{Leader: "rabbit@a", Replicas: on}})
+			Type: plan.Quorum, Group: plan.Group{Leader: "rabbit@a", Replicas: queueReplicas}})
 	}
 	var verbs []plan.Verb
 	for _, action := range plan.Plan(state, desired).Actions {

@@ -56,7 +56,7 @@ func (c voterCount) allAvailable() bool { return c.available == c.voters }
 // canSpareOneVoter reports whether one of the available voters may be stopped temporarily. That is allowed if
 // more than a bare majority remains. If all voters are available, waiting cannot help, so a bare majority
 // is accepted, and so is the loss of the majority in a group of one or two voters.
-func (c voterCount) survivesPause() bool {
+func (c voterCount) canSpareOneVoter() bool {
 	remaining := c.available - 1
 	switch {
 	case remaining > majority(c.voters):

@@ -140,7 +140,7 @@ func withSelf(d plan.Desired, number int) plan.Desired {
 // numbers and its queue, such as "add-replica 2 orders". Most values resemble the name of their constant.
 // The exceptions are "form" (ReconcileCluster), "found" (BootstrapCluster) and "remember-replicas"
 // (RecordLostReplicas).
-func verbs(d plan.Decision) []string {
+func actionSummaries(d plan.Decision) []string {
 	var words []string
 	for _, a := range d.Actions {
 		word := string(a.Verb)
@@ -166,7 +166,7 @@ func refusalKinds(refused []plan.Refusal) []plan.RefusalKind {
 }
 
 // waitDescriptions returns the text of each condition that a decision is waiting for.
-func waits(d plan.Decision) []string {
+func waitDescriptions(d plan.Decision) []string {
 	var texts []string
 	for _, c := range d.Waiting {
 		texts = append(texts, c.String())

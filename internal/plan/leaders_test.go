@@ -10,9 +10,9 @@ import (
 	"warren/internal/plan"
 )
 
-// ledBy returns one quorum queue for each argument, with replicas on three nodes and the given node as its
-// leader.
-func ledBy(leaders ...int) []plan.Queue {
+// queuesLedBy returns one quorum queue for each argument, with replicas on three nodes and the given node
+// as its leader.
+func queuesLedBy(leaders ...int) []plan.Queue {
 	var queues []plan.Queue
 	for i, leader := range leaders {
 		q := quorum(fmt.Sprint("q", i), 1, 2, 3)
@@ -31,12 +31,12 @@ func TestANodeThatCameBackTakesItsShareOfLeaders(t *testing.T) {
 		state *plan.State
 		want  map[plan.NodeName]int
 	}{
-		"last node of a rolling restart": {serving(3, ledBy(1, 1, 1, 2, 2, 2)...),
+		"last node of a rolling restart": {serving(3, queuesLedBy(1, 1, 1, 2, 2, 2)...),
 			map[plan.NodeName]int{rabbit(1): 1, rabbit(2): 1}},
-		"takes from the busiest node": {serving(3, ledBy(1, 1, 1, 1, 2)...),
+		"takes from the busiest node": {serving(3, queuesLedBy(1, 1, 1, 1, 2)...),
 			map[plan.NodeName]int{rabbit(1): 2}},
-		"a single queue keeps its leader": {serving(3, ledBy(1)...), nil},
-		"already leads a queue":           {serving(3, ledBy(1, 1, 1, 1, 3)...), nil},
+		"a single queue keeps its leader": {serving(3, queuesLedBy(1)...), nil},
+		"already leads a queue":           {serving(3, queuesLedBy(1, 1, 1, 1, 3)...), nil},
 		"has no replicas":                 {serving(3, elsewhere, elsewhere, elsewhere), nil},
 		"its replicas lag":                {serving(3, behind, behind, behind), nil},
 		"classic queues cannot move":      {serving(3, classic("a", 1), classic("b", 1), classic("c", 1)), nil},
@@ -57,15 +57,15 @@ func TestANodeThatCameBackTakesItsShareOfLeaders(t *testing.T) {
 
 func TestBalancedLeadersDifferByAtMostOne(t *testing.T) {
 	for _, leaders := range [][]int{{1, 1, 1, 1, 1, 1, 1}, {1, 1, 1, 1, 2, 2, 2, 3}, {1, 2, 3, 3}} {
-		state := serving(3, ledBy(leaders...)...)
-		leads := state.Leaders()
+		state := serving(3, queuesLedBy(leaders...)...)
+		leaderCounts := state.Leaders()
 		for from, actions := range plan.BalanceLeaders(*state, desiredStack(plan.ScopeJoin, 1, 2, 3)) {
 			for _, a := range actions {
-				leads[from]--
-				leads[a.Target]++
+				leaderCounts[from]--
+				leaderCounts[a.Target]++
 			}
 		}
-		counts := []int{leads[rabbit(1)], leads[rabbit(2)], leads[rabbit(3)]}
+		counts := []int{leaderCounts[rabbit(1)], leaderCounts[rabbit(2)], leaderCounts[rabbit(3)]}
 		assert.LessOrEqual(t, slices.Max(counts)-slices.Min(counts), 1, leaders)
 	}
 }

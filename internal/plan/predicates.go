@@ -309,7 +309,7 @@ func (e *Evaluator) groupSurvives(g Group, node NodeName) bool {
 		// be a majority.
 		return c.hasMajority()
 	}
-	return c.survivesPause()
+	return c.canSpareOneVoter()
 }
 
 func (e *Evaluator) queueKeepsMajority(q *Queue, node NodeName) bool {

@@ -20,7 +20,7 @@ func (p *planner) reconcile() {
 		}
 	}
 	if allServing {
-		refused := p.refuseDeparting()
+		refused := p.refuseUnsafeDepartures()
 		if refused {
 			p.reviveLeavingNodes(leaving)
 			return
@@ -34,12 +34,12 @@ func (p *planner) reconcile() {
 		p.startLeavingNodes(leaving)
 	}
 	if !p.hasPendingWork() {
-		p.removeFirst(leaving, func(n Node) bool { return n.State == Down })
+		p.removeFirstLeavingNode(leaving, func(n Node) bool { return n.State == Down })
 		p.removeOrphanedReplicas()
-		p.grow()
+		p.growQueues()
 	}
 	if !p.hasPendingWork() {
-		p.removeFirst(leaving, func(n Node) bool { return n.State != Down })
+		p.removeFirstLeavingNode(leaving, func(n Node) bool { return n.State != Down })
 	}
 	if !p.hasPendingWork() {
 		p.settleLostReplicas()
@@ -111,10 +111,10 @@ func (p *planner) startLeavingNodes(leaving []Node) {
 	}
 }
 
-// grow adds the missing replicas of queues and streams on the stack's nodes. It adds one replica per queue
-// at a time, and waits until that replica is a voter. New replicas go to the node with the fewest replicas.
-// A queue with pending work is skipped, and does not block the other queues.
-func (p *planner) grow() {
+// growQueues adds the missing replicas of queues and streams on the stack's nodes. It adds one replica per
+// queue at a time, and waits until that replica is a voter. New replicas go to the node with the fewest
+// replicas. A queue with pending work is skipped, and does not block the other queues.
+func (p *planner) growQueues() {
 	busy := map[QueueID]bool{}
 	for _, a := range p.Actions {
 		busy[a.Queue] = true
@@ -175,10 +175,10 @@ func (p *planner) growQueue(q *Queue, load map[NodeName]int) {
 	}
 }
 
-// removeFirst plans the next step in removing the first leaving node that matches. The node is drained, its
-// replicas are removed, and RabbitMQ is stopped on it. After a final check of the remaining queues, the
-// node is removed from the cluster.
-func (p *planner) removeFirst(leaving []Node, matches func(Node) bool) {
+// removeFirstLeavingNode plans the next step in removing the first leaving node that matches. The node is
+// drained, its replicas are removed, and RabbitMQ is stopped on it. After a final check of the remaining
+// queues, the node is removed from the cluster.
+func (p *planner) removeFirstLeavingNode(leaving []Node, matches func(Node) bool) {
 	i := slices.IndexFunc(leaving, matches)
 	if i < 0 {
 		return

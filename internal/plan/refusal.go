@@ -148,7 +148,7 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 		return fmt.Sprintf("%s cannot leave the cluster: it has a replica of %s, and most of the other replicas "+
 			"are offline, so the messages cannot be copied. Start the missing nodes (%s), or put this node back "+
 			"into warren:nodes.",
-			r.first(), queueList(r.Queues), joinWithAnd(r.Nodes[1:]))
+			r.firstNode(), queueList(r.Queues), joinWithAnd(r.Nodes[1:]))
 	},
 	QueueMinorityOnRejoin: func(r Refusal) string {
 		advice := "Only its old volume can restore the majority. If that volume is"
@@ -158,7 +158,7 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 		}
 		return fmt.Sprintf("%s has lost its data and cannot rejoin the cluster: it is a voter in %s, which "+
 			"currently has no majority. %s permanently lost, %s",
-			r.first(), queueList(r.Queues), advice, r.salvageAdvice())
+			r.firstNode(), queueList(r.Queues), advice, r.salvageAdvice())
 	},
 	HalfDeletedOnRemoval: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot leave the cluster: %s %s half deleted and %s no leader. If you meant to "+
@@ -178,7 +178,8 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 			"cannot check for messages. Start the node, or put it back into warren:nodes. Only if its data is "+
 			"permanently lost, remove it from the cluster together with %s: %s",
 			joinWithAnd(r.Nodes), queueList(r.Queues),
-			plural(len(r.Queues), "that queue", "those queues"), r.command("forget_cluster_node", string(r.first())))
+			plural(len(r.Queues), "that queue", "those queues"),
+			r.command("forget_cluster_node", string(r.firstNode())))
 	},
 	ForeignData: func(r Refusal) string {
 		return fmt.Sprintf("%s has data from a different cluster than the running one. Warren does not touch "+
@@ -190,13 +191,13 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 	OtherCluster: func(r Refusal) string {
 		return fmt.Sprintf("%s is in another cluster, together with other nodes. Warren does not move it, "+
 			"because that would delete its data. List the members of its cluster with %s, and decide which "+
-			"cluster to keep.", joinWithAnd(r.Nodes), r.commandOn(r.first(), "cluster_status"))
+			"cluster to keep.", joinWithAnd(r.Nodes), r.commandOn(r.firstNode(), "cluster_status"))
 	},
 	StandaloneWithQueues: func(r Refusal) string {
 		return fmt.Sprintf("%s is in a cluster of its own and has queues. They would be lost if it joined the "+
 			"other nodes or was removed. List them with %s, and move or delete them first.",
 			joinWithAnd(r.Nodes),
-			r.commandOn(r.first(), "eval", "rabbit_amqqueue:list_names()."))
+			r.commandOn(r.firstNode(), "eval", "rabbit_amqqueue:list_names()."))
 	},
 	BootstrapOverData: func(r Refusal) string {
 		return fmt.Sprintf("Only %s %s data, and %s not serving. Without %s, the other nodes would form a new, "+
@@ -302,7 +303,7 @@ so a rolling restart cannot apply this change. Either
 	},
 }
 
-func (r Refusal) first() NodeName {
+func (r Refusal) firstNode() NodeName {
 	if len(r.Nodes) == 0 {
 		return ""
 	}

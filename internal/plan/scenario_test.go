@@ -31,8 +31,8 @@ func checkScenarios(t *testing.T, scenarios []scenario) {
 	for _, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
 			d := plan.Plan(*s.state, s.desired)
-			assert.Equal(t, s.actions, verbs(d), "actions")
-			assert.Equal(t, s.waiting, waits(d), "waiting")
+			assert.Equal(t, s.actions, actionSummaries(d), "actions")
+			assert.Equal(t, s.waiting, waitDescriptions(d), "waiting")
 			assert.Equal(t, s.refusals, refusalKinds(d.Refusals), "refusals")
 			assert.Equal(t, s.notices, refusalKinds(d.Notices), "notices")
 			assert.Equal(t, len(s.actions)+len(s.waiting)+len(s.refusals) == 0, d.Done(), "done")
@@ -146,7 +146,7 @@ func TestRollingRestartStartsStoppedNodesFirst(t *testing.T) {
 	})
 
 	d := plan.Plan(*serving(3, quorum("orders", 1, 2, 3)), desired)
-	require.Equal(t, "change 1", verbs(d)[1])
+	require.Equal(t, "change 1", actionSummaries(d)[1])
 	unmet := d.Actions[1].Unmet(*withNodeState(serving(3, quorum("orders", 1, 2, 3)), plan.Down, 2), desired)
 	assert.Len(t, unmet, 2, "rabbit1 must not be changed after rabbit2 has gone down")
 	unknown := serving(3)
@@ -177,25 +177,25 @@ func TestHalfDeletedQueueDoesNotAffectOthers(t *testing.T) {
 	lost := newState()
 	lost.Queues[0].Replicas[1] = plan.Replica{Node: rabbit(2), Online: plan.Known(false),
 		Voter: plan.Known(true), Lost: true}
-	noticed := []plan.RefusalKind{plan.HalfDeleted}
+	wantNotices := []plan.RefusalKind{plan.HalfDeleted}
 	join := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 2)
 	checkScenarios(t, []scenario{
-		{name: "a join job is done", state: newState(), desired: join, notices: noticed},
+		{name: "a join job is done", state: newState(), desired: join, notices: wantNotices},
 		{name: "the reconcile job is done", state: newState(), desired: desiredStack(plan.ScopeReconcile, 1, 2, 3),
-			notices: noticed},
+			notices: wantNotices},
 		{
 			name: "a node stops as usual", state: newState(),
 			desired: withSelf(desiredStack(plan.ScopeStop, 1, 2, 3), 3),
 			actions: []string{"drain 3", "stop 3"},
 		},
 		{
-			name: "a lost replica is recorded first", state: lost, desired: join, notices: noticed,
+			name: "a lost replica is recorded first", state: lost, desired: join, notices: wantNotices,
 			actions: []string{"remember-replicas 2"},
 		},
 	})
 	lost.LostReplicas = []plan.LostReplicas{{Node: rabbit(2), Queues: []plan.QueueID{queueID("orders")}}}
 	checkScenarios(t, []scenario{{
-		name: "then the lost replica is removed", state: lost, desired: join, notices: noticed,
+		name: "then the lost replica is removed", state: lost, desired: join, notices: wantNotices,
 		actions: []string{"remove-replica 2 orders"},
 	}})
 	d := plan.Plan(*newState(), join)
@@ -384,7 +384,7 @@ func TestEmptyNodesDoNotFormClusterWhileDataExists(t *testing.T) {
 	onlyCopy := withoutData(withAllStopped(serving(3)), 1, 2)
 	seedSilent := &plan.State{Nodes: []plan.Node{{Name: rabbit(1), HasData: plan.Known(false)},
 		{Name: rabbit(2), HasData: plan.Known(false)}}}
-	fresh := &plan.State{Nodes: append(seedSilent.Nodes[:2:2],
+	allEmpty := &plan.State{Nodes: append(seedSilent.Nodes[:2:2],
 		plan.Node{Name: rabbit(3), HasData: plan.Known(false)})}
 	oneHasData := &plan.State{Nodes: append(seedSilent.Nodes[:2:2],
 		plan.Node{Name: rabbit(3), HasData: plan.Known(true)})}
@@ -398,8 +398,8 @@ func TestEmptyNodesDoNotFormClusterWhileDataExists(t *testing.T) {
 	removed.Nodes[2].ClusterID = plan.Known("cluster")
 	waiting := []string{"all other seeds report that they are empty, and no other node has data"}
 	start := desiredStack(plan.ScopeStart, 1, 2, 3)
-	later := desiredStack(plan.ScopeStart, 1, 2, 3)
-	later.StackHadData = true
+	startAfterStackHadData := desiredStack(plan.ScopeStart, 1, 2, 3)
+	startAfterStackHadData.StackHadData = true
 	checkScenarios(t, []scenario{
 		{name: "refused before any change", state: onlyCopy, desired: desired,
 			refusals: []plan.RefusalKind{plan.BootstrapOverData}},
@@ -407,11 +407,11 @@ func TestEmptyNodesDoNotFormClusterWhileDataExists(t *testing.T) {
 			waiting: waiting},
 		{name: "waits while a seed does not respond", state: seedSilent, desired: withSelf(start, 1),
 			waiting: waiting},
-		{name: "a new stack forms a cluster", state: fresh, desired: withSelf(start, 1),
+		{name: "a new stack forms a cluster", state: allEmpty, desired: withSelf(start, 1),
 			actions: []string{"found 1"}},
 		{
-			name: "waits if the stack had data when the container was created", state: fresh,
-			desired: withSelf(later, 1),
+			name: "waits if the stack had data when the container was created", state: allEmpty,
+			desired: withSelf(startAfterStackHadData, 1),
 			waiting: []string{"the stack had no data when the container of rabbit@rabbit1 was created"},
 		},
 		{name: "data from another cluster is not set aside", state: foreign, desired: withSelf(start, 3),
@@ -436,24 +436,25 @@ func TestAnEmptyNodeDoesNotJoinOneThatWasReset(t *testing.T) {
 		})
 		return state
 	}
-	data := func(state plan.NodeState, cluster string) plan.Node {
+	nodeWithData := func(state plan.NodeState, cluster string) plan.Node {
 		return plan.Node{State: state, HasData: plan.Known(true), ClusterID: plan.Known(cluster)}
 	}
-	several := withSecondNode(data(plan.AppStopped, "the stack's"))
-	several.Nodes = append(several.Nodes, serving(4).Nodes[3])
+	severalMembers := withSecondNode(nodeWithData(plan.AppStopped, "the stack's"))
+	severalMembers.Nodes = append(severalMembers.Nodes, serving(4).Nodes[3])
 	waiting := []string{"the running cluster has more than one member, " +
 		"or all nodes with data from another cluster are running"}
 	joins := []string{"start 3"}
 	checkScenarios(t, []scenario{
 		{name: "RabbitMQ is stopped on a node of the stack's cluster",
-			state: withSecondNode(data(plan.AppStopped, "the stack's")), desired: start, waiting: waiting},
-		{name: "that node is booting", state: withSecondNode(data(plan.Starting, "the stack's")), desired: start,
+			state: withSecondNode(nodeWithData(plan.AppStopped, "the stack's")), desired: start, waiting: waiting},
+		{name: "that node is booting", state: withSecondNode(nodeWithData(plan.Starting, "the stack's")),
+			desired: start,
 			waiting: waiting},
 		{name: "that node was removed from the running cluster",
-			state:   withSecondNode(data(plan.AppStopped, "cluster")),
+			state:   withSecondNode(nodeWithData(plan.AppStopped, "cluster")),
 			desired: start, actions: joins},
 		{name: "that node is running and will rejoin by itself",
-			state: withSecondNode(data(plan.Serving, "its own")), desired: start,
+			state: withSecondNode(nodeWithData(plan.Serving, "its own")), desired: start,
 			actions: joins},
 		{name: "that node has no data",
 			state:   withSecondNode(plan.Node{State: plan.Down, HasData: plan.Known(false)}),
@@ -461,7 +462,7 @@ func TestAnEmptyNodeDoesNotJoinOneThatWasReset(t *testing.T) {
 		{name: "that node has not been created yet", state: withSecondNode(plan.Node{State: plan.Down}),
 			desired: start,
 			actions: joins},
-		{name: "the running cluster has several members", state: several, desired: start, actions: joins},
+		{name: "the running cluster has several members", state: severalMembers, desired: start, actions: joins},
 	})
 }
 
@@ -541,7 +542,7 @@ func TestEachQueueGetsItsOwnAction(t *testing.T) {
 	queues = append(queues, quorum("a|b.*\n", 1, 2, 3))
 	state := withoutData(serving(3, queues...), 2)
 	d := plan.Plan(*state, withSelf(desiredStack(plan.ScopeStart, 1, 2, 3), 2))
-	require.Equal(t, []string{"remember-replicas 2"}, verbs(d))
+	require.Equal(t, []string{"remember-replicas 2"}, actionSummaries(d))
 	assert.Len(t, d.Actions[0].Queues, 3001)
 
 	for i := range state.Queues {
@@ -574,11 +575,11 @@ func TestSuggestedCommandsAreSafe(t *testing.T) {
 
 	n.QueueCount = plan.Known(0)
 	d = plan.Plan(*state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3))
-	assert.Equal(t, []string{"drain 3"}, verbs(d),
+	assert.Equal(t, []string{"drain 3"}, actionSummaries(d),
 		"the node must be drained first, so that no queue is declared between the check and the reset")
 	n.State = plan.Maintenance
 	d = plan.Plan(*state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3))
-	assert.Equal(t, []string{"reset 3"}, verbs(d))
+	assert.Equal(t, []string{"reset 3"}, actionSummaries(d))
 	n.QueueCount = plan.Known(1)
 	assert.NotEmpty(t, d.Actions[0].Unmet(*state, withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3)))
 
@@ -629,14 +630,14 @@ func TestDeploymentRefusals(t *testing.T) {
 	}
 	newer := serving(3)
 	nodeOf(newer, 2).Version = plan.Known("4.4.0")
-	flags := serving(3)
-	for i := range flags.Nodes {
-		flags.Nodes[i].Version = plan.Known("4.2.1")
+	flagsDisabled := serving(3)
+	for i := range flagsDisabled.Nodes {
+		flagsDisabled.Nodes[i].Version = plan.Known("4.2.1")
 	}
-	flags.Flags = []plan.FeatureFlag{{Name: "khepri_db", Stable: true}}
-	clone := desiredStack(plan.ScopeDeployment, 1, 2, 3)
-	clone.Owner = "another"
-	destroy := clone
+	flagsDisabled.Flags = []plan.FeatureFlag{{Name: "khepri_db", Stable: true}}
+	otherOwner := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+	otherOwner.Owner = "another"
+	destroy := otherOwner
 	destroy.Destroy = true
 	ownDestroy := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	ownDestroy.Destroy = true
@@ -647,9 +648,9 @@ func TestDeploymentRefusals(t *testing.T) {
 		{name: "an upgrade that skips a series", state: older, desired: desired,
 			refusals: []plan.RefusalKind{plan.UpgradeSkipsSeries}},
 		{name: "a downgrade", state: newer, desired: desired, refusals: []plan.RefusalKind{plan.Downgrade}},
-		{name: "an upgrade with disabled feature flags", state: flags, desired: desired,
+		{name: "an upgrade with disabled feature flags", state: flagsDisabled, desired: desired,
 			refusals: []plan.RefusalKind{plan.FlagsDisabled}},
-		{name: "a deployment from a second clone", state: serving(3), desired: clone,
+		{name: "a deployment from a second clone", state: serving(3), desired: otherOwner,
 			refusals: []plan.RefusalKind{plan.ForeignStack}},
 		{name: "allowed if the owner is not known yet", state: serving(3), desired: noOwner, actions: []string{
 			"cancel-reconcile", "change 1", "change 2", "change 3", "form",

@@ -19,7 +19,7 @@ func (p *planner) start() {
 	case p.ClusterID != "":
 		p.joinEmpty(self)
 	case p.mayBootstrap(self.Name):
-		p.try(p.foundCluster(self.Name))
+		p.try(p.bootstrapCluster(self.Name))
 	default:
 		p.wait(requires(ClusterHasMajority, ""))
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 // passphraseFileVariable is the environment variable that contains the path of Pulumi's passphrase file.
-const passphraseFile = "PULUMI_CONFIG_PASSPHRASE_FILE"
+const passphraseFileVariable = "PULUMI_CONFIG_PASSPHRASE_FILE"
 
 // ProgramVariable is the environment variable that contains the path of the warren executable. The language
 // plugin in a project's directory uses it.
@@ -33,8 +33,8 @@ func Home() string {
 
 // ToolsDir returns the directory that contains Warren's own copy of Pulumi. In a clone, this is where
 // tools/install puts it. Otherwise it is the download directory.
-func Tools(root string) string {
-	if Read(root).Installed() {
+func ToolsDir(root string) string {
+	if Read(root).IsStandalone() {
 		return downloadDir()
 	}
 	return filepath.Join(root, ".warren", "tools")
@@ -73,20 +73,20 @@ func Env(ctx context.Context, root string) map[string]string {
 	}
 	path := os.Getenv("PATH")
 	data := dataDir(ctx, root)
-	if Read(root).Installed() {
+	if Read(root).IsStandalone() {
 		env[ProgramVariable], _ = os.Executable() // If this is empty, the plugin uses warren from PATH.
 		_, err := exec.LookPath("pulumi")
 		// Warren only downloads Pulumi if there is none on PATH, or if the installed version is too old.
-		if err != nil || exists(filepath.Join(Tools(root), "pulumi")) && !hasRecentPulumi(ctx) {
-			env["PATH"] = Tools(root) + ":" + path
+		if err != nil || exists(filepath.Join(ToolsDir(root), "pulumi")) && !hasRecentPulumi(ctx) {
+			env["PATH"] = ToolsDir(root) + ":" + path
 		}
 	} else {
-		if !slices.Contains(filepath.SplitList(path), Tools(root)) {
-			env["PATH"] = Tools(root) + ":" + filepath.Join(root, "bin") + ":" + path
+		if !slices.Contains(filepath.SplitList(path), ToolsDir(root)) {
+			env["PATH"] = ToolsDir(root) + ":" + filepath.Join(root, "bin") + ":" + path
 		}
 		// Warren's own Pulumi, and its own build of the Docker plugin, store their plugins in the project.
 		plugins := filepath.Join(root, ".warren", "pulumi")
-		if exists(filepath.Join(Tools(root), "pulumi")) || exists(filepath.Join(plugins, "plugins")) {
+		if exists(filepath.Join(ToolsDir(root), "pulumi")) || exists(filepath.Join(plugins, "plugins")) {
 			env["PULUMI_HOME"] = plugins
 		}
 		if Backend(root) == "" {
@@ -97,8 +97,8 @@ func Env(ctx context.Context, root string) map[string]string {
 		// The path must be absolute, because Pulumi also runs in other directories.
 		env["PULUMI_BACKEND_URL"] = "file://" + filepath.Join(root, dir)
 	}
-	if _, set := os.LookupEnv("PULUMI_CONFIG_PASSPHRASE"); !set && os.Getenv(passphraseFile) == "" {
-		env[passphraseFile] = filepath.Join(data, "passphrase")
+	if _, set := os.LookupEnv("PULUMI_CONFIG_PASSPHRASE"); !set && os.Getenv(passphraseFileVariable) == "" {
+		env[passphraseFileVariable] = filepath.Join(data, "passphrase")
 	}
 	return env
 }
@@ -117,7 +117,7 @@ func Activate(ctx context.Context, root string) (map[string]string, error) {
 	if err := os.MkdirAll(state, 0o700); err != nil {
 		return nil, err
 	}
-	if file, ok := env[passphraseFile]; ok && !exists(file) {
+	if file, ok := env[passphraseFileVariable]; ok && !exists(file) {
 		if err := createPassphrase(file); err != nil {
 			return nil, fmt.Errorf("creating the passphrase for the stacks' secrets: %w", err)
 		}
@@ -136,7 +136,7 @@ func Activate(ctx context.Context, root string) (map[string]string, error) {
 // Manages reports whether a stack is deployed by Warren, in the environment that [Env] describes. It
 // returns false for a stack of a Pulumi program that the user has written.
 func Manages(ctx context.Context, root, stack string) bool {
-	if Read(root).Installed() {
+	if Read(root).IsStandalone() {
 		return true
 	}
 	stacks := filepath.Join(dataDir(ctx, root), "state", ".pulumi", "stacks")
@@ -148,7 +148,7 @@ func Manages(ctx context.Context, root, stack string) bool {
 // does not delete them. For a clone, it is inside the .git directory, unless the clone was deployed before
 // it became a git repository. In that case it is the clone's .warren directory.
 func dataDir(ctx context.Context, root string) string {
-	if Read(root).Installed() {
+	if Read(root).IsStandalone() {
 		return Home()
 	}
 	output, err := exec.CommandContext(ctx, "git", "-C", root, "rev-parse", "--path-format=absolute",
@@ -169,7 +169,7 @@ func PassphraseError(stack, output string) error {
 		return nil
 	}
 	return fmt.Errorf("stack %q: incorrect passphrase, or none is set: set %s or PULUMI_CONFIG_PASSPHRASE to "+
-		"the value that the stack was deployed with", stack, passphraseFile)
+		"the value that the stack was deployed with", stack, passphraseFileVariable)
 }
 
 // createPassphrase writes a random passphrase to a file. It uses a hard link instead of a rename, so that

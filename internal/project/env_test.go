@@ -96,7 +96,7 @@ func TestTheUsersOwnStateAndPassphraseTakePrecedence(t *testing.T) {
 func TestPulumiHomeIsSetOnlyForTheProjectsOwnPulumi(t *testing.T) {
 	root := t.TempDir()
 	assert.NotContains(t, project.Env(t.Context(), root), "PULUMI_HOME")
-	require.NoError(t, os.MkdirAll(project.Tools(root), 0o700))
-	require.NoError(t, os.WriteFile(filepath.Join(project.Tools(root), "pulumi"), nil, 0o700))
+	require.NoError(t, os.MkdirAll(project.ToolsDir(root), 0o700))
+	require.NoError(t, os.WriteFile(filepath.Join(project.ToolsDir(root), "pulumi"), nil, 0o700))
 	assert.Equal(t, filepath.Join(root, ".warren/pulumi"), project.Env(t.Context(), root)["PULUMI_HOME"])
 }

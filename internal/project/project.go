@@ -55,11 +55,13 @@ func Read(root string) (file File) {
 
 // IsStandalone reports whether the project was created by `warren init`, and therefore works without a
 // clone of Warren.
-func (f File) Installed() bool { return f.Runtime == Runtime }
+func (f File) IsStandalone() bool { return f.Runtime == Runtime }
 
 // HasCustomProgram reports whether the project contains the user's own Pulumi program, which Warren does
 // not deploy.
-func (f File) HasCustomProgram() bool { return !f.Installed() && f.Main != "infra" && f.Runtime != nil }
+func (f File) HasCustomProgram() bool {
+	return !f.IsStandalone() && f.Main != "infra" && f.Runtime != nil
+}
 
 const (
 	filePrefix = "Pulumi."

@@ -53,11 +53,11 @@ func hasRecentPulumi(ctx context.Context) bool {
 
 func downloadDir() string { return filepath.Join(Home(), "pulumi-"+pulumiVersion) }
 
-// GetPulumi downloads the Pulumi CLI into Warren's directory in the user's home, and prints a progress
+// EnsurePulumi downloads the Pulumi CLI into Warren's directory in the user's home, and prints a progress
 // message. It does nothing if the CLI has already been downloaded, or if a recent enough version is on
 // PATH. The environment variable PULUMI_RELEASES can point to a mirror. Nothing is written if the archive
 // has an unknown checksum.
-func GetPulumi(ctx context.Context, progress io.Writer) error {
+func EnsurePulumi(ctx context.Context, progress io.Writer) error {
 	file := filepath.Join(downloadDir(), "pulumi")
 	if exists(file) || hasRecentPulumi(ctx) {
 		return nil

@@ -39,15 +39,15 @@ func TestPulumiIsDownloadedOnceIfItsChecksumIsKnown(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("PATH", "")
 
-	require.ErrorContains(t, GetPulumi(t.Context(), io.Discard), "has the unknown SHA-256")
+	require.ErrorContains(t, EnsurePulumi(t.Context(), io.Discard), "has the unknown SHA-256")
 	assert.NoDirExists(t, Home())
 	assert.Contains(t, checksums, requested[0], "the archive for this machine must have a pinned checksum")
 
 	// Accept the checksum of the fake archive. The second call must not download it again.
 	defer func(pinned string) { checksums = pinned }(checksums)
 	checksums = fmt.Sprintf("%x  %s\n", sha256.Sum256(archive.Bytes()), requested[0])
-	require.NoError(t, GetPulumi(t.Context(), io.Discard))
-	require.NoError(t, GetPulumi(t.Context(), io.Discard))
+	require.NoError(t, EnsurePulumi(t.Context(), io.Discard))
+	require.NoError(t, EnsurePulumi(t.Context(), io.Discard))
 	assert.Len(t, requested, 2)
 	content, err := os.ReadFile(filepath.Join(downloadDir(), "pulumi"))
 	require.NoError(t, err)
@@ -63,9 +63,9 @@ func TestAPulumiThatIsTooOldDoesNotPreventTheDownload(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(bin, "pulumi"), []byte("#!/bin/sh\necho "+version), 0o700))
 	}
 	install(oldestPulumi)
-	require.NoError(t, GetPulumi(t.Context(), io.Discard))
+	require.NoError(t, EnsurePulumi(t.Context(), io.Discard))
 	install("v3.99.0")
-	assert.ErrorContains(t, GetPulumi(t.Context(), io.Discard), "cannot be downloaded")
+	assert.ErrorContains(t, EnsurePulumi(t.Context(), io.Discard), "cannot be downloaded")
 
 	// Once Warren has downloaded its own Pulumi, that comes before the old version on PATH.
 	root := t.TempDir()

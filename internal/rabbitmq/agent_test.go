@@ -49,9 +49,9 @@ func newMultiHostClient(
 	}
 	cluster, err := stackconfig.New("test", config)
 	require.NoError(t, err)
-	own, err := authority.Issue(certificate.Subject{Name: "rabbit2", Names: names}, "", time.Now())
+	nodeCertificate, err := authority.Issue(certificate.Subject{Name: "rabbit2", Names: names}, "", time.Now())
 	require.NoError(t, err)
-	pair, err := tls.X509KeyPair([]byte(own.Chain), []byte(own.Key))
+	pair, err := tls.X509KeyPair([]byte(nodeCertificate.Chain), []byte(nodeCertificate.Key))
 	require.NoError(t, err)
 
 	a := &multiHostClient{
@@ -152,12 +152,12 @@ func TestNodesOnOtherHostsMustProveWhoTheyAre(t *testing.T) {
 
 // The CA can be replaced while an agent is running.
 func TestNewCATakesEffectImmediately(t *testing.T) {
-	own := newTestCA(t)
-	a := newMultiHostClient(t, topology.Config{TLSNames: []string{"mq.example.com"}}, own, "mq.example.com")
+	nodeCA := newTestCA(t)
+	a := newMultiHostClient(t, topology.Config{TLSNames: []string{"mq.example.com"}}, nodeCA, "mq.example.com")
 	a.write(t, "ca.pem", newTestCA(t).Certificate)
 	_, err := a.Users(t.Context(), remoteNode)
 	require.ErrorContains(t, err, "unknown authority")
-	a.write(t, "ca.pem", own.Certificate)
+	a.write(t, "ca.pem", nodeCA.Certificate)
 	_, err = a.Users(t.Context(), remoteNode)
 	require.NoError(t, err)
 	assert.Len(t, a.server.requests, 1)

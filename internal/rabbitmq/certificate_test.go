@@ -45,12 +45,12 @@ func TestTheCertificateThatANodePresents(t *testing.T) {
 		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
 		return c.PresentsCertificate(t.Context(), node, topology.AMQPTLSPort, file)
 	}
-	shown, err := presents(own.PEM())
+	presented, err := presents(own.PEM())
 	require.NoError(t, err)
-	assert.True(t, shown)
-	shown, err = presents(other.PEM())
+	assert.True(t, presented)
+	presented, err = presents(other.PEM())
 	require.NoError(t, err)
-	assert.False(t, shown, "the node presents a different certificate")
+	assert.False(t, presented, "the node presents a different certificate")
 	_, err = presents("none")
 	require.Error(t, err)
 	_, err = c.PresentsCertificate(t.Context(), node, topology.AMQPTLSPort, filepath.Join(t.TempDir(), "none"))
@@ -64,12 +64,13 @@ func TestInterNodeCertificate(t *testing.T) {
 	require.NoError(t, err)
 	own, err := authority.Issue(certificate.Subject{Name: "rabbit1", Peer: true}, "", time.Now())
 	require.NoError(t, err)
-	shown, err := tls.X509KeyPair([]byte(own.Chain), []byte(own.Key))
+	serverCertificate, err := tls.X509KeyPair([]byte(own.Chain), []byte(own.Key))
 	require.NoError(t, err)
 	roots := x509.NewCertPool()
 	require.True(t, roots.AppendCertsFromPEM([]byte(pair.Chain)))
 	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{
-		Certificates: []tls.Certificate{shown}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: roots,
+		Certificates: []tls.Certificate{serverCertificate}, ClientAuth: tls.RequireAndVerifyClientCert,
+		ClientCAs:  roots,
 		MaxVersion: tls.VersionTLS12,
 	})
 	require.NoError(t, err)
@@ -113,12 +114,12 @@ func newCAPair(t *testing.T) certificate.Pair {
 // without a client certificate. Offering the node's certificate would make the handshake fail.
 func TestCertificateFromAnotherCAIsNotOffered(t *testing.T) {
 	own := newCAPair(t)
-	clients, err := certificate.NewAuthority("clients", time.Now())
+	clientCA, err := certificate.NewAuthority("clients", time.Now())
 	require.NoError(t, err)
 	pair, err := tls.X509KeyPair([]byte(own.Chain), []byte(own.Key))
 	require.NoError(t, err)
 	roots := x509.NewCertPool()
-	require.True(t, roots.AppendCertsFromPEM([]byte(clients.Chain)))
+	require.True(t, roots.AppendCertsFromPEM([]byte(clientCA.Chain)))
 	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{
 		Certificates: []tls.Certificate{pair}, ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: roots,
 	})

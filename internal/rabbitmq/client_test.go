@@ -35,9 +35,9 @@ type fakeAPI struct {
 	requests  []string
 	// detailedMetrics, aggregatedMetrics and users are the responses for /metrics/detailed, /metrics and
 	// /api/users.
-	metrics    string
-	aggregated string
-	users      string
+	detailedMetrics   string
+	aggregatedMetrics string
+	users             string
 	// imported records the definitions that were imported.
 	imported []string
 }
@@ -45,7 +45,7 @@ type fakeAPI struct {
 func (s *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	metrics := map[string]string{"/metrics": s.aggregated, "/metrics/detailed": s.metrics}
+	metrics := map[string]string{"/metrics": s.aggregatedMetrics, "/metrics/detailed": s.detailedMetrics}
 	if text, has := metrics[r.URL.Path]; has {
 		fmt.Fprint(w, text)
 		return
@@ -92,13 +92,13 @@ type fakeTools struct {
 	server   *fakeAPI
 	commands []rabbitmq.Command
 	// failingCommand is the name of a command that fails, such as "add_user".
-	fail   string
-	output string
+	failingCommand string
+	output         string
 }
 
 func (t *fakeTools) Run(_ context.Context, command rabbitmq.Command) (string, error) {
 	t.commands = append(t.commands, command)
-	if command.Args[0] == t.fail {
+	if command.Args[0] == t.failingCommand {
 		return "", &rabbitmq.ToolError{Command: command, Err: errors.New("exit status 70")}
 	}
 	if command.Input != "" && t.server != nil {
@@ -129,7 +129,7 @@ func TestRejectedUserIsRestoredAndRequestRetried(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			client, tools := newTestClient(t, &fakeAPI{password: "another"})
 			if exists {
-				tools.fail = "add_user"
+				tools.failingCommand = "add_user"
 			}
 			_, err := client.LostReplicas(t.Context(), node)
 			require.NoError(t, err)
@@ -147,7 +147,7 @@ func TestRejectedUserIsRestoredAndRequestRetried(t *testing.T) {
 func TestFailedUserRestoreIsAnError(t *testing.T) {
 	s := &fakeAPI{password: "another"}
 	client, tools := newTestClient(t, s)
-	tools.fail = "set_user_tags"
+	tools.failingCommand = "set_user_tags"
 	_, err := client.LostReplicas(t.Context(), node)
 	require.True(t, rabbitmq.IsUnauthorized(err), err)
 	assert.ErrorContains(t, err, "set_user_tags")
@@ -198,7 +198,7 @@ func TestUnreadableLostReplicasAreAnError(t *testing.T) {
 }
 
 func TestIdentity(t *testing.T) {
-	s := &fakeAPI{metrics: `# TYPE rabbitmq_build_info untyped
+	s := &fakeAPI{detailedMetrics: `# TYPE rabbitmq_build_info untyped
 rabbitmq_build_info{rabbitmq_version="4.3.6",erlang_version="29.1.1"} 1
 rabbitmq_identity_info{rabbitmq_node="rabbit@rabbit1",rabbitmq_cluster_permanent_id="id-1"} 1
 `}
@@ -207,7 +207,7 @@ rabbitmq_identity_info{rabbitmq_node="rabbit@rabbit1",rabbitmq_cluster_permanent
 	require.NoError(t, err)
 	assert.Equal(t, rabbitmq.Identity{ClusterID: "id-1", Version: "4.3.6"}, id)
 
-	s.metrics = `rabbitmq_build_info{rabbitmq_version="4.3.6"} 1` + "\n"
+	s.detailedMetrics = `rabbitmq_build_info{rabbitmq_version="4.3.6"} 1` + "\n"
 	_, err = client.Identity(t.Context(), node)
 	assert.ErrorContains(t, err, "has not reported its cluster yet")
 }
@@ -217,7 +217,7 @@ rabbitmq_identity_info{rabbitmq_node="rabbit@rabbit1",rabbitmq_cluster_permanent
 func TestRaftSupportsBothMetricNames(t *testing.T) {
 	const name = `queue \"q\\1\"\n, x=}{`
 	for _, prefix := range []string{"rabbitmq_detailed_raft_", "rabbitmq_detailed_raft_log_"} {
-		s := &fakeAPI{metrics: "broken_index{queue=\"\n" +
+		s := &fakeAPI{detailedMetrics: "broken_index{queue=\"\n" +
 			prefix + `commit_index{vhost="/",queue="` + name + `"} 12.0` + "\n" +
 			prefix + `snapshot_index{queue="` + name + `",vhost="/"} 13.0` + "\n" +
 			prefix + `last_written_index{queue="` + name + `",vhost="/"} 11.0` + "\n" +
@@ -236,8 +236,8 @@ func TestRaftSupportsBothMetricNames(t *testing.T) {
 // If the aggregated metrics include Khepri, the detailed metrics must not be read. They are invalid here,
 // so reading them would cause an error.
 func TestKhepriIsReadWithoutAllQueues(t *testing.T) {
-	client, _ := newTestClient(t, &fakeAPI{metrics: "not_to_be_read_index{\n",
-		aggregated: `rabbitmq_raft_commit_index{module="rabbit_khepri",ra_system="coordination"} 54.0` + "\n"})
+	client, _ := newTestClient(t, &fakeAPI{detailedMetrics: "not_to_be_read_index{\n",
+		aggregatedMetrics: `rabbitmq_raft_commit_index{module="rabbit_khepri",ra_system="coordination"} 54.0` + "\n"})
 	groups, err := client.Raft(t.Context(), node)
 	require.NoError(t, err)
 	assert.Equal(t, &rabbitmq.RaftGroup{CommitIndex: 54}, groups.Khepri)
@@ -245,7 +245,7 @@ func TestKhepriIsReadWithoutAllQueues(t *testing.T) {
 
 func TestInvalidMetricsAreAnError(t *testing.T) {
 	for _, line := range []string{`m_index{a="b`, `m_index{a} 1`, `m_index{a="b"} x`} {
-		client, _ := newTestClient(t, &fakeAPI{metrics: line + "\n"})
+		client, _ := newTestClient(t, &fakeAPI{detailedMetrics: line + "\n"})
 		_, err := client.Raft(t.Context(), node)
 		assert.Errorf(t, err, "%s", line)
 	}

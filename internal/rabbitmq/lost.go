@@ -20,7 +20,9 @@ const (
 	queuesPerPart = 2000
 )
 
-func lostName(part int, node string) string { return lostPrefix + strconv.Itoa(part) + "." + node }
+func lostParameterName(part int, node string) string {
+	return lostPrefix + strconv.Itoa(part) + "." + node
+}
 
 // LostReplicas returns, for each node that has lost its data, the queues that had a replica on it.
 func (c *Client) LostReplicas(ctx context.Context, node string) (map[string][]QueueName, error) {
@@ -50,7 +52,7 @@ func (c *Client) LostReplicas(ctx context.Context, node string) (map[string][]Qu
 func LostParameters(member string, queues []QueueName) map[string][][2]string {
 	parameters := map[string][][2]string{}
 	for i, q := range queues {
-		name := lostName(i/queuesPerPart, member)
+		name := lostParameterName(i/queuesPerPart, member)
 		parameters[name] = append(parameters[name], [2]string{q.VHost, q.Name})
 	}
 	return parameters
@@ -59,7 +61,7 @@ func LostParameters(member string, queues []QueueName) map[string][][2]string {
 // SetLostReplicas replaces the record of a member's lost replicas. It writes the new parts before it
 // deletes obsolete ones, so that an interruption loses nothing.
 func (c *Client) SetLostReplicas(ctx context.Context, node, member string, queues []QueueName) error {
-	before, err := c.globalParameters(ctx, node)
+	existing, err := c.globalParameters(ctx, node)
 	if err != nil {
 		return err
 	}
@@ -69,10 +71,10 @@ func (c *Client) SetLostReplicas(ctx context.Context, node, member string, queue
 			return err
 		}
 	}
-	for name := range before {
+	for name := range existing {
 		suffix, hasPrefix := strings.CutPrefix(name, lostPrefix)
-		_, owner, _ := strings.Cut(suffix, ".")
-		if !hasPrefix || owner != member || written[name] != nil {
+		_, recordedMember, _ := strings.Cut(suffix, ".")
+		if !hasPrefix || recordedMember != member || written[name] != nil {
 			continue
 		}
 		if _, err := c.API(ctx, node).DeleteGlobalParameter(name); err != nil {

@@ -11,13 +11,13 @@ import (
 )
 
 func TestStatesOfListsWithoutStatistics(t *testing.T) {
-	for text, runs := range map[string]bool{
+	for text, wantRunning := range map[string]bool{
 		`{"state":"live"}`: true, `{"state":"running"}`: true, `{"state":"down"}`: false,
 		`{"state":"stopped"}`: false, `{"state":null}`: false, `{}`: false,
 	} {
 		var q rabbitmq.Queue
 		require.NoError(t, json.Unmarshal([]byte(text), &q))
-		assert.Equal(t, runs, q.State.IsRunning(), text)
+		assert.Equal(t, wantRunning, q.State.IsRunning(), text)
 	}
 }
 

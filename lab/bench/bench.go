@@ -30,22 +30,23 @@ type Options struct {
 	LoadTime, AlarmTime time.Duration
 	// FaultDuration is how long a leader is isolated from its peers in the outage comparisons, and how long
 	// each fault lasts in the many-queues comparison.
-	Cut time.Duration
+	FaultDuration time.Duration
 	// Queues lists the queue counts that the many-queues comparison measures. Faults is the subset of
 	// ManyQueuesFaults that this comparison injects.
 	Queues []int
 	Faults []string
 	// Scale multiplies the message, connection and queue counts of the sizes benchmarks.
 	Scale float64
-	// Report is the directory in which the results are saved.
-	Report string
+	// ReportDir is the directory in which the results are saved.
+	ReportDir string
 }
 
 // Comparisons returns all comparisons in the order in which they run. Comparisons that need the same stacks
 // are adjacent.
 func Comparisons(o Options) []Comparison {
 	return slices.Concat(throughput(), outages(), []Comparison{
-		falseAlarms(), startup(), deployments(), queueTypes(), manyQueues(o), repairs(o.Scale), statusCost(o.Scale),
+		falseAlarms(), startup(), deployments(), queueTypes(), manyQueues(o), repairTimes(o.Scale),
+		statusCost(o.Scale),
 	})
 }
 
@@ -59,11 +60,11 @@ type Bench struct {
 	// Progress receives each value as soon as it has been measured.
 	Progress progress.Func
 
-	run  Run
-	side string // the name of the side being measured
+	run         Run
+	currentSide string // the name of the side being measured
 
 	testedCluster *cluster.Cluster // the stack under test
-	release       func()           // releases the exclusive claim on the stack under test
+	releaseClaim  func()           // releases the exclusive claim on the stack under test
 	scratch       *scratchStack    // the temporary stack, or nil if none is deployed
 }
 
@@ -74,7 +75,7 @@ func (b *Bench) Run(ctx context.Context, comparisons []Comparison) (Run, error) 
 	defer b.closeTestedCluster()
 	defer b.removeScratch(ctx)
 	b.run = Run{Machine: describeMachine(), Started: time.Now()}
-	if err := os.MkdirAll(b.Report, 0o755); err != nil {
+	if err := os.MkdirAll(b.ReportDir, 0o755); err != nil {
 		return b.run, err
 	}
 	for i, c := range comparisons {
@@ -98,7 +99,7 @@ func (b *Bench) compare(ctx context.Context, c Comparison) {
 	})
 	result := b.result()
 	began := time.Now()
-	if c.Once {
+	if c.RunOnce {
 		result.Repetitions = 1
 	}
 	skipped := map[string]bool{}
@@ -107,7 +108,7 @@ func (b *Bench) compare(ctx context.Context, c Comparison) {
 			if skipped[side.Name] || ctx.Err() != nil {
 				continue
 			}
-			b.side = side.Name
+			b.currentSide = side.Name
 			switch err := side.Measure(ctx, b); {
 			case err == nil, ctx.Err() != nil:
 			case errors.As(err, new(skipError)):
@@ -136,7 +137,7 @@ func (b *Bench) result() *Result { return &b.run.Comparisons[len(b.run.Compariso
 // record adds a sample for the side being measured. It prints and saves the sample immediately, so that the
 // sample survives an interrupted run.
 func (b *Bench) record(s Sample) {
-	s.Row = cmp.Or(s.Row, b.side)
+	s.Row = cmp.Or(s.Row, b.currentSide)
 	b.result().add(s)
 	b.logf("  %s: %s", s.Row, s.describe(b.result().Metrics))
 	if err := b.save(); err != nil {
@@ -147,7 +148,7 @@ func (b *Bench) record(s Sample) {
 func (b *Bench) save() error {
 	b.result().finalize()
 	b.run.Took = time.Since(b.run.Started)
-	return b.run.write(b.Report)
+	return b.run.write(b.ReportDir)
 }
 
 // logf reports a line of progress, prefixed with the time of day.

@@ -65,13 +65,13 @@ func TestSummarizeOddAndEvenCounts(t *testing.T) {
 
 // testBench returns a Bench that is not connected to any stack.
 func testBench(t *testing.T, repetitions int) *Bench {
-	return &Bench{Options: Options{Repetitions: repetitions, Report: t.TempDir()}, Tables: io.Discard}
+	return &Bench{Options: Options{Repetitions: repetitions, ReportDir: t.TempDir()}, Tables: io.Discard}
 }
 
 // readSavedRun reads the run that b has saved in its report directory.
 func readSavedRun(t *testing.T, b *Bench) (run Run) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(b.Report, jsonFile))
+	text, err := os.ReadFile(filepath.Join(b.ReportDir, jsonFile))
 	require.NoError(t, err)
 	require.NoError(t, json.Unmarshal(text, &run))
 	return run
@@ -91,14 +91,14 @@ func fakeSide(name string, calls *[]string, values ...float64) Side {
 
 func TestSidesAreMeasuredAlternately(t *testing.T) {
 	var calls []string
-	r := testBench(t, 2)
-	run, err := r.Run(t.Context(), []Comparison{{Name: "x", Metrics: []Metric{{"rate", PerSecond}},
+	b := testBench(t, 2)
+	run, err := b.Run(t.Context(), []Comparison{{Name: "x", Metrics: []Metric{{"rate", PerSecond}},
 		Sides: []Side{fakeSide("a", &calls, 100, 200), fakeSide("b", &calls, 30, 30)},
 		Claims: []Claim{{Row: "a", Metric: "rate", Against: "b", AtLeast: 5},
 			{Row: "b", Metric: "rate", AtMost: 29}}}})
 	require.NoError(t, err)
 	assert.Equal(t, []string{"a", "b", "a", "b"}, calls)
-	assert.Len(t, readSavedRun(t, r).Comparisons, 1)
+	assert.Len(t, readSavedRun(t, b).Comparisons, 1)
 	c := run.Comparisons[0]
 	assert.Equal(t, 150.0, c.Rows[0].Values["rate"].Median)
 	assert.Equal(t, []float64{30, 30}, c.Rows[1].Values["rate"].Values)
@@ -112,13 +112,13 @@ func TestSidesAreMeasuredAlternately(t *testing.T) {
 func TestSkippedSideDoesNotAffectOtherSides(t *testing.T) {
 	var calls []string
 	attempts := 0
-	missing := Side{Name: "peer", Measure: func(_ context.Context, b *Bench) error {
+	skippedSide := Side{Name: "peer", Measure: func(_ context.Context, b *Bench) error {
 		attempts++
 		return skipError("there is no TLS: install it")
 	}}
-	r := testBench(t, 3)
-	run, err := r.Run(t.Context(), []Comparison{{Name: "x", Metrics: []Metric{{"rate", PerSecond}},
-		Sides:  []Side{fakeSide("a", &calls, 1, 2, 3), missing},
+	b := testBench(t, 3)
+	run, err := b.Run(t.Context(), []Comparison{{Name: "x", Metrics: []Metric{{"rate", PerSecond}},
+		Sides:  []Side{fakeSide("a", &calls, 1, 2, 3), skippedSide},
 		Claims: []Claim{{Row: "a", Metric: "rate", Against: "peer", AtLeast: 5}}}})
 	require.NoError(t, err)
 	assert.Equal(t, 1, attempts, "a skipped side must not be retried")
@@ -134,8 +134,8 @@ func TestFailedRepetitionIsReported(t *testing.T) {
 	failing := Side{Name: "a", Measure: func(_ context.Context, b *Bench) error {
 		return errors.New("no quorum")
 	}}
-	r := testBench(t, 2)
-	run, err := r.Run(t.Context(),
+	b := testBench(t, 2)
+	run, err := b.Run(t.Context(),
 		[]Comparison{{Name: "x", Metrics: []Metric{{"rate", PerSecond}}, Sides: []Side{failing}}})
 	require.NoError(t, err)
 	assert.Equal(t, []string{"no quorum", "no quorum"}, run.Comparisons[0].Rows[0].Errors)
@@ -151,10 +151,10 @@ func TestInterruptStopsRunAndKeepsResults(t *testing.T) {
 		return nil
 	}}
 	comparison := Comparison{Name: "x", Metrics: []Metric{{"rate", PerSecond}}, Sides: []Side{side}}
-	r := testBench(t, 5)
-	run, err := r.Run(ctx, []Comparison{comparison, comparison})
+	b := testBench(t, 5)
+	run, err := b.Run(ctx, []Comparison{comparison, comparison})
 	assert.ErrorIs(t, err, context.Canceled)
-	assert.Len(t, readSavedRun(t, r).Comparisons, 1)
+	assert.Len(t, readSavedRun(t, b).Comparisons, 1)
 	require.Len(t, run.Comparisons, 1)
 	assert.Len(t, run.Comparisons[0].Rows[0].Values["rate"].Values, 1)
 }
@@ -193,10 +193,10 @@ func TestClaims(t *testing.T) {
 		{Claim{Row: "a", Metric: "alarms", Against: "b, fast", AtMost: 1}, true,
 			`alarms of a: at most 1 × "b, fast"; measured 0, limit 0`},
 	} {
-		j := c.claim.evaluate(r)
-		assert.Equal(t, c.holds, j.Holds, c.text)
-		assert.Equal(t, c.text, j.Text)
-		assert.False(t, j.Unknown)
+		result := c.claim.evaluate(r)
+		assert.Equal(t, c.holds, result.Holds, c.text)
+		assert.Equal(t, c.text, result.Text)
+		assert.False(t, result.Unknown)
 	}
 	assert.True(t, Claim{Row: "c", Metric: "outage", AtMost: 1}.evaluate(r).Unknown)
 }

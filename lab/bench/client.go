@@ -17,8 +17,8 @@ const outageRate = 50
 // client describes an application that runs while a fault is injected. It has its own queue, and a producer
 // and a consumer on each of two paths: through the load balancer, and directly to the nodes.
 type client struct {
-	// peer selects go-rabbitmq instead of Warren's client library.
-	peer bool
+	// useGoRabbitMQ selects go-rabbitmq instead of Warren's client library.
+	useGoRabbitMQ bool
 	// placement selects the node that the client tries first when it connects directly to the nodes.
 	placement placement
 }
@@ -27,8 +27,8 @@ type client struct {
 type placement string
 
 const (
-	// onFirst is the first node of the cluster, regardless of where the leader is.
-	onFirst placement = ""
+	// onFirstNode is the first node of the cluster, regardless of where the leader is.
+	onFirstNode placement = ""
 	// onLeader is the leader's node.
 	onLeader placement = "-on-leader"
 	// onFollower is the node that precedes the leader's node in the list, so that a client that fails over
@@ -52,7 +52,7 @@ func (p placement) order(endpoints []string, leader int) []string {
 
 // name returns a name that distinguishes the queues and paths of clients that run at the same time.
 func (c client) name() string {
-	if c.peer {
+	if c.useGoRabbitMQ {
 		return "peer" + string(c.placement)
 	}
 	return "warren" + string(c.placement)
@@ -82,7 +82,7 @@ type runningClient interface {
 func (c client) start(
 	queue string, paths []traffic.Path, tlsConfig *tls.Config, recorder *history.Recorder,
 ) (runningClient, error) {
-	if !c.peer {
+	if !c.useGoRabbitMQ {
 		config := traffic.Config{Queue: queue, Paths: paths, Rate: outageRate, Size: 256, TLS: tlsConfig}
 		return traffic.Start(config, recorder)
 	}

@@ -50,7 +50,7 @@ esac`
 // result (p/3) has an unknown outcome.
 func TestPeerOutputIsRecorded(t *testing.T) {
 	recorder := history.NewRecorder("test")
-	processes := &peers{recorder: recorder}
+	processes := &peerSupervisor{recorder: recorder}
 	processes.record(strings.NewReader("attempt p/1\nnoise\nconfirmed p/1\nattempt p/2\nfailed p/2 connection "+
 		"lost\nattempt p/3\nconfirmed p/9\ndelivered p/1\n"),
 		"producer", "path")
@@ -68,7 +68,7 @@ func TestPeerOutputIsRecorded(t *testing.T) {
 
 func TestPlacementSelectsFirstEndpoint(t *testing.T) {
 	nodes := []string{"a", "b", "c"}
-	assert.Equal(t, nodes, onFirst.order(nodes, 1))
+	assert.Equal(t, nodes, onFirstNode.order(nodes, 1))
 	assert.Equal(t, []string{"b", "c", "a"}, onLeader.order(nodes, 1))
 	assert.Equal(t, []string{"c", "a", "b"}, onFollower.order(nodes, 0))
 	assert.NotEqual(t, client{placement: onLeader}.queue("q"), client{placement: onFollower}.queue("q"))

@@ -24,8 +24,8 @@ type Comparison struct {
 	Sides []Side
 	// Claims lists the performance targets that the results should meet.
 	Claims []Claim
-	// Once limits a long-running comparison to a single repetition.
-	Once bool
+	// RunOnce limits a long-running comparison to a single repetition.
+	RunOnce bool
 }
 
 // Metric is a measured quantity.

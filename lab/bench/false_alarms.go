@@ -43,7 +43,7 @@ func falseAlarms() Comparison {
 			"nodes that freeze for 2 s.",
 		Metrics: metrics,
 		Sides:   []Side{{Name: "Warren and stock", Measure: watchForAlarms}},
-		Once:    true,
+		RunOnce: true,
 	}
 	for _, m := range metrics {
 		comparison.Claims = append(comparison.Claims,
@@ -79,8 +79,8 @@ func watchForAlarms(ctx context.Context, b *Bench) error {
 	}
 	counters := []*alarmCounter{{row: rowWarren, cluster: b.testedCluster}, {row: rowStock, cluster: stock}}
 	for _, counter := range counters {
-		defer b.cleanUp(ctx, counter.end)
-		if err := counter.begin(ctx); err != nil {
+		defer b.cleanUp(ctx, counter.stop)
+		if err := counter.start(ctx); err != nil {
 			return err
 		}
 	}
@@ -111,17 +111,17 @@ type alarmCounter struct {
 	row     string
 	cluster *cluster.Cluster
 
-	rig        *rig
-	target     fault.Target
-	recorder   *history.Recorder
-	clients    runningClient
-	floodQueue traffic.Queue // the queue that overload floods with messages
-	began      time.Time
-	terms      map[string]float64 // the Raft term of each group at the start
+	rig          *rig
+	target       fault.Target
+	recorder     *history.Recorder
+	clients      runningClient
+	floodQueue   traffic.Queue // the queue that overload floods with messages
+	began        time.Time
+	initialTerms map[string]float64 // the Raft term of each group at the start
 }
 
-// begin starts a steady flow of messages, and records the start time and the current Raft terms.
-func (counter *alarmCounter) begin(ctx context.Context) error {
+// start starts a steady flow of messages, and records the start time and the current Raft terms.
+func (counter *alarmCounter) start(ctx context.Context) error {
 	counter.rig = newRig(counter.cluster, client{})
 	if err := counter.rig.WaitHealthy(ctx); err != nil {
 		return err
@@ -144,11 +144,11 @@ func (counter *alarmCounter) begin(ctx context.Context) error {
 		return err
 	}
 	counter.began = time.Now()
-	counter.terms, err = raftTerms(ctx, counter.cluster)
+	counter.initialTerms, err = raftTerms(ctx, counter.cluster)
 	return err
 }
 
-func (counter *alarmCounter) end(ctx context.Context) error {
+func (counter *alarmCounter) stop(ctx context.Context) error {
 	if counter.clients == nil {
 		return nil
 	}
@@ -164,7 +164,7 @@ func (counter *alarmCounter) count(ctx context.Context) (map[string]float64, err
 	}
 	values := map[string]float64{}
 	for group, term := range terms {
-		values[alarmElections] += term - counter.terms[group]
+		values[alarmElections] += term - counter.initialTerms[group]
 	}
 	for _, node := range counter.cluster.Nodes() {
 		log, err := counter.cluster.Logs(ctx, node.Container, counter.began, now)

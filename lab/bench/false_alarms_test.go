@@ -100,16 +100,16 @@ func TestInterruptedFreezeLeavesNoNodeFrozen(t *testing.T) {
 // Each log contains several lines about the same event, and each pattern must match only one of them.
 func TestAlarmsInLogs(t *testing.T) {
 	//nolint:lll // test data
-	node := `2026-11-23T03:04:40Z 2026-11-23 03:04:40.630761+00:00 [info] <0.886.0> rabbit on node rabbit@rabbit2 down
+	nodeLog := `2026-11-23T03:04:40Z 2026-11-23 03:04:40.630761+00:00 [info] <0.886.0> rabbit on node rabbit@rabbit2 down
 2026-11-23T03:04:40Z 2026-11-23 03:04:40.796795+00:00 [info] <0.886.0> node rabbit@rabbit2 down: connection_closed
 `
-	assert.Len(t, linkLost.FindAllString(node, -1), 1)
-	balancer := `2026-11-23T03:04:40Z [WARNING]  (9) : Server amqp/rabbit2 is DOWN, reason: Layer4 timeout, check duration: 501ms.
+	assert.Len(t, linkLost.FindAllString(nodeLog, -1), 1)
+	balancerLog := `2026-11-23T03:04:40Z [WARNING]  (9) : Server amqp/rabbit2 is DOWN, reason: Layer4 timeout, check duration: 501ms.
 2026-11-23T03:04:40Z Server amqp/rabbit2 is DOWN, reason: Layer4 timeout, check duration: 501ms.
 2026-11-23T03:04:40Z Server accepting/rabbit2 is DOWN, reason: Layer4 timeout, check duration: 501ms.
 2026-11-23T03:04:50Z Server amqp/rabbit2 is UP, reason: Layer4 check passed.
 `
-	assert.Len(t, serverDown.FindAllString(balancer, -1), 1)
+	assert.Len(t, serverDown.FindAllString(balancerLog, -1), 1)
 }
 
 func TestTermsInMetrics(t *testing.T) {

@@ -51,7 +51,7 @@ type route int
 // A client connects directly to the leader's node, directly to another node, or through the load balancer.
 const (
 	toLeader route = iota
-	toOther
+	toOtherNode
 	throughBalancer
 )
 
@@ -117,7 +117,7 @@ func (b *Bench) measureLoads(ctx context.Context, c *cluster.Cluster, loads ...l
 		meters[i] = &meter{}
 		l.start(loadCtx, group, c, queues[i].Name, meters[i])
 		_ = wait.Sleep(loadCtx, warmUp)
-		meters[i].gate.Lock()
+		meters[i].turnLock.Lock()
 	}
 	takeTurns(loadCtx, meters, b.LoadTime)
 	results := make([]loadResult, len(loads))
@@ -131,7 +131,7 @@ func (b *Bench) measureLoads(ctx context.Context, c *cluster.Cluster, loads ...l
 	}
 	stop()
 	for _, m := range meters {
-		m.gate.Unlock()
+		m.turnLock.Unlock()
 	}
 	if err := errors.Join(group.Wait(), lookupErr); err != nil && ctx.Err() == nil {
 		return nil, err
@@ -175,14 +175,14 @@ func takeTurns(ctx context.Context, meters []*meter, total time.Duration) {
 	}
 	for remaining := total; remaining > 0; remaining -= turn {
 		for _, m := range meters {
-			m.gate.Unlock()
+			m.turnLock.Unlock()
 			_ = wait.Sleep(ctx, switchoverTime)
 			began := time.Now()
 			m.counting.Store(true)
 			_ = wait.Sleep(ctx, min(turn, remaining))
 			m.counting.Store(false)
-			m.counted += time.Since(began)
-			m.gate.Lock()
+			m.countedTime += time.Since(began)
+			m.turnLock.Lock()
 		}
 	}
 }
@@ -193,7 +193,7 @@ func (l load) endpoint(c *cluster.Cluster) string {
 	switch {
 	case l.Path == throughBalancer:
 		return outputs.AMQPURL
-	case l.Path == toOther && len(outputs.AMQPURLs) > 1:
+	case l.Path == toOtherNode && len(outputs.AMQPURLs) > 1:
 		return outputs.AMQPURLs[(l.Leader+1)%len(outputs.AMQPURLs)]
 	}
 	return outputs.AMQPURLs[l.Leader]
@@ -204,10 +204,10 @@ func (l load) body() []byte { return []byte(strings.Repeat("x", l.Size)) }
 
 // meter counts the confirms and deliveries during a load's turns.
 type meter struct {
-	gate                 sync.RWMutex // locked while it is not the load's turn
+	turnLock             sync.RWMutex // locked while it is not the load's turn
 	counting             atomic.Bool
 	confirmed, delivered atomic.Int64
-	counted              time.Duration
+	countedTime          time.Duration
 
 	mu        sync.Mutex
 	latencies []time.Duration
@@ -215,8 +215,8 @@ type meter struct {
 
 // awaitTurn blocks until a producer may publish its next message. It returns false if ctx is done.
 func (m *meter) awaitTurn(ctx context.Context) bool {
-	m.gate.RLock()
-	defer m.gate.RUnlock()
+	m.turnLock.RLock()
+	defer m.turnLock.RUnlock()
 	return ctx.Err() == nil
 }
 
@@ -241,7 +241,7 @@ func (m *meter) deliver() {
 
 // values returns the values of loadMetrics and deliveredRate, keyed by metric name.
 func (m *meter) values() map[string]float64 {
-	elapsed := m.counted.Seconds()
+	elapsed := m.countedTime.Seconds()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	latency := checker.Percentiles(m.latencies)

@@ -25,14 +25,14 @@ func TestTakingTurnsCancelsOutBrokerSlowdown(t *testing.T) {
 		var producers sync.WaitGroup
 		for i, cost := range []time.Duration{time.Millisecond, 1250 * time.Microsecond} {
 			m := meters[i]
-			m.gate.Lock()
+			m.turnLock.Lock()
 			producers.Go(func() {
 				for ctx.Err() == nil {
 					time.Sleep(cost * time.Duration(slowdown.Load()))
 					// Do not block on the lock, because synctest's clock does not advance while a goroutine waits for a
 					// mutex.
-					if m.gate.TryRLock() {
-						m.gate.RUnlock()
+					if m.turnLock.TryRLock() {
+						m.turnLock.RUnlock()
 						m.confirm(cost)
 					}
 				}
@@ -41,7 +41,7 @@ func TestTakingTurnsCancelsOutBrokerSlowdown(t *testing.T) {
 		takeTurns(ctx, meters, total)
 		stop()
 		producers.Wait()
-		assert.Equal(t, total, meters[0].counted)
+		assert.Equal(t, total, meters[0].countedTime)
 		assert.InDelta(t, 0.8, meters[1].values()["confirmed"]/meters[0].values()["confirmed"], 0.01)
 	})
 }

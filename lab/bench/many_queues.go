@@ -17,14 +17,14 @@ import (
 
 // These are the metrics of the many-queues comparison. Each duration is the longest pause of any queue.
 var (
-	pauseKilled    = Metric{Name: "node killed", Unit: Seconds}
-	pauseReturning = Metric{Name: "node coming back", Unit: Seconds}
-	pauseIsolated  = Metric{Name: "node isolated", Unit: Seconds}
-	pauseFrozen    = Metric{Name: "node frozen", Unit: Seconds}
-	pauseRolling   = Metric{Name: "roll", Unit: Seconds}
-	termsPerLeader = Metric{Name: "terms per 100 leaders lost", Unit: Times}
-	busyProcessors = Metric{Name: "processors busy without a fault", Unit: Percent}
-	lostMessages   = Metric{Name: "lost", Unit: Messages}
+	pauseKilled        = Metric{Name: "node killed", Unit: Seconds}
+	pauseRejoining     = Metric{Name: "node coming back", Unit: Seconds}
+	pauseIsolated      = Metric{Name: "node isolated", Unit: Seconds}
+	pauseFrozen        = Metric{Name: "node frozen", Unit: Seconds}
+	pauseRolling       = Metric{Name: "roll", Unit: Seconds}
+	termsPer100Leaders = Metric{Name: "terms per 100 leaders lost", Unit: Times}
+	baselineCPU        = Metric{Name: "processors busy without a fault", Unit: Percent}
+	lostMessages       = Metric{Name: "lost", Unit: Messages}
 )
 
 const (
@@ -52,10 +52,10 @@ func manyQueues(o Options) Comparison {
 		Description: "The longest time without a confirm on any queue, while all queues are active. A node is " +
 			"killed up to three times at each size. The other faults are injected once, and are skipped with a " +
 			"single queue.",
-		Metrics: []Metric{pauseKilled, pauseReturning, pauseIsolated, pauseFrozen, pauseRolling,
-			termsPerLeader, busyProcessors, lostMessages},
-		Sides: []Side{{Name: sideWarren, Measure: warren.measure}, {Name: sideStock, Measure: stock.measure}},
-		Once:  true,
+		Metrics: []Metric{pauseKilled, pauseRejoining, pauseIsolated, pauseFrozen, pauseRolling,
+			termsPer100Leaders, baselineCPU, lostMessages},
+		Sides:   []Side{{Name: sideWarren, Measure: warren.measure}, {Name: sideStock, Measure: stock.measure}},
+		RunOnce: true,
 	}
 	for _, n := range sizes {
 		atMost := func(m Metric, ratio float64) {
@@ -71,14 +71,14 @@ func manyQueues(o Options) Comparison {
 			atMost(pauseKilled, 1.1)
 		}
 		if n > 1 {
-			for _, m := range []Metric{pauseReturning, pauseIsolated, pauseFrozen, pauseRolling} {
+			for _, m := range []Metric{pauseRejoining, pauseIsolated, pauseFrozen, pauseRolling} {
 				atMost(m, 1.1)
 			}
 		}
 		// In a three-node cluster, each term has at most two votes besides the candidate's own. A limit of 250
 		// terms per 100 lost leaders therefore allows five votes per lost leader. The second target allows no
 		// lost messages.
-		c.Claims = append(c.Claims, Claim{Row: warren.row(n), Metric: termsPerLeader.Name, AtMost: 250},
+		c.Claims = append(c.Claims, Claim{Row: warren.row(n), Metric: termsPer100Leaders.Name, AtMost: 250},
 			Claim{Row: warren.row(n), Metric: lostMessages.Name})
 	}
 	return c
@@ -95,7 +95,7 @@ type failoverSide struct {
 func (s failoverSide) row(queues int) string { return fmt.Sprintf("%s, queues: %d", s.name, queues) }
 
 func (s failoverSide) measure(ctx context.Context, b *Bench) error {
-	stack, err := b.newScratch(ctx, largeNodes, detectionSetting(s.detection))
+	stack, err := b.newScratch(ctx, largeMemorySetting, detectionSetting(s.detection))
 	if err != nil {
 		return err
 	}
@@ -121,15 +121,15 @@ func (s failoverSide) measure(ctx context.Context, b *Bench) error {
 
 // failoverRun injects the faults at one queue count, under continuous traffic.
 type failoverRun struct {
-	bench    *Bench
-	stack    *scratchStack
-	row      string
-	workload traffic.Workload
-	windows  []window
+	bench        *Bench
+	stack        *scratchStack
+	row          string
+	workload     traffic.Workload
+	pauseWindows []pauseWindow
 }
 
-// window is a time span whose longest pause in confirms is recorded as a value of metric.
-type window struct {
+// pauseWindow is a time span whose longest pause in confirms is recorded as a value of metric.
+type pauseWindow struct {
 	metric   Metric
 	from, to time.Time
 }
@@ -155,7 +155,7 @@ func (r *failoverRun) measure(ctx context.Context) error {
 		Name: r.row, Before: checker.RateWindow, Timeout: stallTimeout, Drain: drainTimeout,
 	}.Do(context.WithoutCancel(ctx), func() error {
 		faultErr = r.injectFaults(ctx)
-		if len(r.windows) == 0 {
+		if len(r.pauseWindows) == 0 {
 			return faultErr
 		}
 		return nil
@@ -167,7 +167,7 @@ func (r *failoverRun) measure(ctx context.Context) error {
 		return err
 	}
 
-	for _, w := range r.windows {
+	for _, w := range r.pauseWindows {
 		span := history.Span{From: w.from.Sub(h.Started), To: w.to.Sub(h.Started)}
 		r.record(w.metric, checker.LongestPause(h, span).Seconds())
 	}
@@ -180,12 +180,12 @@ func (r *failoverRun) measure(ctx context.Context) error {
 }
 
 func (r *failoverRun) injectFaults(ctx context.Context) error {
-	busy := cpuUsage(func() { _ = wait.Sleep(ctx, 5*time.Second) })
+	cpuPercent := cpuUsage(func() { _ = wait.Sleep(ctx, 5*time.Second) })
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	r.record(busyProcessors, busy)
-	if busy >= saturatedCPUPercent && r.workload.Queue.Count > ordinaryQueueCount {
+	r.record(baselineCPU, cpuPercent)
+	if cpuPercent >= saturatedCPUPercent && r.workload.Queue.Count > ordinaryQueueCount {
 		return errCPUSaturated
 	}
 	for _, name := range r.bench.Faults {
@@ -220,14 +220,14 @@ func (r *failoverRun) kill(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		r.windows = append(r.windows, window{pauseKilled, killedAt, restartedAt},
-			window{pauseReturning, restartedAt, time.Now()})
+		r.pauseWindows = append(r.pauseWindows, pauseWindow{pauseKilled, killedAt, restartedAt},
+			pauseWindow{pauseRejoining, restartedAt, time.Now()})
 		after, err := r.sumTerms(ctx, "")
 		if err != nil {
 			return err
 		}
 		// The leaders were spread evenly, so the killed node hosted about a third of them.
-		r.record(termsPerLeader, 100*(after-before)/max(1, float64(r.workload.Queue.Count)/3))
+		r.record(termsPer100Leaders, 100*(after-before)/max(1, float64(r.workload.Queue.Count)/3))
 	}
 	return nil
 }
@@ -242,7 +242,7 @@ func (r *failoverRun) disconnect(ctx context.Context, name string, metric Metric
 	if err != nil {
 		return err
 	}
-	r.windows = append(r.windows, window{metric, injectedAt, time.Now()})
+	r.pauseWindows = append(r.pauseWindows, pauseWindow{metric, injectedAt, time.Now()})
 	return nil
 }
 
@@ -252,7 +252,7 @@ func (r *failoverRun) rollingRestart(ctx context.Context) error {
 	if err := r.stack.rollingRestart(ctx); err != nil {
 		return err
 	}
-	r.windows = append(r.windows, window{pauseRolling, began, time.Now()})
+	r.pauseWindows = append(r.pauseWindows, pauseWindow{pauseRolling, began, time.Now()})
 	return nil
 }
 
@@ -298,6 +298,6 @@ func (r *failoverRun) sumTerms(ctx context.Context, prelude string) (float64, er
 func (r *failoverRun) inject(ctx context.Context, name string) (injected, healed time.Time, err error) {
 	r.bench.logf("  %s: %s", r.row, name)
 	injected = time.Now()
-	healed, err = injectAndHeal(ctx, r.stack.cluster, name, r.workload.Queue.Name, r.bench.Cut)
+	healed, err = injectAndHeal(ctx, r.stack.cluster, name, r.workload.Queue.Name, r.bench.FaultDuration)
 	return injected, healed, err
 }

@@ -57,15 +57,16 @@ func outages() []Comparison {
 		"The load balancer is killed, and started again after a while.",
 		Claim{Row: rowWarren, Metric: "confirms, any node", AtMost: 0.25},
 		Claim{Row: rowWarren, Metric: "deliveries, any node", AtMost: 0.25},
-		Claim{Row: rowWarren, Metric: afterRestart.Name, AtMost: 0.3},
+		Claim{Row: rowWarren, Metric: confirmedAfterRestart.Name, AtMost: 0.3},
 		Claim{Row: rowWarren, Metric: deliveredAfterRestart.Name, AtMost: 0.8})
-	balancerKilled.Metrics = slices.Concat(balancerKilled.Metrics, []Metric{afterRestart, deliveredAfterRestart})
+	balancerKilled.Metrics = slices.Concat(balancerKilled.Metrics,
+		[]Metric{confirmedAfterRestart, deliveredAfterRestart})
 	leaderKilled := outage("leader-killed", "The leader's node is killed (SIGKILL).",
 		outageClaims(0.3, 0.6)...)
 	leaderKilled.Claims = append(leaderKilled.Claims,
 		Claim{Row: rowWarren, Metric: "confirms, any node", Against: rowStock, AtMost: 0.5})
 	for _, c := range []*Comparison{&leaderKilled, &isolated} {
-		c.Metrics = slices.Concat(c.Metrics, breakdownMetrics)
+		c.Metrics = slices.Concat(c.Metrics, phaseMetrics)
 	}
 	rolling := outage("rolling-restart", "Every node is restarted gracefully, one after the other.",
 		outageClaims(1, 1)...)
@@ -82,32 +83,33 @@ func outages() []Comparison {
 
 // These metrics measure the remaining outage after a restarted load balancer accepts clients again.
 var (
-	afterRestart          = Metric{Name: "confirms, after its restart", Unit: Seconds}
+	confirmedAfterRestart = Metric{Name: "confirms, after its restart", Unit: Seconds}
 	deliveredAfterRestart = Metric{Name: "deliveries, after its restart", Unit: Seconds}
 )
 
 // outageClaims returns the targets for Warren's outages. anyNode and balanced are the longest allowed gaps
 // in confirms, in seconds, for direct connections and through the load balancer. Gaps in deliveries may be
 // half a second longer.
-func outageClaims(anyNode, balanced float64) []Claim {
+func outageClaims(anyNode, viaBalancer float64) []Claim {
 	const deliveryAllowance = 0.5
 	return []Claim{
 		{Row: rowWarren, Metric: "confirms, any node", AtMost: anyNode},
-		{Row: rowWarren, Metric: "confirms, load balancer", AtMost: balanced},
+		{Row: rowWarren, Metric: "confirms, load balancer", AtMost: viaBalancer},
 		{Row: rowWarren, Metric: "deliveries, any node", AtMost: anyNode + deliveryAllowance},
-		{Row: rowWarren, Metric: "deliveries, load balancer", AtMost: balanced + deliveryAllowance},
+		{Row: rowWarren, Metric: "deliveries, load balancer", AtMost: viaBalancer + deliveryAllowance},
 	}
 }
 
 // outage returns a comparison of three sides under the named fault: Warren's client with Warren's settings,
 // go-rabbitmq with Warren's settings, and Warren's client with stock settings.
 func outage(name, description string, claims ...Claim) Comparison {
-	start := onFirst
-	warren := []outageRow{{rowWarren, client{placement: start}}}
+	startNode := onFirstNode
+	warren := []outageRow{{rowWarren, client{placement: startNode}}}
 	if name == "leader-isolated" {
 		// With this fault, the outage depends more on the client's node than on the client library.
-		start = onFollower
-		warren = []outageRow{{rowWarren, client{placement: start}}, {rowOnIsolated, client{placement: onLeader}}}
+		startNode = onFollower
+		warren = []outageRow{{rowWarren, client{placement: startNode}},
+			{rowOnIsolated, client{placement: onLeader}}}
 	}
 
 	type opener = func(*Bench, context.Context) (*cluster.Cluster, error)
@@ -126,8 +128,9 @@ func outage(name, description string, claims ...Claim) Comparison {
 		Metrics:     outageMetrics,
 		Sides: []Side{
 			side(sideWarren, (*Bench).clusterUnderTest, warren...),
-			side("go-rabbitmq", (*Bench).clusterUnderTest, outageRow{rowPeer, client{peer: true, placement: start}}),
-			side(sideStock, (*Bench).controlCluster, outageRow{rowStock, client{placement: start}}),
+			side("go-rabbitmq", (*Bench).clusterUnderTest,
+				outageRow{rowPeer, client{useGoRabbitMQ: true, placement: startNode}}),
+			side(sideStock, (*Bench).controlCluster, outageRow{rowStock, client{placement: startNode}}),
 		},
 		Claims: claims,
 	}
@@ -150,7 +153,7 @@ func (b *Bench) measureOutage(ctx context.Context, c *cluster.Cluster, name stri
 	if err := f.Available(c); err != nil && !errors.Is(err, fault.ErrAvailabilityUnknown) {
 		return skipError(fmt.Sprintf("the cluster does not support the fault %s: %v", name, err))
 	}
-	if rows[0].client.peer && c.TLS() != nil {
+	if rows[0].client.useGoRabbitMQ && c.TLS() != nil {
 		return skipError("the go-rabbitmq client of this benchmark does not support TLS: measure a stack with " +
 			"warren:tls off")
 	}
@@ -161,7 +164,7 @@ func (b *Bench) measureOutage(ctx context.Context, c *cluster.Cluster, name stri
 	var hold time.Duration
 	switch name {
 	case "leader-isolated":
-		hold = b.Cut
+		hold = b.FaultDuration
 	case "load-balancer-killed":
 		f.Inject = rig.watchBalancer(f.Inject)
 	}
@@ -187,7 +190,7 @@ const drainTimeout = 12 * time.Second
 func (c client) limits() scenario.Limits {
 	limits := scenario.DefaultLimits()
 	limits.Healthy = stallTimeout
-	if c.peer {
+	if c.useGoRabbitMQ {
 		limits.CoolDown = 7 * time.Second
 		limits.Drain = drainTimeout
 	}
@@ -203,17 +206,17 @@ func outageValues(
 	for _, p := range v.Paths {
 		paths[p.Path] = p
 	}
-	anyNode, balanced := paths[c.path(history.AnyNode)], paths[c.path(history.LoadBalancer)]
+	anyNode, viaBalancer := paths[c.path(history.AnyNode)], paths[c.path(history.LoadBalancer)]
 	values := map[string]float64{
 		"confirms, any node":        anyNode.Confirms.Longest.Length().Seconds(),
-		"confirms, load balancer":   balanced.Confirms.Longest.Length().Seconds(),
+		"confirms, load balancer":   viaBalancer.Confirms.Longest.Length().Seconds(),
 		"deliveries, any node":      anyNode.Deliveries.Longest.Length().Seconds(),
-		"deliveries, load balancer": balanced.Deliveries.Longest.Length().Seconds(),
+		"deliveries, load balancer": viaBalancer.Deliveries.Longest.Length().Seconds(),
 		"lost":                      float64(countLost(h, c)),
 	}
 	if balancerBackAt > 0 {
-		values[afterRestart.Name] = max(0, (balanced.Confirms.Longest.To - balancerBackAt).Seconds())
-		values[deliveredAfterRestart.Name] = max(0, (balanced.Deliveries.Longest.To - balancerBackAt).Seconds())
+		values[confirmedAfterRestart.Name] = max(0, (viaBalancer.Confirms.Longest.To - balancerBackAt).Seconds())
+		values[deliveredAfterRestart.Name] = max(0, (viaBalancer.Deliveries.Longest.To - balancerBackAt).Seconds())
 	}
 	return values
 }

@@ -12,13 +12,13 @@ import (
 // that the leader is down. Election lasts until there is a new leader. The last phase lasts until the
 // client receives its next confirm, and is measured on both paths.
 var (
-	partDetection = Metric{Name: "until noticed", Unit: Seconds}
-	partElection  = Metric{Name: "then until elected", Unit: Seconds}
-	partAnyNode   = Metric{Name: "then until confirmed, any node", Unit: Seconds}
-	partBalanced  = Metric{Name: "then until confirmed, load balancer", Unit: Seconds}
+	phaseDetection       = Metric{Name: "until noticed", Unit: Seconds}
+	phaseElection        = Metric{Name: "then until elected", Unit: Seconds}
+	phaseConfirmAnyNode  = Metric{Name: "then until confirmed, any node", Unit: Seconds}
+	phaseConfirmBalancer = Metric{Name: "then until confirmed, load balancer", Unit: Seconds}
 )
 
-var breakdownMetrics = []Metric{partDetection, partElection, partAnyNode, partBalanced}
+var phaseMetrics = []Metric{phaseDetection, phaseElection, phaseConfirmAnyNode, phaseConfirmBalancer}
 
 // raftEvent matches a log line that reports a node going down or a queue electing a leader. It captures the
 // timestamp and, for an election, the queue name.
@@ -26,7 +26,7 @@ var raftEvent = regexp.MustCompile(
 	`(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+[+-]\d\d:\d\d) \[\w+\] <[^>]*> ` +
 		`(?:node \S+ down: |queue '([^']*)' in vhost '[^']*': .* -> leader in term)`)
 
-const raftTime = "2006-01-02 15:04:05.999999-07:00"
+const logTimeLayout = "2006-01-02 15:04:05.999999-07:00"
 
 // splitOutage returns the duration in seconds of each phase of a client's outage, keyed by metric name. It
 // returns nil if the node logs do not show an election.
@@ -38,7 +38,7 @@ func splitOutage(h history.History, logs []report.Log, c client, queue string) m
 	var noticedAt, electedAt time.Duration
 	for _, log := range logs {
 		for _, match := range raftEvent.FindAllStringSubmatch(log.Text, -1) {
-			instant, err := time.Parse(raftTime, match[1])
+			instant, err := time.Parse(logTimeLayout, match[1])
 			offset := instant.Sub(h.Started)
 			switch {
 			case err != nil || offset < faultStart:
@@ -52,15 +52,15 @@ func splitOutage(h history.History, logs []report.Log, c client, queue string) m
 	if noticedAt == 0 || electedAt < noticedAt {
 		return nil
 	}
-	parts := map[string]float64{partElection.Name: (electedAt - noticedAt).Seconds()}
+	phases := map[string]float64{phaseElection.Name: (electedAt - noticedAt).Seconds()}
 	if last, next := confirmsAround(h, c.path(history.AnyNode), electedAt); next > 0 {
-		parts[partDetection.Name] = max(0, (noticedAt - last).Seconds())
-		parts[partAnyNode.Name] = (next - electedAt).Seconds()
+		phases[phaseDetection.Name] = max(0, (noticedAt - last).Seconds())
+		phases[phaseConfirmAnyNode.Name] = (next - electedAt).Seconds()
 	}
 	if _, next := confirmsAround(h, c.path(history.LoadBalancer), electedAt); next > 0 {
-		parts[partBalanced.Name] = (next - electedAt).Seconds()
+		phases[phaseConfirmBalancer.Name] = (next - electedAt).Seconds()
 	}
-	return parts
+	return phases
 }
 
 // confirmsAround returns the times of the last confirm before moment and the first confirm after it on the

@@ -15,12 +15,12 @@ import (
 const ms = time.Millisecond
 
 func TestOutageIsTheLongestPauseOfAClientsPaths(t *testing.T) {
-	anyNode, balanced := client{}.path(history.AnyNode), client{}.path(history.LoadBalancer)
+	anyNode, viaBalancer := client{}.path(history.AnyNode), client{}.path(history.LoadBalancer)
 	h := history.History{
-		Paths: []string{anyNode, balanced, client{peer: true}.path(history.AnyNode)}, Drained: true,
+		Paths: []string{anyNode, viaBalancer, client{useGoRabbitMQ: true}.path(history.AnyNode)}, Drained: true,
 		Traffic: history.Span{To: 1000 * ms},
 	}
-	confirmed := func(path, id string, at time.Duration, delivered bool) {
+	addConfirmed := func(path, id string, at time.Duration, delivered bool) {
 		h.Publishes = append(h.Publishes,
 			history.Publish{ID: id, Path: path, At: at, Done: at, Outcome: history.Confirmed})
 		if delivered {
@@ -33,27 +33,27 @@ func TestOutageIsTheLongestPauseOfAClientsPaths(t *testing.T) {
 	for i := range 10 {
 		at := time.Duration(i+1) * 100 * ms
 		if at < 300*ms || at > 600*ms {
-			confirmed(anyNode, "a"+at.String(), at, true)
+			addConfirmed(anyNode, "a"+at.String(), at, true)
 		}
 		if at < 200*ms || at > 800*ms {
-			confirmed(balanced, "b"+at.String(), at, at != 900*ms)
+			addConfirmed(viaBalancer, "b"+at.String(), at, at != 900*ms)
 		}
-		confirmed(client{peer: true}.path(history.AnyNode), "p"+at.String(), at, false)
+		addConfirmed(client{useGoRabbitMQ: true}.path(history.AnyNode), "p"+at.String(), at, false)
 	}
 	values := outageValues(checker.Check(h, nil), h, client{}, 850*ms)
 	assert.InDelta(t, 0.5, values["confirms, any node"], 1e-9)
 	assert.InDelta(t, 0.8, values["confirms, load balancer"], 1e-9)
 	assert.InDelta(t, 0.9, values["deliveries, load balancer"], 1e-9)
-	assert.InDelta(t, 0.05, values[afterRestart.Name], 1e-9)
+	assert.InDelta(t, 0.05, values[confirmedAfterRestart.Name], 1e-9)
 	assert.Equal(t, 1.0, values["lost"], "messages lost by the other client must not be counted")
-	assert.NotContains(t, outageValues(checker.Check(h, nil), h, client{}, 0), afterRestart.Name)
+	assert.NotContains(t, outageValues(checker.Check(h, nil), h, client{}, 0), confirmedAfterRestart.Name)
 }
 
 // RabbitMQ may take minutes to redeliver messages that it sent to a consumer that has disappeared. Only
 // go-rabbitmq, which may lose messages, therefore gets the short drain timeout.
 func TestWarrenClientUsesFullDrainTimeout(t *testing.T) {
 	assert.Equal(t, scenario.DefaultLimits().Drain, client{}.limits().Drain)
-	assert.Equal(t, drainTimeout, client{peer: true}.limits().Drain)
+	assert.Equal(t, drainTimeout, client{useGoRabbitMQ: true}.limits().Drain)
 }
 
 func TestBalancerRecoveryTime(t *testing.T) {
@@ -88,10 +88,10 @@ func TestSplitOutageIntoPhases(t *testing.T) {
 			})
 		}
 	}
-	parts := splitOutage(h, logs, client{}, "q")
-	assert.InDelta(t, 0.040, parts[partDetection.Name], 1e-6)
-	assert.InDelta(t, 0.150, parts[partElection.Name], 1e-6)
-	assert.InDelta(t, 0.010, parts[partAnyNode.Name], 1e-6)
-	assert.InDelta(t, 0.210, parts[partBalanced.Name], 1e-6)
+	phases := splitOutage(h, logs, client{}, "q")
+	assert.InDelta(t, 0.040, phases[phaseDetection.Name], 1e-6)
+	assert.InDelta(t, 0.150, phases[phaseElection.Name], 1e-6)
+	assert.InDelta(t, 0.010, phases[phaseConfirmAnyNode.Name], 1e-6)
+	assert.InDelta(t, 0.210, phases[phaseConfirmBalancer.Name], 1e-6)
 	assert.Empty(t, splitOutage(h, nil, client{}, "q"))
 }

@@ -53,7 +53,7 @@ const (
 
 // peerSupervisor runs processes of the go-rabbitmq client in lab/bench/peer, and records the events that
 // they print to standard output. A process that exits on its own is restarted.
-type peers struct {
+type peerSupervisor struct {
 	program, queue string
 	recorder       *history.Recorder
 
@@ -62,10 +62,10 @@ type peers struct {
 }
 
 // startPeers starts a consumer and a producer for every path.
-func startPeers(program, queue string, paths []traffic.Path, recorder *history.Recorder) *peers {
+func startPeers(program, queue string, paths []traffic.Path, recorder *history.Recorder) *peerSupervisor {
 	producerCtx, stopProducers := context.WithCancel(context.Background())
 	consumerCtx, stopConsumers := context.WithCancel(context.Background())
-	p := &peers{
+	p := &peerSupervisor{
 		program: program, queue: queue, recorder: recorder,
 		stopProducers: stopProducers, stopConsumers: stopConsumers,
 	}
@@ -77,7 +77,7 @@ func startPeers(program, queue string, paths []traffic.Path, recorder *history.R
 }
 
 // supervise runs a client and restarts it whenever it exits, until ctx is done.
-func (p *peers) supervise(ctx context.Context, path traffic.Path, role string) {
+func (p *peerSupervisor) supervise(ctx context.Context, path traffic.Path, role string) {
 	name := map[string]string{produce: "producer ", consume: "consumer "}[role] + path.Name
 	for generation := 1; ctx.Err() == nil; generation++ {
 		if generation > 1 {
@@ -91,7 +91,9 @@ func (p *peers) supervise(ctx context.Context, path traffic.Path, role string) {
 
 // runOnce runs a client until it exits, and records its events. It always returns an error that describes
 // the exit.
-func (p *peers) runOnce(ctx context.Context, path traffic.Path, role, name string, generation int) error {
+func (p *peerSupervisor) runOnce(
+	ctx context.Context, path traffic.Path, role, name string, generation int,
+) error {
 	args := []string{role, p.queue}
 	// Each generation uses a different prefix, so that message IDs stay unique after a restart.
 	if role == produce {
@@ -121,7 +123,7 @@ func (p *peers) runOnce(ctx context.Context, path traffic.Path, role, name strin
 }
 
 // record reads one event per line and adds it to the history, until the end of the input.
-func (p *peers) record(events io.Reader, name, path string) {
+func (p *peerSupervisor) record(events io.Reader, name, path string) {
 	attempts := map[string]history.Attempt{}
 	lines := bufio.NewScanner(events)
 	for lines.Scan() {
@@ -149,14 +151,14 @@ func (p *peers) record(events io.Reader, name, path string) {
 
 // StopProducers stops the producers. The outcome of any message that they have not yet reported as
 // confirmed or failed remains unknown.
-func (p *peers) StopProducers(context.Context) error {
+func (p *peerSupervisor) StopProducers(context.Context) error {
 	p.stopProducers()
 	p.producers.Wait()
 	return nil
 }
 
 // Close stops the producers and then the consumers.
-func (p *peers) Close(ctx context.Context) error {
+func (p *peerSupervisor) Close(ctx context.Context) error {
 	err := p.StopProducers(ctx)
 	p.stopConsumers()
 	p.consumers.Wait()

@@ -35,8 +35,8 @@ func declareQueues(ctx context.Context, c *cluster.Cluster, queues ...traffic.Qu
 	return group.Wait()
 }
 
-// sweepQueues deletes all benchmark queues.
-func sweepQueues(ctx context.Context, c *cluster.Cluster) error {
+// deleteBenchmarkQueues deletes all benchmark queues.
+func deleteBenchmarkQueues(ctx context.Context, c *cluster.Cluster) error {
 	return retry(ctx, func(ctx context.Context) error { return traffic.Sweep(ctx, c, queuePrefix) })
 }
 

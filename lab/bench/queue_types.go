@@ -19,8 +19,8 @@ import (
 
 // These metrics are measured for each queue type in addition to throughput.
 var (
-	outageOfType = Metric{Name: "outage, node killed", Unit: Seconds}
-	lostWithDisk = Metric{Name: "lost with a disk", Unit: Percent}
+	killOutage      = Metric{Name: "outage, node killed", Unit: Seconds}
+	diskLossPercent = Metric{Name: "lost with a disk", Unit: Percent}
 )
 
 // queueTypes measures the speed and safety of each queue type, so that the results can be compared with the
@@ -37,16 +37,16 @@ func queueTypes() Comparison {
 		Description: "For each queue type: the confirm rate of one producer, the longest time without a confirm " +
 			"when the leader's node is killed, and the share of queued messages that is lost when that node loses " +
 			"its disk.",
-		Metrics: []Metric{loadMetrics[0], loadMetrics[1], outageOfType, lostWithDisk},
+		Metrics: []Metric{loadMetrics[0], loadMetrics[1], killOutage, diskLossPercent},
 		Sides: []Side{
 			queueTypesSide("4.3", topology.DefaultImage, quorum, stream, classic),
 			queueTypesSide("3.10", topology.ImagePrefix+"rabbitmq:3.10", quorum, stream, classic, mirrored),
 		},
 		Claims: []Claim{
-			{Row: "quorum, 4.3", Metric: lostWithDisk.Name},
-			{Row: "stream, 4.3", Metric: lostWithDisk.Name},
+			{Row: "quorum, 4.3", Metric: diskLossPercent.Name},
+			{Row: "stream, 4.3", Metric: diskLossPercent.Name},
 		},
-		Once: true,
+		RunOnce: true,
 	}
 }
 
@@ -119,8 +119,8 @@ func (t queueType) measure(ctx context.Context, b *Bench, s *scratchStack) (map[
 	if err != nil {
 		return nil, err
 	}
-	values[outageOfType.Name] = checker.Check(killHistory, nil).Overall.Confirms.Longest.Length().Seconds()
-	values[lostWithDisk.Name] = percentOfBacklogLost(replaceHistory, removedAt)
+	values[killOutage.Name] = checker.Check(killHistory, nil).Overall.Confirms.Longest.Length().Seconds()
+	values[diskLossPercent.Name] = percentOfBacklogLost(replaceHistory, removedAt)
 	return values, nil
 }
 

@@ -86,7 +86,9 @@ func discNodes(c *cluster.Cluster) []topology.NodeOutput {
 }
 
 // Clear implements scenario.Rig.
-func (r *rig) Clear(ctx context.Context, _ fault.Target) error { return sweepQueues(ctx, r.Cluster) }
+func (r *rig) Clear(ctx context.Context, _ fault.Target) error {
+	return deleteBenchmarkQueues(ctx, r.Cluster)
+}
 
 // Start implements scenario.Rig.
 func (r *rig) Start(_ fault.Target, recorder *history.Recorder) (scenario.RunningTraffic, error) {
@@ -173,7 +175,7 @@ func (r *rig) watchBalancer(inject injectFunc) injectFunc {
 		}
 		running := r.running
 		running.watchers.Go(func() {
-			if err := waitForHandshake(running.watchCtx, c.GreetBalanced); err == nil {
+			if err := waitForHandshake(running.watchCtx, c.CheckBalancerAMQP); err == nil {
 				running.recorder.Event(history.Note, history.LoadBalancer, balancerBackEvent)
 			}
 		})
@@ -203,7 +205,7 @@ const (
 // waitForHandshake calls handshake repeatedly and returns nil as soon as one call succeeds. It starts new
 // attempts without waiting for earlier ones, because an attempt made slightly too early may hang while a
 // later attempt succeeds.
-func waitForHandshake(ctx context.Context, greet func(context.Context) error) error {
+func waitForHandshake(ctx context.Context, handshake func(context.Context) error) error {
 	var probes sync.WaitGroup
 	defer probes.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -221,7 +223,7 @@ func waitForHandshake(ctx context.Context, greet func(context.Context) error) er
 			probes.Go(func() {
 				ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 				defer cancel()
-				if greet(ctx) == nil {
+				if handshake(ctx) == nil {
 					select {
 					case answered <- struct{}{}:
 					default: // Another probe has already succeeded.

@@ -32,9 +32,9 @@ const replacedNode = 1
 // scaled returns n multiplied by scale, but at least 1.
 func scaled(n int, scale float64) int { return max(1, int(float64(n)*scale)) }
 
-// repairs measures the time and memory that a heavily loaded cluster needs to recover from a killed node, a
-// rolling restart and a lost volume.
-func repairs(scale float64) Comparison {
+// repairTimes measures the time and memory that a heavily loaded cluster needs to recover from a killed
+// node, a rolling restart and a lost volume.
+func repairTimes(scale float64) Comparison {
 	c := Comparison{
 		Name: "sizes/repairs",
 		Description: "Three nodes with 3 GiB of memory each are filled. Then one node is killed and started, " +
@@ -42,24 +42,24 @@ func repairs(scale float64) Comparison {
 			"all replicas and clients are back.",
 		Metrics: []Metric{peakMemory, timeToFill, timeToBoot, timeToRestartAll, timeToReplaceVolume,
 			lostMessages},
-		Once: true,
+		RunOnce: true,
 	}
-	add := func(side string, data contents) {
+	add := func(side string, data clusterContents) {
 		c.Sides = append(c.Sides, Side{Name: side, Measure: func(ctx context.Context, b *Bench) error {
 			return b.measureRepairs(ctx, data)
 		}})
 		c.Claims = append(c.Claims, Claim{Row: data.String(), Metric: lostMessages.Name})
 	}
-	add("small-messages", backlog{messages: scaled(5_000_000, scale), size: smallMessage})
+	add("small-messages", backlog{messages: scaled(5_000_000, scale), size: smallMessageSize})
 	add("large-messages", backlog{messages: scaled(5_000, scale), size: 1_000_000})
 	add("connections", &connections{count: scaled(10_000, scale)})
 	add("classic-queues", classicQueues(scaled(10_000, scale)))
 	return c
 }
 
-func (b *Bench) measureRepairs(ctx context.Context, data contents) error {
+func (b *Bench) measureRepairs(ctx context.Context, data clusterContents) error {
 	// Deploy a new stack, because nodes retain the memory that a previous measurement allocated.
-	s, err := b.newScratch(ctx, largeNodes)
+	s, err := b.newScratch(ctx, largeMemorySetting)
 	if err != nil {
 		return err
 	}
@@ -152,12 +152,12 @@ func statusCost(scale float64) Comparison {
 			{Row: rowStatus, Metric: timeToList.Name, Against: rowListing, AtMost: 2},
 			{Row: rowStatus, Metric: agentMemory.Name, AtMost: 100 << 20},
 		},
-		Once: true,
+		RunOnce: true,
 	}
 }
 
 func (b *Bench) measureStatus(ctx context.Context, count int) error {
-	s, err := b.newScratch(ctx, largeNodes)
+	s, err := b.newScratch(ctx, largeMemorySetting)
 	if err != nil {
 		return err
 	}

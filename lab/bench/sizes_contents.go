@@ -21,9 +21,9 @@ import (
 	"warren/verify/traffic"
 )
 
-// contents represents the messages, queues or connections that a cluster is filled with for the
+// clusterContents represents the messages, queues or connections that a cluster is filled with for the
 // sizes/repairs comparison.
-type contents interface {
+type clusterContents interface {
 	fmt.Stringer
 	// fill creates the messages, queues or connections in the cluster.
 	fill(context.Context, *cluster.Cluster, logFunc) error
@@ -36,8 +36,8 @@ type contents interface {
 // logFunc reports progress.
 type logFunc func(format string, args ...any)
 
-// smallMessage is the size of a small message, in bytes.
-const smallMessage = 100
+// smallMessageSize is the size of a small message, in bytes.
+const smallMessageSize = 100
 
 // progressInterval is the time between progress reports of a long operation.
 const progressInterval = 30 * time.Second
@@ -209,7 +209,7 @@ func (cs *connections) holdConnection(ctx context.Context, connected func()) err
 	cs.mu.Unlock()
 	return withChannel(ctx, endpoint, func(channel *amqp.Channel) error {
 		closed := channel.NotifyClose(make(chan *amqp.Error, 1))
-		if err := publishNumbered(channel, sizeQueue.Name, n, n+1, smallMessage); err != nil {
+		if err := publishNumbered(channel, sizeQueue.Name, n, n+1, smallMessageSize); err != nil {
 			return err
 		}
 		cs.mu.Lock()
@@ -238,7 +238,7 @@ func (cs *connections) countLost(ctx context.Context, c *cluster.Cluster, logf l
 	awaited := slices.Clone(cs.confirmed)
 	cs.mu.Unlock()
 	// Use the replaced node. The other nodes have taken over its clients and may not accept more connections.
-	return backlog{size: smallMessage}.drain(ctx, c.Outputs().AMQPURLs[replacedNode], awaited, logf)
+	return backlog{size: smallMessageSize}.drain(ctx, c.Outputs().AMQPURLs[replacedNode], awaited, logf)
 }
 
 // classicQueues is a number of durable classic queues that contain one message each. They are distributed
@@ -279,7 +279,7 @@ func (q classicQueues) fill(ctx context.Context, c *cluster.Cluster, _ logFunc) 
 		if _, err := channel.QueueDeclare(queue, true, false, false, false, arguments); err != nil {
 			return err
 		}
-		return publishNumbered(channel, queue, 0, 1, smallMessage)
+		return publishNumbered(channel, queue, 0, 1, smallMessageSize)
 	})
 }
 

@@ -29,8 +29,8 @@ const (
 	// deployLog is the file in the report directory that receives the output of the scratch stack's
 	// deployments.
 	deployLog = "bench-deployments.log"
-	// largeNodes is the setting for stacks with thousands of queues or a large backlog.
-	largeNodes = "warren:memoryLimit=3GiB"
+	// largeMemorySetting is the setting for stacks with thousands of queues or a large backlog.
+	largeMemorySetting = "warren:memoryLimit=3GiB"
 	// stallTimeout is how long to wait for a cluster or its clients when they make no progress.
 	stallTimeout = 4 * time.Minute
 )
@@ -68,26 +68,26 @@ func (b *Bench) prepareTestedCluster(ctx context.Context) (err error) {
 		return fmt.Errorf("stack %s is protected, and the benchmarks would disrupt it: to allow that, set "+
 			"`warren:protect: false` in Pulumi.%[1]s.yaml and run `warren up --stack %[1]s`", c.Stack())
 	}
-	if b.release, err = fault.Claim(ctx, c); err != nil {
+	if b.releaseClaim, err = fault.Claim(ctx, c); err != nil {
 		return err
 	}
 	if err := scenario.Heal(ctx, scenario.ClusterRig{Cluster: c}, scenario.DefaultLimits().Heal); err != nil {
 		return fmt.Errorf("healing the faults of a previous run: %w", err)
 	}
-	if err := sweepQueues(ctx, c); err != nil {
+	if err := deleteBenchmarkQueues(ctx, c); err != nil {
 		return err
 	}
 	return waitRecovered(ctx, c)
 }
 
 func (b *Bench) closeTestedCluster() {
-	if b.release != nil {
-		b.release()
+	if b.releaseClaim != nil {
+		b.releaseClaim()
 	}
 	if b.testedCluster != nil {
 		_ = b.testedCluster.Close() // Only idle connections remain.
 	}
-	b.testedCluster, b.release = nil, nil
+	b.testedCluster, b.releaseClaim = nil, nil
 }
 
 // controlCluster returns a cluster that matches the stack under test, except that it uses the default
@@ -170,7 +170,7 @@ func (b *Bench) newScratch(ctx context.Context, settings ...string) (*scratchSta
 		return nil, err
 	}
 	b.logf("  deploying stack %s %s", scratchName, strings.Join(settings, " "))
-	s := &scratchStack{root: root, settings: settings, log: filepath.Join(b.Report, deployLog)}
+	s := &scratchStack{root: root, settings: settings, log: filepath.Join(b.ReportDir, deployLog)}
 	b.scratch = s
 	// Start with Down, because a killed run may have left the stack behind.
 	err = s.runSteps(ctx, (*deploy.Stack).Down, (*deploy.Stack).EnsureImages, (*deploy.Stack).Init)

@@ -25,8 +25,8 @@ func TestEveryDeploymentKeepsStackSettings(t *testing.T) {
 }
 
 func TestRunningScratchStackIsReused(t *testing.T) {
-	b := &Bench{scratch: &scratchStack{settings: []string{largeNodes}, restartCount: 1}}
-	s, err := b.ensureScratch(t.Context(), largeNodes)
+	b := &Bench{scratch: &scratchStack{settings: []string{largeMemorySetting}, restartCount: 1}}
+	s, err := b.ensureScratch(t.Context(), largeMemorySetting)
 	require.NoError(t, err)
 	assert.Same(t, b.scratch, s)
 }

@@ -35,9 +35,9 @@ func throughput() []Comparison {
 				"the load balancer.",
 			Metrics: loadMetrics,
 			Sides: []Side{interleaved("all paths", append(
-				withBare(
+				withBareCopies(
 					variant("leader's node", baseLoad, onEachLeader),
-					variant("other node", baseLoad, onEachLeader, func(l *load) { l.Path = toOther }),
+					variant("other node", baseLoad, onEachLeader, func(l *load) { l.Path = toOtherNode }),
 					variant("load balancer", baseLoad, onEachLeader, func(l *load) { l.Path = throughBalancer }),
 				),
 				variant("load balancer, seeking the leader", baseLoad, onEachLeader,
@@ -104,8 +104,8 @@ func useBareClient(l *load) { l.Client = bareClient{} }
 // onEachLeader makes a load run once with the queue's leader on each node.
 func onEachLeader(l *load) { l.EachLeader = true }
 
-// withBare returns the given loads, each followed by a copy that uses plain amqp091-go.
-func withBare(loads ...namedLoad) []namedLoad {
+// withBareCopies returns the given loads, each followed by a copy that uses plain amqp091-go.
+func withBareCopies(loads ...namedLoad) []namedLoad {
 	var all []namedLoad
 	for _, l := range loads {
 		all = append(all, l, variant(l.name+", amqp091-go", l.load, useBareClient))
@@ -116,7 +116,7 @@ func withBare(loads ...namedLoad) []namedLoad {
 // sidesWithBare returns a separate side for each load, and for its copy that uses plain amqp091-go.
 func sidesWithBare(loads ...namedLoad) []Side {
 	var all []Side
-	for _, l := range withBare(loads...) {
+	for _, l := range withBareCopies(loads...) {
 		all = append(all, interleaved(l.name, l))
 	}
 	return all

@@ -128,7 +128,7 @@ func (h Host) startDaemon(
 	command.Stderr = file
 	if h.Docker.Newest {
 		// Require the same minimum API version as Docker 29.
-		command.Env = append(command.Environ(), "PATH="+h.programDirectory()+":"+os.Getenv("PATH"),
+		command.Env = append(command.Environ(), "PATH="+h.binaryDirectory()+":"+os.Getenv("PATH"),
 			"DOCKER_MIN_API_VERSION=1.44")
 	}
 	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

@@ -31,10 +31,10 @@ const (
 const (
 	// maxHosts limits host numbers to one digit, because network interface names must be short.
 	maxHosts = 9
-	// bridgeNumber is the last byte of the machine's own address in a lab's network. firstNumber is the last
-	// byte of the first host's address.
-	bridgeNumber = 254
-	firstNumber  = 11
+	// bridgeLastByte is the last byte of the machine's own address in a lab's network. firstHostLastByte is
+	// the last byte of the first host's address.
+	bridgeLastByte    = 254
+	firstHostLastByte = 11
 )
 
 // namePattern matches valid lab names. A lab name is part of network interface names, which are limited to
@@ -90,14 +90,14 @@ func (l *Lab) RegistryAddress() netip.AddrPort { return l.Hosts[0].registryAddre
 
 func (h Host) registryAddress() netip.AddrPort {
 	const port = 5000
-	return netip.AddrPortFrom(address(netip.PrefixFrom(h.Address, 24), bridgeNumber), port)
+	return netip.AddrPortFrom(address(netip.PrefixFrom(h.Address, 24), bridgeLastByte), port)
 }
 
-// ProgramDirectory returns the directory that contains the binaries of the newest Docker version, including
+// BinaryDirectory returns the directory that contains the binaries of the newest Docker version, including
 // its command-line client. The directory only exists if a host uses that version.
-func (l *Lab) ProgramDirectory() string { return l.Hosts[0].programDirectory() }
+func (l *Lab) BinaryDirectory() string { return l.Hosts[0].binaryDirectory() }
 
-func (h Host) programDirectory() string { return filepath.Join(stateRoot, h.lab, "engine") }
+func (h Host) binaryDirectory() string { return filepath.Join(stateRoot, h.lab, "engine") }
 
 // newLab validates its arguments and returns the description of a lab. It does not create any resources.
 func newLab(name string, network netip.Prefix, count int) (*Lab, error) {
@@ -115,7 +115,7 @@ func newLab(name string, network netip.Prefix, count int) (*Lab, error) {
 	for i := range count {
 		l.Hosts = append(l.Hosts, Host{
 			Name:    "h" + strconv.Itoa(i+1),
-			Address: address(network, firstNumber+i),
+			Address: address(network, firstHostLastByte+i),
 			lab:     name,
 		})
 	}

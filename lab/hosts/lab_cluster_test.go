@@ -34,7 +34,7 @@ func labResources(t *testing.T, name string) []string {
 		resources = append(resources, paths...)
 	}
 	for _, table := range []string{"filter", "nat"} {
-		rules, err := output(t.Context(), "iptables", "-w", "-t", table, "-S")
+		rules, err := commandOutput(t.Context(), "iptables", "-w", "-t", table, "-S")
 		require.NoError(t, err)
 		for rule := range strings.Lines(rules) {
 			if strings.Contains(rule, "warren-hosts:"+name) {
@@ -58,7 +58,7 @@ func labResources(t *testing.T, name string) []string {
 	return resources
 }
 
-func ping(ctx context.Context, h Host) error {
+func pingEngine(ctx context.Context, h Host) error {
 	docker, err := engine.Connect(topology.Host{Engine: h.Engine})
 	if err != nil {
 		return err
@@ -86,27 +86,27 @@ func TestLabLifecycle(t *testing.T) {
 	require.ErrorContains(t, err, "is in use on this machine")
 
 	first, second := l.Hosts[0], l.Hosts[1]
-	reach := func(target string) error {
+	pingFromFirst := func(target string) error {
 		return run(t.Context(), "nsenter", "--net="+first.namespaceFile(), "ping", "-c1", "-W1", target)
 	}
 	if _, err := exec.LookPath("ping"); err == nil {
-		require.NoError(t, reach(second.Address.String()),
+		require.NoError(t, pingFromFirst(second.Address.String()),
 			"the machine's packet filter must allow traffic over the bridge")
 	}
 	if l.Key != "" {
 		args := append(l.SSHOptions(), "root@"+second.Address.String(), "docker", "info", "--format",
 			"{{.DockerRootDir}}")
-		root, err := output(t.Context(), "ssh", args...)
+		root, err := commandOutput(t.Context(), "ssh", args...)
 		require.NoError(t, err)
 		assert.Equal(t, second.dataDir(), strings.TrimSpace(root),
 			"an SSH session must use the host's own Docker engine")
 	}
 
 	require.NoError(t, l.PowerOff(t.Context(), second))
-	require.Error(t, ping(t.Context(), second))
-	require.NoError(t, ping(t.Context(), first))
+	require.Error(t, pingEngine(t.Context(), second))
+	require.NoError(t, pingEngine(t.Context(), first))
 	require.NoError(t, l.PowerOn(t.Context(), second))
-	require.NoError(t, ping(t.Context(), second))
+	require.NoError(t, pingEngine(t.Context(), second))
 
 	reopened, err := Open(name)
 	require.NoError(t, err)

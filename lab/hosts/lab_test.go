@@ -14,10 +14,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var network = netip.MustParsePrefix("10.77.0.0/24")
+var testNetwork = netip.MustParsePrefix("10.77.0.0/24")
 
 func TestHostLookup(t *testing.T) {
-	l, err := newLab("lab", network, 2)
+	l, err := newLab("lab", testNetwork, 2)
 	require.NoError(t, err)
 	h, err := l.Host("h2")
 	require.NoError(t, err)
@@ -48,12 +48,12 @@ func TestNewLabRejectsInvalidArguments(t *testing.T) {
 }
 
 func TestInterfaceNamesAndSocketPathsFitKernelLimits(t *testing.T) {
-	l, err := newLab(strings.Repeat("a", 8), network, maxHosts)
+	l, err := newLab(strings.Repeat("a", 8), testNetwork, maxHosts)
 	require.NoError(t, err)
-	const longest = 15 // IFNAMSIZ is 16, including the terminating NUL.
-	assert.LessOrEqual(t, len(l.bridge()), longest)
+	const maxInterfaceName = 15 // IFNAMSIZ is 16, including the terminating NUL.
+	assert.LessOrEqual(t, len(l.bridge()), maxInterfaceName)
 	for _, h := range l.Hosts {
-		assert.LessOrEqual(t, len(h.link()), longest)
+		assert.LessOrEqual(t, len(h.link()), maxInterfaceName)
 		assert.LessOrEqual(t, len(h.socket()), 107)
 	}
 }
@@ -107,7 +107,7 @@ func TestHasCommentMatchesWholeComment(t *testing.T) {
 }
 
 func TestConfig(t *testing.T) {
-	l, err := newLab("lab", network, 2)
+	l, err := newLab("lab", testNetwork, 2)
 	require.NoError(t, err)
 	assert.Equal(t, `config:
   warren:protect: false

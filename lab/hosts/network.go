@@ -17,7 +17,7 @@ import (
 // createNetwork creates the bridge that connects the hosts, and gives the machine an address on it.
 func (l *Lab) createNetwork(ctx context.Context) error {
 	bridge := l.bridge()
-	bridgeAddress := address(l.Network, bridgeNumber).String()
+	bridgeAddress := address(l.Network, bridgeLastByte).String()
 	if err := run(ctx, "ip", "link", "add", bridge, "type", "bridge"); err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func (l *Lab) addFirewallRules(ctx context.Context) error {
 func (l *Lab) removeFirewallRules(ctx context.Context) error {
 	var problems []error
 	for table, chain := range map[string]string{"filter": "FORWARD", "nat": "POSTROUTING"} {
-		rules, err := output(ctx, "iptables", "-w", "-t", table, "-S", chain)
+		rules, err := commandOutput(ctx, "iptables", "-w", "-t", table, "-S", chain)
 		if err != nil {
 			problems = append(problems, err)
 			continue
@@ -85,7 +85,7 @@ func hasComment(rule []string, comment string) bool {
 // plugIn creates the host's network namespace and connects it to the bridge with a veth pair.
 func (l *Lab) plugIn(ctx context.Context, h Host) error {
 	inNamespace := "--net=" + h.namespaceFile()
-	gateway := address(l.Network, bridgeNumber).String()
+	gateway := address(l.Network, bridgeLastByte).String()
 	commands := [][]string{
 		{"ip", "netns", "add", h.namespace()},
 		{"ip", "link", "add", h.link(), "type", "veth", "peer", "name", "eth0", "netns", h.namespace()},
@@ -148,11 +148,11 @@ func exists(path string) bool {
 
 // run runs a command. If the command fails, the error includes its standard error output.
 func run(ctx context.Context, name string, args ...string) error {
-	_, err := output(ctx, name, args...)
+	_, err := commandOutput(ctx, name, args...)
 	return err
 }
 
-func output(ctx context.Context, name string, args ...string) (string, error) {
+func commandOutput(ctx context.Context, name string, args ...string) (string, error) {
 	command := exec.CommandContext(ctx, name, args...)
 	var stdout, stderr bytes.Buffer
 	command.Stdout, command.Stderr = &stdout, &stderr
@@ -182,7 +182,8 @@ func Find(ctx context.Context, address netip.Addr) (*Lab, Host, error) {
 // hasVirtualAddress reports whether address is currently assigned to the host. It returns false if the host
 // is powered off.
 func (h Host) hasVirtualAddress(ctx context.Context, address netip.Addr) bool {
-	listing, err := output(ctx, "nsenter", "--net="+h.namespaceFile(), "ip", "-o", "address", "show", "to",
+	listing,
+		err := commandOutput(ctx, "nsenter", "--net="+h.namespaceFile(), "ip", "-o", "address", "show", "to",
 		address.String())
 	return err == nil && strings.TrimSpace(listing) != ""
 }

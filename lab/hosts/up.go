@@ -72,12 +72,12 @@ func (l *Lab) chooseEngines(ctx context.Context, engines []Docker) error {
 	if !needsNewest {
 		return nil
 	}
-	created, err := output(ctx, "docker", "create", "--pull", "never", NewestEngineImage)
+	created, err := commandOutput(ctx, "docker", "create", "--pull", "never", NewestEngineImage)
 	if err != nil {
 		return fmt.Errorf("%w: run `images/build engine:newest` first", err)
 	}
 	id := strings.TrimSpace(created)
-	copyErr := run(ctx, "docker", "cp", id+":/engine", l.ProgramDirectory())
+	copyErr := run(ctx, "docker", "cp", id+":/engine", l.BinaryDirectory())
 	return errors.Join(copyErr, run(context.WithoutCancel(ctx), "docker", "rm", id))
 }
 

@@ -30,16 +30,20 @@ func TestRecoveryChoosesTheMostUpToDateReplica(t *testing.T) {
 	//   - "newer": the log on b is shorter, but ends in a later term.
 	//   - "alone": only a has a replica, so a majority of the replicas is lost.
 	//   - "moved": the metadata on b no longer lists a as a member, so the replica on a cannot be used.
-	held := func(q Queue, members ...string) replica { return replica{Queue: q, Held: true, Members: members} }
+	heldReplica := func(q Queue,
+		members ...string) replica {
+		return replica{Queue: q, Held: true, Members: members}
+	}
 	base, queues, omissions := chooseReplicas(map[string]survey{
 		"a": {Metadata: Position{3, 90}, Queues: []replica{
-			held(queueOn("longer", "a", 2, 50, 0), "a", "b", "c"),
-			held(queueOn("newer", "a", 2, 99, 0), "a", "b", "c"),
-			held(queueOn("alone", "a", 1, 5, 0), "a", "c", "d"), held(queueOn("moved", "a", 1, 5, 0), "a", "c", "d"),
+			heldReplica(queueOn("longer", "a", 2, 50, 0), "a", "b", "c"),
+			heldReplica(queueOn("newer", "a", 2, 99, 0), "a", "b", "c"),
+			heldReplica(queueOn("alone", "a", 1, 5, 0), "a", "c", "d"),
+			heldReplica(queueOn("moved", "a", 1, 5, 0), "a", "c", "d"),
 		}},
 		"b": {Metadata: Position{4, 80}, Queues: []replica{
-			held(queueOn("longer", "b", 2, 40, 0), "a", "b", "c"),
-			held(queueOn("newer", "b", 3, 60, 0), "a", "b", "c"),
+			heldReplica(queueOn("longer", "b", 2, 40, 0), "a", "b", "c"),
+			heldReplica(queueOn("newer", "b", 3, 60, 0), "a", "b", "c"),
 			{Queue: queueOn("alone", "b", 0, 0, 0), Members: []string{"a", "c", "d"}},
 			{Queue: queueOn("moved", "b", 0, 0, 0), Members: []string{"c", "d", "e"}},
 		}},

@@ -224,7 +224,7 @@ func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Man
 		if name == d.Base {
 			continue // The base is the last node, and Finalize waits for it.
 		}
-		if err := awaitReturn(ctx, c, name); err != nil {
+		if err := awaitNodeRestart(ctx, c, name); err != nil {
 			return Manifest{}, err
 		}
 	}
@@ -267,14 +267,14 @@ func (d *draft) saveNode(
 		return err
 	}
 	docker := c.DockerOn(node.Host)
-	before, err := docker.Inspect(ctx, node.Container)
+	inspectedBefore, err := docker.Inspect(ctx, node.Container)
 	if err != nil {
 		return err
 	}
 
 	var turn errgroup.Group
 	turn.Go(func() error { return d.awaitTurn(ctx, c, node, state, p) })
-	volume, openErr := openVolume(ctx, c, node, before)
+	volume, openErr := openVolume(ctx, c, node, inspectedBefore)
 	turnErr := turn.Wait()
 	const notStopped = "%s was not stopped: %w. Run `warren doctor` to see what is wrong"
 	if openErr != nil {
@@ -299,7 +299,7 @@ func (d *draft) saveNode(
 	}
 
 	progress.Printf("Stopping %s.", name)
-	pause, err := docker.Pipe(ctx, before.ID, topology.AgentPath, "pause")
+	pause, err := docker.Pipe(ctx, inspectedBefore.ID, topology.AgentPath, "pause")
 	if err != nil {
 		return err
 	}
@@ -322,8 +322,9 @@ func (d *draft) saveNode(
 			lastKeepAlive = time.Now()
 		}
 	})
-	after, inspectErr := docker.Inspect(ctx, before.ID)
-	stayedPaused := inspectErr == nil && after.State.Running && after.State.StartedAt == before.State.StartedAt
+	inspectedAfter, inspectErr := docker.Inspect(ctx, inspectedBefore.ID)
+	stayedPaused := inspectErr == nil && inspectedAfter.State.Running &&
+		inspectedAfter.State.StartedAt == inspectedBefore.State.StartedAt
 	if err == nil && !stayedPaused {
 		err = fmt.Errorf("%s did not stay stopped while it was copied: it was restarted, or writing the archive "+
 			"stalled for minutes", name)
@@ -353,19 +354,19 @@ func (d *draft) awaitTurn(
 			return err
 		}
 		var queues []Queue
-		missing := maps.Clone(p.Sources)
-		maps.DeleteFunc(missing, func(_ plan.QueueID, home plan.NodeName) bool { return home != self })
+		unsaved := maps.Clone(p.Sources)
+		maps.DeleteFunc(unsaved, func(_ plan.QueueID, home plan.NodeName) bool { return home != self })
 		for _, r := range nodeSurvey.Queues {
 			r.Node = node.NodeName
-			if missing[r.QueueID] == self && !r.Behind {
+			if unsaved[r.QueueID] == self && !r.Behind {
 				queues = append(queues, r.Queue)
-				delete(missing, r.QueueID)
+				delete(unsaved, r.QueueID)
 			}
 		}
 		var behind []plan.QueueID
 		// Iterating over the current state skips queues that were deleted after the backup was planned.
 		for _, q := range state.Queues {
-			if missing[q.QueueID] == self {
+			if unsaved[q.QueueID] == self {
 				behind = append(behind, q.QueueID)
 			}
 		}
@@ -381,9 +382,9 @@ func (d *draft) awaitTurn(
 	return turn.Await(ctx)
 }
 
-// awaitReturn waits until a node serves clients again. It then starts the node's join job, as a rolling
+// awaitNodeRestart waits until a node serves clients again. It then starts the node's join job, as a rolling
 // restart does, which transfers leadership of queues back to the node.
-func awaitReturn(ctx context.Context, c *cluster.Cluster, name string) error {
+func awaitNodeRestart(ctx context.Context, c *cluster.Cluster, name string) error {
 	node, err := c.Node(name)
 	if err != nil {
 		return err
@@ -402,7 +403,7 @@ func awaitReturn(ctx context.Context, c *cluster.Cluster, name string) error {
 // the cluster for its metrics. If alertAfter is not 0, an alert fires when no newer backup is recorded
 // within that time.
 func Finalize(ctx context.Context, c *cluster.Cluster, m Manifest, alertAfter time.Duration) error {
-	if err := awaitReturn(ctx, c, m.Base); err != nil {
+	if err := awaitNodeRestart(ctx, c, m.Base); err != nil {
 		return err
 	}
 	return c.RecordTask(ctx, topology.TaskBackup, m.Began, alertAfter)

@@ -20,9 +20,9 @@ import (
 // sandboxImage returns the image with which to boot the archive's data on an engine, and pulls it if
 // necessary. chosen is the image that the user specified, if any.
 func (h Header) sandboxImage(
-	ctx context.Context, docker *engine.Client, chosen string, progress progress.Func,
+	ctx context.Context, docker *engine.Client, requestedImage string, progress progress.Func,
 ) (string, error) {
-	image := chosen
+	image := requestedImage
 	if image == "" {
 		var err error
 		image, err = h.defaultImage(func(reference string) (bool, error) {
@@ -161,11 +161,11 @@ func diskFreeLimitOn(ctx context.Context, docker *engine.Client) (int64, error) 
 // checkCapacity returns an error unless the volumes of the nodes fit into the free space, in bytes. The
 // error text starts with a verb, because the caller prefixes it with "the engine at ADDRESS".
 func (a *Archive) checkCapacity(free int64, nodes []string, diskFreeLimit int64) error {
-	var need int64
+	var neededBytes int64
 	for _, node := range nodes {
-		need += a.volumeSizes[node] + bootSpace
+		neededBytes += a.volumeSizes[node] + bootSpace
 	}
-	if free-diskFreeLimit >= need {
+	if free-diskFreeLimit >= neededBytes {
 		return nil
 	}
 	size := func(bytes int64) string { return units.HumanSizeWithPrecision(float64(bytes), 3) }
@@ -174,7 +174,7 @@ func (a *Archive) checkCapacity(free int64, nodes []string, diskFreeLimit int64)
 		reserved = fmt.Sprintf(", and %s must stay free to avoid a disk alarm", size(diskFreeLimit))
 	}
 	return fmt.Errorf("has %s of free disk space, but unpacking the archive takes %s%s. Nothing was unpacked: "+
-		"free some space", size(free), size(need), reserved)
+		"free some space", size(free), size(neededBytes), reserved)
 }
 
 // checkClusterDiskSpace calls checkDiskSpace for each engine of a cluster that is being restored.

@@ -101,7 +101,7 @@ func (d *draft) applyPlan(s snapshot, p plan.BackupPlan, o Options) error {
 var mqttPlugin = regexp.MustCompile(`rabbitmq_(web_)?mqtt`)
 
 // omissions describes the messages of the cluster that a backup does not save.
-func (s snapshot) omissions(p plan.BackupPlan, mqtt bool) []string {
+func (s snapshot) omissions(p plan.BackupPlan, hasMQTT bool) []string {
 	var omissions []string
 	if len(p.Down) > 0 {
 		omissions = append(omissions,
@@ -123,18 +123,18 @@ func (s snapshot) omissions(p plan.BackupPlan, mqtt bool) []string {
 	}
 
 	// Some plugins keep messages outside of queues, on the node that received them.
-	var others []string
+	var uncopiedNodes []string
 	for _, node := range s.state.Nodes {
 		if !slices.Contains(p.Nodes, node.Name) {
-			others = append(others, node.Name.Host())
+			uncopiedNodes = append(uncopiedNodes, node.Name.Host())
 		}
 	}
-	if len(others) == 0 {
+	if len(uncopiedNodes) == 0 {
 		return omissions
 	}
-	where := "on " + strings.Join(others, ", ") + ", because each node stores its own"
-	if mqtt {
-		omissions = append(omissions, "The retained MQTT messages "+where+".")
+	location := "on " + strings.Join(uncopiedNodes, ", ") + ", because each node stores its own"
+	if hasMQTT {
+		omissions = append(omissions, "The retained MQTT messages "+location+".")
 	}
 	var delayed []plan.QueueID
 	for _, exchange := range s.routing.Exchanges {
@@ -144,7 +144,8 @@ func (s snapshot) omissions(p plan.BackupPlan, mqtt bool) []string {
 	}
 	if len(delayed) > 0 {
 		omissions = append(omissions,
-			"The messages waiting in delayed-message exchanges "+where+": "+formatQueues(delayed, maxListedQueues)+".")
+			"The messages waiting in delayed-message exchanges "+location+": "+formatQueues(delayed,
+				maxListedQueues)+".")
 	}
 	return omissions
 }
@@ -206,7 +207,8 @@ func (s snapshot) atMostOnceTargets() map[plan.QueueID]bool {
 			continue
 		}
 		key, hasKey := setting("dead-letter-routing-key").(string)
-		s.follow(route{vhost: q.VHost, exchange: exchange, key: key, anyKey: !hasKey}, visited, targets)
+		s.collectReachableQueues(route{vhost: q.VHost, exchange: exchange, key: key, anyKey: !hasKey}, visited,
+			targets)
 	}
 	return targets
 }
@@ -218,8 +220,8 @@ type route struct {
 	anyKey bool
 }
 
-// follow adds every queue that the route can reach to queues.
-func (s snapshot) follow(r route, visited map[route]bool, queues map[plan.QueueID]bool) {
+// collectReachableQueues adds every queue that the route can reach to queues.
+func (s snapshot) collectReachableQueues(r route, visited map[route]bool, queues map[plan.QueueID]bool) {
 	if visited[r] {
 		return
 	}
@@ -234,7 +236,8 @@ func (s snapshot) follow(r route, visited map[route]bool, queues map[plan.QueueI
 	}
 	forward := func(exchange any) {
 		if name, ok := exchange.(string); ok {
-			s.follow(route{vhost: r.vhost, exchange: name, key: r.key, anyKey: r.anyKey}, visited, queues)
+			s.collectReachableQueues(route{vhost: r.vhost, exchange: name, key: r.key, anyKey: r.anyKey}, visited,
+				queues)
 		}
 	}
 	direct := r.exchange == "amq.direct"

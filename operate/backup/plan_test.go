@@ -16,14 +16,14 @@ import (
 
 func queueID(name string) plan.QueueID { return plan.QueueID{VHost: "/", Name: name} }
 
-// twoNodes returns a snapshot of a cluster, and a plan that copies its first node.
-func twoNodes() (snapshot, plan.BackupPlan) {
+// twoNodeBackup returns a snapshot of a cluster, and a plan that copies its first node.
+func twoNodeBackup() (snapshot, plan.BackupPlan) {
 	return snapshot{state: plan.State{Nodes: []plan.Node{{Name: "rabbit@a"}, {Name: "rabbit@b"}}}},
 		plan.BackupPlan{Nodes: []plan.NodeName{"rabbit@a"}}
 }
 
 func TestPartialBackupMustBeRequested(t *testing.T) {
-	s, p := twoNodes()
+	s, p := twoNodeBackup()
 	p.Down = []plan.QueueID{queueID("orders")}
 	var d draft
 	assert.ErrorContains(t, d.applyPlan(s, p, Options{}), `cannot be saved: "orders" in /`)
@@ -33,7 +33,7 @@ func TestPartialBackupMustBeRequested(t *testing.T) {
 }
 
 func TestOmissionsListMessagesStoredOnlyOnOtherNodes(t *testing.T) {
-	s, p := twoNodes()
+	s, p := twoNodeBackup()
 	assert.Empty(t, s.omissions(p, false))
 	require.NoError(t, json.Unmarshal(
 		[]byte(`{"exchanges": [{"vhost": "/", "name": "later", "type": "x-delayed-message"}]}`), &s.routing))
@@ -45,7 +45,7 @@ func TestOmissionsListMessagesStoredOnlyOnOtherNodes(t *testing.T) {
 }
 
 func TestConfirmationListsQueuesThatLoseDeadLetteredMessages(t *testing.T) {
-	s, p := twoNodes()
+	s, p := twoNodeBackup()
 	require.NoError(t, json.Unmarshal([]byte(`{
 		"exchanges": [{"vhost": "/", "name": "dlx", "type": "direct", "arguments": {"alternate-exchange": "ae"}}],
 		"bindings": [

@@ -271,20 +271,20 @@ func TestForgedArchivesAreRefused(t *testing.T) {
 		assert.ErrorContains(t, err, want)
 	}
 
-	large := newForgery()
-	large.files = []tar.Header{{Name: "stack/a", Size: maxFileBytes}}
-	assert.ErrorContains(t, open(compress(large.tar(t))), "exceeds the limit of 96MiB")
+	tooLarge := newForgery()
+	tooLarge.files = []tar.Header{{Name: "stack/a", Size: maxFileBytes}}
+	assert.ErrorContains(t, open(compress(tooLarge.tar(t))), "exceeds the limit of 96MiB")
 
-	many := newForgery()
+	tooManyFiles := newForgery()
 	for i := range maxFiles {
-		many.files = append(many.files, tar.Header{Name: fmt.Sprint("stack/", i)})
+		tooManyFiles.files = append(tooManyFiles.files, tar.Header{Name: fmt.Sprint("stack/", i)})
 	}
-	assert.ErrorContains(t, open(compress(many.tar(t))), "exceeds the limit of 1000 files")
+	assert.ErrorContains(t, open(compress(tooManyFiles.tar(t))), "exceeds the limit of 1000 files")
 
-	dense := newForgery()
-	dense.files = []tar.Header{{Name: "stack/state.json"}}
-	dense.contents = map[string]string{"stack/state.json": strings.Repeat("{},", maxJSONValues)}
-	assert.ErrorContains(t, open(compress(dense.tar(t))), "too many values")
+	tooManyValues := newForgery()
+	tooManyValues.files = []tar.Header{{Name: "stack/state.json"}}
+	tooManyValues.contents = map[string]string{"stack/state.json": strings.Repeat("{},", maxJSONValues)}
+	assert.ErrorContains(t, open(compress(tooManyValues.tar(t))), "too many values")
 	// This is a zstd frame that requests a window of 256 MiB.
 	assert.ErrorContains(t, open([]byte{0x28, 0xb5, 0x2f, 0xfd, 0, 18 << 3, 1, 0, 0}), "exceed")
 
@@ -432,21 +432,21 @@ func TestTheKeyOfAnArchiveIsRecognizedWithoutThePrivateKey(t *testing.T) {
 func TestKeyIsReadFromTheDefinitions(t *testing.T) {
 	key := KeyOf(newIdentity(t)).With(Key{newIdentity(t).Recipient().String(): ""})
 	o := Options{Key: func(current Key) (Key, error) { return current, nil }}
-	found, err := o.chooseKey(fmt.Appendf(nil,
+	got, err := o.chooseKey(fmt.Appendf(nil,
 		`{"users": [{"name": "other", "tags": ["management"]}, {"name": "warren-backup-key", "tags": [%q, %q]}]}`,
 		key.encode()[0], key.encode()[1]))
 	require.NoError(t, err)
-	assert.Equal(t, key, found)
+	assert.Equal(t, key, got)
 }
 
 func TestAnArchiveCannotChooseAnImageToPull(t *testing.T) {
-	for image, pulled := range map[string]bool{
+	for image, mayPull := range map[string]bool{
 		"rabbitmq:4.3.6-management": true, "docker.io/library/rabbitmq:4.3": true, "warren/rabbitmq:4.3": false,
 		"evil/rabbitmq:4.3": false, "rabbitmq:5000/evil": false, "rabbitmq.example.com/rabbitmq": false,
 	} {
 		h := Header{Image: image, ImageID: "id"}
 		_, err := h.defaultImage(func(string) (bool, error) { return false, nil })
-		assert.Equal(t, pulled, err == nil, image)
+		assert.Equal(t, mayPull, err == nil, image)
 		found, err := h.defaultImage(func(reference string) (bool, error) { return reference == image, nil })
 		require.NoError(t, err)
 		assert.Equal(t, image, found)

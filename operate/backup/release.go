@@ -98,13 +98,13 @@ func (r *checkpoint) releaseAll(
 	defer keepAlive.Close()
 	broker := messages.OnCluster(c)
 	defer broker.Close()
-	kept := map[plan.QueueID]string{}
+	reasonByQueue := map[plan.QueueID]string{}
 	for i := range r.Holds {
 		h := &r.Holds[i]
 		if h.Done {
 			continue
 		}
-		kept[h.QueueID], err = r.release(ctx, broker, h, target, progress)
+		reasonByQueue[h.QueueID], err = r.release(ctx, broker, h, target, progress)
 		if err != nil {
 			err = fmt.Errorf("moving back the messages of %s: %w", formatQueues([]plan.QueueID{h.QueueID}, 1), err)
 			return Report{}, errors.Join(err, r.save(target))
@@ -118,7 +118,7 @@ func (r *checkpoint) releaseAll(
 			return Report{}, err
 		}
 	}
-	return r.finalReport(kept), nil
+	return r.finalReport(reasonByQueue), nil
 }
 
 // release empties one holding queue. If some messages have to stay in it, release returns the reason.
@@ -169,7 +169,7 @@ func (r *checkpoint) release(
 
 // finalReport returns the report, including the problems that can only be detected at the end. kept maps a
 // queue to the reason why its messages are still in the holding queue.
-func (r *checkpoint) finalReport(kept map[plan.QueueID]string) Report {
+func (r *checkpoint) finalReport(reasonByQueue map[plan.QueueID]string) Report {
 	report := r.Report
 	report.Counts = slices.Clone(report.Counts)
 	for i := range report.Counts {
@@ -179,7 +179,8 @@ func (r *checkpoint) finalReport(kept map[plan.QueueID]string) Report {
 			c.addNote("%d more were restored, dead-lettered or discarded by the run that was interrupted", c.Earlier)
 		}
 		if c.Waiting > 0 {
-			c.addProblem("%d are still waiting in the virtual host %s: %s", c.Waiting, r.VHost, kept[c.QueueID])
+			c.addProblem("%d are still waiting in the virtual host %s: %s", c.Waiting, r.VHost,
+				reasonByQueue[c.QueueID])
 		}
 		if r.Deployed.After(r.Horizon) && slices.Contains(r.Expiring, c.QueueID) {
 			c.addProblem("its messages were protected from expiring until %s, and the cluster was not complete by "+

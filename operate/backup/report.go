@@ -126,7 +126,7 @@ func (r *Report) recordDeleted(knownToBase []replica) {
 // retention limit. Otherwise it is reported as a problem.
 func compareWithManifest(listed Queue, actual replica) Count {
 	c := Count{Queue: listed, Saved: actual.Messages}
-	fewer := listed.Messages - actual.Messages
+	shortfall := listed.Messages - actual.Messages
 	switch {
 	case !actual.Held && listed.Messages == 0:
 		c.addNote("it was empty, and was deleted during the backup")
@@ -137,19 +137,19 @@ func compareWithManifest(listed Queue, actual replica) Count {
 		c.addProblem("its replica is behind: the log ends at index %d, not at %d", actual.Index, listed.Index)
 	case actual.CountAtShutdown != nil && actual.Messages < *actual.CountAtShutdown:
 		c.addProblem("it had %s when its node stopped", english.Plural(*actual.CountAtShutdown, "message"))
-	case fewer <= 0:
+	case shortfall <= 0:
 	case actual.CountAtShutdown != nil:
 		c.addNote("the manifest counted %d, and exactly %d were left when the node stopped", listed.Messages,
 			*actual.CountAtShutdown)
 	case listed.Type == plan.Quorum && actual.Index > listed.CountedAt:
 		c.addNote("the manifest counted %d at log index %d, and the entries up to index %d removed %d",
-			listed.Messages, listed.CountedAt, actual.Index, fewer)
+			listed.Messages, listed.CountedAt, actual.Index, shortfall)
 	case actual.HasRetention:
 		c.addNote("the manifest counted %d, and retention moved the first offset to %d before the node stopped",
 			listed.Messages, actual.Index-int64(actual.Messages))
 	default:
 		c.addProblem("the manifest lists %s, and %d of them are missing from the archive",
-			english.Plural(listed.Messages, "message"), fewer)
+			english.Plural(listed.Messages, "message"), shortfall)
 	}
 	return c
 }

@@ -114,33 +114,33 @@ func TestADeploymentAfterTheHorizonFailsTheQueuesThatExpire(t *testing.T) {
 
 func TestCheckpointSurvivesJSONRoundTrip(t *testing.T) {
 	q := savedQueue(plan.Classic, 0, 10)
-	r := checkpoint{
+	original := checkpoint{
 		Report: Report{Counts: []Count{{Queue: q, Saved: 10, Waiting: 10}}},
 		Holds:  []heldQueue{{QueueID: q.QueueID}},
 	}
 	result := messages.Result{Moved: 1, DeadLettered: 3, DeadLetteredTo: map[string]int{"work": 3}, Discarded: 1}
-	r.Report.count(q.QueueID).add(result)
-	text, err := json.Marshal(r)
+	original.Report.count(q.QueueID).add(result)
+	text, err := json.Marshal(original)
 	require.NoError(t, err)
 
-	var next checkpoint
-	require.NoError(t, json.Unmarshal(text, &next))
-	assert.False(t, next.allReleased())
-	next.Report.count(q.QueueID).add(result)
+	var resumed checkpoint
+	require.NoError(t, json.Unmarshal(text, &resumed))
+	assert.False(t, resumed.allReleased())
+	resumed.Report.count(q.QueueID).add(result)
 	assert.Equal(t, []Count{{
 		Queue: q, Saved: 10, Restored: 2, DeadLettered: 6, DeadLetteredTo: map[string]int{"work": 6}, Discarded: 2,
-	}}, next.finalReport(nil).Counts)
+	}}, resumed.finalReport(nil).Counts)
 }
 
 func TestExpiringMessagesMustReachTheirPreviousTargets(t *testing.T) {
 	// At the time of the backup, the queue dead-lettered through the exchange "retry" to two queues. Each call
 	// passes the exchange and the targets that the queue has in the running cluster.
-	q := sourceQueue{deadLetterExchange: new("retry"), deadLetterTargets: []string{"audit", "work"}}
-	assert.NoError(t, q.checkTargets(new("retry"), []string{"audit", "new", "work"}))
-	assert.NoError(t, q.checkTargets(new("other"), []string{"new"}))
-	assert.ErrorContains(t, q.checkTargets(new("retry"), []string{"audit"}), `no longer reach "work"`)
-	assert.Error(t, q.checkTargets(new("other"), nil))
-	assert.Error(t, q.checkTargets(nil, nil))
+	source := sourceQueue{deadLetterExchange: new("retry"), deadLetterTargets: []string{"audit", "work"}}
+	assert.NoError(t, source.checkTargets(new("retry"), []string{"audit", "new", "work"}))
+	assert.NoError(t, source.checkTargets(new("other"), []string{"new"}))
+	assert.ErrorContains(t, source.checkTargets(new("retry"), []string{"audit"}), `no longer reach "work"`)
+	assert.Error(t, source.checkTargets(new("other"), nil))
+	assert.Error(t, source.checkTargets(nil, nil))
 }
 
 func TestQueueMissingFromTheBaseNodeIsNotCountedAsRestored(t *testing.T) {

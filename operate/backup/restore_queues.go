@@ -36,9 +36,9 @@ func (a *Archive) RestoreQueues(
 	ctx context.Context, c *cluster.Cluster, ids []plan.QueueID, image string, declare func() error,
 	progress progress.Func,
 ) (report Report, err error) {
-	live := messages.OnCluster(c)
-	defer live.Close()
-	if err := live.CheckResources(ctx, 0); err != nil {
+	liveBroker := messages.OnCluster(c)
+	defer liveBroker.Close()
+	if err := liveBroker.CheckResources(ctx, 0); err != nil {
 		return report, fmt.Errorf("nothing was restored: %w", err)
 	}
 
@@ -49,19 +49,19 @@ func (a *Archive) RestoreQueues(
 		return report, err
 	}
 	ids = slices.Compact(slices.SortedFunc(slices.Values(ids), compareIDs))
-	chosen, err := report.Manifest.queuesByNode(ids)
+	queuesByNode, err := report.Manifest.queuesByNode(ids)
 	if err != nil {
 		return report, err
 	}
 	var sources []sourceQueue
 	for _, s := range temporaryNodes {
-		if len(chosen[s.Name]) == 0 {
+		if len(queuesByNode[s.Name]) == 0 {
 			continue
 		}
 		broker := messages.InContainer(s.Docker, s.ID)
 		defer broker.Close()
 		progress.Printf("Booting %s in isolation.", s.Name)
-		opened, err := a.openSources(ctx, s, broker, chosen[s.Name], &report)
+		opened, err := a.openSources(ctx, s, broker, queuesByNode[s.Name], &report)
 		if err != nil {
 			return report, err
 		}
@@ -69,7 +69,7 @@ func (a *Archive) RestoreQueues(
 	}
 
 	// The limits of a missing queue depend on policies, so they are only known once it is declared.
-	if err := checkCapacity(ctx, live, sources); err != nil {
+	if err := checkCapacity(ctx, liveBroker, sources); err != nil {
 		return report, fmt.Errorf("nothing was restored: %w", err)
 	}
 	if err := declare(); err != nil {
@@ -80,7 +80,8 @@ func (a *Archive) RestoreQueues(
 		return report, err
 	}
 	defer keepAlive.Close()
-	err = errors.Join(checkCapacity(ctx, live, sources), checkDeadLetterTargets(ctx, c, live, sources))
+	err = errors.Join(checkCapacity(ctx, liveBroker, sources),
+		checkDeadLetterTargets(ctx, c, liveBroker, sources))
 	if err != nil {
 		return report, fmt.Errorf("no message was restored: %w", err)
 	}
@@ -92,7 +93,7 @@ func (a *Archive) RestoreQueues(
 			if q.Due != due {
 				continue
 			}
-			if err := q.restore(ctx, live, report.count(q.QueueID), progress); err != nil {
+			if err := q.restore(ctx, liveBroker, report.count(q.QueueID), progress); err != nil {
 				return report, err
 			}
 		}

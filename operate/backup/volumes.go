@@ -61,7 +61,7 @@ func (m Manifest) assignment(all sandboxes, horizon time.Time) assignment {
 // deployment recreates the archive's cluster. Nodes that get no volume here join the cluster later.
 func (a *Archive) fillVolumes(
 	ctx context.Context, c *topology.Cluster, engines engine.Group, target Target, progress progress.Func,
-) (r *checkpoint, err error) {
+) (state *checkpoint, err error) {
 	if err := a.checkClusterDiskSpace(ctx, c, engines); err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func (a *Archive) fillVolumes(
 
 	var all sandboxes
 	defer all.close(&err)
-	open := func(name string) (*sandbox, error) {
+	createSandbox := func(name string) (*sandbox, error) {
 		node := nodes[name]
 		if err := target.CreateVolume(ctx, node); err != nil {
 			return nil, err
@@ -88,13 +88,13 @@ func (a *Archive) fillVolumes(
 		return s, nil
 	}
 	start := time.Now()
-	m, err := a.unpack(ctx, &all, progress, open)
+	m, err := a.unpack(ctx, &all, progress, createSandbox)
 	if err != nil {
 		return nil, err
 	}
 	// Empty nodes discover the cluster through its seed nodes, and form a new cluster if no seed has data.
 	if !slices.ContainsFunc(c.Seeds(), func(n topology.Node) bool { return slices.Contains(a.Nodes, n.Name) }) {
-		seed, err := open(c.Seeds()[0].Name)
+		seed, err := createSandbox(c.Seeds()[0].Name)
 		if err != nil {
 			return nil, err
 		}
@@ -104,11 +104,11 @@ func (a *Archive) fillVolumes(
 	// The remaining steps read and copy all data several times, so the horizon is extended by a multiple of
 	// the time that unpacking took.
 	const unpackTimeFactor = 20
-	r = &checkpoint{
+	state = &checkpoint{
 		Report: Report{Manifest: m}, Horizon: time.Now().Add(deploymentTime + unpackTimeFactor*time.Since(start)),
 		VHost: "warren-restore-" + strings.ToLower(a.ID),
 	}
-	assigned := m.assignment(all, r.Horizon)
+	assigned := m.assignment(all, state.Horizon)
 
 	// The nodes boot one at a time to save memory. The base node is last, because only its metadata survives,
 	// and that metadata must include the holding queues of the other nodes.
@@ -121,8 +121,8 @@ func (a *Archive) fillVolumes(
 		if err != nil {
 			return nil, err
 		}
-		r.Report.addNode(s.Name, nodeSurvey)
-		records, err := r.holdMessages(ctx, s, nodeSurvey.Queues, progress)
+		state.Report.addNode(s.Name, nodeSurvey)
+		records, err := state.holdMessages(ctx, s, nodeSurvey.Queues, progress)
 		if err != nil {
 			return nil, fmt.Errorf("setting aside the expiring messages of %s: %w", s.Name, err)
 		}
@@ -131,12 +131,12 @@ func (a *Archive) fillVolumes(
 			return nil, fmt.Errorf("preparing %s for the cluster: %w", s.Name, err)
 		}
 		holdingQueues = append(holdingQueues, records...)
-		r.recordSealed(nodeSurvey.Queues, sealed, s.Name == m.Base)
+		state.recordSealed(nodeSurvey.Queues, sealed, s.Name == m.Base)
 		if s.Name == m.Base {
-			r.Report.recordDeleted(nodeSurvey.Queues)
+			state.Report.recordDeleted(nodeSurvey.Queues)
 		}
 	}
-	return r, nil
+	return state, nil
 }
 
 // holdMessages moves the messages of each queue that needs holding to a holding queue on the same node, and

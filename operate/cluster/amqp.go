@@ -35,21 +35,21 @@ func (c *Cluster) DialAMQP(
 	})
 }
 
-// greetTimeout is how long a broker may take to respond to the AMQP protocol header.
-const greetTimeout = time.Second
+// handshakeTimeout is how long a broker may take to respond to the AMQP protocol header.
+const handshakeTimeout = time.Second
 
 // CheckAMQP returns nil if a node accepts AMQP clients. See [rabbitmq.CheckAMQP].
-func (c *Cluster) Greet(ctx context.Context, node topology.NodeOutput) error {
-	return c.greet(ctx, c.amqpAddress(node))
+func (c *Cluster) CheckAMQP(ctx context.Context, node topology.NodeOutput) error {
+	return c.checkAMQPAt(ctx, c.amqpAddress(node))
 }
 
 // CheckBalancerAMQP is like [Cluster.CheckAMQP], but connects through the load balancer.
-func (c *Cluster) GreetBalanced(ctx context.Context) error {
-	return c.greet(ctx, c.balancedAMQPAddress())
+func (c *Cluster) CheckBalancerAMQP(ctx context.Context) error {
+	return c.checkAMQPAt(ctx, c.balancedAMQPAddress())
 }
 
-func (c *Cluster) greet(ctx context.Context, address string) error {
-	ctx, cancel := context.WithTimeout(ctx, greetTimeout)
+func (c *Cluster) checkAMQPAt(ctx context.Context, address string) error {
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	dial := new(net.Dialer).DialContext
 	if c.tls != nil {
@@ -60,5 +60,5 @@ func (c *Cluster) greet(ctx context.Context, address string) error {
 
 // Serves reports whether a node accepts AMQP clients.
 func (c *Cluster) Serves(ctx context.Context, node topology.NodeOutput) bool {
-	return c.Greet(ctx, node) == nil
+	return c.CheckAMQP(ctx, node) == nil
 }

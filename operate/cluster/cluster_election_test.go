@@ -26,10 +26,10 @@ import (
 // module. The queues still get new leaders, but no immediate election may be logged.
 func TestFollowersCallElectionsAtOnce(t *testing.T) {
 	c := livetest.Open(t)
-	dead, survivors := c.Nodes()[2], c.Nodes()[:2]
+	victim, survivors := c.Nodes()[2], c.Nodes()[:2]
 	const queues = 12
 
-	elections := killLeader(t, c, dead, queues)
+	elections := killLeader(t, c, victim, queues)
 	assert.Positive(t, elections[survivors[0].Name], "%v", elections)
 	assert.Positive(t, elections[survivors[1].Name], "%v", elections)
 	assert.GreaterOrEqual(t, elections[survivors[0].Name]+elections[survivors[1].Name], queues, "%v", elections)
@@ -43,7 +43,7 @@ func TestFollowersCallElectionsAtOnce(t *testing.T) {
 			assert.NoError(t, err)
 		})
 	}
-	assert.Empty(t, killLeader(t, c, dead, queues))
+	assert.Empty(t, killLeader(t, c, victim, queues))
 }
 
 // A node dies while its consumers hold unacknowledged messages. Other consumers must receive those messages
@@ -52,7 +52,7 @@ func TestFollowersCallElectionsAtOnce(t *testing.T) {
 // first two to be redelivered.
 func TestConsumersOfADeadNodeAreReplaced(t *testing.T) {
 	c := livetest.Open(t)
-	open := func(node int) *amqp.Channel {
+	openChannel := func(node int) *amqp.Channel {
 		connection, err := amqp.Dial(c.Outputs().AsAdministrator().AMQPURLs[node])
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = connection.CloseDeadline(time.Now().Add(time.Second)) })
@@ -70,7 +70,7 @@ func TestConsumersOfADeadNodeAreReplaced(t *testing.T) {
 			}
 		}()
 	}
-	next := func() string {
+	nextDelivery := func() string {
 		select {
 		case queue := <-delivered:
 			return queue
@@ -78,7 +78,7 @@ func TestConsumersOfADeadNodeAreReplaced(t *testing.T) {
 			return "no delivery"
 		}
 	}
-	surviving, dying := open(0), open(2)
+	survivorChannel, victimChannel := openChannel(0), openChannel(2)
 	for queue, arguments := range map[string]map[string]any{
 		"warren-test-competing": {},
 		"warren-test-single":    {"x-single-active-consumer": true},
@@ -88,14 +88,15 @@ func TestConsumersOfADeadNodeAreReplaced(t *testing.T) {
 		livetest.Queue(t, c, queue, arguments)
 		// The consumer on the node that will be killed receives a message and never acknowledges it. A second
 		// consumer then waits on a surviving node.
-		consume(dying, queue)
-		require.NoError(t, dying.Publish("", queue, false, false, amqp.Publishing{}))
-		require.Equal(t, queue, next())
-		consume(surviving, queue)
+		consume(victimChannel, queue)
+		require.NoError(t, victimChannel.Publish("", queue, false, false, amqp.Publishing{}))
+		require.Equal(t, queue, nextDelivery())
+		consume(survivorChannel, queue)
 	}
 
 	require.NoError(t, c.Kill(t.Context(), c.Nodes()[2].Container))
-	assert.ElementsMatch(t, []string{"warren-test-competing", "warren-test-single"}, []string{next(), next()})
+	assert.ElementsMatch(t, []string{"warren-test-competing", "warren-test-single"},
+		[]string{nextDelivery(), nextDelivery()})
 	require.NoError(t, c.Start(t.Context(), c.Nodes()[2].Container))
 	livetest.WaitHealthy(t, c)
 }

@@ -164,7 +164,7 @@ type Condition struct {
 
 // Condition returns the state of a container and the result of its health check.
 func (c *Cluster) Condition(ctx context.Context, containerName string) (Condition, error) {
-	inspectCtx, cancel := context.WithTimeoutCause(ctx, conditionTimeout, errNoEngine)
+	inspectCtx, cancel := context.WithTimeoutCause(ctx, conditionTimeout, errEngineUnresponsive)
 	defer cancel()
 	inspected, err := c.Inspect(inspectCtx, containerName)
 	switch {
@@ -192,7 +192,7 @@ func (c *Cluster) Condition(ctx context.Context, containerName string) (Conditio
 // unless it is starting a container or has been swapped out.
 const conditionTimeout = 10 * time.Second
 
-var errNoEngine = errors.New("the engine does not answer")
+var errEngineUnresponsive = errors.New("the engine does not answer")
 
 // unixTime formats a time for the engine's API.
 func unixTime(t time.Time) string {

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// statistics is CSV output of HAProxy 3.2, with most columns removed.
-const statistics = `# pxname,svname,scur,stot,status,check_status,type,mode,last_chk,last_agt,
+// statisticsCSV is CSV output of HAProxy 3.2, with most columns removed.
+const statisticsCSV = `# pxname,svname,scur,stot,status,check_status,type,mode,last_chk,last_agt,
 statistics,FRONTEND,1,7,OPEN,,0,http,,,
 amqp,FRONTEND,4,9,OPEN,,0,tcp,,,
 amqp,rabbit1,3,5,UP,L7OK,2,tcp,"Layer7 check passed: ""ok""",,
@@ -21,7 +21,7 @@ management,rabbit1,0,2,UP 1/2,* L7OK,2,http,,,
 `
 
 func TestServersAreReadFromStatistics(t *testing.T) {
-	servers, err := parseServers(strings.NewReader(statistics))
+	servers, err := parseServers(strings.NewReader(statisticsCSV))
 	require.NoError(t, err)
 	assert.Equal(t, []Server{
 		{"amqp", "tcp", "rabbit1", "UP", "L7OK", "", 3, 5},
@@ -46,6 +46,6 @@ func TestStatisticsWithoutAColumnAreRefused(t *testing.T) {
 func TestStatisticsThatAreNotCSVAreRefused(t *testing.T) {
 	_, err := parseServers(strings.NewReader("<html>401 Unauthorized</html>"))
 	assert.Error(t, err)
-	_, err = parseServers(strings.NewReader(strings.Replace(statistics, "rabbit1,3,", "rabbit1,three,", 1)))
+	_, err = parseServers(strings.NewReader(strings.Replace(statisticsCSV, "rabbit1,3,", "rabbit1,three,", 1)))
 	assert.ErrorContains(t, err, "sessions of amqp/rabbit1")
 }

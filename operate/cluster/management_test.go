@@ -11,7 +11,7 @@ import (
 
 // GET requests and modifying requests report an unsuccessful status in the same way.
 func TestStatusErrorsIncludeRequestAndReason(t *testing.T) {
-	c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
+	c, node := clusterWithHandler(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
 			http.Error(w, `{"error":"not_authorized","reason":"Login failed"}`, http.StatusUnauthorized)
 			return

@@ -50,8 +50,8 @@ const bootTimeout = 15 * time.Minute
 func (c *Cluster) AwaitServing(ctx context.Context, node topology.NodeOutput) error {
 	return wait.Within(ctx, bootTimeout, 250*time.Millisecond, node.Name+" to serve",
 		func(ctx context.Context) error {
-			greetErr := c.Greet(ctx, node)
-			if greetErr == nil {
+			handshakeErr := c.CheckAMQP(ctx, node)
+			if handshakeErr == nil {
 				return nil
 			}
 			condition, err := c.Condition(ctx, node.Container)
@@ -63,6 +63,6 @@ func (c *Cluster) AwaitServing(ctx context.Context, node topology.NodeOutput) er
 			case condition.State == StateMissing:
 				return wait.Abort(fmt.Errorf("the container %s does not exist", node.Container))
 			}
-			return greetErr
+			return handshakeErr
 		})
 }

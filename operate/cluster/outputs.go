@@ -123,8 +123,8 @@ func runPulumiStack(ctx context.Context, root, stack string, args ...string) ([]
 	available := onPath
 	env := os.Environ()
 	if !onPath || project.Manages(ctx, root, stack) {
-		bundled, err := exec.LookPath(filepath.Join(project.Tools(root), "pulumi"))
-		if err == nil && (!onPath || !project.Read(root).Installed()) {
+		bundled, err := exec.LookPath(filepath.Join(project.ToolsDir(root), "pulumi"))
+		if err == nil && (!onPath || !project.Read(root).IsStandalone()) {
 			path = bundled
 			available = true
 		}

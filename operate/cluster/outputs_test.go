@@ -41,17 +41,17 @@ func TestOutputsComeFromPulumi(t *testing.T) {
 echo '`+savedOutputs+`'`)
 	subdir := filepath.Join(dir, "clients")
 	require.NoError(t, os.Mkdir(subdir, 0o700))
-	read, err := StackOutputs(t.Context(), subdir, "dev", "")
+	outputs, err := StackOutputs(t.Context(), subdir, "dev", "")
 	require.NoError(t, err)
-	assert.Equal(t, "secret", read.Password)
-	assert.Equal(t, 5672, read.Nodes[0].AMQPPort)
+	assert.Equal(t, "secret", outputs.Password)
+	assert.Equal(t, 5672, outputs.Nodes[0].AMQPPort)
 }
 
 func TestOwnToolchainUsesOwnStateAndPassphrase(t *testing.T) {
 	dir := newProject(t, `echo "$PULUMI_BACKEND_URL $PULUMI_CONFIG_PASSPHRASE_FILE $PULUMI_HOME" >&2; exit 1`)
 	_, err := StackOutputs(t.Context(), dir, "dev", "")
-	own := filepath.Join(dir, ".warren")
-	assert.ErrorContains(t, err, "file://"+own+"/state "+own+"/passphrase "+own+"/pulumi")
+	warrenDir := filepath.Join(dir, ".warren")
+	assert.ErrorContains(t, err, "file://"+warrenDir+"/state "+warrenDir+"/passphrase "+warrenDir+"/pulumi")
 }
 
 func TestEnvironmentOfTheUserComesFirst(t *testing.T) {
@@ -114,9 +114,9 @@ func TestNoProject(t *testing.T) {
 func TestReadOutputs(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "outputs.json")
 	require.NoError(t, os.WriteFile(path, []byte(savedOutputs), 0o600))
-	read, err := ReadOutputs(path)
+	outputs, err := ReadOutputs(path)
 	require.NoError(t, err)
-	assert.Equal(t, "rabbit1", read.Nodes[0].Name)
+	assert.Equal(t, "rabbit1", outputs.Nodes[0].Name)
 
 	_, err = ReadOutputs(path + ".missing")
 	assert.True(t, errors.Is(err, os.ErrNotExist))
@@ -129,9 +129,9 @@ func TestOutputsWithoutNodesMeanNotUp(t *testing.T) {
 
 func TestStackNameDefaultsToThePulumiStack(t *testing.T) {
 	dir := newProject(t, "echo '"+savedOutputs+"'")
-	read, err := StackOutputs(t.Context(), dir, "dev", "")
+	outputs, err := StackOutputs(t.Context(), dir, "dev", "")
 	require.NoError(t, err)
-	assert.Equal(t, "dev", read.Stack)
+	assert.Equal(t, "dev", outputs.Stack)
 }
 
 // A user's own Pulumi program does not have to export any outputs.

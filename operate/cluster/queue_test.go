@@ -24,7 +24,7 @@ import (
 // 404 for everything else.
 func clusterWithQueue(t *testing.T, record string) (*Cluster, topology.NodeOutput) {
 	t.Helper()
-	return serve(t, func(w http.ResponseWriter, r *http.Request) {
+	return clusterWithHandler(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/api/queues///q" {
 			http.NotFound(w, r)
 			return
@@ -124,12 +124,12 @@ func stoppedReplica(node string) string {
 	return fmt.Sprintf(`{"Node Name":"rabbit@%s","Raft State":"noproc","Membership":"","Last Written":"","Commit Index":""}`, node)
 }
 
-type nodes = []plan.NodeName
+type nodeNames = []plan.NodeName
 
 func TestReplicaStates(t *testing.T) {
 	type group struct {
 		Leader            plan.NodeName
-		Online, NonVoters nodes
+		Online, NonVoters nodeNames
 		Lag               int64
 	}
 	for _, test := range []struct {
@@ -140,25 +140,25 @@ func TestReplicaStates(t *testing.T) {
 		{"all replicas are healthy", []string{
 			runningReplica("a", "leader", "voter", 9, 9), runningReplica("b", "follower", "voter", 9, 8),
 			runningReplica("c", "follower", "voter", 9, 9),
-		}, group{Leader: "rabbit@a", Online: nodes{"rabbit@a", "rabbit@b", "rabbit@c"}}},
+		}, group{Leader: "rabbit@a", Online: nodeNames{"rabbit@a", "rabbit@b", "rabbit@c"}}},
 		{"a replica has received only a snapshot", []string{
 			runningReplica("a", "leader", "voter", 9, 9), runningReplica("b", "follower", "voter", 9, 9),
 			`{"Node Name":"rabbit@c","Raft State":"follower","Membership":"voter","Last Written":5,"Snapshot Index":9,"Commit Index":9}`,
-		}, group{Leader: "rabbit@a", Online: nodes{"rabbit@a", "rabbit@b", "rabbit@c"}}},
+		}, group{Leader: "rabbit@a", Online: nodeNames{"rabbit@a", "rabbit@b", "rabbit@c"}}},
 		{"half deleted", []string{stoppedReplica("a"), stoppedReplica("b"), stoppedReplica("c")}, group{}},
 		{"a node is down", []string{runningReplica("a", "leader", "voter", 9, 9), stoppedReplica("b")},
-			group{Leader: "rabbit@a", Online: nodes{"rabbit@a"}}},
+			group{Leader: "rabbit@a", Online: nodeNames{"rabbit@a"}}},
 		{"a new replica", []string{runningReplica("a", "leader", "voter", 900, 900),
 			runningReplica("b", "follower", "promotable", 100, 90)}, group{
-			Leader: "rabbit@a", Online: nodes{"rabbit@a", "rabbit@b"}, NonVoters: nodes{"rabbit@b"},
+			Leader: "rabbit@a", Online: nodeNames{"rabbit@a", "rabbit@b"}, NonVoters: nodeNames{"rabbit@b"},
 			Lag: 800,
 		}},
 		{"an election", []string{runningReplica("a", "candidate", "voter", 9, 9),
 			runningReplica("b", "follower", "voter", 9, 9)},
-			group{Online: nodes{"rabbit@a", "rabbit@b"}}},
+			group{Online: nodeNames{"rabbit@a", "rabbit@b"}}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			c, node := clusterWithHandler(t, func(w http.ResponseWriter, r *http.Request) {
 				if strings.HasSuffix(r.URL.Path, "/status") {
 					fmt.Fprintf(w, "[%s]", strings.Join(test.replicas, ","))
 					return
@@ -173,8 +173,8 @@ func TestReplicaStates(t *testing.T) {
 	}
 }
 
-// serve returns a single-node cluster whose management API is served by handler.
-func serve(t *testing.T, handler http.HandlerFunc) (*Cluster, topology.NodeOutput) {
+// clusterWithHandler returns a single-node cluster whose management API is served by handler.
+func clusterWithHandler(t *testing.T, handler http.HandlerFunc) (*Cluster, topology.NodeOutput) {
 	t.Helper()
 	server := httptest.NewServer(handler)
 	t.Cleanup(server.Close)
@@ -197,7 +197,7 @@ func serve(t *testing.T, handler http.HandlerFunc) (*Cluster, topology.NodeOutpu
 func TestQueuesAreQueriedIndividuallyOnlyForReplicaState(t *testing.T) {
 	requests := map[string]int{}
 	var mu sync.Mutex // guards requests
-	c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
+	c, node := clusterWithHandler(t, func(w http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
 		path := r.URL.EscapedPath()
@@ -236,10 +236,10 @@ func TestQueuesAreQueriedIndividuallyOnlyForReplicaState(t *testing.T) {
 	require.Len(t, queues, 3)
 	assert.Equal(t, []string{"c", "s", "q/1"}, []string{queues[0].Name, queues[1].Name, queues[2].Name})
 	assert.EqualValues(t, "rabbit@a", queues[1].Leader)
-	assert.Equal(t, nodes{"rabbit@a", "rabbit@b"}, queues[1].Members())
+	assert.Equal(t, nodeNames{"rabbit@a", "rabbit@b"}, queues[1].Members())
 	assert.Equal(t, plan.Known(1), queues[1].Consumers)
 	assert.Equal(t, plan.Known(3), queues[1].Messages, "the list with totals reports 0 for a stream")
-	assert.Equal(t, nodes{"rabbit@a", "rabbit@b"}, queues[2].Online())
+	assert.Equal(t, nodeNames{"rabbit@a", "rabbit@b"}, queues[2].Online())
 	assert.Zero(t, queues[2].Replicas[1].Lag)
 	assert.Equal(t, plan.Known(2), queues[2].Consumers)
 	assert.Equal(t, plan.Known(7), queues[2].Messages)
@@ -247,7 +247,7 @@ func TestQueuesAreQueriedIndividuallyOnlyForReplicaState(t *testing.T) {
 }
 
 func TestQueueDeletedAfterListingKeepsItsListedState(t *testing.T) {
-	c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
+	c, node := clusterWithHandler(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/api/queues":
 			fmt.Fprint(w,
@@ -265,7 +265,7 @@ func TestQueueDeletedAfterListingKeepsItsListedState(t *testing.T) {
 }
 
 func TestManyQueuesAreQueriedInBulk(t *testing.T) {
-	c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
+	c, node := clusterWithHandler(t, func(w http.ResponseWriter, r *http.Request) {
 		assert.NotContains(t, r.URL.Path, "/status")
 		switch r.URL.Path {
 		case "/api/overview":
@@ -285,7 +285,7 @@ func TestManyQueuesAreQueriedInBulk(t *testing.T) {
 // RabbitMQ 4.3 omits queues that are not running from a list with totals. Here those are a classic queue,
 // and a quorum queue and a stream that have each lost two of three nodes.
 func TestQueuesThatDoNotRunAreListed(t *testing.T) {
-	c, node := serve(t, func(w http.ResponseWriter, r *http.Request) {
+	c, node := clusterWithHandler(t, func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.URL.Query().Has("enable_queue_totals"):
 			fmt.Fprint(w, `[{"messages":4,"name":"runs","vhost":"/"}]`)
@@ -309,11 +309,11 @@ func TestQueuesThatDoNotRunAreListed(t *testing.T) {
 	queues, err := c.Queues(t.Context(), node)
 	require.NoError(t, err)
 	require.Len(t, queues, 4)
-	classic, quorum, runs, stream := queues[0], queues[1], queues[2], queues[3]
+	classic, quorum, running, stream := queues[0], queues[1], queues[2], queues[3]
 	assert.True(t, classic.Down())
 	assert.Zero(t, classic.Messages)
 	assert.Empty(t, quorum.Leader)
-	assert.Equal(t, nodes{"rabbit@a"}, quorum.Online())
-	assert.Equal(t, plan.Known(4), runs.Messages)
-	assert.Equal(t, nodes{"rabbit@a"}, stream.Online())
+	assert.Equal(t, nodeNames{"rabbit@a"}, quorum.Online())
+	assert.Equal(t, plan.Known(4), running.Messages)
+	assert.Equal(t, nodeNames{"rabbit@a"}, stream.Online())
 }

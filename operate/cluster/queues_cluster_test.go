@@ -21,15 +21,15 @@ func TestBulkAndIndividualQueriesAgree(t *testing.T) {
 	} {
 		livetest.Queue(t, c, name, map[string]any{"x-queue-type": queueType})
 	}
-	single, err := c.Queues(t.Context(), c.Nodes()[0])
+	individual, err := c.Queues(t.Context(), c.Nodes()[0])
 	require.NoError(t, err)
 	original := observe.BulkQueryThreshold
 	observe.BulkQueryThreshold = 1
 	t.Cleanup(func() { observe.BulkQueryThreshold = original })
-	together, err := c.Queues(t.Context(), c.Nodes()[0])
+	bulk, err := c.Queues(t.Context(), c.Nodes()[0])
 	require.NoError(t, err)
-	assert.Equal(t, single, together)
-	for _, queue := range together {
+	assert.Equal(t, individual, bulk)
+	for _, queue := range bulk {
 		if queue.Replicated() {
 			assert.Len(t, queue.Online(), 3, queue.Name)
 			assert.Contains(t, queue.Online(), queue.Leader, queue.Name)

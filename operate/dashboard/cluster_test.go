@@ -27,9 +27,9 @@ import (
 func TestThePageShowsAKilledLeader(t *testing.T) {
 	findChromium(t)
 	s := livestack.New(t, map[string]any{"warren:monitoring": true})
-	out := s.MustUp()
-	c := livetest.Connect(t, out)
-	client, err := prometheus.NewClient(out)
+	outputs := s.MustUp()
+	c := livetest.Connect(t, outputs)
+	client, err := prometheus.NewClient(outputs)
 	require.NoError(t, err)
 	output, err := s.Warren("declare").CombinedOutput()
 	require.NoErrorf(t, err, "%s", output)
@@ -37,7 +37,7 @@ func TestThePageShowsAKilledLeader(t *testing.T) {
 	require.NoError(t, s.Warren("consume").Start()) // Both clients are stopped when the test ends.
 	require.NoError(t, s.Warren("produce", "--count", "0", "--rate", "100").Start())
 	page := Server{
-		Stack: monitoring.FromOutputs(out), Source: client,
+		Stack: monitoring.FromOutputs(outputs), Source: client,
 		Observe: func(ctx context.Context) (Picture, error) {
 			status, err := doctor.Observe(ctx, c)
 			return NewPicture(status), err
@@ -48,7 +48,7 @@ func TestThePageShowsAKilledLeader(t *testing.T) {
 
 	kill, err := fault.Find("leader-killed")
 	require.NoError(t, err)
-	killed, err := kill.Inject(t.Context(), c, fault.Target{VHost: "/", Queue: topology.DefaultQueue})
+	injection, err := kill.Inject(t.Context(), c, fault.Target{VHost: "/", Queue: topology.DefaultQueue})
 	require.NoError(t, err)
 	require.NoError(t, wait.Within(t.Context(), 2*time.Minute, time.Second, "an alert",
 		func(ctx context.Context) error {
@@ -66,6 +66,6 @@ func TestThePageShowsAKilledLeader(t *testing.T) {
 	assert.Contains(t, dom, "is not responding.", "the alert")
 	assert.Regexp(t, `<b>[0-9.]+( k)?/s</b><span>confirmed</span>`, dom)
 	saveScreenshots(t, page, "killed-leader")
-	require.NoError(t, killed.Heal(t.Context()))
+	require.NoError(t, injection.Heal(t.Context()))
 	s.Destroy()
 }

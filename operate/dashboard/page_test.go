@@ -221,8 +221,8 @@ func TestThePictureFitsTheScreen(t *testing.T) {
 	dom := browse(t, withPicture(fiveNodePicture()), "", "--dump-dom", "--window-size=1280,800")
 	assert.Contains(t, dom, `class="map across"`)
 	assert.NotContains(t, dom, `class="host"`)
-	hosts := withPicture(fiveNodePicture("worker-1", "worker-2", "worker-3"))
-	dom = browse(t, hosts, "", "--dump-dom", "--window-size=360,800")
+	multiHostServer := withPicture(fiveNodePicture("worker-1", "worker-2", "worker-3"))
+	dom = browse(t, multiHostServer, "", "--dump-dom", "--window-size=360,800")
 	assert.Contains(t, dom, `class="map down"`)
 	assert.Equal(t, 3, strings.Count(dom, `class="host"`))
 	assert.Regexp(t, `<h2>worker-2</h2><div class="balancers"><div class="box bad"><b>haproxy</b>.*`+
@@ -311,10 +311,10 @@ func saveScreenshots(t *testing.T, s Server, name string) {
 		return
 	}
 	for device, size := range map[string]string{"desktop": "1280,1500", "phone": "360,2600"} {
-		for shade, flags := range map[string][]string{
+		for colorScheme, flags := range map[string][]string{
 			"light": nil, "dark": {"--blink-settings=preferredColorScheme=0"},
 		} {
-			file := filepath.Join(dir, name+"-"+device+"-"+shade+".png")
+			file := filepath.Join(dir, name+"-"+device+"-"+colorScheme+".png")
 			browse(t, s, "", append([]string{"--window-size=" + size, "--screenshot=" + file}, flags...)...)
 		}
 	}

@@ -122,7 +122,7 @@ func (s Server) serveSeries(w http.ResponseWriter, r *http.Request) {
 		minutes = defaultRange
 	}
 	minutes = min(max(minutes, shortestRange), longestRange)
-	span := newTimeGrid(time.Now(), time.Duration(minutes)*time.Minute)
+	grid := newTimeGrid(time.Now(), time.Duration(minutes)*time.Minute)
 
 	var panels []monitoring.Panel
 	for _, d := range monitoring.Dashboards(s.Stack) {
@@ -141,30 +141,30 @@ func (s Server) serveSeries(w http.ResponseWriter, r *http.Request) {
 	group.SetLimit(maxConcurrentQueries)
 	for i, panel := range panels {
 		group.Go(func() error {
-			plots[i] = s.queryPlot(ctx, panel, span)
+			plots[i] = s.queryPlot(ctx, panel, grid)
 			return nil
 		})
 	}
 	err = group.Wait()
 	reply(w, map[string]any{
-		"from": span.from.Unix(), "step": int(span.step.Seconds()), "count": span.count(), "plots": plots,
+		"from": grid.from.Unix(), "step": int(grid.step.Seconds()), "count": grid.count(), "plots": plots,
 	}, err)
 }
 
 // queryPlot queries the series of a panel. An error is stored in the plot, so that it does not affect the
 // other panels.
-func (s Server) queryPlot(ctx context.Context, panel monitoring.Panel, span timeGrid) Plot {
+func (s Server) queryPlot(ctx context.Context, panel monitoring.Panel, grid timeGrid) Plot {
 	plot := Plot{Title: panel.Title, Series: []Line{}}
-	window := fmt.Sprintf("%.0fs", max(shortestWindow, span.step).Seconds())
+	window := fmt.Sprintf("%.0fs", max(shortestWindow, grid.step).Seconds())
 	for _, query := range panel.Queries {
-		series, err := s.Source.Range(ctx, query.Over(window), span.from, span.to, span.step)
+		series, err := s.Source.Range(ctx, query.Over(window), grid.from, grid.to, grid.step)
 		if err != nil {
 			plot.Error = err.Error()
 			return plot
 		}
 		for _, stream := range series {
 			plot.Series = append(plot.Series,
-				Line{formatLegend(query.Legend, stream.Metric), span.align(stream.Values)})
+				Line{formatLegend(query.Legend, stream.Metric), grid.align(stream.Values)})
 		}
 	}
 	return plot

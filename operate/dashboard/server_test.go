@@ -126,19 +126,19 @@ func TestARangeHasNoMorePointsThanAScreen(t *testing.T) {
 		5 * time.Minute: 5 * time.Second, 15 * time.Minute: 5 * time.Second, time.Hour: 15 * time.Second,
 		6 * time.Hour: 90 * time.Second, 7 * 24 * time.Hour: 2520 * time.Second,
 	} {
-		span := newTimeGrid(now, length)
-		assert.Equal(t, step, span.step, length)
-		assert.LessOrEqual(t, span.count(), maxPoints+5, length)
-		assert.Zero(t, span.to.Unix()%int64(step.Seconds()), "the grid must be aligned to whole steps")
+		grid := newTimeGrid(now, length)
+		assert.Equal(t, step, grid.step, length)
+		assert.LessOrEqual(t, grid.count(), maxPoints+5, length)
+		assert.Zero(t, grid.to.Unix()%int64(step.Seconds()), "the grid must be aligned to whole steps")
 	}
 }
 
 func TestAlignSamplesToGrid(t *testing.T) {
-	span := newTimeGrid(time.Unix(1_700_000_000, 0), time.Minute)
-	values := span.align([]model.SamplePair{
-		{Timestamp: modelTime(span.from), Value: 1},
-		{Timestamp: modelTime(span.from.Add(10 * time.Second)), Value: model.SampleValue(math.NaN())},
-		{Timestamp: modelTime(span.to), Value: 3}, {Timestamp: modelTime(span.to.Add(time.Hour)), Value: 4},
+	grid := newTimeGrid(time.Unix(1_700_000_000, 0), time.Minute)
+	values := grid.align([]model.SamplePair{
+		{Timestamp: modelTime(grid.from), Value: 1},
+		{Timestamp: modelTime(grid.from.Add(10 * time.Second)), Value: model.SampleValue(math.NaN())},
+		{Timestamp: modelTime(grid.to), Value: 3}, {Timestamp: modelTime(grid.to.Add(time.Hour)), Value: 4},
 	})
 	require.Len(t, values, 13)
 	assert.InDelta(t, 1, *values[0], 0)

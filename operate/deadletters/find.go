@@ -41,8 +41,8 @@ func Find(ctx context.Context, c *cluster.Cluster) ([]rabbitmq.QueueName, error)
 // their own routing keys.
 type route struct{ vhost, exchange, key any }
 
-// mayUse reports whether messages on this route could match a binding.
-func (r route) mayUse(b binding) bool {
+// mayMatch reports whether messages on this route could match a binding.
+func (r route) mayMatch(b binding) bool {
 	if r.vhost != b.VHost || r.exchange != b.Source || b.DestinationType != "queue" {
 		return false
 	}
@@ -65,7 +65,7 @@ func deadLetterQueues(queues []rabbitmq.Queue, bindings []binding) []rabbitmq.Qu
 	targets := map[rabbitmq.QueueName]bool{}
 	for r := range routes {
 		for _, b := range bindings {
-			if r.mayUse(b) {
+			if r.mayMatch(b) {
 				targets[rabbitmq.QueueName{VHost: b.VHost, Name: b.Destination}] = true
 			}
 		}

@@ -35,7 +35,7 @@ func TestRealHealthyClusterGetsNoDiagnosis(t *testing.T) {
 	}
 	require.NotNil(t, examination.Status.Spread)
 	for _, node := range examination.Status.Spread.Nodes {
-		assert.Positive(t, node.Landed, "connections on %s", node.Node)
+		assert.Positive(t, node.Received, "connections on %s", node.Node)
 	}
 }
 

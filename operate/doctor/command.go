@@ -108,18 +108,18 @@ func (e *Examination) addReplicaCommand(
 // agents. It returns "" if the action has no such command.
 func (e *Examination) actionCommand(a plan.Action) string {
 	node := string(a.Node)
-	remote := func(tool string, words ...string) string {
+	runFromPeer := func(tool string, words ...string) string {
 		return dockerExec(e.peerOf(node), append([]string{tool, "-n", node}, words...)...)
 	}
 	switch a.Verb {
 	case plan.DrainNode:
-		return remote("rabbitmq-upgrade", "drain")
+		return runFromPeer("rabbitmq-upgrade", "drain")
 	case plan.ReviveNode:
-		return remote("rabbitmq-upgrade", "revive")
+		return runFromPeer("rabbitmq-upgrade", "revive")
 	case plan.StopApp:
-		return remote("rabbitmqctl", "stop_app")
+		return runFromPeer("rabbitmqctl", "stop_app")
 	case plan.StartApp:
-		return remote("rabbitmqctl", "start_app")
+		return runFromPeer("rabbitmqctl", "start_app")
 	case plan.ForgetNode:
 		return dockerExec(e.peerOf(node), "rabbitmqctl", "forget_cluster_node", node)
 	case plan.AddReplica:

@@ -67,15 +67,16 @@ var hostileNames = []string{
 func commandsForQueue(vhost, name string) []string {
 	e := healthyExamination()
 	nodes := e.Status.Queues[0].Members
-	half := queue{VHost: vhost, Name: name, Type: cluster.Quorum, GroupSize: 3, Members: nodes}
-	short := queue{VHost: vhost + "2", Name: name, Type: cluster.Quorum, GroupSize: 3, Leader: nodes[0],
+	halfDeleted := queue{VHost: vhost, Name: name, Type: cluster.Quorum, GroupSize: 3, Members: nodes}
+	underReplicated := queue{VHost: vhost + "2", Name: name, Type: cluster.Quorum, GroupSize: 3,
+		Leader:  nodes[0],
 		Members: nodes[:2], Online: nodes[:1]}
-	stream := short
+	stream := underReplicated
 	stream.Type = cluster.Stream
 	stream.VHost = vhost + "3"
 	classic := queue{VHost: vhost + "4", Name: name, Type: cluster.Classic, State: "running", Durable: true,
 		Members: nodes[:1]}
-	e.Status.Queues = []queue{half, short, stream, classic}
+	e.Status.Queues = []queue{halfDeleted, underReplicated, stream, classic}
 	var commands []string
 	for _, d := range e.diagnose() {
 		for _, line := range d.Fix {

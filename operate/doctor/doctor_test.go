@@ -54,20 +54,20 @@ func healthyExamination() examinationFixture {
 // takeDownRabbit2 makes rabbit2 unresponsive, with the given container state, and updates its peers, the
 // queue and the load balancer to match. vmListening specifies whether the node's Erlang VM still accepts
 // connections.
-func takeDownRabbit2(e *examinationFixture, state string, runtime bool) {
+func takeDownRabbit2(e *examinationFixture, state string, vmListening bool) {
 	const i = 1
 	n := &e.Status.Nodes[i]
-	*n = NodeStatus{NodeOutput: n.NodeOutput, State: state, VMListening: runtime, Error: "no answer"}
+	*n = NodeStatus{NodeOutput: n.NodeOutput, State: state, VMListening: vmListening, Error: "no answer"}
 	for j := range e.Status.Nodes {
 		if j != i {
-			e.Status.Nodes[j].Running = except(e.Status.Nodes[j].Running, n.NodeName)
+			e.Status.Nodes[j].Running = withoutName(e.Status.Nodes[j].Running, n.NodeName)
 		}
 	}
-	e.Status.Queues[0].Online = except(e.Status.Queues[0].Online, n.NodeName)
+	e.Status.Queues[0].Online = withoutName(e.Status.Queues[0].Online, n.NodeName)
 	e.Status.LoadBalancers[0].Servers[i].Status = "DOWN"
 }
 
-func except(names []string, name string) []string {
+func withoutName(names []string, name string) []string {
 	var remaining []string
 	for _, n := range names {
 		if n != name {
@@ -320,7 +320,7 @@ func diagnosisTests() []diagnosisTest {
 		}},
 		{"connections-not-spread", "rabbit2", "docker restart warren-test-haproxy", func(e *examinationFixture) {
 			e.Status.Spread = &Spread{Opened: 4,
-				Nodes: []NodeSpread{{Node: "rabbit1", Landed: 4}, {Node: "rabbit2"}}}
+				Nodes: []NodeSpread{{Node: "rabbit1", Received: 4}, {Node: "rabbit2"}}}
 		}},
 		{"left-by-fault", "rabbit2: packet filters", "warren doctor --heal --stack test",
 			func(e *examinationFixture) {
@@ -343,9 +343,9 @@ func TestDiagnoses(t *testing.T) {
 
 func TestSidecarDiagnosisDependsOnItsRole(t *testing.T) {
 	for role, means := range map[string]string{
-		topology.RoleVirtualAddress: "The address does not move",
-		topology.RolePrometheus:     "need one Prometheus", topology.RoleAlertmanager: "one Alertmanager",
-		topology.RoleGrafana: "Grafana is not needed",
+		topology.RoleVirtualAddress: "the address can no longer move",
+		topology.RolePrometheus:     "requires one Prometheus", topology.RoleAlertmanager: "one Alertmanager",
+		topology.RoleGrafana: "Grafana is not required",
 	} {
 		for state, name := range map[string]string{"missing": "helper-missing", "exited": "helper-down"} {
 			e := healthyExamination()

@@ -13,7 +13,7 @@ import (
 
 // statusFixture describes a cluster for a test. fakeBroker serves its queues to the real observer, which
 // converts them into the queues of a Status.
-type fixture struct {
+type statusFixture struct {
 	Status
 	Queues []queue
 	// separateQueues contains the queues of each node that is in a separate cluster. A node without an entry
@@ -31,8 +31,8 @@ type queue struct {
 	Policy                           map[string]any
 }
 
-// observed runs the observer on the fixture and returns the resulting status.
-func (f fixture) observed() Status {
+// observedStatus runs the observer on the fixture and returns the resulting status.
+func (f statusFixture) observedStatus() Status {
 	s := f.Status
 	s.Nodes = slices.Clone(s.Nodes)
 	var probes []observe.Probe
@@ -48,26 +48,26 @@ func (f fixture) observed() Status {
 	return s
 }
 
-func (f fixture) Problems() []Problem { return f.observed().Problems() }
-func (f fixture) Healthy() bool       { return f.observed().Healthy() }
-func (f fixture) Serves() bool        { return f.observed().ClusterHealthy() }
+func (f statusFixture) Problems() []Problem { return f.observedStatus().Problems() }
+func (f statusFixture) Healthy() bool       { return f.observedStatus().Healthy() }
+func (f statusFixture) Serves() bool        { return f.observedStatus().ClusterHealthy() }
 
 // examinationFixture describes an Examination for a test.
 type examinationFixture struct {
-	Status    fixture
+	Status    statusFixture
 	Leftovers []string
 }
 
 func (p examinationFixture) diagnose() []Diagnosis {
 	return Diagnose(Examination{
-		Status: p.Status.observed(), Leftovers: p.Leftovers, Stack: "test", Network: "warren-test",
+		Status: p.Status.observedStatus(), Leftovers: p.Leftovers, Stack: "test", Network: "warren-test",
 	})
 }
 
 // fakeBroker implements the observer's RabbitMQ client from a fixture.
 type fakeBroker struct {
 	observe.RabbitMQ
-	fixture fixture
+	fixture statusFixture
 }
 
 func (b fakeBroker) node(name string) NodeStatus {

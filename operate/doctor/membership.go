@@ -199,8 +199,8 @@ func refusalTexts(node plan.NodeName, decisions ...plan.Decision) []string {
 	for _, d := range decisions {
 		for _, r := range d.Refusals {
 			text := r.Text()
-			concerns := slices.Contains(r.Nodes, node) || r.Kind == plan.ClusterMinority
-			if concerns && !slices.Contains(texts, text) {
+			concernsNode := slices.Contains(r.Nodes, node) || r.Kind == plan.ClusterMinority
+			if concernsNode && !slices.Contains(texts, text) {
 				texts = append(texts, text)
 			}
 		}

@@ -10,14 +10,14 @@ import (
 )
 
 // splitOffRabbit2 puts rabbit2 in a separate cluster that contains the given queues.
-func splitOffRabbit2(e *examinationFixture, own []queue) {
+func splitOffRabbit2(e *examinationFixture, queues []queue) {
 	n := &e.Status.Nodes[1]
 	n.Members = []string{"rabbit@rabbit2"}
 	n.Running = []string{"rabbit@rabbit2"}
 	n.ClusterID = "separate"
-	e.Status.separateQueues["rabbit2"] = own
+	e.Status.separateQueues["rabbit2"] = queues
 	for _, i := range []int{0, 2} {
-		e.Status.Nodes[i].Running = except(e.Status.Nodes[i].Running, n.NodeName)
+		e.Status.Nodes[i].Running = withoutName(e.Status.Nodes[i].Running, n.NodeName)
 	}
 }
 
@@ -90,7 +90,7 @@ func TestNodeWithQueuesOfItsOwnIsNeverReset(t *testing.T) {
 		d := findDiagnosis(t, e.diagnose(), InconsistentMembership, "rabbit2")
 		assert.NotContains(t, strings.Join(d.Fix, "\n"), "reset")
 		assert.Contains(t, d.Means,
-			"Warren leaves the node unchanged: rabbit@rabbit2 is a cluster of its own and has queues")
+			"Warren leaves the node unchanged: rabbit@rabbit2 is in a cluster of its own and has queues")
 	}
 }
 
@@ -192,7 +192,7 @@ func TestMemberCannotLeaveAMinority(t *testing.T) {
 func TestMembershipFollowsTheMajorityView(t *testing.T) {
 	e := healthyExamination()
 	forgetRabbit2(&e)
-	view := e.Status.observed().state
+	view := e.Status.observedStatus().state
 	assert.True(t, view.Nodes[0].Member.Is(true))
 	assert.True(t, view.Nodes[1].Member.Is(false))
 }
@@ -200,7 +200,7 @@ func TestMembershipFollowsTheMajorityView(t *testing.T) {
 func TestStateDescribesTheMajorityCluster(t *testing.T) {
 	e := healthyExamination()
 	splitOffRabbit2(&e, nil)
-	view := e.Status.observed().state
+	view := e.Status.observedStatus().state
 	require.Len(t, view.Nodes, 3)
 	assert.Equal(t, "home", view.ClusterID)
 	assert.True(t, view.Nodes[0].Alone.Is(false))

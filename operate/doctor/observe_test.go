@@ -45,26 +45,26 @@ func TestCountPublishers(t *testing.T) {
 	// Each key is a channel as the management API lists it, and each value is {Active, Unconfirmed}. The two
 	// constants are unterminated JSON fragments: a publish rate of 20 messages per second, and the start of a
 	// channel that has counted more publishes than confirms.
-	const publishes = `"message_stats":{"publish_details":{"rate":20}`
-	const behind = `{"confirm":true,"message_stats":{"publish":1058,"confirm":930`
-	for listed, want := range map[string]Publishers{
-		behind + `}}`: {1, 1}, // blocked
-		behind + `},"messages_unconfirmed":9,"reductions_details":{"rate":7}}`: {1, 1}, // in flow control
-		behind + `},"idle_since":"10:00"}`:                                     {},     // some messages were rejected
-		behind + `},"reductions_details":{"rate":7}}`:                          {},     // the same, but busy consuming
-		behind + `,"confirm_details":{"avg_rate":0.1}}}`:                       {},     // the same, but publishing slowly
+	const publishRate = `"message_stats":{"publish_details":{"rate":20}`
+	const unconfirmedTotals = `{"confirm":true,"message_stats":{"publish":1058,"confirm":930`
+	for channelJSON, want := range map[string]Publishers{
+		unconfirmedTotals + `}}`: {1, 1}, // blocked
+		unconfirmedTotals + `},"messages_unconfirmed":9,"reductions_details":{"rate":7}}`: {1, 1}, // in flow control
+		unconfirmedTotals + `},"idle_since":"10:00"}`:                                     {},     // some messages were rejected
+		unconfirmedTotals + `},"reductions_details":{"rate":7}}`:                          {},     // the same, but busy consuming
+		unconfirmedTotals + `,"confirm_details":{"avg_rate":0.1}}}`:                       {},     // the same, but publishing slowly
 
-		`{"confirm":true,` + publishes + `,"confirm_details":{"rate":19}}}`: {1, 0},
-		`{"confirm":true,` + publishes + `}}`:                               {1, 1}, // the queue rejects messages
-		`{"confirm":true,"messages_unconfirmed":1,"idle_since":"10:00"}`:    {1, 1}, // waiting for a confirm
-		`{"confirm":true,"messages_unconfirmed":50}`:                        {},     // just started
-		`{"confirm":true,"idle_since":"10:00"}`:                             {},
-		`{"confirm":true,"message_stats":{"publish_details":{"rate":0.2}}}`: {},
-		`{"confirm":false,` + publishes + `}}`:                              {},
+		`{"confirm":true,` + publishRate + `,"confirm_details":{"rate":19}}}`: {1, 0},
+		`{"confirm":true,` + publishRate + `}}`:                               {1, 1}, // the queue rejects messages
+		`{"confirm":true,"messages_unconfirmed":1,"idle_since":"10:00"}`:      {1, 1}, // waiting for a confirm
+		`{"confirm":true,"messages_unconfirmed":50}`:                          {},     // just started
+		`{"confirm":true,"idle_since":"10:00"}`:                               {},
+		`{"confirm":true,"message_stats":{"publish_details":{"rate":0.2}}}`:   {},
+		`{"confirm":false,` + publishRate + `}}`:                              {},
 	} {
 		var c channel
-		require.NoError(t, json.Unmarshal([]byte(listed), &c))
-		assert.Equal(t, want, countPublishers([]channel{c}), listed)
+		require.NoError(t, json.Unmarshal([]byte(channelJSON), &c))
+		assert.Equal(t, want, countPublishers([]channel{c}), channelJSON)
 	}
 }
 

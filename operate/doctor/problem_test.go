@@ -19,10 +19,10 @@ import (
 )
 
 // healthyStatus returns a three-node cluster without any problems.
-func healthyStatus() fixture {
+func healthyStatus() statusFixture {
 	names := []string{"rabbit1", "rabbit2", "rabbit3"}
 	nodeNames := []string{"rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"}
-	status := fixture{Status: Status{Time: time.Unix(0, 0)}}
+	status := statusFixture{Status: Status{Time: time.Unix(0, 0)}}
 	balancer := LoadBalancerStatus{
 		LoadBalancerOutput: topology.LoadBalancerOutput{Container: "warren-test-haproxy"}, State: "running",
 	}
@@ -64,8 +64,8 @@ func TestHealthyClusterHasNoProblems(t *testing.T) {
 }
 
 // setUnresponsive resets a node to what is known when its management API does not respond.
-func setUnresponsive(n *NodeStatus, state string, runtime, amqp bool) {
-	*n = NodeStatus{NodeOutput: n.NodeOutput, State: state, VMListening: runtime, AMQP: amqp,
+func setUnresponsive(n *NodeStatus, state string, vmListening, amqp bool) {
+	*n = NodeStatus{NodeOutput: n.NodeOutput, State: state, VMListening: vmListening, AMQP: amqp,
 		CookieDigest: n.CookieDigest,
 		Error:        "GET /api/nodes: context deadline exceeded"}
 	if state != "running" {
@@ -79,152 +79,158 @@ type problemTest struct {
 	subject  string
 	severity Severity
 	detail   string
-	mutate   func(*fixture)
+	mutate   func(*statusFixture)
 }
 
 // problemTests returns test cases for the severity and text of problems, which diagnosisTests does not
 // check.
 func problemTests() []problemTest {
-	const node, ha = "rabbit2", "ha_queue"
+	const node, queueName = "rabbit2", "ha_queue"
 	return []problemTest{
-		{"node-missing", node, Failure, "does not exist", func(s *fixture) {
+		{"node-missing", node, Failure, "does not exist", func(s *statusFixture) {
 			setUnresponsive(&s.Nodes[1], cluster.StateMissing, false, false)
 		}},
 		{"node-down", node, Failure, "is exited",
-			func(s *fixture) { setUnresponsive(&s.Nodes[1], "exited", false, false) }},
-		{"node-paused", node, Failure, "is paused", func(s *fixture) {
+			func(s *statusFixture) { setUnresponsive(&s.Nodes[1], "exited", false, false) }},
+		{"node-paused", node, Failure, "is paused", func(s *statusFixture) {
 			setUnresponsive(&s.Nodes[1], "paused", false, false)
 		}},
-		{"node-not-up", node, Failure, "the Erlang VM does not accept", func(s *fixture) {
+		{"node-not-up", node, Failure, "the Erlang VM does not accept", func(s *statusFixture) {
 			setUnresponsive(&s.Nodes[1], "running", false, false)
 		}},
-		{"app-stopped", node, Failure, "but RabbitMQ is not", func(s *fixture) {
+		{"app-stopped", node, Failure, "but RabbitMQ is not", func(s *statusFixture) {
 			setUnresponsive(&s.Nodes[1], "running", true, false)
 		}},
-		{"management-silent", node, Failure, "deadline", func(s *fixture) {
+		{"management-silent", node, Failure, "deadline", func(s *statusFixture) {
 			setUnresponsive(&s.Nodes[1], "running", true, true)
 		}},
 		{"management-refuses", node, Failure, `rejects user "admin"`,
-			func(s *fixture) {
+			func(s *statusFixture) {
 				setUnresponsive(&s.Nodes[1], "running", true, true)
 				s.Nodes[1].LoginRejected = true
 			}},
-		{NodeWithoutQueues, node, Failure, "is running without its queues", func(s *fixture) {
+		{NodeWithoutQueues, node, Failure, "is running without its queues", func(s *statusFixture) {
 			setUnresponsive(&s.Nodes[1], "running", true, true)
 			s.Nodes[1].LoginRejected = true
 			s.Nodes[1].WithoutQueues = true
 		}},
-		{"amqp-silent", node, Failure, "does not listen", func(s *fixture) { s.Nodes[1].AMQP = false }},
-		{"node-drained", node, Failure, "maintenance", func(s *fixture) { s.Nodes[1].Drained = true }},
-		{"node-drained", node, Failure, "maintenance", func(s *fixture) {
+		{"amqp-silent", node, Failure, "does not listen", func(s *statusFixture) { s.Nodes[1].AMQP = false }},
+		{"node-drained", node, Failure, "maintenance", func(s *statusFixture) { s.Nodes[1].Drained = true }},
+		{"node-drained", node, Failure, "maintenance", func(s *statusFixture) {
 			setUnresponsive(&s.Nodes[1], "running", true, false)
 			s.Nodes[1].Drained = true
 		}},
-		{"wrong-type", node, Failure, "a disc node but should be a ram node", func(s *fixture) {
+		{"wrong-type", node, Failure, "a disc node but should be a ram node", func(s *statusFixture) {
 			s.Nodes[1].Type = topology.RAM
 		}},
 		{"membership-differs", node, Failure, "does not count rabbit1, rabbit3",
-			func(s *fixture) {
+			func(s *statusFixture) {
 				s.Nodes[1].Members = []string{"rabbit@rabbit2"}
 				s.Nodes[1].Running = s.Nodes[1].Members
 			}},
 		{"not-in-stack", "rabbit@rabbit9", Failure, "is a member of the cluster according to rabbit2",
-			func(s *fixture) {
+			func(s *statusFixture) {
 				s.Nodes[1].Members = append([]string{"rabbit@rabbit9"}, s.Nodes[1].Members...)
 			}},
 		{"partition", node, Failure, "has no connection to rabbit3",
-			func(s *fixture) { s.Nodes[1].Running = []string{"rabbit@rabbit1", "rabbit@rabbit2"} }},
+			func(s *statusFixture) { s.Nodes[1].Running = []string{"rabbit@rabbit1", "rabbit@rabbit2"} }},
 		{"partition", node, Failure, "has recorded a partition from rabbit1",
-			func(s *fixture) { s.Nodes[1].Partitions = []string{"rabbit@rabbit1"} }},
-		{"memory-alarm", node, Failure, "uses 128.0 MiB of memory and the limit is 1.0 GiB", func(s *fixture) {
-			s.Nodes[1].MemoryAlarm = true
-		}},
+			func(s *statusFixture) { s.Nodes[1].Partitions = []string{"rabbit@rabbit1"} }},
+		{"memory-alarm", node, Failure, "uses 128.0 MiB of memory and the limit is 1.0 GiB",
+			func(s *statusFixture) {
+				s.Nodes[1].MemoryAlarm = true
+			}},
 		{"disk-alarm", node, Failure, "has 64.0 GiB of free disk space and the minimum is 2.0 GiB",
-			func(s *fixture) {
+			func(s *statusFixture) {
 				s.Nodes[1].DiskAlarm = true
 			}},
 		{"memory-low", node, Warning, "uses 900.0 MiB of memory, and will block publishers at 1.0 GiB",
-			func(s *fixture) {
+			func(s *statusFixture) {
 				s.Nodes[1].MemoryUsed = 900 << 20
 			}},
-		{"disk-low", node, Warning, "has 3.0 GiB of free", func(s *fixture) { s.Nodes[1].DiskFree = 3 << 30 }},
-		{"descriptors-low", node, Warning, "80 of at most 100 open files", func(s *fixture) {
+		{"disk-low", node, Warning, "has 3.0 GiB of free",
+			func(s *statusFixture) { s.Nodes[1].DiskFree = 3 << 30 }},
+		{"descriptors-low", node, Warning, "80 of at most 100 open files", func(s *statusFixture) {
 			s.Nodes[1].Descriptors = Usage{80, 100}
 		}},
-		{"processes-low", node, Warning, "80 of at most 100 Erlang processes", func(s *fixture) {
+		{"processes-low", node, Warning, "80 of at most 100 Erlang processes", func(s *statusFixture) {
 			s.Nodes[1].Processes = Usage{80, 100}
 		}},
-		{"connections-low", node, Warning, "80 of at most 100 connections", func(s *fixture) {
+		{"connections-low", node, Warning, "80 of at most 100 connections", func(s *statusFixture) {
 			s.ConnectionMax = 100
 			s.Nodes[1].Connections = 80
 		}},
 		{"connections-low", "", Warning, "has 180 connections, but can accept only 200 while one node",
-			func(s *fixture) {
+			func(s *statusFixture) {
 				s.ConnectionMax = 100
 				for i := range s.Nodes {
 					s.Nodes[i].Connections = 60
 				}
 			}},
-		{"connections-low", "warren-test-haproxy", Warning, "80 of at most 100 connections", func(s *fixture) {
-			s.LoadBalancers[0].Connections = Usage{80, 100}
-		}},
+		{"connections-low", "warren-test-haproxy", Warning, "80 of at most 100 connections",
+			func(s *statusFixture) {
+				s.LoadBalancers[0].Connections = Usage{80, 100}
+			}},
 		{"nothing-confirmed", "", Failure, "2 of 3 publishing channels are not receiving confirms",
-			func(s *fixture) {
+			func(s *statusFixture) {
 				s.Publishers = Publishers{Active: 3, Unconfirmed: 2}
 			}},
-		{"cookie-mismatch", node, Failure, "differs from the cookie of the other nodes", func(s *fixture) {
+		{"cookie-mismatch", node, Failure, "differs from the cookie of the other nodes", func(s *statusFixture) {
 			s.Nodes[1].CookieDigest = "another"
 		}},
-		{"cookie-unreadable", node, Failure, "cannot be read", func(s *fixture) { s.Nodes[1].CookieDigest = "" }},
-		{"version-mismatch", node, Failure, "is 4.2.0, but other nodes have 4.3.6", func(s *fixture) {
+		{"cookie-unreadable", node, Failure, "cannot be read",
+			func(s *statusFixture) { s.Nodes[1].CookieDigest = "" }},
+		{"version-mismatch", node, Failure, "is 4.2.0, but other nodes have 4.3.6", func(s *statusFixture) {
 			s.Nodes[1].Version = "4.2.0"
 		}},
-		{"version-mismatch", node, Failure, "Erlang version is 27.0", func(s *fixture) {
+		{"version-mismatch", node, Failure, "Erlang version is 27.0", func(s *statusFixture) {
 			s.Nodes[1].ErlangVersion = "27.0"
 		}},
 		{"series-differs", node, Warning, "runs RabbitMQ 4.3.6, but the stack outputs specify 4.4",
-			func(s *fixture) {
+			func(s *statusFixture) {
 				s.Series = "4.4"
 			}},
 		{"feature-flag-mismatch", node, Failure, "is missing the feature flags khepri_db",
-			func(s *fixture) { s.Nodes[1].FeatureFlags = []string{"quorum_queue"} }},
+			func(s *statusFixture) { s.Nodes[1].FeatureFlags = []string{"quorum_queue"} }},
 		{"feature-flag-mismatch", node, Failure, "has the feature flags new_flag enabled",
-			func(s *fixture) { s.Nodes[1].FeatureFlags = []string{"khepri_db", "new_flag", "quorum_queue"} }},
-		{"queues-unknown", "", Failure, "no node answers", func(s *fixture) {
+			func(s *statusFixture) { s.Nodes[1].FeatureFlags = []string{"khepri_db", "new_flag", "quorum_queue"} }},
+		{"queues-unknown", "", Failure, "no node answers", func(s *statusFixture) {
 			s.Queues = nil
 			s.QueuesError = observe.ErrNoNodeAnswers.Error()
 		}},
-		{"queue-without-leader", ha, Failure, "has no leader", func(s *fixture) { s.Queues[0].Leader = "" }},
-		{"queue-without-leader", ha, Failure, "online: rabbit2, rabbit3", func(s *fixture) {
+		{"queue-without-leader", queueName, Failure, "has no leader",
+			func(s *statusFixture) { s.Queues[0].Leader = "" }},
+		{"queue-without-leader", queueName, Failure, "online: rabbit2, rabbit3", func(s *statusFixture) {
 			s.Queues[0].Online = s.Queues[0].Online[1:]
 		}},
-		{"queue-without-leader", ha, Failure, "online: rabbit1)", func(s *fixture) {
+		{"queue-without-leader", queueName, Failure, "online: rabbit1)", func(s *statusFixture) {
 			s.Queues[0].Online = s.Queues[0].Online[:1] // Only the leader is online.
 		}},
-		{"replica-offline", ha, Failure, "replicas on rabbit3", func(s *fixture) {
+		{"replica-offline", queueName, Failure, "replicas on rabbit3", func(s *statusFixture) {
 			s.Queues[0].Online = s.Queues[0].Online[:2]
 		}},
-		{"too-few-replicas", ha, Failure, "has 2 of 3 replicas, on rabbit1, rabbit2", func(s *fixture) {
-			s.Queues[0].Members = s.Queues[0].Members[:2]
-			s.Queues[0].Online = s.Queues[0].Online[:2]
-		}},
-		{"too-few-replicas", "events", Failure, "has 1 of 3 replicas", func(s *fixture) {
+		{"too-few-replicas", queueName, Failure, "has 2 of 3 replicas, on rabbit1, rabbit2",
+			func(s *statusFixture) {
+				s.Queues[0].Members = s.Queues[0].Members[:2]
+				s.Queues[0].Online = s.Queues[0].Online[:2]
+			}},
+		{"too-few-replicas", "events", Failure, "has 1 of 3 replicas", func(s *statusFixture) {
 			s.Queues = append(s.Queues, streamOn(s.Nodes[:1]))
 		}},
-		{"queue-without-leader", "events", Failure, "online: rabbit1, rabbit2, rabbit3", func(s *fixture) {
+		{"queue-without-leader", "events", Failure, "online: rabbit1, rabbit2, rabbit3", func(s *statusFixture) {
 			s.Queues = append(s.Queues, streamOn(s.Nodes))
 			s.Queues[1].Leader = ""
 		}},
-		{"replica-offline", "events", Failure, "replicas on rabbit3", func(s *fixture) {
+		{"replica-offline", "events", Failure, "replicas on rabbit3", func(s *statusFixture) {
 			s.Queues = append(s.Queues, streamOn(s.Nodes))
 			s.Queues[1].Online = s.Queues[1].Online[:2]
 		}},
-		{"queue-half-deleted", ha, Failure, "its nodes (rabbit1, rabbit2, rabbit3) are running",
-			func(s *fixture) {
+		{"queue-half-deleted", queueName, Failure, "its nodes (rabbit1, rabbit2, rabbit3) are running",
+			func(s *statusFixture) {
 				s.Queues[0].Leader = ""
 				s.Queues[0].Online = nil
 			}},
-		{"elections-repeat", "", Failure, "10 of 11 quorum queues started an election", func(s *fixture) {
+		{"elections-repeat", "", Failure, "10 of 11 quorum queues started an election", func(s *statusFixture) {
 			for i := range 10 {
 				electing := s.Queues[0]
 				electing.Name = strconv.Itoa(i)
@@ -233,62 +239,62 @@ func problemTests() []problemTest {
 				s.Queues = append(s.Queues, electing)
 			}
 		}},
-		{"replica-not-voting", ha, Warning, "replicas on rabbit3 are not voters", func(s *fixture) {
+		{"replica-not-voting", queueName, Warning, "replicas on rabbit3 are not voters", func(s *statusFixture) {
 			s.Queues[0].NonVoters = []string{"rabbit@rabbit3"}
 		}},
-		{"replica-behind", ha, Warning, "rabbit2 is missing 7, rabbit3 is missing 1000 log entries",
-			func(s *fixture) {
+		{"replica-behind", queueName, Warning, "rabbit2 is missing 7, rabbit3 is missing 1000 log entries",
+			func(s *statusFixture) {
 				s.Queues[0].Behind = map[string]int64{"rabbit@rabbit3": 1000, "rabbit@rabbit2": 7}
 			}},
-		{"queue-down", "legacy", Failure, "is crashed, and exists only on rabbit3", func(s *fixture) {
+		{"queue-down", "legacy", Failure, "is crashed, and exists only on rabbit3", func(s *statusFixture) {
 			s.Queues = append(s.Queues, queue{
 				VHost: "/", Name: "legacy", Type: "classic", State: "crashed", Members: []string{"rabbit@rabbit3"},
 			})
 		}},
-		{NotReplicated, "orders legacy", Warning, "exists only on rabbit3", func(s *fixture) {
+		{NotReplicated, "orders legacy", Warning, "exists only on rabbit3", func(s *statusFixture) {
 			s.Queues = append(s.Queues, queue{VHost: "orders", Name: "legacy", Type: "classic", State: "running",
 				Durable: true,
 				Members: []string{"rabbit@rabbit3"}})
 		}},
 		{"leaders-not-spread", "rabbit1", Warning, "leads 3 of 3 quorum queues; an even share is 1",
-			func(s *fixture) { s.Queues = append(s.Queues, s.Queues[0], s.Queues[0]) }},
+			func(s *statusFixture) { s.Queues = append(s.Queues, s.Queues[0], s.Queues[0]) }},
 		{"load-balancer-down", "warren-test-haproxy", Failure, "container exited",
-			func(s *fixture) { s.LoadBalancers[0].Servers, s.LoadBalancers[0].Error = nil, "container exited" }},
+			func(s *statusFixture) { s.LoadBalancers[0].Servers, s.LoadBalancers[0].Error = nil, "container exited" }},
 		{"server-down", node, Failure, "amqp proxy lists it as DOWN (L4CON)",
-			func(s *fixture) {
+			func(s *statusFixture) {
 				server := &s.LoadBalancers[0].Servers[2]
 				server.Status = "DOWN"
 				server.Check = "L4CON"
 			}},
 		{"server-wrongly-up", node, Failure, "amqp proxy lists it as UP",
-			func(s *fixture) { s.Nodes[1].AMQP = false }},
+			func(s *statusFixture) { s.Nodes[1].AMQP = false }},
 		{"server-missing", node, Failure, "missing from the load balancer's amqp proxy",
-			func(s *fixture) {
+			func(s *statusFixture) {
 				s.LoadBalancers[0].Servers = slices.Delete(s.LoadBalancers[0].Servers, 2, 3)
 			}},
 		{"helper-missing", "warren-test-keepalived", Failure,
 			"which takes over the virtual address, does not exist",
-			func(s *fixture) { s.Sidecars[0].State = cluster.StateMissing }},
+			func(s *statusFixture) { s.Sidecars[0].State = cluster.StateMissing }},
 		{"helper-unhealthy", "warren-test-keepalived", Failure, "its health check fails: no such file",
-			func(s *fixture) { s.Sidecars[0].Health, s.Sidecars[0].Reason = "unhealthy", "no such\n file" }},
+			func(s *statusFixture) { s.Sidecars[0].Health, s.Sidecars[0].Reason = "unhealthy", "no such\n file" }},
 		{"helper-down", "warren-test-alertmanager", Failure,
 			"Alertmanager, which sends alert notifications, is exited",
-			func(s *fixture) {
+			func(s *statusFixture) {
 				s.Sidecars = append(s.Sidecars, SidecarStatus{Container: "warren-test-alertmanager",
 					Role: topology.RoleAlertmanager, State: "exited"})
 			}},
-		{"certificate-refused", "rabbit1", Failure, "unknown authority", func(s *fixture) {
+		{"certificate-refused", "rabbit1", Failure, "unknown authority", func(s *statusFixture) {
 			s.Certificates = []CertificateStatus{{Subject: "rabbit1",
 				VerifyError: "x509: certificate signed by unknown authority"}}
 		}},
-		{"certificate-ends", "rabbit1", Warning, "in 29 days", func(s *fixture) {
+		{"certificate-ends", "rabbit1", Warning, "in 29 days", func(s *statusFixture) {
 			s.Certificates = []CertificateStatus{
 				{Subject: "rabbit1", Expires: s.Time.Add(29*24*time.Hour + time.Minute)},
 				{Subject: "rabbit2", Expires: s.Time.Add(31 * 24 * time.Hour)},
 			}
 		}},
 		{"connections-not-spread", node, Failure, "none of 6 test connections, but sent 3 to rabbit1, 3 to rabbit3",
-			func(s *fixture) {
+			func(s *statusFixture) {
 				s.Spread = &Spread{6, []NodeSpread{{"rabbit1", 0, 3}, {"rabbit2", 0, 0}, {"rabbit3", 0, 3}}}
 			}},
 	}
@@ -349,7 +355,7 @@ func TestQueuesInJSON(t *testing.T) {
 	q.Behind = map[string]int64{"rabbit@rabbit2": 7}
 	status.Queues = append(status.Queues,
 		queue{VHost: "/", Name: "legacy", Type: "classic", State: "down", Members: []string{"rabbit@rabbit3"}})
-	text, err := json.Marshal(status.observed().Queues)
+	text, err := json.Marshal(status.observedStatus().Queues)
 	require.NoError(t, err)
 	assert.JSONEq(t, `[
 		{"vhost":"/","name":"ha_queue","type":"quorum","durable":false,"state":"running","leader":"rabbit@rabbit1",
@@ -483,13 +489,13 @@ func TestFormatBytes(t *testing.T) {
 
 func TestSlightlyUnevenLeadersAreTolerated(t *testing.T) {
 	// An even share of 2002 queues is 668, and a node may lead 20% plus one more than that, which is 802.
-	for led, warnings := range map[int]int{672: 0, 802: 0, 803: 1} {
+	for leaders, warnings := range map[int]int{672: 0, 802: 0, 803: 1} {
 		s := Status{Nodes: make([]NodeStatus, 3), Queues: slices.Repeat(Queues{{Type: plan.Quorum}}, 2002)}
-		for i := range led {
+		for i := range leaders {
 			s.Queues[i].Leader = "first"
 		}
 		s.Nodes[0].NodeName = "first"
-		assert.Len(t, applyRules(nil, &s, nodeWarnings, s.Nodes[0], Problem{}), warnings, led)
+		assert.Len(t, applyRules(nil, &s, nodeWarnings, s.Nodes[0], Problem{}), warnings, leaders)
 		for _, unavailable := range []NodeStatus{{Error: "container exited"}, {Drained: true}} {
 			s.Nodes[2] = unavailable
 			assert.Empty(t, applyRules(nil, &s, nodeWarnings, s.Nodes[0], Problem{}),

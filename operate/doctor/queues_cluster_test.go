@@ -23,15 +23,15 @@ import (
 // omits them from queue lists that include message counts.
 func TestStoppedQueuesAreReported(t *testing.T) {
 	c := livetest.Open(t)
-	dead := c.Nodes()[1:3]
+	victims := c.Nodes()[1:3]
 	quorum := livetest.QuorumQueue(t, c).Queue
-	classic := traffic.Queue{Name: "warren-test-classic", Type: cluster.Classic, Node: dead[0].NodeName}
+	classic := traffic.Queue{Name: "warren-test-classic", Type: cluster.Classic, Node: victims[0].NodeName}
 	require.NoError(t, classic.Declare(t.Context(), c))
 	t.Cleanup(func() { assert.NoError(t, classic.Delete(context.Background(), c)) })
 	livetest.WaitHealthy(t, c)
 	syncRaDirectory(t, c)
 
-	for _, node := range dead {
+	for _, node := range victims {
 		require.NoError(t, c.Kill(t.Context(), node.Container))
 	}
 	wantProblems := map[string]doctor.Kind{quorum: "queue-without-leader", classic.Name: "queue-down"}
@@ -53,7 +53,7 @@ func TestStoppedQueuesAreReported(t *testing.T) {
 				}
 				return nil
 			}))
-	for _, node := range dead {
+	for _, node := range victims {
 		require.NoError(t, c.Start(t.Context(), node.Container))
 	}
 	livetest.WaitHealthy(t, c)

@@ -138,11 +138,11 @@ var spreadRules = []rule[NodeSpread]{
 			var preferred []string
 			for _, other := range s.Spread.Nodes {
 				// Among nodes with equally few connections, HAProxy may choose any.
-				if other.Landed > 0 && other.Before+other.Landed-1 > n.Before {
-					preferred = append(preferred, fmt.Sprintf("%d to %s", other.Landed, other.Node))
+				if other.Received > 0 && other.Before+other.Received-1 > n.Before {
+					preferred = append(preferred, fmt.Sprintf("%d to %s", other.Received, other.Node))
 				}
 			}
-			return reportIf(n.Landed == 0 && len(preferred) > 0,
+			return reportIf(n.Received == 0 && len(preferred) > 0,
 				"the load balancer sent it none of %d test connections, but sent %s",
 				s.Spread.Opened, strings.Join(preferred, ", "))
 		},

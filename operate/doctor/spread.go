@@ -27,7 +27,7 @@ type NodeSpread struct {
 	// Before is the number of sessions that the node had before the test, according to the load balancer.
 	Before int `json:"before"`
 	// Received is the number of test connections that reached the node, according to the management API.
-	Landed int `json:"landed"`
+	Received int `json:"landed"`
 }
 
 const (
@@ -66,15 +66,15 @@ func measureSpread(ctx context.Context, c *cluster.Cluster) (*Spread, error) {
 		defer connection.Close() // All connections must stay open until they have been counted.
 	}
 
-	var landed map[string]int
+	var receivedByNode map[string]int
 	err = wait.Until(ctx, observeInterval, "every connection to be listed",
 		func(ctx context.Context) (err error) {
-			landed, err = countConnections(ctx, c, c.Nodes(), name)
+			receivedByNode, err = countConnections(ctx, c, c.Nodes(), name)
 			if err != nil {
 				return err
 			}
 			listed := 0
-			for _, n := range landed {
+			for _, n := range receivedByNode {
 				listed += n
 			}
 			if listed != opened {
@@ -89,7 +89,7 @@ func measureSpread(ctx context.Context, c *cluster.Cluster) (*Spread, error) {
 	spread := &Spread{Opened: opened}
 	for _, node := range c.Nodes() {
 		if sessions, up := amqpSessions(before, node.Name); up {
-			spread.Nodes = append(spread.Nodes, NodeSpread{node.Name, sessions, landed[node.NodeName]})
+			spread.Nodes = append(spread.Nodes, NodeSpread{node.Name, sessions, receivedByNode[node.NodeName]})
 		}
 	}
 	return spread, nil

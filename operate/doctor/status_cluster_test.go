@@ -70,14 +70,14 @@ func TestConnectionsLandOnEveryNode(t *testing.T) {
 	spread, err := doctor.MeasureSpread(t.Context(), c)
 	require.NoError(t, err)
 	require.Len(t, spread.Nodes, len(c.Nodes()))
-	landed := 0
+	received := 0
 	for _, node := range spread.Nodes {
-		landed += node.Landed
+		received += node.Received
 	}
-	assert.Equal(t, spread.Opened, landed)
+	assert.Equal(t, spread.Opened, received)
 	// The cluster has few other connections, so two new connections per node are enough to reach every node.
 	for _, node := range spread.Nodes {
-		assert.Positive(t, node.Landed, "on %s", node.Node)
+		assert.Positive(t, node.Received, "on %s", node.Node)
 	}
 }
 

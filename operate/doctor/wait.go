@@ -34,7 +34,7 @@ func (e *UnhealthyError) Error() string {
 // WaitHealthy waits until [Status.ClusterHealthy] is true. If ctx is done first, the error wraps an
 // [UnhealthyError] with the most recent problems.
 func WaitHealthy(ctx context.Context, c *cluster.Cluster) error {
-	return wait.Until(ctx, observeInterval, healthyCluster, checkHealth(c))
+	return wait.Until(ctx, observeInterval, healthyClusterGoal, checkHealth(c))
 }
 
 // WaitRecovered is like WaitHealthy, but adapts to the speed of the machine. It gives up after stallTimeout
@@ -42,11 +42,11 @@ func WaitHealthy(ctx context.Context, c *cluster.Cluster) error {
 func WaitRecovered(
 	ctx context.Context, c *cluster.Cluster, stallTimeout time.Duration, fatalKinds ...Kind,
 ) error {
-	return wait.WhileProgressing(ctx, stallTimeout, observeInterval, healthyCluster,
+	return wait.WhileProgressing(ctx, stallTimeout, observeInterval, healthyClusterGoal,
 		checkHealth(c, fatalKinds...))
 }
 
-const healthyCluster = "a healthy cluster"
+const healthyClusterGoal = "a healthy cluster"
 
 // checkHealth returns a check that fails with the cluster's current problems. With thousands of queues, an
 // observation uses seconds of CPU time that the cluster needs for its recovery. In that case, the check

@@ -17,7 +17,7 @@ func TestFatalProblemAbortsTheWait(t *testing.T) {
 	for kind, want := range map[Kind]time.Duration{"node-not-up": time.Minute, NodeWithoutQueues: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
-			err := wait.WhileProgressing(t.Context(), time.Minute, observeInterval, healthyCluster,
+			err := wait.WhileProgressing(t.Context(), time.Minute, observeInterval, healthyClusterGoal,
 				func(context.Context) error {
 					return newCheckError([]Problem{{Kind: "node-down"}, {Kind: kind}}, []Kind{NodeWithoutQueues})
 				})

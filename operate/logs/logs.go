@@ -155,34 +155,34 @@ type lineAssembler struct {
 }
 
 // Write accepts one part of a line. stdcopy.StdCopy calls it once for each part.
-func (j *lineAssembler) Write(part []byte) (int, error) {
+func (a *lineAssembler) Write(part []byte) (int, error) {
 	stamp, text, _ := strings.Cut(string(part), " ")
 	timestamp, err := time.Parse(time.RFC3339Nano, stamp)
 	if err != nil {
 		return 0, err
 	}
 	// A new timestamp starts a new line, even if the process died before it finished the previous one.
-	if !timestamp.Equal(j.line.Time) {
-		if err := j.flush(); err != nil {
+	if !timestamp.Equal(a.line.Time) {
+		if err := a.flush(); err != nil {
 			return 0, err
 		}
 	}
-	j.line.Time = timestamp
-	j.text.WriteString(text)
+	a.line.Time = timestamp
+	a.text.WriteString(text)
 	if strings.HasSuffix(text, "\n") {
-		err = j.flush()
+		err = a.flush()
 	}
 	return len(part), err
 }
 
 // flush emits the buffered line, if there is one.
-func (j *lineAssembler) flush() error {
-	if j.text.Len() == 0 {
+func (a *lineAssembler) flush() error {
+	if a.text.Len() == 0 {
 		return nil
 	}
-	j.line.Text = strings.TrimRight(j.text.String(), "\r\n")
-	j.text.Reset()
-	return j.emit(j.line)
+	a.line.Text = strings.TrimRight(a.text.String(), "\r\n")
+	a.text.Reset()
+	return a.emit(a.line)
 }
 
 // merge calls onLine for the lines of all sources in chronological order. Each source must already be in

@@ -54,12 +54,12 @@ func TestLinesAreInTheOrderOfTime(t *testing.T) {
 
 // A long line is reassembled even if a line from the other stream arrives between its parts.
 func TestLongLineIsReassembled(t *testing.T) {
-	const part = 16 << 10
+	const partSize = 16 << 10
 	report := `{"crash": "` + strings.Repeat("2026-01-02T00:00:01Z ", 1<<16) + `"}`
 	log := new(bytes.Buffer)
-	for rest := report + "\n"; rest != ""; rest = rest[min(part, len(rest)):] {
-		log.Write(engineLog(t, "2026-01-02T00:00:01Z "+rest[:min(part, len(rest))]).Bytes())
-		if log.Len() < 2*part {
+	for rest := report + "\n"; rest != ""; rest = rest[min(partSize, len(rest)):] {
+		log.Write(engineLog(t, "2026-01-02T00:00:01Z "+rest[:min(partSize, len(rest))]).Bytes())
+		if log.Len() < 2*partSize {
 			log.WriteString(enginetest.Frame(stdcopy.Stderr, "2026-01-02T00:00:02Z a warning\n"))
 		}
 	}
@@ -124,9 +124,9 @@ func TestContainersOfAStack(t *testing.T) {
 	// Alertmanager.
 	assert.Len(t, all, 3+3+1+2+2)
 
-	one, err := Containers(outputs, "rabbit2")
+	nodeContainers, err := Containers(outputs, "rabbit2")
 	require.NoError(t, err)
-	assert.Equal(t, []string{"warren-test-rabbit2", "warren-test-rabbit2-join"}, one)
+	assert.Equal(t, []string{"warren-test-rabbit2", "warren-test-rabbit2-join"}, nodeContainers)
 
 	_, err = Containers(outputs, "rabbit9")
 	assert.ErrorIs(t, err, cluster.ErrUnknownNode)

@@ -190,9 +190,9 @@ func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (StopRe
 
 // abandonStop ends the silence of a stop that was interrupted before any node was stopped, and returns the
 // cause of the interruption.
-func (m Maintenance) abandonStop(ctx context.Context, silence string) error {
+func (m Maintenance) abandonStop(ctx context.Context, silenceComment string) error {
 	interruptErr := fmt.Errorf("no node was stopped: %w", context.Cause(ctx))
-	return errors.Join(interruptErr, m.unsilence(context.WithoutCancel(ctx), []string{silence}))
+	return errors.Join(interruptErr, m.unsilence(context.WithoutCancel(ctx), []string{silenceComment}))
 }
 
 // stopContainer stops a node's container. It waits for the container to exit even if ctx is canceled,
@@ -225,9 +225,10 @@ func (m Maintenance) containerState(
 
 // observeCluster returns the cluster state from the first agent that can list the queues. It starts with
 // the agent of the preferred node.
-func (m Maintenance) observeCluster(ctx context.Context, first topology.NodeOutput) (plan.State, error) {
-	isFirst := func(n topology.NodeOutput) bool { return n.Name == first.Name }
-	nodes := append([]topology.NodeOutput{first}, slices.DeleteFunc(slices.Clone(m.Cluster.Nodes()), isFirst)...)
+func (m Maintenance) observeCluster(ctx context.Context, preferred topology.NodeOutput) (plan.State, error) {
+	isPreferred := func(n topology.NodeOutput) bool { return n.Name == preferred.Name }
+	nodes := append([]topology.NodeOutput{preferred},
+		slices.DeleteFunc(slices.Clone(m.Cluster.Nodes()), isPreferred)...)
 	return cluster.FirstAnswer(ctx, nodes, func(node topology.NodeOutput) (plan.State, error) {
 		return m.Cluster.ObserveFromNode(ctx, node)
 	})
@@ -334,14 +335,16 @@ func (m Maintenance) awaitReplicas(ctx context.Context, nodes []topology.NodeOut
 // balanceLeaders transfers leadership of queues until the planner proposes no more transfers, and returns
 // the number of leaders on each node. It observes the cluster from the preferred node if that node
 // responds.
-func (m Maintenance) balanceLeaders(ctx context.Context, first topology.NodeOutput) (map[string]int, error) {
+func (m Maintenance) balanceLeaders(
+	ctx context.Context, preferred topology.NodeOutput,
+) (map[string]int, error) {
 	// Transfers are requested in batches, because each call must finish within the timeout of the command-line
 	// tools.
-	const batch = 100
+	const batchSize = 100
 	leaders := map[string]int{}
 	err := wait.WhileProgressing(ctx, stallTimeout, time.Second, "balanced leaders",
 		func(ctx context.Context) error {
-			state, err := m.observeCluster(ctx, first)
+			state, err := m.observeCluster(ctx, preferred)
 			if err != nil {
 				return err
 			}
@@ -350,8 +353,9 @@ func (m Maintenance) balanceLeaders(ctx context.Context, first topology.NodeOutp
 			for from, actions := range plan.BalanceLeaders(state, m.Cluster.Desired()) {
 				pending += len(actions)
 				m.Progress.Printf("Transferring %s from %s.", english.Plural(len(actions), "leader"), from.Host())
-				for chunk := range slices.Chunk(actions, batch) {
-					failures = append(failures, m.Cluster.RabbitMQ().TransferLeadership(ctx, string(from), transfers(chunk)))
+				for chunk := range slices.Chunk(actions, batchSize) {
+					failures = append(failures,
+						m.Cluster.RabbitMQ().TransferLeadership(ctx, string(from), toLeadershipTransfers(chunk)))
 				}
 			}
 			if pending > 0 {
@@ -366,7 +370,7 @@ func (m Maintenance) balanceLeaders(ctx context.Context, first topology.NodeOutp
 	return leaders, err
 }
 
-func transfers(actions []plan.Action) []rabbitmq.Transfer {
+func toLeadershipTransfers(actions []plan.Action) []rabbitmq.Transfer {
 	all := make([]rabbitmq.Transfer, len(actions))
 	for i, action := range actions {
 		all[i] = rabbitmq.Transfer{Queue: rabbitmq.QueueName(action.Queue), To: string(action.Target)}

@@ -22,9 +22,9 @@ type batchItem struct {
 }
 
 // keep changes the decision, so that the message stays in the source for the given reason.
-func (it *batchItem) keep(format string, args ...any) {
-	it.Decision = Keep(fmt.Sprintf(format, args...))
-	it.targets = nil
+func (item *batchItem) keep(format string, args ...any) {
+	item.Decision = Keep(fmt.Sprintf(format, args...))
+	item.targets = nil
 }
 
 // processBatch makes a decision for each pending message, publishes the messages to their destinations, and
@@ -59,14 +59,14 @@ func (r *transferRun) decide() []*batchItem {
 	var batch []*batchItem
 	removed := r.result.removedFromSource()
 	for _, m := range r.pending {
-		it := &batchItem{Message: m, Decision: Keep("")}
+		item := &batchItem{Message: m, Decision: Keep("")}
 		if r.Limit == 0 || removed < r.Limit {
-			it.Decision = r.Decide(m)
+			item.Decision = r.Decide(m)
 		}
-		if it.action != keep {
+		if item.action != keep {
 			removed++
 		}
-		batch = append(batch, it)
+		batch = append(batch, item)
 	}
 	return batch
 }
@@ -95,20 +95,20 @@ func (s queueSet) add(ctx context.Context, b *Broker, name rabbitmq.QueueName) e
 // messages. A message whose destination is missing or unusable stays in the source.
 func (r *transferRun) describeDestinations(ctx context.Context, batch []*batchItem) (queueSet, error) {
 	queues := queueSet{}
-	for _, it := range batch {
-		if it.action == keep || it.action == remove {
+	for _, item := range batch {
+		if item.action == keep || item.action == remove {
 			continue
 		}
-		if err := queues.add(ctx, r.To, it.queue); err != nil {
+		if err := queues.add(ctx, r.To, item.queue); err != nil {
 			return nil, err
 		}
 		switch {
-		case queues[it.queue] == nil:
-			it.keep("%s does not exist", describeName(it.queue))
-		case queues[it.queue].Type == "other":
-			it.keep("%s has a special queue type that belongs to a plugin", describeName(it.queue))
-		case it.action != expire:
-			it.targets = []rabbitmq.QueueName{it.queue}
+		case queues[item.queue] == nil:
+			item.keep("%s does not exist", describeName(item.queue))
+		case queues[item.queue].Type == "other":
+			item.keep("%s has a special queue type that belongs to a plugin", describeName(item.queue))
+		case item.action != expire:
+			item.targets = []rabbitmq.QueueName{item.queue}
 		}
 	}
 	return queues, nil
@@ -121,20 +121,20 @@ func (r *transferRun) route(ctx context.Context, batch []*batchItem, queues queu
 	var routed []*batchItem
 	var edits []edit
 	var blobs [][]byte
-	for _, it := range batch {
-		if it.action != expire && it.action != sendBack {
+	for _, item := range batch {
+		if item.action != expire && item.action != sendBack {
 			continue
 		}
-		deadLetterEdit := it.edit
-		if it.action == sendBack {
-			deadLetterEdit.DeadLetter = &deadLetter{Queue: it.queue, Reason: DeathReasons[0]}
-			if slices.Contains(DeathReasons, it.reason) {
-				deadLetterEdit.DeadLetter.Reason = it.reason
+		deadLetterEdit := item.edit
+		if item.action == sendBack {
+			deadLetterEdit.DeadLetter = &deadLetter{Queue: item.queue, Reason: DeathReasons[0]}
+			if slices.Contains(DeathReasons, item.reason) {
+				deadLetterEdit.DeadLetter.Reason = item.reason
 			}
 		}
-		routed = append(routed, it)
+		routed = append(routed, item)
 		edits = append(edits, deadLetterEdit)
-		blobs = append(blobs, it.stored)
+		blobs = append(blobs, item.stored)
 	}
 	if len(routed) == 0 {
 		return nil
@@ -146,26 +146,26 @@ func (r *transferRun) route(ctx context.Context, batch []*batchItem, queues queu
 	if len(response.Routes) != len(routed) {
 		return errors.New("the node did not return a route for every message")
 	}
-	for i, it := range routed {
-		if it.action == sendBack {
+	for i, item := range routed {
+		if item.action == sendBack {
 			if !slices.Contains(response.Routes[i], r.Queue.Name) {
-				it.keep("their x-death header names %s, which does not dead-letter them into this queue",
-					describeName(it.queue))
+				item.keep("their x-death header names %s, which does not dead-letter them into this queue",
+					describeName(item.queue))
 			}
 			continue
 		}
-		if len(response.Routes[i]) == 0 && queues[it.queue].DeadLettersAtLeastOnce {
+		if len(response.Routes[i]) == 0 && queues[item.queue].DeadLettersAtLeastOnce {
 			// With at-least-once dead-lettering, a queue keeps an expired message until it can be routed.
-			it.action = move
-			it.edit = edit{TTL: new(int64(0))}
-			it.targets = []rabbitmq.QueueName{it.queue}
+			item.action = move
+			item.edit = edit{TTL: new(int64(0))}
+			item.targets = []rabbitmq.QueueName{item.queue}
 		}
 		for _, name := range response.Routes[i] {
-			target := rabbitmq.QueueName{VHost: it.queue.VHost, Name: name}
+			target := rabbitmq.QueueName{VHost: item.queue.VHost, Name: name}
 			if err := queues.add(ctx, r.To, target); err != nil {
 				return err
 			}
-			it.targets = append(it.targets, target)
+			item.targets = append(item.targets, target)
 		}
 	}
 	return nil
@@ -174,18 +174,18 @@ func (r *transferRun) route(ctx context.Context, batch []*batchItem, queues queu
 // reserveCapacity adds the messages of a batch to the counts of their targets. A message that does not fit
 // into all of its targets stays in the source.
 func reserveCapacity(batch []*batchItem, queues queueSet) {
-	for _, it := range batch {
-		for _, name := range it.targets {
+	for _, item := range batch {
+		for _, name := range item.targets {
 			q := queues[name]
 			if q == nil {
-				it.keep("%s does not exist", describeName(name))
-			} else if q.CheckCapacity(1, q.sizeOf(it.Message)) != nil {
-				it.keep("%s is full", q)
+				item.keep("%s does not exist", describeName(name))
+			} else if q.CheckCapacity(1, q.sizeOf(item.Message)) != nil {
+				item.keep("%s is full", q)
 			}
 		}
-		for _, name := range it.targets {
+		for _, name := range item.targets {
 			queues[name].Ready++
-			queues[name].Bytes += queues[name].sizeOf(it.Message)
+			queues[name].Bytes += queues[name].sizeOf(item.Message)
 		}
 	}
 }
@@ -200,10 +200,10 @@ func (r *transferRun) publish(ctx context.Context, batch []*batchItem) error {
 	}
 	var publishes []publication
 	var blobs [][]byte
-	for _, it := range batch {
-		for _, target := range it.targets {
-			publishes = append(publishes, publication{target, it.edit, it})
-			blobs = append(blobs, it.stored)
+	for _, item := range batch {
+		for _, target := range item.targets {
+			publishes = append(publishes, publication{target, item.edit, item})
+			blobs = append(blobs, item.stored)
 		}
 	}
 	if len(publishes) == 0 {
@@ -239,12 +239,12 @@ func (r *transferRun) publish(ctx context.Context, batch []*batchItem) error {
 func (r *transferRun) acknowledge(ctx context.Context, batch []*batchItem) error {
 	ids := []int64{}
 	var removed []Message
-	for _, it := range batch {
-		if it.action != keep && !it.unconfirmed {
-			ids = append(ids, it.id)
+	for _, item := range batch {
+		if item.action != keep && !item.unconfirmed {
+			ids = append(ids, item.id)
 		}
-		if it.action == remove {
-			removed = append(removed, it.Message)
+		if item.action == remove {
+			removed = append(removed, item.Message)
 		}
 	}
 	if len(removed) > 0 && r.BeforeRemove != nil {
@@ -256,31 +256,31 @@ func (r *transferRun) acknowledge(ctx context.Context, batch []*batchItem) error
 		return err
 	}
 	r.pending = nil
-	for _, it := range batch {
-		if it.unconfirmed {
-			r.pending = append(r.pending, it.Message)
+	for _, item := range batch {
+		if item.unconfirmed {
+			r.pending = append(r.pending, item.Message)
 		} else {
-			r.result.count(it)
+			r.result.count(item)
 		}
 	}
 	return nil
 }
 
-func (r *Result) count(it *batchItem) {
+func (r *Result) count(item *batchItem) {
 	switch {
-	case it.action == keep:
-		if it.reason != "" {
-			r.Kept[it.reason]++
+	case item.action == keep:
+		if item.reason != "" {
+			r.Kept[item.reason]++
 		}
-	case it.action == remove:
+	case item.action == remove:
 		r.Removed++
-	case it.action != expire:
+	case item.action != expire:
 		r.Moved++
-	case len(it.targets) == 0:
+	case len(item.targets) == 0:
 		r.Discarded++
 	default:
 		r.DeadLettered++
-		for _, target := range it.targets {
+		for _, target := range item.targets {
 			r.DeadLetteredTo[target.Name]++
 		}
 	}

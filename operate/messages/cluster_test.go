@@ -176,7 +176,7 @@ func (n *testNode) get(queue rabbitmq.QueueName) amqp.Delivery {
 	return d
 }
 
-func (n *testNode) transfer(from rabbitmq.QueueName, decide func(Message) Decision) Transfer {
+func (n *testNode) newTransfer(from rabbitmq.QueueName, decide func(Message) Decision) Transfer {
 	return Transfer{From: n.broker, Queue: from, To: n.broker, Decide: decide}
 }
 
@@ -238,7 +238,7 @@ func testMessagesMoveUnchanged(n *testNode, queueType string) {
 	assert.ElementsMatch(n.t, []string{"user.created", other.Name}, scanned[0].RoutingKeys)
 	n.awaitReady(from, count)
 
-	assert.Equal(n.t, count, n.mustRun(n.transfer(from, moveAllTo(to))).Moved)
+	assert.Equal(n.t, count, n.mustRun(n.newTransfer(from, moveAllTo(to))).Moved)
 	n.awaitReady(from, 0)
 	n.awaitReady(to, count)
 	// The CC header names the queue "other", but a transfer must not route the messages again.
@@ -257,41 +257,42 @@ func testLimitsAreNeverExceeded(n *testNode, queueType string) {
 	// The policy's limit of 5 is lower than the queue's argument, so it applies. The queue already contains
 	// two messages, which must not be dropped to make room.
 	require.NoError(n.t, n.run("rabbitmqctl", "set_policy", "short", "^short$", `{"max-length": 5}`))
-	short := n.declareQueue("short", queueType, amqp.Table{"x-max-length": 1000})
-	n.publish(short, 2, amqp.Publishing{Body: []byte("live")})
+	lengthLimited := n.declareQueue("short", queueType, amqp.Table{"x-max-length": 1000})
+	n.publish(lengthLimited, 2, amqp.Publishing{Body: []byte("live")})
 
-	result := n.mustRun(n.transfer(from, moveAllTo(short)))
+	result := n.mustRun(n.newTransfer(from, moveAllTo(lengthLimited)))
 	assert.Equal(n.t, 3, result.Moved)
 	assert.Equal(n.t, map[string]int{`queue "short" in vhost / is full`: 17}, result.Kept)
-	live := n.get(short)
-	require.NoError(n.t, live.Ack(false))
-	assert.Equal(n.t, "live", string(live.Body))
+	existing := n.get(lengthLimited)
+	require.NoError(n.t, existing.Ack(false))
+	assert.Equal(n.t, "live", string(existing.Body))
 
-	small := n.declareQueue("small", queueType, amqp.Table{"x-max-length-bytes": 4900})
-	assert.Equal(n.t, 4, n.mustRun(n.transfer(from, moveAllTo(small))).Moved)
-	n.awaitReady(small, 4)
+	sizeLimited := n.declareQueue("small", queueType, amqp.Table{"x-max-length-bytes": 4900})
+	assert.Equal(n.t, 4, n.mustRun(n.newTransfer(from, moveAllTo(sizeLimited))).Moved)
+	n.awaitReady(sizeLimited, 4)
 
 	missing := rabbitmq.QueueName{VHost: "/", Name: "missing"}
 	assert.Equal(n.t, map[string]int{`queue "missing" in vhost / does not exist`: 13},
-		n.mustRun(n.transfer(from, moveAllTo(missing))).Kept)
+		n.mustRun(n.newTransfer(from, moveAllTo(missing))).Kept)
 	n.awaitReady(from, 13)
 }
 
 func testForgedDeathsAreNotSentBack(n *testNode, queueType string) {
-	dead := n.declareQueue("dead", topology.ClassicQueue, nil)
+	deadLetterQueue := n.declareQueue("dead", topology.ClassicQueue, nil)
 	work := n.declareQueue("work", queueType,
-		amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead.Name})
+		amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": deadLetterQueue.Name})
 	private := n.declareQueue("private", queueType, nil)
 	// Put three messages into the dead-letter queue: one that "work" really dead-lettered, one whose forged
 	// x-death header names the queue "private", and one with a malformed header. Only the first may be sent
 	// back.
 	n.publish(work, 1, amqp.Publishing{Expiration: "600000"})
 	require.NoError(n.t, n.get(work).Reject(false))
-	n.publish(dead, 1, amqp.Publishing{Headers: amqp.Table{"x-death": []any{amqp.Table{"queue": private.Name}}}})
-	n.publish(dead, 1, amqp.Publishing{Headers: amqp.Table{"x-death": "nonsense"}})
-	n.awaitReady(dead, 3)
+	n.publish(deadLetterQueue, 1,
+		amqp.Publishing{Headers: amqp.Table{"x-death": []any{amqp.Table{"queue": private.Name}}}})
+	n.publish(deadLetterQueue, 1, amqp.Publishing{Headers: amqp.Table{"x-death": "nonsense"}})
+	n.awaitReady(deadLetterQueue, 3)
 
-	resend := n.transfer(dead, func(m Message) Decision {
+	resend := n.newTransfer(deadLetterQueue, func(m Message) Decision {
 		if m.Death == nil {
 			return Keep("no death")
 		}
@@ -307,7 +308,7 @@ func testForgedDeathsAreNotSentBack(n *testNode, queueType string) {
 	assert.Equal(n.t, "600000", resent.Expiration)
 	assert.NotContains(n.t, resent.Headers, "x-death")
 	require.NoError(n.t, resent.Reject(false))
-	n.awaitReady(dead, 3)
+	n.awaitReady(deadLetterQueue, 3)
 }
 
 func testALostConnectionLosesNothing(n *testNode, queueType string) {
@@ -315,7 +316,7 @@ func testALostConnectionLosesNothing(n *testNode, queueType string) {
 	to := n.declareQueue("to", queueType, nil)
 	n.publish(from, 200, amqp.Publishing{})
 	decided := 0
-	result := n.mustRun(n.transfer(from, func(Message) Decision {
+	result := n.mustRun(n.newTransfer(from, func(Message) Decision {
 		decided++
 		if decided == 50 {
 			require.NoError(n.t, n.broker.session.conn.Close())
@@ -330,17 +331,18 @@ func testALostConnectionLosesNothing(n *testNode, queueType string) {
 // A dead-lettered message keeps its count of failed deliveries. RabbitMQ drops such a message when it is
 // requeued in a queue whose delivery limit it has already reached.
 func testMessagesAtTheLimitSurvive(n *testNode) {
-	dead := n.declareQueue("dead", topology.QuorumQueue, amqp.Table{"x-delivery-limit": 0})
+	deadLetterQueue := n.declareQueue("dead", topology.QuorumQueue, amqp.Table{"x-delivery-limit": 0})
 	work := n.declareQueue("work", topology.QuorumQueue,
-		amqp.Table{"x-delivery-limit": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead.Name})
+		amqp.Table{"x-delivery-limit": 0, "x-dead-letter-exchange": "",
+			"x-dead-letter-routing-key": deadLetterQueue.Name})
 	n.publish(work, 3, amqp.Publishing{})
 	for range 3 {
 		require.NoError(n.t, n.get(work).Reject(true))
 	}
-	n.awaitReady(dead, 3)
+	n.awaitReady(deadLetterQueue, 3)
 	for range 2 {
-		n.mustRun(n.transfer(dead, func(Message) Decision { return Keep("") }))
-		n.awaitReady(dead, 3)
+		n.mustRun(n.newTransfer(deadLetterQueue, func(Message) Decision { return Keep("") }))
+		n.awaitReady(deadLetterQueue, 3)
 	}
 }
 
@@ -358,7 +360,8 @@ func testExpiredMessages(n *testNode, queueType string) {
 	resume := func(queue rabbitmq.QueueName, after time.Duration) Result {
 		n.publish(saved, 3, amqp.Publishing{})
 		q := n.describe(queue)
-		return n.mustRun(n.transfer(saved, func(m Message) Decision { return Resume(q, m, time.Now().Add(after)) }))
+		return n.mustRun(n.newTransfer(saved,
+			func(m Message) Decision { return Resume(q, m, time.Now().Add(after)) }))
 	}
 	assert.Equal(n.t, 3, resume(retry, 0).Moved)
 	assert.Equal(n.t, map[string]int{work.Name: 3}, resume(retry, time.Hour).DeadLetteredTo)
@@ -366,10 +369,10 @@ func testExpiredMessages(n *testNode, queueType string) {
 	n.awaitReady(saved, 0)
 	n.awaitReady(retry, 3)
 	n.awaitReady(cache, 0)
-	due := n.get(work)
-	require.NoError(n.t, due.Ack(false))
-	assert.Equal(n.t, "user.created", due.RoutingKey)
-	assert.Equal(n.t, retry.Name, due.Headers["x-first-death-queue"])
+	deadLettered := n.get(work)
+	require.NoError(n.t, deadLettered.Ack(false))
+	assert.Equal(n.t, "user.created", deadLettered.RoutingKey)
+	assert.Equal(n.t, retry.Name, deadLettered.Headers["x-first-death-queue"])
 }
 
 func testStreams(n *testNode) {
@@ -379,7 +382,7 @@ func testStreams(n *testNode) {
 	from := n.declareQueue("from", topology.StreamQueue, nil)
 	to := n.declareQueue("to", topology.StreamQueue, nil)
 	n.publish(from, 3000, amqp.Publishing{Body: []byte("body")})
-	assert.Equal(n.t, 3000, n.mustRun(n.transfer(from, moveAllTo(to))).Moved)
+	assert.Equal(n.t, 3000, n.mustRun(n.newTransfer(from, moveAllTo(to))).Moved)
 	next := 0
 	require.NoError(n.t, Scan(n.t.Context(), n.broker, to, nil, func(m Message) bool {
 		require.Equal(n.t, fmt.Sprint(next), m.ID())
@@ -398,7 +401,7 @@ func testAlarms(n *testNode) {
 	require.ErrorContains(n.t, n.broker.CheckResources(n.t.Context(), 1<<55), "before its disk alarm")
 
 	require.NoError(n.t, n.run("rabbitmqctl", "set_disk_free_limit", fmt.Sprint(1<<55)))
-	_, err := n.transfer(from, moveAllTo(to)).Run(n.t.Context())
+	_, err := n.newTransfer(from, moveAllTo(to)).Run(n.t.Context())
 	require.ErrorIs(n.t, err, ErrAlarm)
 	require.ErrorIs(n.t, n.broker.CheckResources(n.t.Context(), 0), ErrAlarm)
 	require.NoError(n.t, n.run("rabbitmqctl", "set_disk_free_limit", "1000000"))

@@ -117,14 +117,14 @@ func policyName(created time.Time) string {
 
 // deletePolicies deletes this command's policy, and any old policies that killed commands have left behind.
 func deletePolicies(ctx context.Context, c *cluster.Cluster, vhost, ownName string) error {
-	oldest := policyName(time.Now().Add(-policyLifetime))
+	cutoffName := policyName(time.Now().Add(-policyLifetime))
 	return c.QueryAnyNode(ctx, func(api *rabbithole.Client) error {
 		policies, err := api.ListOperatorPoliciesIn(vhost)
 		if err != nil {
 			return err
 		}
 		for _, policy := range policies {
-			abandoned := strings.HasPrefix(policy.Name, policyPrefix) && policy.Name < oldest
+			abandoned := strings.HasPrefix(policy.Name, policyPrefix) && policy.Name < cutoffName
 			if policy.Name != ownName && !abandoned {
 				continue
 			}

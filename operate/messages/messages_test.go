@@ -63,17 +63,17 @@ func TestCapacityIsReservedInAllTargetsOrNone(t *testing.T) {
 		a: {QueueName: a, Ready: 1, Unacknowledged: 1, MaxLength: new(int64(3))},
 		b: {QueueName: b, Type: topology.ClassicQueue, MaxBytes: new(int64(20))},
 	}
-	to := func(targets ...rabbitmq.QueueName) *batchItem {
+	itemFor := func(targets ...rabbitmq.QueueName) *batchItem {
 		return &batchItem{Message: Message{Size: 10, metadataSize: 5}, Decision: MoveTo(targets[0]),
 			targets: targets}
 	}
 	// Queue a has room for one more message, and queue b for two. The second message does not fit into a, so
 	// it must not use up room in b. The third message then fills b.
-	batch := []*batchItem{to(a, b), to(b, a), to(b), to(b)}
+	batch := []*batchItem{itemFor(a, b), itemFor(b, a), itemFor(b), itemFor(b)}
 	reserveCapacity(batch, queues)
 	result := Result{Kept: map[string]int{}}
-	for _, it := range batch {
-		result.count(it)
+	for _, item := range batch {
+		result.count(item)
 	}
 	assert.Equal(t, Result{Moved: 2, Kept: map[string]int{
 		`queue "a" in vhost / is full`: 1, `queue "b" in vhost / is full`: 1,

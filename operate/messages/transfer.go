@@ -114,7 +114,7 @@ type transferRun struct {
 	session *session
 	// total is the number of messages in the current pass, and readCount is the number that have been read so
 	// far.
-	total, taken int
+	total, readCount int
 	// batchSize is the size of the next batch.
 	batchSize int
 	// pending contains the messages that have been read but not yet processed.
@@ -197,7 +197,7 @@ func (r *transferRun) step(ctx context.Context) error {
 		}
 	}
 	if len(r.pending) == 0 {
-		if err := r.take(ctx); err != nil {
+		if err := r.readBatch(ctx); err != nil {
 			return err
 		}
 	}
@@ -216,7 +216,7 @@ func (r *transferRun) step(ctx context.Context) error {
 	} else if r.Done != nil {
 		r.finished = r.Done()
 	}
-	r.report("Read %d of %s.", r.taken, english.Plural(r.total, "message"))
+	r.report("Read %d of %s.", r.readCount, english.Plural(r.total, "message"))
 	return nil
 }
 
@@ -248,23 +248,24 @@ func (r *transferRun) beginPass(ctx context.Context) error {
 
 	r.session = r.From.session
 	r.total = current.Ready
-	r.taken = 0
+	r.readCount = 0
 	r.batchSize = 1
 	clear(r.result.Kept)
 	return nil
 }
 
-// take reads the next batch into pending. If the pass is complete, pending stays empty.
-func (r *transferRun) take(ctx context.Context) error {
-	count := min(r.batchSize, r.total-r.taken)
+// readBatch reads the next batch into pending. If the pass is complete, pending stays empty.
+func (r *transferRun) readBatch(ctx context.Context) error {
+	count := min(r.batchSize, r.total-r.readCount)
 	if count <= 0 {
 		return nil
 	}
 	// Messages that are kept stay unacknowledged, and use memory in their queue until the transfer ends.
-	if held := r.taken - r.result.removedFromSource(); held > maxBatch {
+	if held := r.readCount - r.result.removedFromSource(); held > maxBatch {
 		err := r.From.checkAlarms(ctx, "memory")
 		if errors.Is(err, ErrAlarm) {
-			return wait.Abort(fmt.Errorf("stopped after reading %d messages, to free their memory: %w", r.taken, err))
+			return wait.Abort(fmt.Errorf("stopped after reading %d messages, to free their memory: %w", r.readCount,
+				err))
 		}
 		if err != nil {
 			return err
@@ -296,7 +297,7 @@ func (r *transferRun) take(ctx context.Context) error {
 		r.pending = append(r.pending, m)
 		largest = max(largest, m.Size)
 	}
-	r.taken += len(r.pending)
+	r.readCount += len(r.pending)
 	r.batchSize = max(1, min(8*r.batchSize, maxBatch, maxBatchBytes/largest))
 	return nil
 }

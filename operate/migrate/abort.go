@@ -62,7 +62,7 @@ type abortPlan struct {
 // planAbort classifies the stack's queues. The owned definitions are those that were declared from the
 // stack's own definitions files.
 func planAbort(snap snapshot, owned definitions.Owned) abortPlan {
-	var r abortPlan
+	var queues abortPlan
 	for _, from := range snap.stack.sortedQueues() {
 		to := snap.old.queues[from.id()]
 		_, ownedByStack := owned[from.id()]
@@ -70,19 +70,19 @@ func planAbort(snap snapshot, owned definitions.Owned) abortPlan {
 		switch {
 		case from.isDelayQueue() && to.expiresUnused():
 			if from.Messages != 0 {
-				r.expiring = append(r.expiring, from)
+				queues.expiring = append(queues.expiring, from)
 			}
 		case to.exists && from.immovableReason() == "" && to.immovableReason() == "":
-			r.linkable = append(r.linkable, from)
+			queues.linkable = append(queues.linkable, from)
 		case from.Messages == 0, !to.exists && (ownedByStack || !sharedVHost):
 			// The queue is empty, or is unrelated to the migration.
 		case from.isDelayQueue():
-			r.expiring = append(r.expiring, from)
+			queues.expiring = append(queues.expiring, from)
 		default:
-			r.stranded = append(r.stranded, from)
+			queues.stranded = append(queues.stranded, from)
 		}
 	}
-	return r
+	return queues
 }
 
 // checkAbort returns an error if an abort would harm applications or messages. It changes nothing.
@@ -153,7 +153,7 @@ func abortObstacles(snap snapshot, queues abortPlan) []string {
 		backlog += from.Bytes
 		to := snap.old.queues[from.id()]
 		if to.exceededLimit(from) != "" && to.consumers == 0 && !to.isPolled() && !snap.links[from.id()].back {
-			lines = append(lines, describeContents(from)+" in the stack, and "+blocker(from, to))
+			lines = append(lines, describeContents(from)+" in the stack, and "+linkBlocker(from, to))
 		}
 	}
 	for _, node := range snap.old.nodes {
@@ -176,7 +176,7 @@ func (m *Migration) checkAbortChanges(ctx context.Context, snap snapshot, queues
 			if from.Messages == 0 {
 				continue
 			}
-			change, err := m.examine(ctx, broker, from, snap.old.series.DefaultMaxMessageSize())
+			change, err := m.examineMessages(ctx, broker, from, snap.old.series.DefaultMaxMessageSize())
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
@@ -219,9 +219,9 @@ func abortChanges(snap snapshot, queues abortPlan) []string {
 	return lines
 }
 
-// examine reads the messages in one of the stack's queues without removing them. If a link could not move a
-// message unchanged, examine describes the problem in a phrase that follows the queue's name.
-func (m *Migration) examine(
+// examineMessages reads the messages in one of the stack's queues without removing them. If a link could
+// not move a message unchanged, examine describes the problem in a phrase that follows the queue's name.
+func (m *Migration) examineMessages(
 	ctx context.Context, broker *messages.Broker, q queue, maxSize int64,
 ) (change string, err error) {
 	m.Progress.Printf("examining the messages of %s", q.id())
@@ -302,7 +302,7 @@ func undrained(snap snapshot, queues abortPlan) (remaining int, waitingFor strin
 		}
 		remaining += max(from.Messages, 0)
 		waitingFor = describeContents(from) + " in the stack"
-		if reason := returnBlocker(from, snap.old.queues[from.id()]); reason != "" {
+		if reason := linkBackBlocker(from, snap.old.queues[from.id()]); reason != "" {
 			waitingFor += ", and " + reason
 		} else if problem := snap.links[from.id()].problem; problem != "" {
 			waitingFor += ", and its link is not running: " + problem
@@ -336,7 +336,7 @@ func (m *Migration) linkBack(ctx context.Context, snap snapshot, linkable []queu
 
 func (s snapshot) shouldLinkBack(from queue) bool {
 	hasWork := from.Messages != 0 || s.links[from.id()].back
-	return hasWork && returnBlocker(from, s.old.queues[from.id()]) == ""
+	return hasWork && linkBackBlocker(from, s.old.queues[from.id()]) == ""
 }
 
 // removeDefinitions removes the definitions that Start declared, except for those that are also in the
@@ -348,7 +348,7 @@ func (m *Migration) removeDefinitions(ctx context.Context, snap snapshot) (lefto
 		leftovers = append(leftovers, describeContents(q))
 	}
 	const keptPrefix = "all definitions that `warren migrate start` declared, because "
-	if slices.ContainsFunc(stranded, func(q queue) bool { return q.has("dead-letter-exchange") }) {
+	if slices.ContainsFunc(stranded, func(q queue) bool { return q.hasSetting("dead-letter-exchange") }) {
 		return append(leftovers, keptPrefix+"those messages may be dead-lettered into those queues"), nil
 	}
 	if err := m.New.Refresh(ctx); err != nil {

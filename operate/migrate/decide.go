@@ -65,7 +65,7 @@ func decide(s situation) decision {
 		// queue look polled. For a linked queue, only calls that find the queue empty therefore count as polling
 		// by an application.
 		return decision{reason: "move the consumers that poll it with basic.get"}
-	case from.Messages == unknown:
+	case from.Messages == unknownCount:
 		return decision{link: s.linked && to.exists,
 			reason: "the old cluster cannot count its messages: check the node that hosts it"}
 	case from.isDelayQueue() && !consumedInStack && !approved:
@@ -73,7 +73,7 @@ func decide(s situation) decision {
 		// dead-lettered to a queue that has its own link.
 		return decision{reason: "it is a delay queue: wait for its messages to expire in the old cluster" +
 			moveHint}
-	case from.isDelayQueue() && !consumedInStack && (from.has("expires") || to.has("expires")):
+	case from.isDelayQueue() && !consumedInStack && (from.hasSetting("expires") || to.hasSetting("expires")):
 		// The messages' TTL would restart but the queue's expiry would not, so the stack could delete the queue
 		// before the messages expire.
 		return decision{
@@ -83,12 +83,12 @@ func decide(s situation) decision {
 		return decision{needsDeclaration: true, reason: "it is not in the stack: " + runStartHint}
 	case to.immovableReason() != "":
 		return decision{reason: "the stack's queue of this name " + to.immovableReason()}
-	case to.Messages == unknown:
+	case to.Messages == unknownCount:
 		// A queue that is down may reject messages, which the link would then requeue repeatedly.
 		return decision{link: s.linked && !from.dropsRequeued(),
 			reason: "the stack cannot count the messages in its queue: run `warren doctor` if this persists"}
-	case blocker(from, to) != "":
-		return decision{reason: blocker(from, to)}
+	case linkBlocker(from, to) != "":
+		return decision{reason: linkBlocker(from, to)}
 	case s.hasOversizeMessage():
 		return decision{reason: fmt.Sprintf("it contains a message that is larger than the stack's limit of %d "+
 			"bytes: raise max_message_size in warren:rabbitmqConf", s.maxMessageSize)}
@@ -124,7 +124,7 @@ func (s situation) risk(consumedInStack bool) string {
 		return "it has been polled with basic.get in the old cluster: start its consumers in the stack"
 	case !consumedInStack && s.vhostInUse:
 		return "it has no consumers in the stack: start its consumers there, " + moveClients
-	case !consumedInStack && to.has("expires"):
+	case !consumedInStack && to.hasSetting("expires"):
 		return "the stack's queue would expire with its messages: start its consumers there"
 	case behaviorChange(from, to) != "":
 		return "the stack's queue " + behaviorChange(from, to) + ": change its settings to match"
@@ -157,9 +157,9 @@ func (s situation) hasOversizeMessage() bool {
 	return s.mayHaveOversizeMessage() && max(s.from.averageSize(), s.sample.Largest) > s.maxMessageSize
 }
 
-// blocker explains why a link from one queue to another would lose messages. It applies to links in either
-// direction, and returns "" if the link is safe.
-func blocker(from, to queue) string {
+// linkBlocker explains why a link from one queue to another would lose messages. It applies to links in
+// either direction, and returns "" if the link is safe.
+func linkBlocker(from, to queue) string {
 	if limit := to.exceededLimit(from); limit != "" {
 		return "its messages do not fit into the destination, which has a " + limit + ": raise that limit, or " +
 			"consume some messages"
@@ -171,18 +171,18 @@ func blocker(from, to queue) string {
 	return ""
 }
 
-// returnBlocker explains why Abort cannot currently link a queue of the stack back to the old cluster. It
+// linkBackBlocker explains why Abort cannot currently link a queue of the stack back to the old cluster. It
 // returns "" if nothing prevents the link.
-func returnBlocker(from, to queue) string {
-	if to.Messages == unknown {
+func linkBackBlocker(from, to queue) string {
+	if to.Messages == unknownCount {
 		return "the old cluster's queue is not available: check the node that hosts it"
 	}
-	return blocker(from, to)
+	return linkBlocker(from, to)
 }
 
 // describeContents returns a description such as "queue q in vhost / contains 3 messages".
 func describeContents(q queue) string {
-	if q.Messages == unknown {
+	if q.Messages == unknownCount {
 		return q.id().String() + " contains an unknown number of messages"
 	}
 	return q.id().String() + " contains " + english.Plural(q.Messages, "message")

@@ -28,26 +28,26 @@ func makeDelayQueue(q *queue) {
 func TestDecide(t *testing.T) {
 	type change func(*situation)
 	var (
-		inUse     = func(s *situation) { s.vhostInUse = true }
-		consumed  = func(s *situation) { s.to.consumers = 1 }
-		linked    = func(s *situation) { s.linked = true }
-		requested = func(s *situation) { s.requested = true }
-		sampled   = func(s *situation) { s.sample.Taken = true }
-		empty     = func(s *situation) { s.from.Messages, s.from.Ready, s.from.Bytes = 0, 0, 0 }
-		published = func(s *situation) { s.from.Stats.Publishes.Rate = 1 }
-		wasPolled = func(s *situation) { s.from.Stats.Get = 3 }
-		rpc       = func(s *situation) { s.sample = sample{Taken: true, ReplyTo: directReplyTo} }
-		delays    = func(s *situation) {
+		vhostInUse      = func(s *situation) { s.vhostInUse = true }
+		consumedInStack = func(s *situation) { s.to.consumers = 1 }
+		linked          = func(s *situation) { s.linked = true }
+		moveRequested   = func(s *situation) { s.requested = true }
+		sampled         = func(s *situation) { s.sample.Taken = true }
+		empty           = func(s *situation) { s.from.Messages, s.from.Ready, s.from.Bytes = 0, 0, 0 }
+		hasPublishers   = func(s *situation) { s.from.Stats.Publishes.Rate = 1 }
+		wasPolled       = func(s *situation) { s.from.Stats.Get = 3 }
+		rpc             = func(s *situation) { s.sample = sample{Taken: true, ReplyTo: directReplyTo} }
+		delayQueue      = func(s *situation) {
 			makeDelayQueue(&s.from)
 			makeDelayQueue(&s.to)
 		}
-		quorum  = func(s *situation) { s.from.Type = topology.QuorumQueue }
-		limited = func(s *situation) {
+		quorum        = func(s *situation) { s.from.Type = topology.QuorumQueue }
+		deliveryLimit = func(s *situation) {
 			quorum(s)
 			s.from.Policy["delivery-limit"] = 5.0
 		}
-		big       = func(s *situation) { s.from.Bytes = 20 << 20 }
-		rejecting = func(s *situation) {
+		largeBacklog    = func(s *situation) { s.from.Bytes = 20 << 20 }
+		rejectsWhenFull = func(s *situation) {
 			s.to.Arguments["x-max-length"] = 99.0
 			s.to.Arguments["x-overflow"] = "reject-publish"
 		}
@@ -61,7 +61,7 @@ func TestDecide(t *testing.T) {
 	newSetting := func(name string, value any) change {
 		return func(s *situation) { s.to.Policy[name] = value }
 	}
-	const link = "" // The reason is empty when a queue should be linked.
+	const wantLink = "" // The reason is empty when a queue should be linked.
 	// check applies the changes to a situation with ten messages in the old queue, an empty queue in the stack
 	// and no clients. It then requires the decision's reason to contain the given text.
 	check := func(name, reason string, changes ...change) {
@@ -72,77 +72,85 @@ func TestDecide(t *testing.T) {
 				apply(&s)
 			}
 			got := decide(s)
-			assert.Equal(t, reason == link, got.link, "%+v", got)
+			assert.Equal(t, reason == wantLink, got.link, "%+v", got)
 			assert.Contains(t, got.reason, reason)
 		})
 	}
 
-	check("no clients", link)
-	check("no clients, empty", link, empty)
-	check("old consumers", "move its consumers", linked, requested, func(s *situation) { s.from.consumers = 1 })
-	check("clients, not consumed", "it has no consumers in the stack", inUse)
-	check("clients, requested", link, inUse, requested)
-	check("clients, already linked", link, inUse, linked)
+	check("no clients", wantLink)
+	check("no clients, empty", wantLink, empty)
+	check("old consumers", "move its consumers", linked, moveRequested,
+		func(s *situation) { s.from.consumers = 1 })
+	check("clients, not consumed", "it has no consumers in the stack", vhostInUse)
+	check("clients, requested", wantLink, vhostInUse, moveRequested)
+	check("clients, already linked", wantLink, vhostInUse, linked)
 
 	check("polled earlier", "has been polled", wasPolled)
-	check("polled only by the sample", link, wasPolled, func(s *situation) { s.from.ownGets = 3 })
-	check("polled in the stack", link, wasPolled, func(s *situation) { s.to.Stats.GetEmpty = 1 })
-	check("polled now", "poll it", requested, wasPolled, func(s *situation) { s.from.Stats.GetRate.Rate = 1 })
-	check("sampled just now", link, linked, wasPolled, func(s *situation) { s.from.Stats.GetRate.Rate = 1 })
+	check("polled only by the sample", wantLink, wasPolled, func(s *situation) { s.from.ownGets = 3 })
+	check("polled in the stack", wantLink, wasPolled, func(s *situation) { s.to.Stats.GetEmpty = 1 })
+	check("polled now", "poll it", moveRequested, wasPolled,
+		func(s *situation) { s.from.Stats.GetRate.Rate = 1 })
+	check("sampled just now", wantLink, linked, wasPolled, func(s *situation) { s.from.Stats.GetRate.Rate = 1 })
 	check("polling consumer returns", "poll it", linked, wasPolled,
 		func(s *situation) { s.from.Stats.GetEmptyRate.Rate = 1 })
 
-	check("delay queue", "delay queue", delays)
-	check("delay queue, requested", link, delays, requested)
-	check("delay queue that expires", "delay queue that expires", delays, requested, newSetting("expires", 19.0))
-	check("work queue with a TTL", link, delays, consumed)
+	check("delay queue", "delay queue", delayQueue)
+	check("delay queue, requested", wantLink, delayQueue, moveRequested)
+	check("delay queue that expires", "delay queue that expires", delayQueue, moveRequested,
+		newSetting("expires", 19.0))
+	check("work queue with a TTL", wantLink, delayQueue, consumedInStack)
 
-	check("not sampled yet", "have not been checked", inUse, consumed)
-	check("nothing to sample", "--follow", inUse, consumed, empty)
-	check("no RPC", link, inUse, consumed, sampled)
-	check("RPC", "RPC requests, and replies to amq.rabbitmq.reply-to", inUse, consumed, rpc)
-	check("RPC, callers gone", link, consumed, rpc)
-	check("sample refused", "(401)", inUse, consumed, sampled, func(s *situation) { s.sample.Failure = "401" })
-	check("delivery limit", "cannot be checked", inUse, consumed, limited)
-	check("default delivery limit", "cannot be checked", inUse, consumed, quorum, series(4, 0))
-	check("dead-lettered messages may exceed the limit", "cannot be checked", inUse, consumed, limited,
+	check("not sampled yet", "have not been checked", vhostInUse, consumedInStack)
+	check("nothing to sample", "--follow", vhostInUse, consumedInStack, empty)
+	check("no RPC", wantLink, vhostInUse, consumedInStack, sampled)
+	check("RPC", "RPC requests, and replies to amq.rabbitmq.reply-to", vhostInUse, consumedInStack, rpc)
+	check("RPC, callers gone", wantLink, consumedInStack, rpc)
+	check("sample refused", "(401)", vhostInUse, consumedInStack, sampled,
+		func(s *situation) { s.sample.Failure = "401" })
+	check("delivery limit", "cannot be checked", vhostInUse, consumedInStack, deliveryLimit)
+	check("default delivery limit", "cannot be checked", vhostInUse, consumedInStack, quorum, series(4, 0))
+	check("dead-lettered messages may exceed the limit", "cannot be checked", vhostInUse, consumedInStack,
+		deliveryLimit,
 		series(4, 3))
-	check("requeues do not count", link, inUse, consumed, quorum, series(4, 3), sampled,
+	check("requeues do not count", wantLink, vhostInUse, consumedInStack, quorum, series(4, 3), sampled,
 		oldSetting("delivery-limit", 1e6))
 
-	check("exactly fits", link, newSetting("max-length", 10))
-	check("policy limit lower than the argument", "max-length of 9", linked, requested, rejecting,
+	check("exactly fits", wantLink, newSetting("max-length", 10))
+	check("policy limit lower than the argument", "max-length of 9", linked, moveRequested, rejectsWhenFull,
 		newSetting("max-length", 9))
 	check("too many bytes", "max-length-bytes", newSetting("max-length-bytes", 999))
-	check("rejecting", link, rejecting, published)
-	check("rejecting, delivery limit", "would use up", requested, rejecting, limited, published)
-	check("rejecting, delivery limit, no producers", link, rejecting, limited)
+	check("rejecting", wantLink, rejectsWhenFull, hasPublishers)
+	check("rejecting, delivery limit", "would use up", moveRequested, rejectsWhenFull, deliveryLimit,
+		hasPublishers)
+	check("rejecting, delivery limit, no producers", wantLink, rejectsWhenFull, deliveryLimit)
 
 	check("shorter TTL", "shorter message TTL", newSetting("message-ttl", 5))
 	check("no DLX", "does not dead-letter", oldSetting("dead-letter-exchange", ""))
-	check("different dead-letter routing key", "does not dead-letter", delays, consumed,
+	check("different dead-letter routing key", "does not dead-letter", delayQueue, consumedInStack,
 		newSetting("dead-letter-routing-key", "k"))
 	check("no priorities", "priorities", oldSetting("max-priority", 5))
 	check("expires", "would expire", newSetting("expires", 5))
-	check("expires, consumed", link, consumed, newSetting("expires", 5))
+	check("expires, consumed", wantLink, consumedInStack, newSetting("expires", 5))
 	check("not declared", "not in the stack", linked, func(s *situation) { s.to = queue{} })
-	check("destination is a stream", "is a stream", requested,
+	check("destination is a stream", "is a stream", moveRequested,
 		func(s *situation) { s.to.Type = topology.StreamQueue })
-	check("auto-delete", "single client", requested, func(s *situation) { s.from.AutoDelete = true })
-	check("old queue down", "cannot count", func(s *situation) { s.from.Messages = unknown })
-	check("new queue down", "cannot count", linked, limited, func(s *situation) { s.to.Messages = unknown })
+	check("auto-delete", "single client", moveRequested, func(s *situation) { s.from.AutoDelete = true })
+	check("old queue down", "cannot count", func(s *situation) { s.from.Messages = unknownCount })
+	check("new queue down", "cannot count", linked, deliveryLimit,
+		func(s *situation) { s.to.Messages = unknownCount })
 
-	check("sizes not checked", "have not been checked", requested, big)
-	check("sizes checked", link, big, sampled)
-	check("one message too large", "max_message_size", linked, big,
+	check("sizes not checked", "have not been checked", moveRequested, largeBacklog)
+	check("sizes checked", wantLink, largeBacklog, sampled)
+	check("one message too large", "max_message_size", linked, largeBacklog,
 		func(s *situation) { s.sample.Largest = 17 << 20 })
-	check("too large on average", "max_message_size", requested, func(s *situation) { s.from.Bytes = 170 << 20 })
-	check("may be too large, delivery limit", "max_message_size = 134217728", big, limited)
+	check("too large on average", "max_message_size", moveRequested,
+		func(s *situation) { s.from.Bytes = 170 << 20 })
+	check("may be too large, delivery limit", "max_message_size = 134217728", largeBacklog, deliveryLimit)
 }
 
 func TestALinkSurvivesANodeThatIsDown(t *testing.T) {
 	up := testQueue(oldSeries, 1)
-	down := testQueue(oldSeries, unknown)
+	down := testQueue(oldSeries, unknownCount)
 	assert.True(t, decide(situation{from: down, to: up, linked: true}).link)
 	assert.True(t, decide(situation{from: up, to: down, linked: true}).link)
 }

@@ -120,7 +120,7 @@ func (s clusterView) linkTargets(catchAllQueue queue, prefix string) (targets []
 	}
 	for _, q := range s.sortedQueues() {
 		if q.VHost == catchAllQueue.VHost && exchanges[linkName(prefix, q.Name)] &&
-			returnBlocker(catchAllQueue, q) == "" {
+			linkBackBlocker(catchAllQueue, q) == "" {
 			targets = append(targets, q)
 		}
 	}

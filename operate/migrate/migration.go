@@ -112,9 +112,9 @@ func (m *Migration) updateRecord(ctx context.Context, change func(*record)) erro
 // being waited for, except for a *refusalError, which ends the wait. The wait also fails if there is no
 // progress for stallTimeout.
 func (m *Migration) waitUntil(
-	ctx context.Context, stall time.Duration, goal string, step func(snapshot) error,
+	ctx context.Context, stallTimeout time.Duration, goal string, step func(snapshot) error,
 ) error {
-	err := wait.WhileProgressing(ctx, stall, pollInterval, goal, m.poll(step))
+	err := wait.WhileProgressing(ctx, stallTimeout, pollInterval, goal, m.poll(step))
 	if refusal, refused := errors.AsType[*refusalError](err); refused {
 		return refusal
 	}

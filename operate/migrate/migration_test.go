@@ -15,9 +15,9 @@ import (
 	"warren/topology"
 )
 
-var testID = queueID("/", "q")
+var testQueueID = queueID("/", "q")
 
-func parse(t *testing.T, text string) *definitions.Application {
+func parseDefinitions(t *testing.T, text string) *definitions.Application {
 	t.Helper()
 	app, _, err := definitions.ParseExport(definitions.Source{Name: "test", Text: []byte(text)}, "")
 	require.NoError(t, err)
@@ -26,22 +26,22 @@ func parse(t *testing.T, text string) *definitions.Application {
 
 // testSnapshot returns a snapshot with one queue, which contains the given number of messages in each
 // cluster.
-func testSnapshot(t *testing.T, old, stack int) snapshot {
+func testSnapshot(t *testing.T, oldMessages, stackMessages int) snapshot {
 	makeView := func(series topology.Series, messages int) clusterView {
 		return clusterView{
-			definitions: parse(t, `{vhosts: [{name: /}], queues: [{name: q}]}`), series: series,
-			queues: map[definitions.ID]queue{testID: testQueue(series, messages)}, catchAll: map[string]queue{},
+			definitions: parseDefinitions(t, `{vhosts: [{name: /}], queues: [{name: q}]}`), series: series,
+			queues: map[definitions.ID]queue{testQueueID: testQueue(series, messages)}, catchAll: map[string]queue{},
 		}
 	}
 	return snapshot{
-		old: makeView(oldSeries, old), stack: makeView(topology.NewestSeries, stack),
+		old: makeView(oldSeries, oldMessages), stack: makeView(topology.NewestSeries, stackMessages),
 		target: definitions.Target{Series: topology.NewestSeries}, links: map[definitions.ID]link{},
 		record: record{MaxMessageSize: 16 << 20},
 	}
 }
 
-// add adds a queue with one message, after applying change to it. It replaces a queue of the same name.
-func (s clusterView) add(name string, change func(*queue)) {
+// addQueue adds a queue with one message, after applying change to it. It replaces a queue of the same name.
+func (s clusterView) addQueue(name string, change func(*queue)) {
 	q := testQueue(s.series, 1)
 	q.Name = name
 	change(&q)
@@ -52,34 +52,34 @@ func TestObstaclesToFinishing(t *testing.T) {
 	assert.Empty(t, makeStatus(testSnapshot(t, 0, 5), Options{}).Obstacles())
 	// Each key is a substring of the obstacle that the change must cause.
 	for expected, change := range map[string]func(*snapshot){
-		"contains 1 message: it is ready to be linked": func(s *snapshot) { s.old.add("q", func(*queue) {}) },
-		"cannot count": func(s *snapshot) { s.old.add("q", func(q *queue) { q.Messages = unknown }) },
+		"contains 1 message: it is ready to be linked": func(s *snapshot) { s.old.addQueue("q", func(*queue) {}) },
+		"cannot count": func(s *snapshot) { s.old.addQueue("q", func(q *queue) { q.Messages = unknownCount }) },
 		"move its producers": func(s *snapshot) {
-			s.old.add("q", func(q *queue) {
+			s.old.addQueue("q", func(q *queue) {
 				q.Messages = 0
 				q.Stats.Publishes.Rate = 1
 			})
-			s.links[testID] = link{}
+			s.links[testQueueID] = link{}
 		},
 		"its link is not running: refused": func(s *snapshot) {
-			s.old.add("q", func(*queue) {})
-			s.links[testID] = link{problem: "refused"}
+			s.old.addQueue("q", func(*queue) {})
+			s.links[testQueueID] = link{problem: "refused"}
 		},
 		"blocked, because n has a disk alarm": func(s *snapshot) {
-			s.old.add("q", func(*queue) {})
-			s.links[testID] = link{}
+			s.old.addQueue("q", func(*queue) {})
+			s.links[testQueueID] = link{}
 			s.stack.nodes = []rabbitmq.Node{{Name: "n", DiskAlarm: true}}
 		},
-		"migrate abort": func(s *snapshot) { s.links[testID] = link{back: true} },
+		"migrate abort": func(s *snapshot) { s.links[testQueueID] = link{back: true} },
 		"--leave log": func(s *snapshot) {
-			s.old.add("log", func(q *queue) { q.Type = topology.StreamQueue })
+			s.old.addQueue("log", func(q *queue) { q.Type = topology.StreamQueue })
 		},
-		"--leave mine": func(s *snapshot) { s.old.add("mine", func(q *queue) { q.Exclusive = true }) },
+		"--leave mine": func(s *snapshot) { s.old.addQueue("mine", func(q *queue) { q.Exclusive = true }) },
 		"--leave later": func(s *snapshot) {
-			s.old.definitions = parse(t, `exchanges: [{name: later, type: x-delayed-message}]`)
+			s.old.definitions = parseDefinitions(t, `exchanges: [{name: later, type: x-delayed-message}]`)
 		},
 		"exchange e in vhost /": func(s *snapshot) {
-			s.old.definitions = parse(t, `exchanges: [{name: e, type: topic}]`)
+			s.old.definitions = parseDefinitions(t, `exchanges: [{name: e, type: topic}]`)
 		},
 		"migrate start":    func(s *snapshot) { s.stack.catchAll["/"] = testQueue(oldSeries, 1) },
 		"has 1 connection": func(s *snapshot) { s.old.clients = []Client{{User: "u"}} },
@@ -92,7 +92,7 @@ func TestObstaclesToFinishing(t *testing.T) {
 
 func TestLeaveExcludesQueuesAndReportsTheirContents(t *testing.T) {
 	snap := testSnapshot(t, 3, 0)
-	snap.old.add("log", func(q *queue) { q.Type = topology.StreamQueue })
+	snap.old.addQueue("log", func(q *queue) { q.Type = topology.StreamQueue })
 	remaining, leftovers := makeStatus(snap, Options{}).without([]string{"log"})
 	assert.Regexp(t, `^\[queue q [^\n]*\]$`, fmt.Sprint(remaining.Obstacles()))
 	assert.Len(t, remaining.Obstacles(), 1)
@@ -101,22 +101,22 @@ func TestLeaveExcludesQueuesAndReportsTheirContents(t *testing.T) {
 
 func TestAnExpiredQueueIsNotMissing(t *testing.T) {
 	snap := testSnapshot(t, 0, 0)
-	snap.old.definitions = parse(t, `{queues: [{name: tmp}], bindings: [{source: amq.topic, destination: tmp}]}`)
+	snap.old.definitions = parseDefinitions(t, `{queues: [{name: tmp}], bindings: [{source: amq.topic, destination: tmp}]}`)
 	assert.Len(t, missingDefinitions(snap), 2)
-	snap.old.add("tmp", func(q *queue) { q.Arguments["x-expires"] = 9.0 })
+	snap.old.addQueue("tmp", func(q *queue) { q.Arguments["x-expires"] = 9.0 })
 	assert.Empty(t, missingDefinitions(snap))
 }
 
 func TestPlan(t *testing.T) {
 	snap := testSnapshot(t, 1, 0)
-	snap.old.definitions = parse(t, `
+	snap.old.definitions = parseDefinitions(t, `
 exchanges: [{name: ring, type: x-consistent-hash}, {name: warren-migration-back q, type: fanout}]
 queues: [{name: mine, auto_delete: true}]
 bindings: [{source: ring, destination: mine}]
 policies: [{name: p, pattern: e, definition: {federation-upstream-set: all}}]
 parameters: [{component: shovel, name: s, value: {}}]`)
-	snap.old.add("mine", func(q *queue) { q.AutoDelete = true })
-	snap.old.add("q", func(q *queue) { q.Bytes = 1 << 30 })
+	snap.old.addQueue("mine", func(q *queue) { q.AutoDelete = true })
+	snap.old.addQueue("q", func(q *queue) { q.Bytes = 1 << 30 })
 	snap.old.clients = []Client{{User: "u", Protocol: "Web MQTT 3.1.1"}}
 	plan := makePlan(snap, Options{})
 	assert.Equal(t, map[definitions.Kind]int{definitions.Exchange: 1}, plan.Declares)
@@ -137,7 +137,7 @@ parameters: [{component: shovel, name: s, value: {}}]`)
 func TestVHostLimits(t *testing.T) {
 	snap := testSnapshot(t, 1, 0)
 	assert.Empty(t, exceededVHostLimits(snap, nil))
-	snap.old.definitions = parse(t, `vhosts: [{name: /, limits: {max-connections: 0, max-queues: 1}}]`)
+	snap.old.definitions = parseDefinitions(t, `vhosts: [{name: /, limits: {max-connections: 0, max-queues: 1}}]`)
 	// The links exceed max-connections in both clusters, and the catch-all queue exceeds max-queues in the
 	// stack.
 	assert.Len(t, exceededVHostLimits(snap, snap.old.definitions.OfKind(definitions.VHostLimits)), 3)
@@ -145,7 +145,7 @@ func TestVHostLimits(t *testing.T) {
 
 func TestALinkKeepsRoutingKeysAndDropsNothing(t *testing.T) {
 	snap := testSnapshot(t, 1, 0)
-	snap.stack.definitions = parse(t, `
+	snap.stack.definitions = parseDefinitions(t, `
 policies: [{name: all, pattern: ".*", priority: 7, definition: {expires: 1}}]`)
 	from := testQueue(oldSeries, 2)
 	from.Name = strings.Repeat("n", 255)
@@ -173,16 +173,17 @@ policies: [{name: all, pattern: ".*", priority: 7, definition: {expires: 1}}]`)
 
 func TestSummarize(t *testing.T) {
 	old := testSnapshot(t, 1, 0).old
-	old.add("replies", func(q *queue) { q.Exclusive = true })
+	old.addQueue("replies", func(q *queue) { q.Exclusive = true })
 	for properties, isRPC := range map[string]bool{
 		`[]`: false, `{"reply_to": "q"}`: false, `{"reply_to": "no such queue"}`: false,
 		`{"reply_to": "replies"}`: true, `{"reply_to": "amq.rabbitmq.reply-to.g1h2"}`: true,
 	} {
-		got := summarize(old, testID, []sampledMessage{{Size: 7, Properties: json.RawMessage(properties)}})
+		got := summarizeSample(old, testQueueID,
+			[]sampledMessage{{Size: 7, Properties: json.RawMessage(properties)}})
 		assert.Equal(t, isRPC, got.ReplyTo != "", properties)
 		assert.EqualValues(t, 7, got.Largest)
 	}
-	assert.False(t, summarize(old, testID, nil).Taken)
+	assert.False(t, summarizeSample(old, testQueueID, nil).Taken)
 }
 
 func TestReadableShovelErrors(t *testing.T) {
@@ -203,10 +204,10 @@ func TestAbortAccountsForEveryQueue(t *testing.T) {
 	// The old cluster has none of these four queues. Abort waits for "delay" to empty itself, and reports
 	// "new" as stranded. It ignores "own", which is in the stack's definitions files, and "elsewhere", whose
 	// virtual host is not part of the migration.
-	snap.stack.add("delay", makeDelayQueue)
-	snap.stack.add("new", func(*queue) {})
-	snap.stack.add("own", func(*queue) {})
-	snap.stack.add("elsewhere", func(q *queue) { q.VHost = "other" })
+	snap.stack.addQueue("delay", makeDelayQueue)
+	snap.stack.addQueue("new", func(*queue) {})
+	snap.stack.addQueue("own", func(*queue) {})
+	snap.stack.addQueue("elsewhere", func(q *queue) { q.VHost = "other" })
 	queues := planAbort(snap, definitions.Owned{queueID("/", "own"): ""})
 	assert.Len(t, queues.linkable, 1)
 	_, waitingFor := undrained(snap, queues)
@@ -217,14 +218,14 @@ func TestAbortAccountsForEveryQueue(t *testing.T) {
 
 func TestAbortDoesNotLinkToAnUnavailableOrFullQueue(t *testing.T) {
 	snap := testSnapshot(t, 1, 1)
-	from := snap.stack.queues[testID]
+	from := snap.stack.queues[testQueueID]
 	assert.True(t, snap.shouldLinkBack(from))
 	assert.Empty(t, abortObstacles(snap, planAbort(snap, nil)))
 
-	snap.old.add("q", func(q *queue) { q.Messages = unknown })
+	snap.old.addQueue("q", func(q *queue) { q.Messages = unknownCount })
 	assert.False(t, snap.shouldLinkBack(from))
 
-	snap.old.add("q", func(q *queue) { q.Policy["max-length"] = 1.0 })
+	snap.old.addQueue("q", func(q *queue) { q.Policy["max-length"] = 1.0 })
 	snap.old.nodes = []rabbitmq.Node{{Name: "n", DiskFree: 150, DiskFreeLimit: 100}}
 	assert.False(t, snap.shouldLinkBack(from))
 	assert.Regexp(t, "do not fit.*room for 50 bytes", fmt.Sprint(abortObstacles(snap, planAbort(snap, nil))))
@@ -232,11 +233,11 @@ func TestAbortDoesNotLinkToAnUnavailableOrFullQueue(t *testing.T) {
 
 func TestAbortDoesNotLinkToAnExpiringQueue(t *testing.T) {
 	snap := testSnapshot(t, 0, 1)
-	snap.old.add("q", func(q *queue) { q.Arguments["x-expires"] = 19.0 })
+	snap.old.addQueue("q", func(q *queue) { q.Arguments["x-expires"] = 19.0 })
 	assert.Contains(t, fmt.Sprint(abortChanges(snap, planAbort(snap, nil))),
 		"would expire with these messages")
 
-	snap.stack.add("q", makeDelayQueue)
+	snap.stack.addQueue("q", makeDelayQueue)
 	queues := planAbort(snap, nil)
 	assert.Empty(t, queues.linkable)
 	assert.Len(t, queues.expiring, 1)
@@ -248,7 +249,7 @@ func TestUnroutedMessagesWaitForTheirQueue(t *testing.T) {
 	old.definitions = definitions.New(slices.Values(routes(old, backPrefix, old.sortedQueues())))
 	_, ready := old.linkTargets(catchAllQueue, backPrefix)
 	assert.True(t, ready)
-	old.add("q", func(q *queue) { q.Messages = unknown })
+	old.addQueue("q", func(q *queue) { q.Messages = unknownCount })
 	_, ready = old.linkTargets(catchAllQueue, backPrefix)
 	assert.False(t, ready)
 }

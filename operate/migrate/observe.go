@@ -149,25 +149,25 @@ func observeCluster(ctx context.Context, state *live.State) (clusterView, error)
 	if err := state.Refresh(ctx); err != nil {
 		return clusterView{}, err
 	}
-	snap := clusterView{definitions: state.Actual, series: series}
-	err := state.List(ctx, "nodes?columns=name,mem_alarm,disk_free_alarm,disk_free,disk_free_limit", &snap.nodes)
+	view := clusterView{definitions: state.Actual, series: series}
+	err := state.List(ctx, "nodes?columns=name,mem_alarm,disk_free_alarm,disk_free,disk_free_limit", &view.nodes)
 	if err != nil {
 		return clusterView{}, err
 	}
-	if err := snap.readQueues(ctx, state); err != nil {
+	if err := view.readQueues(ctx, state); err != nil {
 		return clusterView{}, err
 	}
-	if err := snap.readConsumers(ctx, state); err != nil {
+	if err := view.readConsumers(ctx, state); err != nil {
 		return clusterView{}, err
 	}
-	if err := snap.readClients(ctx, state); err != nil {
+	if err := view.readClients(ctx, state); err != nil {
 		return clusterView{}, err
 	}
-	return snap, nil
+	return view, nil
 }
 
 func (s *clusterView) readQueues(ctx context.Context, state *live.State) error {
-	queues, err := list(ctx, state, "queues?columns="+queueColumns, queue{Messages: unknown})
+	queues, err := list(ctx, state, "queues?columns="+queueColumns, queue{Messages: unknownCount})
 	if err != nil {
 		return err
 	}
@@ -177,7 +177,7 @@ func (s *clusterView) readQueues(ctx context.Context, state *live.State) error {
 		q.exists = true
 		q.series = s.series
 		if !q.State.IsRunning() {
-			q.Messages = unknown
+			q.Messages = unknownCount
 		}
 		if q.Name == catchAllName {
 			s.catchAll[q.VHost] = q

@@ -11,8 +11,8 @@ import (
 	"warren/topology"
 )
 
-// unknown represents a message count that RabbitMQ cannot currently report.
-const unknown = -1
+// unknownCount represents a message count that RabbitMQ cannot currently report.
+const unknownCount = -1
 
 // queue is a queue in either cluster, with its statistics, as returned by the management API.
 type queue struct {
@@ -61,7 +61,7 @@ const queueColumns = "vhost,name,type,state,auto_delete,exclusive,arguments,effe
 // deadLettersByOwnKeys reports whether the queue dead-letters messages with their original routing keys.
 // These include BCC keys, which neither consumers nor links receive.
 func (q queue) deadLettersByOwnKeys() bool {
-	return q.has("dead-letter-exchange") && !q.has("dead-letter-routing-key")
+	return q.hasSetting("dead-letter-exchange") && !q.hasSetting("dead-letter-routing-key")
 }
 
 // rate is a change per second.
@@ -106,9 +106,9 @@ func (q queue) isIdle() bool {
 	return q.Messages == 0 && q.consumers == 0 && !q.isPolled() && !q.isPublishedTo()
 }
 
-// limit returns a numeric setting such as max-length or message-ttl. If both the argument and a policy set
-// it, RabbitMQ applies the lower value. A negative number means no limit.
-func (q queue) limit(name string) (limit int64, limited bool) {
+// numericSetting returns a numeric setting such as max-length or message-ttl. If both the argument and a
+// policy set it, RabbitMQ applies the lower value. A negative number means no limit.
+func (q queue) numericSetting(name string) (limit int64, limited bool) {
 	for _, value := range []any{q.Arguments["x-"+name], q.Policy[name]} {
 		n, isNumber := definitions.NormalizeNumber(value).(int64)
 		if isNumber && n >= 0 && (!limited || n < limit) {
@@ -128,14 +128,20 @@ func (q queue) stringSetting(name string) (value string, isSet bool) {
 	return value, isSet
 }
 
-// has reports whether a setting is present in the queue's arguments or policies.
-func (q queue) has(name string) bool { return q.Arguments["x-"+name] != nil || q.Policy[name] != nil }
+// hasSetting reports whether a setting is present in the queue's arguments or policies.
+func (q queue) hasSetting(name string) bool {
+	return q.Arguments["x-"+name] != nil || q.Policy[name] != nil
+}
 
 // isDelayQueue reports whether all messages expire after a time and are then dead-lettered. Applications
 // use such queues to schedule retries.
-func (q queue) isDelayQueue() bool { return q.has("message-ttl") && q.has("dead-letter-exchange") }
+func (q queue) isDelayQueue() bool {
+	return q.hasSetting("message-ttl") && q.hasSetting("dead-letter-exchange")
+}
 
-func (q queue) hasLengthLimit() bool { return q.has("max-length") || q.has("max-length-bytes") }
+func (q queue) hasLengthLimit() bool {
+	return q.hasSetting("max-length") || q.hasSetting("max-length-bytes")
+}
 
 // rejectsWhenFull reports whether the queue rejects new messages when it reaches its length limit.
 func (q queue) rejectsWhenFull() bool {
@@ -151,22 +157,24 @@ func (q queue) hasDeliveryLimit() bool {
 	if q.Type != topology.QuorumQueue {
 		return false
 	}
-	_, limited := q.limit("delivery-limit")
-	return limited || !q.has("delivery-limit") && q.series.LimitsDeliveries()
+	_, limited := q.numericSetting("delivery-limit")
+	return limited || !q.hasSetting("delivery-limit") && q.series.LimitsDeliveries()
 }
 
 // dropsRequeued reports whether requeuing a message with basic.nack can make the queue drop it. Before
 // RabbitMQ 4.3, a requeue counts as a delivery. From 4.3 on it does not, but a dead-lettered message keeps
 // its count of failed deliveries, so it may already be over a low limit.
 func (q queue) dropsRequeued() bool {
-	limit, isExplicit := q.limit("delivery-limit")
+	limit, isExplicit := q.numericSetting("delivery-limit")
 	isHigh := isExplicit && limit >= messages.SafeDeliveryLimit
 	return q.hasDeliveryLimit() && (q.series.DropsReturnedMessages() || !isHigh)
 }
 
 // expiresUnused reports whether RabbitMQ will delete the queue because it is unused. Publishing to a queue
 // does not count as use.
-func (q queue) expiresUnused() bool { return q.has("expires") && q.consumers == 0 && !q.isPolled() }
+func (q queue) expiresUnused() bool {
+	return q.hasSetting("expires") && q.consumers == 0 && !q.isPolled()
+}
 
 // exceededLimit describes the length limit that the queue would exceed if it received all messages of
 // another queue. It returns "" if they fit.
@@ -174,10 +182,10 @@ func (q queue) exceededLimit(other queue) string {
 	if other.Messages <= 0 {
 		return ""
 	}
-	if limit, limited := q.limit("max-length"); limited && int64(q.Messages+other.Messages) > limit {
+	if limit, limited := q.numericSetting("max-length"); limited && int64(q.Messages+other.Messages) > limit {
 		return fmt.Sprintf("max-length of %d", limit)
 	}
-	if limit, limited := q.limit("max-length-bytes"); limited && q.Bytes+other.Bytes > limit {
+	if limit, limited := q.numericSetting("max-length-bytes"); limited && q.Bytes+other.Bytes > limit {
 		return fmt.Sprintf("max-length-bytes of %d", limit)
 	}
 	return ""
@@ -194,14 +202,14 @@ func (q queue) averageSize() int64 {
 // behaviorChange describes how the destination would treat messages worse than the source does, in a phrase
 // such as "has a shorter message TTL". It returns "" if there is no such difference.
 func behaviorChange(from, to queue) string {
-	fromTTL, fromExpires := from.limit("message-ttl")
-	toTTL, toExpires := to.limit("message-ttl")
-	fromPriority, _ := from.limit("max-priority")
-	toPriority, _ := to.limit("max-priority")
+	fromTTL, fromExpires := from.numericSetting("message-ttl")
+	toTTL, toExpires := to.numericSetting("message-ttl")
+	fromPriority, _ := from.numericSetting("max-priority")
+	toPriority, _ := to.numericSetting("max-priority")
 	switch {
 	case toExpires && (!fromExpires || toTTL < fromTTL):
 		return "has a shorter message TTL"
-	case from.has("dead-letter-exchange") && deadLetterTarget(from) != deadLetterTarget(to):
+	case from.hasSetting("dead-letter-exchange") && deadLetterTarget(from) != deadLetterTarget(to):
 		return "does not dead-letter to the same exchange with the same routing key"
 	case fromPriority > toPriority:
 		return "does not have the same priorities"

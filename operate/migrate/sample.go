@@ -120,11 +120,11 @@ func (m *Migration) takeSample(ctx context.Context, old clusterView, q queue) (s
 	if err != nil {
 		return sample{}, err
 	}
-	return summarize(old, q.id(), messages), nil
+	return summarizeSample(old, q.id(), messages), nil
 }
 
-// summarize turns the messages fetched from a queue into a sample.
-func summarize(old clusterView, id definitions.ID, messages []sampledMessage) sample {
+// summarizeSample turns the messages fetched from a queue into a sample.
+func summarizeSample(old clusterView, id definitions.ID, messages []sampledMessage) sample {
 	result := sample{Queue: id, Taken: len(messages) > 0}
 	for _, message := range messages {
 		result.Largest = max(result.Largest, message.Size)

@@ -126,7 +126,7 @@ func (m *Migration) declare(ctx context.Context, plan Plan) error {
 }
 
 // wasJustDeclared reports whether this process declared the queue less than newQueueDelay ago.
-func (m *Migration) isNew(id definitions.ID) bool {
+func (m *Migration) wasJustDeclared(id definitions.ID) bool {
 	return time.Since(m.declaredAt[id]) < newQueueDelay
 }
 
@@ -135,7 +135,8 @@ func (m *Migration) isNew(id definitions.ID) bool {
 func (m *Migration) checkStatisticsCurrent(snap snapshot, startedAt time.Time) error {
 	starting := 0
 	for id, from := range snap.old.queues {
-		if from.immovableReason() == "" && (m.isNew(id) || snap.stack.queues[id].Messages == unknown) {
+		if from.immovableReason() == "" &&
+			(m.wasJustDeclared(id) || snap.stack.queues[id].Messages == unknownCount) {
 			starting++
 		}
 	}
@@ -207,7 +208,7 @@ func (m *Migration) reconcile(ctx context.Context, snap snapshot) error {
 		case s.linked && !next.link:
 			report = append(report, "unlinking "+from.id().String())
 			continue
-		case !next.link, !s.linked && m.isNew(from.id()):
+		case !next.link, !s.linked && m.wasJustDeclared(from.id()):
 			continue
 		case !s.linked:
 			report = append(report, "linking "+from.id().String())
@@ -249,7 +250,7 @@ func (m *Migration) Follow(ctx context.Context) error {
 				return err
 			}
 		}
-		return errors.New("following the migration: " + summary(status))
+		return errors.New("following the migration: " + summarizeStatus(status))
 	}))
 	if ctx.Err() != nil {
 		return fmt.Errorf("%w. The links keep running, but no others are added until you run this command again",
@@ -299,7 +300,7 @@ func (m *Migration) reportChanges(status Status, reported map[definitions.ID]str
 	}
 }
 
-func summary(status Status) string {
+func summarizeStatus(status Status) string {
 	active := 0
 	for _, q := range status.Queues {
 		if q.ToDo != "" {

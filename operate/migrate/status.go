@@ -178,7 +178,7 @@ func missingDefinitions(snap snapshot) []definitions.ID {
 		source, _ := snap.old.definitions.Find(
 			definitions.ID{Kind: definitions.Exchange, VHost: item.VHost, Name: item.Text("source")})
 		temporary := item.Properties["auto_delete"] == true || source.Properties["auto_delete"] == true ||
-			snap.old.queues[queueOf(item)].has("expires")
+			snap.old.queues[queueOf(item)].hasSetting("expires")
 		if !temporary {
 			missing = append(missing, item.ID)
 		}

@@ -30,7 +30,7 @@ func TestAQueueMovesWhileMessagesFlow(t *testing.T) {
 	c := livetest.Open(t)
 	move := setUpMove(t, c)
 	producer := newProducer(t, c)
-	confirmed := publish(t.Context(), t, producer, "", move.From, 5000)
+	backlog := publish(t.Context(), t, producer, "", move.From, 5000)
 
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
@@ -39,9 +39,9 @@ func TestAQueueMovesWhileMessagesFlow(t *testing.T) {
 	publishers.Go(func() { viaExchange = publish(ctx, t, producer, "amq.topic", "moving.on", 0) })
 
 	// Interrupt the first run at its first progress report.
-	interrupted, interrupt := context.WithCancel(t.Context())
+	interruptCtx, interrupt := context.WithCancel(t.Context())
 	move.Progress = func(string) { interrupt() }
-	_, err := move.Run(interrupted, c, readState(t, c))
+	_, err := move.Run(interruptCtx, c, readState(t, c))
 	require.ErrorIs(t, err, context.Canceled)
 	require.ErrorContains(t, err, "Run the same command again")
 	publishers.Go(func() { direct = publish(t.Context(), t, producer, "", move.From, 500) })
@@ -54,7 +54,7 @@ func TestAQueueMovesWhileMessagesFlow(t *testing.T) {
 	publishers.Wait()
 
 	t.Logf("%d messages were published through the exchange during the move", len(viaExchange))
-	duplicates := receive(t, c, move.To, slices.Concat(confirmed, viaExchange, direct))
+	duplicates := receive(t, c, move.To, slices.Concat(backlog, viaExchange, direct))
 	t.Logf("%d messages arrived twice", duplicates)
 }
 

@@ -88,7 +88,7 @@ func (m Move) ID(queue string) definitions.ID {
 	return definitions.ID{Kind: definitions.Queue, VHost: m.VHost, Name: queue}
 }
 
-func (m Move) name(queue string) rabbitmq.QueueName {
+func (m Move) queueName(queue string) rabbitmq.QueueName {
 	return rabbitmq.QueueName{VHost: m.VHost, Name: queue}
 }
 
@@ -107,7 +107,7 @@ func (r *moveRun) prepare(ctx context.Context) error {
 	if r.From == r.To {
 		return errors.New("the new queue needs a different name")
 	}
-	from, err := r.broker.Describe(ctx, r.name(r.From))
+	from, err := r.broker.Describe(ctx, r.queueName(r.From))
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (r *moveRun) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	to, err := r.broker.Describe(ctx, r.name(r.To))
+	to, err := r.broker.Describe(ctx, r.queueName(r.To))
 	if err != nil {
 		return err
 	}
@@ -158,7 +158,7 @@ func (r *moveRun) declare(ctx context.Context) (bool, error) {
 
 // removeNewQueue deletes the queue that this run declared, unless it has messages or consumers by now.
 func (r *moveRun) removeNewQueue(ctx context.Context) error {
-	to, err := r.broker.Describe(ctx, r.name(r.To))
+	to, err := r.broker.Describe(ctx, r.queueName(r.To))
 	if err != nil {
 		return err
 	}
@@ -236,7 +236,7 @@ func (r *moveRun) awaitMessages(ctx context.Context) (from messages.Queue, done 
 	emptySince := time.Now()
 	lastReport := ""
 	check := func(ctx context.Context) (err error) {
-		from, err = r.broker.Describe(ctx, r.name(r.From))
+		from, err = r.broker.Describe(ctx, r.queueName(r.From))
 		switch {
 		case errors.Is(err, messages.ErrNoQueue):
 			return wait.Abort(err)
@@ -271,7 +271,7 @@ func (r *moveRun) awaitMessages(ctx context.Context) (from messages.Queue, done 
 // transfer moves the ready messages of the old queue. It starts only if all of them fit, because requeuing
 // messages in a quorum queue can count against their delivery limit.
 func (r *moveRun) transfer(ctx context.Context, from messages.Queue) error {
-	to, err := r.broker.Describe(ctx, r.name(r.To))
+	to, err := r.broker.Describe(ctx, r.queueName(r.To))
 	if errors.Is(err, messages.ErrNoQueue) {
 		return fmt.Errorf("%s was deleted together with its bindings, so new messages are not routed to any "+
 			"queue. Declare and bind it again immediately. `warren up` does this if the queue is in the "+

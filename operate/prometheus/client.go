@@ -71,7 +71,7 @@ func NewClient(outputs topology.Outputs) (*Client, error) {
 // ownServers returns a server for each of the stack's own monitoring hosts, or [ErrNoMonitoring] if there
 // are none.
 func ownServers(
-	outputs topology.Outputs, program string, addressOf func(topology.MonitorOutput) string,
+	outputs topology.Outputs, serverKind string, addressOf func(topology.MonitorOutput) string,
 ) ([]server, error) {
 	config, err := outputs.TLSConfig()
 	if err != nil {
@@ -89,7 +89,7 @@ func ownServers(
 		if err != nil {
 			return nil, err
 		}
-		servers = append(servers, server{client, program + " at " + addressOf(monitor)})
+		servers = append(servers, server{client, serverKind + " at " + addressOf(monitor)})
 	}
 	if len(servers) == 0 {
 		return nil, ErrNoMonitoring

@@ -125,8 +125,8 @@ func TestErrorsIncludeTheResponseButNotThePassword(t *testing.T) {
 func externalClient(t *testing.T, groups string) *Client {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_, _, requests := r.BasicAuth()
-		assert.False(t, requests, "the stack's password must not be sent to an external Prometheus")
+		_, _, hasBasicAuth := r.BasicAuth()
+		assert.False(t, hasBasicAuth, "the stack's password must not be sent to an external Prometheus")
 		data := `{"groups":` + groups + `}`
 		if r.URL.Path == "/api/v1/alerts" {
 			data = `{"alerts":[

@@ -47,9 +47,9 @@ type Result struct {
 type task struct {
 	certificateFile
 	result Result
-	// inUse is the certificate that the server must use. It is nil if the server is not running.
-	inUse *x509.Certificate
-	err   error
+	// expected is the certificate that the server must use. It is nil if the server is not running.
+	expected *x509.Certificate
+	err      error
 }
 
 // Run replaces the certificates that are due for renewal, and makes the servers use them without closing
@@ -71,8 +71,8 @@ func (r Renewal) Run(ctx context.Context, c *cluster.Cluster) ([]Result, error) 
 	var results []Result
 	var failures []error
 	for _, t := range tasks {
-		if t.err == nil && t.inUse != nil {
-			t.err = t.activate(ctx, t.inUse, t.result.Renewed && !reloaded[t.container])
+		if t.err == nil && t.expected != nil {
+			t.err = t.activate(ctx, t.expected, t.result.Renewed && !reloaded[t.container])
 			reloaded[t.container] = t.result.Renewed
 		}
 		if t.err != nil {
@@ -137,7 +137,7 @@ func (r Renewal) replaceFile(ctx context.Context, c *cluster.Cluster, t *task) e
 	}
 	// A stopped server reads the file when it starts.
 	if running {
-		t.inUse = installed
+		t.expected = installed
 	}
 	return nil
 }

@@ -22,9 +22,9 @@ const benchSeconds = 10
 // benchCase describes a benchmark case. size is the message size in bytes, and window is the maximum number
 // of unconfirmed messages per publisher. pairs is the number of publisher pairs, each of which consists of
 // a Producer and a plain amqp091-go publisher.
-type load struct{ size, window, pairs int }
+type benchCase struct{ size, window, pairs int }
 
-func (l load) String() string {
+func (l benchCase) String() string {
 	return fmt.Sprintf("size=%d/window=%d/clients=%d", l.size, l.window, l.pairs)
 }
 
@@ -33,7 +33,7 @@ func (l load) String() string {
 // leader's node. The benchmark reports both rates and their ratio. The two run concurrently under the same
 // conditions, so the ratio is meaningful even on a busy machine.
 func BenchmarkProducerAgainstBare(b *testing.B) {
-	for _, l := range []load{
+	for _, l := range []benchCase{
 		{1 << 10, 256, 3}, {1 << 10, 256, 1}, {1 << 10, 1, 1}, {1 << 10, 1, 8},
 		{64 << 10, 256, 1}, {64 << 10, 16, 3}, {16, 1000, 1},
 	} {
@@ -41,7 +41,7 @@ func BenchmarkProducerAgainstBare(b *testing.B) {
 	}
 }
 
-func (l load) run(b *testing.B) {
+func (l benchCase) run(b *testing.B) {
 	node := readOutputs(b).AMQPURLs[0]
 	args := amqp.Table{"x-queue-leader-locator": "client-local", "x-max-length": 10_000}
 	body := make([]byte, l.size)
@@ -80,7 +80,7 @@ func (l load) run(b *testing.B) {
 
 // bareLoop opens a channel with plain amqp091-go, and returns a function that runs publishLoop on that
 // channel.
-func (l load) bareLoop(b *testing.B, node, queue string, body []byte,
+func (l benchCase) bareLoop(b *testing.B, node, queue string, body []byte,
 	confirmed *atomic.Int64) func(<-chan struct{}) {
 	ch := dialBroker(b, node)
 	require.NoError(b, ch.Confirm(false))
@@ -102,7 +102,9 @@ func (l load) bareLoop(b *testing.B, node, queue string, body []byte,
 // publishLoop publishes until stop is closed, with at most l.window unconfirmed messages, and counts the
 // confirmed messages. publish sends one message, and returns a function that waits for the confirm and
 // reports whether it was positive.
-func (l load) publishLoop(stop <-chan struct{}, confirmed *atomic.Int64, publish func() (wait func() bool)) {
+func (l benchCase) publishLoop(
+	stop <-chan struct{}, confirmed *atomic.Int64, publish func() (wait func() bool),
+) {
 	window := make([]func() bool, l.window)
 	for i := 0; ; i++ {
 		select {

@@ -54,9 +54,9 @@ func TestRequiredQueue(t *testing.T) {
 func TestPoison(t *testing.T) {
 	const limit = 3
 	uri := readOutputs(t).AMQPURL
-	dead := declareQueue(t, uri, nil)
+	deadLetterQueue := declareQueue(t, uri, nil)
 	queue := declareQueue(t, uri, amqp.Table{
-		"x-delivery-limit": limit, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead,
+		"x-delivery-limit": limit, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": deadLetterQueue,
 	})
 	var mu sync.Mutex
 	tries := make(map[string]int)
@@ -81,10 +81,10 @@ func TestPoison(t *testing.T) {
 	})
 	publishAll(t, uri, queue, "fails", "panics", "rejected", "fails once", "good")
 
-	dlq := dialBroker(t, uri)
+	channel := dialBroker(t, uri)
 	deadLettered := make(map[string]bool)
 	eventually(t, func() bool {
-		if d, ok, err := dlq.Get(dead, true); err == nil && ok {
+		if d, ok, err := channel.Get(deadLetterQueue, true); err == nil && ok {
 			deadLettered[string(d.Body)] = true
 		}
 		return len(deadLettered) == 3
@@ -101,7 +101,7 @@ func TestPoison(t *testing.T) {
 		require.Equal(t, limit+1, tries[poison],
 			"%s: expected the first delivery plus as many redeliveries as the limit allows", poison)
 	}
-	remaining, err := dlq.QueueDeclarePassive(queue, true, false, false, false, nil)
+	remaining, err := channel.QueueDeclarePassive(queue, true, false, false, false, nil)
 	require.NoError(t, err)
 	require.Zero(t, remaining.Messages)
 }

@@ -19,8 +19,8 @@ import (
 	. "warren/clients"
 )
 
-// soak is the duration of TestMemoryStaysFlat.
-var soak = flag.Duration("soak", 30*time.Second, "how long to watch the clients' memory")
+// soakDuration is the duration of TestMemoryStaysFlat.
+var soakDuration = flag.Duration("soak", 30*time.Second, "how long to watch the clients' memory")
 
 // The test publishes 100,000 messages through the load balancer while each node is killed and restarted in
 // turn, and the load balancer is restarted. Every message must be confirmed, and handled exactly once.
@@ -48,14 +48,14 @@ func TestEveryMessageIsHandledOnceUnderFaults(t *testing.T) {
 		return Message{RoutingKey: queue, Body: binary.BigEndian.AppendUint64(nil, uint64(n))}
 	})
 
-	e := newEngine(t)
+	dockerEngine := newEngine(t)
 	for _, node := range outputs.Nodes {
-		e.kill(node.Container)
-		e.start(node.Container)
+		dockerEngine.kill(node.Container)
+		dockerEngine.start(node.Container)
 		require.Eventually(t, func() bool { return onlineReplicas(outputs, queue) == len(outputs.Nodes) },
 			5*time.Minute, time.Second, "%s should come back", node.Name)
 	}
-	e.restart(outputs.LoadBalancer.Container)
+	dockerEngine.restart(outputs.LoadBalancer.Container)
 	confirmations := finish()
 	for i, c := range confirmations {
 		require.NoError(t, c.Wait(testContext(t, testTimeout)), "message %d", i)
@@ -145,10 +145,10 @@ func TestEveryQueueFindsItsNewLeader(t *testing.T) {
 	finish := publishSteadily(t, p, interval, 0,
 		func(n int) Message { return Message{RoutingKey: names[n%queues]} })
 
-	e := newEngine(t)
-	e.kill(outputs.Nodes[0].Container)
+	dockerEngine := newEngine(t)
+	dockerEngine.kill(outputs.Nodes[0].Container)
 	defer func() {
-		e.start(outputs.Nodes[0].Container)
+		dockerEngine.start(outputs.Nodes[0].Container)
 		for _, name := range names {
 			require.Eventually(t, func() bool { return onlineReplicas(outputs, name) == len(outputs.Nodes) },
 				5*time.Minute, time.Second)
@@ -221,7 +221,7 @@ func TestMemoryStaysFlat(t *testing.T) {
 
 	consumer, stop := startConsumer(t, endpoint, queue, discard, WithDeduplication(1000))
 	p := newTestProducer(t, endpoint)
-	ctx, cancel := context.WithTimeout(context.Background(), *soak)
+	ctx, cancel := context.WithTimeout(context.Background(), *soakDuration)
 	defer cancel()
 	var publishers sync.WaitGroup
 	publishers.Go(func() {
@@ -237,7 +237,7 @@ func TestMemoryStaysFlat(t *testing.T) {
 	for range rounds {
 		for _, refuses := range []bool{false, true} {
 			proxy.setRefusing(refuses)
-			time.Sleep(*soak / rounds / 2)
+			time.Sleep(*soakDuration / rounds / 2)
 		}
 		heap = append(heap, heapInUse())
 	}
@@ -253,7 +253,7 @@ func TestMemoryStaysFlat(t *testing.T) {
 	require.Positive(t, p.Stats().Confirmed)
 	// Compare with an early round, after the warm-up, and allow 2 MiB of growth.
 	require.Less(t, heap[rounds-1], heap[rounds/5]+2<<20, "the heap grew between %v and the end of the test",
-		*soak/5)
+		*soakDuration/5)
 }
 
 // heapInUse returns the size of the live heap, in bytes.
@@ -279,9 +279,9 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	publishAll(t, leader, queue, bodies...)
 	time.Sleep(3 * time.Second) // give the nodes time to persist the new queue
 
-	e := newEngine(t)
+	dockerEngine := newEngine(t)
 	for _, node := range outputs.Nodes[1:] {
-		e.kill(node.Container)
+		dockerEngine.kill(node.Container)
 	}
 	var handled sync.Map
 	for range consumers {
@@ -292,7 +292,7 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	}
 	time.Sleep(outage)
 	for _, node := range outputs.Nodes[1:] {
-		e.start(node.Container)
+		dockerEngine.start(node.Container)
 	}
 	require.Eventually(t, func() bool { return onlineReplicas(outputs, queue) == len(outputs.Nodes) },
 		5*time.Minute, time.Second, "the nodes should come back")

@@ -51,7 +51,7 @@ func (b clusterLoad) cpuSince(before clusterLoad) (used time.Duration) {
 // Many producers and idle consumers put little load on the cluster. After the node that hosts the queue
 // leaders is killed, all producers quickly get confirms again, with at most two new connections each.
 func TestManyClients(t *testing.T) {
-	const queues, perClient = 10, 100
+	const queues, consumersPerClient = 10, 100
 	outputs := readOutputs(t)
 	e := newEngine(t)
 	admin := newClusterClient(t, outputs.AMQPURLs)
@@ -60,9 +60,9 @@ func TestManyClients(t *testing.T) {
 		names = append(names, declareForTest(t, admin, Queue{}))
 	}
 	startMeasuring := func(label string) (end func() clusterLoad) {
-		before := measure(t, e, outputs)
+		before := measureLoad(t, e, outputs)
 		return func() clusterLoad {
-			after := measure(t, e, outputs)
+			after := measureLoad(t, e, outputs)
 			seconds := after.time.Sub(before.time).Seconds()
 			t.Logf("%s: %d connections, %.1f Raft entries/s, %.2f cores, in %.0f s", label, after.connections,
 				float64(after.raftEntries-before.raftEntries)/seconds, after.cpuSince(before).Seconds()/seconds, seconds)
@@ -73,8 +73,9 @@ func TestManyClients(t *testing.T) {
 	time.Sleep(*idleDuration / 3) // measure the idle load
 	endBaseline()
 
-	bare := connectBare(t, outputs.AMQPURLs[1], names, *manyProducers)
-	t.Logf("%d concurrent plain connections to one node all received a confirm within %v", *manyProducers, bare)
+	plainConnectTime := connectBare(t, outputs.AMQPURLs[1], names, *manyProducers)
+	t.Logf("%d concurrent plain connections to one node all received a confirm within %v", *manyProducers,
+		plainConnectTime)
 
 	var consumers []*Consumer
 	ctx, stop := context.WithCancel(context.Background())
@@ -83,9 +84,9 @@ func TestManyClients(t *testing.T) {
 		stop()
 		running.Wait()
 	}()
-	for first := 0; first < *manyConsumers; first += perClient {
+	for first := 0; first < *manyConsumers; first += consumersPerClient {
 		client := newClusterClient(t, outputs.AMQPURLs)
-		for i := first; i < min(first+perClient, *manyConsumers); i++ {
+		for i := first; i < min(first+consumersPerClient, *manyConsumers); i++ {
 			c, err := client.NewConsumer(names[i%queues], discard)
 			require.NoError(t, err)
 			consumers = append(consumers, c)
@@ -97,7 +98,7 @@ func TestManyClients(t *testing.T) {
 		producers = append(producers, newTestProducer(t, outputs.AMQPURLs))
 	}
 	// publishFromAll publishes one message with every producer, and returns the longest wait for a confirm.
-	publish := func() (longest time.Duration) {
+	publishFromAll := func() (longest time.Duration) {
 		var group errgroup.Group
 		var mu sync.Mutex
 		for i, p := range producers {
@@ -113,7 +114,7 @@ func TestManyClients(t *testing.T) {
 		require.NoError(t, group.Wait())
 		return longest
 	}
-	publish()
+	publishFromAll()
 	endIdle := startMeasuring(fmt.Sprintf("%d producers, %d idle consumers, first seconds", len(producers),
 		len(consumers)))
 	time.Sleep(*idleDuration) // measure the idle load
@@ -128,7 +129,7 @@ func TestManyClients(t *testing.T) {
 	}
 	endKill := startMeasuring("while the leaders' node is killed and comes back")
 	e.kill(outputs.Nodes[0].Container)
-	longest := publish()
+	longest := publishFromAll()
 	e.start(outputs.Nodes[0].Container)
 	maxReconnects := int64(0)
 	for i, p := range producers {
@@ -143,7 +144,8 @@ func TestManyClients(t *testing.T) {
 	}
 	endKill()
 	require.LessOrEqual(t, maxReconnects, int64(2))
-	require.LessOrEqual(t, longest, max(2*time.Second, 3*bare), "the baseline without an election is %v", bare)
+	require.LessOrEqual(t, longest, max(2*time.Second, 3*plainConnectTime),
+		"the baseline without an election is %v", plainConnectTime)
 	endIdle = startMeasuring("afterwards")
 	time.Sleep(*idleDuration) // measure the idle load
 	endIdle()
@@ -190,8 +192,8 @@ func connectBare(t *testing.T, uri string, queues []string, connections int) tim
 	return took
 }
 
-// measure returns the current resource usage of the cluster.
-func measure(t *testing.T, e *testEngine, outputs topology.Outputs) clusterLoad {
+// measureLoad returns the current resource usage of the cluster.
+func measureLoad(t *testing.T, e *testEngine, outputs topology.Outputs) clusterLoad {
 	t.Helper()
 	const indexes = `lists:sum([begin {Name, _} = amqqueue:get_pid(Q),
 		maps:get(last_index, ra:key_metrics({Name, node()}), 0) end || Q <- rabbit_amqqueue:list(),

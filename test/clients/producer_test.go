@@ -106,15 +106,17 @@ func TestMemoryAlarm(t *testing.T) {
 	p := newTestProducer(t, []string{outputs.AMQPURL}, WithStateChange(states.record))
 	require.NoError(t, p.Publish(testContext(t, testTimeout), Message{RoutingKey: queue}))
 
-	e := newEngine(t)
+	dockerEngine := newEngine(t)
 	node := outputs.Nodes[0].Container
-	watermark := e.exec(node, "rabbitmqctl", "eval", "vm_memory_monitor:get_vm_memory_high_watermark().")
-	set := func(watermark string) {
-		e.exec(node, "rabbitmqctl", "eval", "vm_memory_monitor:set_vm_memory_high_watermark("+watermark+").")
+	watermark := dockerEngine.exec(node, "rabbitmqctl", "eval",
+		"vm_memory_monitor:get_vm_memory_high_watermark().")
+	setWatermark := func(watermark string) {
+		dockerEngine.exec(node, "rabbitmqctl", "eval",
+			"vm_memory_monitor:set_vm_memory_high_watermark("+watermark+").")
 	}
-	t.Cleanup(func() { set(watermark) })
+	t.Cleanup(func() { setWatermark(watermark) })
 	// Lower the memory watermark so far that the node raises an alarm.
-	set("0.0001")
+	setWatermark("0.0001")
 
 	// The alarm is raised the next time that the node checks its memory use.
 	var err error
@@ -128,7 +130,7 @@ func TestMemoryAlarm(t *testing.T) {
 	c, err := p.PublishAsync(testContext(t, testTimeout), Message{RoutingKey: queue})
 	require.NoError(t, err)
 
-	set(watermark)
+	setWatermark(watermark)
 	require.NoError(t, c.Wait(testContext(t, testTimeout)))
 	require.Zero(t, p.Stats().Reconnects, "an alarm must not cause a reconnect")
 	require.Equal(t, 2, states.count(Connected))

@@ -56,7 +56,7 @@ type application struct {
 const pollInterval = 250 * time.Millisecond
 
 // recordStep adds err to the application's errors if it is not nil, and reports whether the step succeeded.
-func (a *application) check(step string, err error) bool {
+func (a *application) recordStep(step string, err error) bool {
 	if err != nil {
 		a.mutex.Lock()
 		defer a.mutex.Unlock()
@@ -68,11 +68,11 @@ func (a *application) check(step string, err error) bool {
 // declare declares the pattern's exchanges, queues, bindings and policy.
 func (a *application) declare(b broker) {
 	if a.policy != nil {
-		a.check("set the policy", b.request(a.ctx, http.MethodPut, "policies/"+a.vhost+"/"+a.name,
+		a.recordStep("set the policy", b.request(a.ctx, http.MethodPut, "policies/"+a.vhost+"/"+a.name,
 			map[string]any{"pattern": "^" + regexp.QuoteMeta(a.subject), "definition": a.policy}, nil))
 	}
 	// A queue that was just created may not have reached every node yet, in which case binding it fails.
-	a.check("declare", wait.Within(a.ctx, a.idleTimeout, time.Second, "the declarations",
+	a.recordStep("declare", wait.Within(a.ctx, a.idleTimeout, time.Second, "the declarations",
 		func(context.Context) error { return b.withChannel(a.vhost, a.declareOn) }))
 }
 
@@ -131,12 +131,12 @@ func (a *application) publishBatch(b broker) {
 	if publish == nil {
 		publish = publishAMQP091
 	}
-	if !a.check("publish", publish(a, b, numbers)) {
+	if !a.recordStep("publish", publish(a, b, numbers)) {
 		a.publishFailed = true
 		return
 	}
 	if a.prepare != nil {
-		a.check("prepare", a.prepare(a, b))
+		a.recordStep("prepare", a.prepare(a, b))
 	}
 }
 
@@ -191,11 +191,11 @@ func (a *application) startConsumers(b broker) {
 			continue // Delay queues have no consumer.
 		}
 		consume := a.consume
-		if consume == nil || a.originalQueue(queue) != a.work {
+		if consume == nil || a.originalQueue(queue) != a.workQueue {
 			consume = consumeAMQP091
 		}
 		stop, err := consume(a, b, queue, consumerBehavior)
-		if a.check("consume from "+queue, err) {
+		if a.recordStep("consume from "+queue, err) {
 			a.stopConsumers = append(a.stopConsumers, stop)
 		}
 	}
@@ -232,9 +232,9 @@ func (a *application) checkReceived(messages int) error {
 		fmt.Errorf("%d of %d deliveries have arrived", len(events), messages*a.eventsPerMessage))
 }
 
-// await waits until the consumers have received the given number of messages.
-func (a *application) await(messages int) {
-	a.check("consume", wait.WhileProgressing(a.ctx, a.idleTimeout, pollInterval, "deliveries",
+// awaitDeliveries waits until the consumers have received the given number of messages.
+func (a *application) awaitDeliveries(messages int) {
+	a.recordStep("consume", wait.WhileProgressing(a.ctx, a.idleTimeout, pollInterval, "deliveries",
 		func(context.Context) error {
 			err := a.checkReceived(messages)
 			if err != nil && a.publishFailed {
@@ -248,14 +248,14 @@ func (a *application) await(messages int) {
 // have received everything, and disconnects them.
 func (a *application) finish(b broker) {
 	if a.published == a.batchSize {
-		a.await(a.published)
+		a.awaitDeliveries(a.published)
 		a.publishBatch(b)
 	}
-	a.await(a.published)
+	a.awaitDeliveries(a.published)
 	// Drain every queue, so that unexpected messages are recorded too.
 	for _, queue := range a.consumedQueues() {
 		if !a.isStream() && a.consumers[a.originalQueue(queue)] != nil {
-			a.check("drain", a.awaitLength(b, queue, 0))
+			a.recordStep("drain", a.awaitLength(b, queue, 0))
 		}
 	}
 	a.disconnect()
@@ -268,7 +268,7 @@ func (a *application) awaitLength(b broker, queue string, length int) error {
 	return wait.WhileProgressing(a.ctx, a.idleTimeout, 2*pollInterval,
 		fmt.Sprintf("%d messages in %s", length, queue),
 		func(context.Context) error {
-			ready, err := b.ready(a.vhost, queue)
+			ready, err := b.readyCount(a.vhost, queue)
 			if err != nil || ready == length {
 				return err
 			}
@@ -280,13 +280,13 @@ func (a *application) awaitLength(b broker, queue string, length int) error {
 // would then not encounter any delayed messages, and the run would prove nothing.
 func (a *application) checkDelayPending() {
 	if a.delay > 0 && time.Now().After(a.due["0"]) {
-		a.check("the test's delay", fmt.Errorf("%s was too short for this machine", a.delay))
+		a.recordStep("the test's delay", fmt.Errorf("%s was too short for this machine", a.delay))
 	}
 }
 
-// hold receives count messages from a queue, and leaves them unacknowledged until the application
-// disconnects.
-func (a *application) hold(b broker, queue string, count int) error {
+// holdUnacknowledged receives count messages from a queue, and leaves them unacknowledged until the
+// application disconnects.
+func (a *application) holdUnacknowledged(b broker, queue string, count int) error {
 	channel, disconnect, err := b.channel(a.vhost)
 	if err != nil {
 		return err
@@ -355,5 +355,5 @@ func (a *application) recordCommandResult(output string, err error) {
 		a.refused = true
 		return
 	}
-	a.check("the command", err)
+	a.recordStep("the command", err)
 }

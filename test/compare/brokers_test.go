@@ -82,7 +82,7 @@ func (b broker) withChannel(vhost string, use func(*amqp.Channel) error) error {
 }
 
 // readyCount returns the number of messages that are ready for delivery in a queue.
-func (b broker) ready(vhost, queue string) (int, error) {
+func (b broker) readyCount(vhost, queue string) (int, error) {
 	var info amqp.Queue
 	err := b.withChannel(vhost, func(channel *amqp.Channel) (err error) {
 		info, err = channel.QueueDeclarePassive(queue, true, false, false, false, nil)

@@ -35,7 +35,7 @@ func TestCelery(t *testing.T) {
 		_, err := old.migrate(t, "start", "--accept-changes") // Celery does not use BCC.
 		require.NoError(t, err)
 		for _, app := range apps {
-			app.stopWorkerEarly(t)
+			app.stopIdleWorker(t)
 		}
 		for _, app := range apps {
 			app.startWorker(t, s.broker)
@@ -58,7 +58,7 @@ func TestCelery(t *testing.T) {
 		due := time.Now().Add(s.idleTimeout())
 		s.mustRun(t, s.archiveArgs("backup", "--yes")...)
 		for _, app := range apps {
-			app.stopWorkerEarly(t)
+			app.stopIdleWorker(t)
 		}
 		s.destroy(t)
 		require.NoError(t, wait.Sleep(t.Context(), time.Until(due)))
@@ -125,7 +125,7 @@ func (c *celery) startWorker(t *testing.T, b broker) {
 }
 
 // stopIdleWorker stops the worker, and requires that it has not run any task yet.
-func (c *celery) stopWorkerEarly(t *testing.T) {
+func (c *celery) stopIdleWorker(t *testing.T) {
 	docker(t, "stop", c.worker)
 	require.Empty(t, c.completedTasks(t), "the countdown was too short for this machine")
 }

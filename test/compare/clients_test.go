@@ -217,13 +217,13 @@ func (a *application) handler(
 		outcome := consumerBehavior(message, seen[number])
 		seen[number] = true
 		if outcome == answered {
-			a.check("reply", channel.Publish("", message.ReplyTo, false, false,
+			a.recordStep("reply", channel.Publish("", message.ReplyTo, false, false,
 				amqp.Publishing{CorrelationId: message.CorrelationId, Body: message.Body}))
 		}
 		if outcome == rejected || outcome == requeued {
-			a.check("reject", message.Reject(outcome == requeued))
+			a.recordStep("reject", message.Reject(outcome == requeued))
 		} else {
-			a.check("acknowledge", message.Ack(false))
+			a.recordStep("acknowledge", message.Ack(false))
 		}
 		a.record(queue, outcome, message.Body, describe(message))
 	}
@@ -275,7 +275,7 @@ func consumeByPolling(a *application, b broker, queue string, consumerBehavior b
 		defer disconnect()
 		for wait.Sleep(ctx, pollInterval) == nil {
 			message, found, err := channel.Get(queue, false)
-			if !a.check("poll "+queue, err) {
+			if !a.recordStep("poll "+queue, err) {
 				return
 			}
 			if found {
@@ -312,11 +312,11 @@ func consumeWithPika(a *application, b broker, queue string, _ behavior) (func()
 		var stderr strings.Builder
 		command.Stderr = &stderr
 		stdout, err := command.StdoutPipe()
-		if !a.check("pika", err) {
+		if !a.recordStep("pika", err) {
 			return
 		}
 		err = command.Start()
-		if !a.check("pika", err) {
+		if !a.recordStep("pika", err) {
 			return
 		}
 
@@ -324,13 +324,13 @@ func consumeWithPika(a *application, b broker, queue string, _ behavior) (func()
 		for lines.Scan() {
 			var fields map[string]string
 			err := json.Unmarshal(lines.Bytes(), &fields)
-			if a.check("pika", err) {
+			if a.recordStep("pika", err) {
 				a.record(queue, accepted, []byte(fields["body"]), fields)
 			}
 		}
 		err = command.Wait()
 		if ctx.Err() == nil {
-			a.check("pika", fmt.Errorf("the consumer exited: %w: %s", err, &stderr))
+			a.recordStep("pika", fmt.Errorf("the consumer exited: %w: %s", err, &stderr))
 		}
 	}), nil
 }
@@ -394,7 +394,7 @@ func consumeAMQP10(a *application, b broker, queue string, _ behavior) (func(), 
 		defer connection.Close()
 		for {
 			message, err := receiver.Receive(ctx, nil)
-			if ctx.Err() != nil || !a.check("receive", err) {
+			if ctx.Err() != nil || !a.recordStep("receive", err) {
 				return
 			}
 			fields := map[string]string{}
@@ -408,7 +408,7 @@ func consumeAMQP10(a *application, b broker, queue string, _ behavior) (func(), 
 			addMap(fields, "header", message.Annotations)
 			addMap(fields, "application property", message.ApplicationProperties)
 			addMap(fields, "footer", message.Footer)
-			a.check("accept", receiver.AcceptMessage(a.ctx, message))
+			a.recordStep("accept", receiver.AcceptMessage(a.ctx, message))
 			a.record(queue, accepted, message.GetData(), fields)
 		}
 	}), nil
@@ -460,7 +460,7 @@ func publishToStream(a *application, b broker, numbers []int) error {
 		return err
 	}
 	defer environment.Close()
-	producer, err := environment.NewProducer(a.work, nil)
+	producer, err := environment.NewProducer(a.workQueue, nil)
 	if err != nil {
 		return err
 	}

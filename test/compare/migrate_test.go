@@ -30,7 +30,7 @@ func TestMigrationFromRabbitMQ4(t *testing.T) {
 
 func testMigration(t *testing.T, s *stack, series string) {
 	old := newOldCluster(t, s, series)
-	expected := s.runUndisturbed(t, old.broker)
+	undisturbed := s.runUndisturbed(t, old.broker)
 	// A migration covers all virtual hosts, so the two subtests cannot run at the same time.
 	for _, test := range []struct {
 		name, column string
@@ -49,7 +49,7 @@ func testMigration(t *testing.T, s *stack, series string) {
 				r.deleteVHosts(t, old.broker)
 			}()
 			test.play(t, old, r)
-			r.verify(t, test.column, expected)
+			r.verify(t, test.column, undisturbed)
 		})
 	}
 }
@@ -60,7 +60,7 @@ func migrate(t *testing.T, old oldCluster, r run) {
 	startPollers(t, old, r)
 	fillDestinations(t, old, r)
 	r.where(func(a *application) bool { return !a.polls && a.published == 0 }).start(old.broker)
-	r.where(func(a *application) bool { return a.retriesLater }).each((*application).disconnect)
+	r.where(func(a *application) bool { return a.usesDelayedRetry }).each((*application).disconnect)
 
 	r.each((*application).checkDelayPending)
 	output, err := old.migrate(t, "start")
@@ -84,7 +84,7 @@ func migrate(t *testing.T, old oldCluster, r run) {
 		if a.polls {
 			// A consumer that still polls the old cluster must keep receiving that cluster's messages.
 			a.publishBatch(old.broker)
-			a.await(a.published)
+			a.awaitDeliveries(a.published)
 			a.disconnect()
 			a.publishBatch(old.broker)
 		}
@@ -118,7 +118,7 @@ func migrate(t *testing.T, old oldCluster, r run) {
 			return
 		}
 		if isWaiting(a) {
-			a.check("migrate", errors.New("not all messages reached the stack"))
+			a.recordStep("migrate", errors.New("not all messages reached the stack"))
 			a.idleTimeout = 5 * time.Second // The full timeout has already passed once.
 		}
 		a.refused = a.isRefusedIn(output)
@@ -144,7 +144,7 @@ func abort(t *testing.T, old oldCluster, r run) {
 		if !a.usesOtherProtocol {
 			a.publishBatch(old.broker)
 		}
-		if a.retriesLater {
+		if a.usesDelayedRetry {
 			a.disconnect()
 		}
 	})
@@ -175,10 +175,10 @@ func abort(t *testing.T, old oldCluster, r run) {
 				a.refused = true
 				a.startConsumers(old.broker)
 				if a.secondBatch == intoDestination {
-					a.await(a.batchSize) // This makes room for the messages that are in the stack.
+					a.awaitDeliveries(a.batchSize) // This makes room for the messages that are in the stack.
 				} else {
 					a.startConsumers(s.broker)
-					a.await(a.published)
+					a.awaitDeliveries(a.published)
 				}
 				a.disconnect()
 			})
@@ -217,7 +217,7 @@ func startPollers(t *testing.T, old oldCluster, r run) {
 						EmptyGets int `json:"get_empty"`
 					} `json:"message_stats"`
 				}
-				err := old.request(ctx, http.MethodGet, "queues/"+a.vhost+"/"+a.work, nil, &queue)
+				err := old.request(ctx, http.MethodGet, "queues/"+a.vhost+"/"+a.workQueue, nil, &queue)
 				if err != nil {
 					return err
 				}

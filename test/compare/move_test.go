@@ -38,7 +38,7 @@ func TestWithinACluster(t *testing.T) {
 			// Only the retry queues need a long delay, so that their messages are still there to be resent.
 			d := delays{pending: time.Second, afterFailure: s.delay, delayedRetry: time.Second}
 			r := newRun(t, s.broker, "resend", d, s.idleTimeout()).where(func(a *application) bool {
-				return a.deadLetters != "" && (a.subject != a.deadLetters || a.delay == 0)
+				return a.deadLetterQueue != "" && (a.subject != a.deadLetterQueue || a.delay == 0)
 			})
 			r.each(func(a *application) {
 				slots <- struct{}{}
@@ -56,7 +56,7 @@ func TestWithinACluster(t *testing.T) {
 // queues, so a refusal passes only if the messages are still in the old queue.
 func moveQueue(t *testing.T, s *stack, a *application) {
 	a.start(s.broker)
-	if a.retriesLater {
+	if a.usesDelayedRetry {
 		a.disconnect()
 	}
 	successor := a.subject + ".new"
@@ -71,13 +71,13 @@ func moveQueue(t *testing.T, s *stack, a *application) {
 	output, err := s.run(t, args...)
 	a.recordCommandResult(output, err)
 	if err == nil {
-		remaining, err := s.ready(a.vhost, a.subject)
+		remaining, err := s.readyCount(a.vhost, a.subject)
 		if err == nil && remaining > 0 {
-			a.check("move-queue",
+			a.recordStep("move-queue",
 				fmt.Errorf("the command succeeded, but left %d messages in the old queue", remaining))
 		}
 	}
-	_, err = s.ready(a.vhost, successor)
+	_, err = s.readyCount(a.vhost, successor)
 	if err == nil {
 		a.aliases = map[string]string{successor: a.subject}
 	}
@@ -104,42 +104,42 @@ func fillSuccessor(b broker, a *application, successor string) {
 // never run.
 func resend(t *testing.T, s *stack, a *application) {
 	a.start(s.broker)
-	if a.retriesLater {
+	if a.usesDelayedRetry {
 		a.disconnect()
 	}
-	if a.subject != a.deadLetters {
+	if a.subject != a.deadLetterQueue {
 		rejectAll(s.broker, a)
 	}
 	if a.secondBatch == intoDestination {
 		a.publishBatch(s.broker)
 	}
 
-	args := []string{"dead-letters", "resend", "--all", "--vhost", a.vhost, "--queue", a.deadLetters}
+	args := []string{"dead-letters", "resend", "--all", "--vhost", a.vhost, "--queue", a.deadLetterQueue}
 	if a.resendTo != "" {
 		// The undisturbed run reads these messages from the error queue, so treat the destination as an alias of
 		// that queue.
 		args = append(args, "--to", a.resendTo)
-		a.aliases = map[string]string{a.resendTo: a.deadLetters}
+		a.aliases = map[string]string{a.resendTo: a.deadLetterQueue}
 	}
 	output, err := s.run(t, args...)
 	a.recordCommandResult(output, err)
 	if err == nil {
-		remaining, err := s.ready(a.vhost, a.deadLetters)
-		if a.check("count", err) && remaining > 0 {
-			a.check("resend", fmt.Errorf("the command succeeded, but left %d messages", remaining))
+		remaining, err := s.readyCount(a.vhost, a.deadLetterQueue)
+		if a.recordStep("count", err) && remaining > 0 {
+			a.recordStep("resend", fmt.Errorf("the command succeeded, but left %d messages", remaining))
 		}
 	}
 
 	if a.refused && a.secondBatch == intoDestination {
 		// The dead-lettered messages must still be there, so that the command succeeds once the destination has
 		// room.
-		stop, err := consumeAMQP091(a, s.broker, a.work, accept)
-		if a.check("consume", err) {
-			a.await(a.batchSize)
+		stop, err := consumeAMQP091(a, s.broker, a.workQueue, accept)
+		if a.recordStep("consume", err) {
+			a.awaitDeliveries(a.batchSize)
 			stop()
 		}
 		_, err = s.run(t, args...)
-		a.check("the second attempt", err)
+		a.recordStep("the second attempt", err)
 	}
 	a.startConsumers(s.broker)
 }
@@ -150,19 +150,19 @@ func rejectAll(b broker, a *application) {
 	// With a consistent-hash exchange, the work queue receives only some of the messages.
 	if a.exchanges[a.exchange] == "x-consistent-hash" {
 		var err error
-		count, err = b.ready(a.vhost, a.work)
+		count, err = b.readyCount(a.vhost, a.workQueue)
 		if err == nil && count == 0 {
 			err = errors.New("the work queue has no messages")
 		}
-		a.check("count", err)
+		a.recordStep("count", err)
 	}
-	a.check("reject", b.withChannel(a.vhost, func(channel *amqp.Channel) error {
-		err := a.reject(channel, a.work, count)
+	a.recordStep("reject", b.withChannel(a.vhost, func(channel *amqp.Channel) error {
+		err := a.reject(channel, a.workQueue, count)
 		if err != nil {
 			return err
 		}
 		// Keep the channel open until all messages are in the dead-letter queue. Otherwise, the close could
 		// overtake a rejection that is still on its way to another node.
-		return a.awaitLength(b, a.deadLetters, count)
+		return a.awaitLength(b, a.deadLetterQueue, count)
 	}))
 }

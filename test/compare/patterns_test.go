@@ -56,7 +56,7 @@ type pattern struct {
 	delay time.Duration
 	// workQueue is the queue of the main consumer, and deadLetterQueue receives the messages that this
 	// consumer rejects.
-	work, deadLetters string
+	workQueue, deadLetterQueue string
 	// resendTo is the queue for `resend --to`, for messages that do not record where they came from.
 	resendTo string
 
@@ -66,7 +66,7 @@ type pattern struct {
 	// consumer uses basic.get, and usesDirectReplyTo that the publisher stays connected to receive replies.
 	// usesDelayedRetry means that a client holds messages unacknowledged, which the queue redelivers with a
 	// delay after that client disconnects. usesOtherProtocol means that the publisher uses AMQP 1.0 or MQTT.
-	polls, callsDirectly, retriesLater, usesOtherProtocol bool
+	polls, usesDirectReplyTo, usesDelayedRetry, usesOtherProtocol bool
 	// refusal is the only reason for which a command may refuse to move the pattern's messages.
 	refusal *refusal
 }
@@ -203,24 +203,24 @@ const (
 // newPattern returns the basic pattern that the other patterns modify. It publishes to a topic exchange and
 // consumes from a work queue, whose rejected messages go to a dead-letter queue.
 func newPattern(name, title, queueType string) *pattern {
-	work := name + ".work"
-	dead := name + ".dead"
+	workQueue := name + ".work"
+	deadLetterQueue := name + ".dead"
 	events := name + ".events"
 	dlx := name + ".dlx"
 	return &pattern{
 		name: name, title: title,
 		exchanges: map[string]string{events: "topic", dlx: "fanout"},
 		queues: map[string]amqp.Table{
-			work: {"x-queue-type": queueType, "x-dead-letter-exchange": dlx},
-			dead: {"x-queue-type": classic},
+			workQueue:       {"x-queue-type": queueType, "x-dead-letter-exchange": dlx},
+			deadLetterQueue: {"x-queue-type": classic},
 		},
 		bindings: []binding{
-			{exchange: dlx, destination: dead},
-			{exchange: events, key: "user.#", destination: work},
+			{exchange: dlx, destination: deadLetterQueue},
+			{exchange: events, key: "user.#", destination: workQueue},
 		},
 		exchange: events, key: "user.created", batchSize: batchSize,
-		consumers: map[string]behavior{work: accept, dead: accept}, eventsPerMessage: 1,
-		subject: work, work: work, deadLetters: dead,
+		consumers: map[string]behavior{workQueue: accept, deadLetterQueue: accept}, eventsPerMessage: 1,
+		subject: workQueue, workQueue: workQueue, deadLetterQueue: deadLetterQueue,
 	}
 }
 
@@ -242,7 +242,7 @@ func (p *pattern) addDelayQueue(delay time.Duration, arguments amqp.Table) strin
 func queueTTL(name, title, queueType string, d delays) *pattern {
 	p := newPattern(name, title, queueType)
 	p.exchange = "amq.direct"
-	p.key = p.work
+	p.key = p.workQueue
 	p.bind(p.exchange, p.key, p.addDelayQueue(d.pending, amqp.Table{
 		"x-queue-type": queueType, "x-message-ttl": d.pending.Milliseconds(), "x-dead-letter-exchange": "",
 	}))
@@ -283,7 +283,7 @@ func delayLevels(d delays) *pattern {
 	p.queues[short] = level(time.Second, p.exchange)
 	p.bind(level0, "*.1.#", short)
 	p.bind(level0, "*.0.#", p.exchange)
-	p.bind(p.exchange, "#.billing", p.work)
+	p.bind(p.exchange, "#.billing", p.workQueue)
 	p.exchange = level1
 	p.customize = func(n int, key *string, _ *amqp.Publishing) { *key = fmt.Sprintf("1.%d.billing", n%2) }
 	return p
@@ -309,10 +309,10 @@ func expiringDelayQueue(d delays) *pattern {
 // recognize a retry.
 func retryCycle(name, title, queueType string, ttl time.Duration) *pattern {
 	p := newPattern(name, title, queueType)
-	p.queues[p.deadLetters] = amqp.Table{
+	p.queues[p.deadLetterQueue] = amqp.Table{
 		"x-queue-type": queueType, "x-message-ttl": ttl.Milliseconds(), "x-dead-letter-exchange": p.exchange,
 	}
-	p.consumers = map[string]behavior{p.work: rejectUntilRetried}
+	p.consumers = map[string]behavior{p.workQueue: rejectUntilRetried}
 	p.eventsPerMessage = 2
 	return p
 }
@@ -320,7 +320,7 @@ func retryCycle(name, title, queueType string, ttl time.Duration) *pattern {
 // retryInProgress is a retry cycle whose messages fail before the command runs.
 func retryInProgress(d delays) *pattern {
 	p := retryCycle("retrying", "retry cycle, failed before the command", classic, d.pending)
-	p.subject = p.deadLetters
+	p.subject = p.deadLetterQueue
 	p.delay = d.pending
 	p.prepare = func(a *application, b broker) error {
 		a.startConsumers(b)
@@ -333,7 +333,7 @@ func retryInProgress(d delays) *pattern {
 			}
 			// Wait for the retry queue, because disconnecting can overtake a rejection that is still on its way to
 			// another node.
-			waiting, err := b.ready(a.vhost, p.subject)
+			waiting, err := b.readyCount(a.vhost, p.subject)
 			if err == nil && waiting < a.published && time.Now().Before(a.due["0"]) {
 				return fmt.Errorf("%d of %d messages are waiting for their retry", waiting, a.published)
 			}
@@ -352,11 +352,11 @@ func retryAfterCommand(d delays) *pattern {
 // unacknowledged.
 func delayedRetries(d delays) *pattern {
 	p := newPattern("held", "delayed retries", quorum)
-	p.queues[p.work]["x-delayed-retry-type"] = "all"
-	p.queues[p.work]["x-delayed-retry-min"] = d.delayedRetry.Milliseconds()
+	p.queues[p.workQueue]["x-delayed-retry-type"] = "all"
+	p.queues[p.workQueue]["x-delayed-retry-min"] = d.delayedRetry.Milliseconds()
 	p.needsRabbitMQ4 = true
-	p.retriesLater = true
-	p.prepare = func(a *application, b broker) error { return a.hold(b, p.work, p.batchSize) }
+	p.usesDelayedRetry = true
+	p.prepare = func(a *application, b broker) error { return a.holdUnacknowledged(b, p.workQueue, p.batchSize) }
 	return p
 }
 
@@ -370,8 +370,8 @@ func unexpiredMessages() *pattern {
 // deliveryLimit has a consumer that needs every delivery attempt that its queue allows.
 func deliveryLimit() *pattern {
 	p := newPattern("attempts", "delivery limit", quorum)
-	p.queues[p.work]["x-delivery-limit"] = 1
-	p.consumers[p.work] = requeueOnce
+	p.queues[p.workQueue]["x-delivery-limit"] = 1
+	p.consumers[p.workQueue] = requeueOnce
 	p.eventsPerMessage = 2
 	return p
 }
@@ -391,13 +391,13 @@ func deadLettering(exchangeType string, hasRoutingKey bool, queueType string) *p
 	deadLetterBinding.key = p.key
 	if hasRoutingKey {
 		deadLetterBinding.key = "failed"
-		p.queues[p.work]["x-dead-letter-routing-key"] = deadLetterBinding.key
+		p.queues[p.workQueue]["x-dead-letter-routing-key"] = deadLetterBinding.key
 	}
 	if exchangeType == "headers" {
 		deadLetterBinding.arguments = amqp.Table{"x-match": "all", "tenant": "acme"}
 	}
-	p.queues[p.deadLetters]["x-queue-type"] = queueType
-	p.consumers[p.work] = reject
+	p.queues[p.deadLetterQueue]["x-queue-type"] = queueType
+	p.consumers[p.workQueue] = reject
 	p.eventsPerMessage = 2
 	return p
 }
@@ -407,13 +407,13 @@ func deadLettering(exchangeType string, hasRoutingKey bool, queueType string) *p
 // header.
 func errorQueue() *pattern {
 	p := newPattern("faults", "error queue", quorum)
-	delete(p.queues[p.work], "x-dead-letter-exchange")
+	delete(p.queues[p.workQueue], "x-dead-letter-exchange")
 	p.exchange = p.bindings[0].exchange
-	p.subject = p.deadLetters
-	p.resendTo = p.work
+	p.subject = p.deadLetterQueue
+	p.resendTo = p.workQueue
 	p.customize = func(_ int, _ *string, message *amqp.Publishing) {
 		message.Headers["MT-Reason"] = "fault"
-		message.Headers["NServiceBus.FailedQ"] = p.work
+		message.Headers["NServiceBus.FailedQ"] = p.workQueue
 		message.Headers["x-exception-message"] = "the database is down"
 	}
 	return p
@@ -427,7 +427,7 @@ func forgedDeath() *pattern {
 	p.queues[victim] = amqp.Table{"x-queue-type": classic}
 	p.consumers[victim] = accept
 	p.exchange = p.bindings[0].exchange
-	p.subject = p.deadLetters
+	p.subject = p.deadLetterQueue
 	p.customize = func(_ int, _ *string, message *amqp.Publishing) {
 		message.Headers["x-death"] = []any{amqp.Table{
 			"queue": victim, "reason": "rejected", "count": int64(1), "exchange": "",
@@ -443,7 +443,7 @@ func forgedDeath() *pattern {
 func priorities(name, title, queueType string) *pattern {
 	p := newPattern(name, title, queueType)
 	if queueType == classic {
-		p.queues[p.work]["x-max-priority"] = 9
+		p.queues[p.workQueue]["x-max-priority"] = 9
 	}
 	p.publish = publishWithPika
 	p.consume = consumeWithPika
@@ -454,7 +454,7 @@ func priorities(name, title, queueType string) *pattern {
 // the messages is already full.
 func lengthLimit(name, title, queueType string, arguments amqp.Table, policy map[string]any) *pattern {
 	p := newPattern("limit-"+name, title, queueType)
-	maps.Copy(p.queues[p.work], arguments)
+	maps.Copy(p.queues[p.workQueue], arguments)
 	p.policy = policy
 	p.secondBatch = intoDestination
 	p.refusal = refusedAs("full", `\b(full|room|fit|limit|max-length)`)
@@ -476,7 +476,7 @@ func replyQueue() *pattern {
 	replies := p.name + ".replies"
 	p.queues[replies] = amqp.Table{"x-queue-type": classic}
 	p.customize = func(_ int, _ *string, message *amqp.Publishing) { message.ReplyTo = replies }
-	p.consumers[p.work] = reply
+	p.consumers[p.workQueue] = reply
 	p.consumers[replies] = accept
 	p.eventsPerMessage = 2
 	return p
@@ -486,9 +486,9 @@ func replyQueue() *pattern {
 func directReplyTo() *pattern {
 	p := newPattern("caller", "RPC, direct reply-to", classic)
 	p.publish = publishAndAwaitReplies
-	p.callsDirectly = true
+	p.usesDirectReplyTo = true
 	p.secondBatch = afterCommand
-	p.consumers[p.work] = reply
+	p.consumers[p.workQueue] = reply
 	p.eventsPerMessage = 2
 	p.refusal = refusedAs("reply-to", `reply`)
 	return p
@@ -501,7 +501,7 @@ func carbonCopies() *pattern {
 	audit := p.name + ".audit"
 	p.queues[audit] = amqp.Table{"x-queue-type": classic}
 	p.consumers[audit] = accept
-	p.consumers[p.work] = reject
+	p.consumers[p.workQueue] = reject
 	p.key = "audit"
 	p.bind(p.exchange, p.key, audit)
 	deadLetterBinding := &p.bindings[0]
@@ -520,8 +520,8 @@ func consistentHash() *pattern {
 	p := newPattern("shards", "consistent hash", classic)
 	p.exchanges[p.exchange] = "x-consistent-hash"
 	p.bindings = p.bindings[:1]
-	for _, queue := range []string{p.name + ".z", p.work, p.name + ".a"} {
-		p.queues[queue] = p.queues[p.work]
+	for _, queue := range []string{p.name + ".z", p.workQueue, p.name + ".a"} {
+		p.queues[queue] = p.queues[p.workQueue]
 		p.consumers[queue] = accept
 		p.bind(p.exchange, "1", queue)
 	}
@@ -548,7 +548,7 @@ func otherProtocol(name, title string, publish publishFunc) *pattern {
 	// RabbitMQ routes MQTT messages through amq.topic.
 	p.exchange = "amq.topic"
 	p.key = name + ".sensor.temperature"
-	p.bind(p.exchange, name+".#", p.work)
+	p.bind(p.exchange, name+".#", p.workQueue)
 	p.publish = publish
 	p.consume = consumeAMQP10
 	p.needsRabbitMQ4 = true
@@ -566,6 +566,6 @@ func streamProtocol() *pattern {
 		name: name, title: "stream client", queues: map[string]amqp.Table{log: {"x-queue-type": stream}},
 		batchSize: batchSize, publish: publishToStream, consume: consumeStream,
 		consumers: map[string]behavior{log: accept}, eventsPerMessage: 1,
-		subject: log, work: log, refusal: refusedAs("stream", "stream"),
+		subject: log, workQueue: log, refusal: refusedAs("stream", "stream"),
 	}
 }

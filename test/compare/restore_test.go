@@ -28,7 +28,7 @@ func TestBackups(t *testing.T) {
 	both.each(func(a *application) {
 		a.disconnect()
 		if a.delay > 0 {
-			a.check("wait for the delay", a.awaitLength(s.broker, a.work, a.published))
+			a.recordStep("wait for the delay", a.awaitLength(s.broker, a.workQueue, a.published))
 		}
 	})
 
@@ -76,12 +76,12 @@ func (s *stack) newRunWithRestart(t *testing.T, name string) run {
 			arguments["x-queue-leader-locator"] = "client-local"
 		}
 	}
-	return r.where(func(a *application) bool { return !a.callsDirectly })
+	return r.where(func(a *application) bool { return !a.usesDirectReplyTo })
 }
 
 // finishAfterRestore starts the consumers and waits until they have received everything.
 func (r run) finishAfterRestore(t *testing.T, s *stack) {
-	for _, a := range r.where(func(a *application) bool { return a.retriesLater }) {
+	for _, a := range r.where(func(a *application) bool { return a.usesDelayedRetry }) {
 		// The retry delay is an hour so that it outlasts every restore. End it early instead of waiting for it.
 		docker(t, "exec", "--user", "rabbitmq", s.container, "rabbitmqctl", "eval", fmt.Sprintf(`
 			case rabbit_amqqueue:lookup(rabbit_misc:r(<<%q>>, queue, <<%q>>)) of
@@ -100,9 +100,9 @@ func (r run) finishAfterRestore(t *testing.T, s *stack) {
 // messages. It then restores the subject queues from the archive.
 func restoreQueues(t *testing.T, s *stack, r run) {
 	r.each(func(a *application) {
-		a.check("delete the messages", s.withChannel(a.vhost, func(channel *amqp.Channel) error {
+		a.recordStep("delete the messages", s.withChannel(a.vhost, func(channel *amqp.Channel) error {
 			if a.delay > 0 {
-				_, err := channel.QueuePurge(a.work, false)
+				_, err := channel.QueuePurge(a.workQueue, false)
 				if err != nil {
 					return err
 				}
@@ -131,7 +131,7 @@ func restoreQueues(t *testing.T, s *stack, r run) {
 	full.each(func(a *application) {
 		a.recordCommandResult(output, err)
 		a.startConsumers(s.broker)
-		a.await(a.batchSize)
+		a.awaitDeliveries(a.batchSize)
 		a.disconnect()
 	})
 

@@ -36,7 +36,7 @@ func newRun(t *testing.T, b broker, name string, d delays, idleTimeout time.Dura
 			pattern: p, ctx: t.Context(), vhost: name, idleTimeout: idleTimeout, due: map[string]time.Time{},
 		}
 		// A migration treats a virtual host differently while it has clients.
-		if p.polls || p.callsDirectly {
+		if p.polls || p.usesDirectReplyTo {
 			a.vhost += "-online"
 		}
 		t.Cleanup(a.disconnect)
@@ -98,22 +98,22 @@ func (r run) start(b broker) {
 }
 
 // baseline contains the deliveries of each pattern in an undisturbed run, by pattern name.
-type reference map[string][]delivery
+type baseline map[string][]delivery
 
 // runUndisturbed runs all patterns on a broker without running any command.
-func (s *stack) runUndisturbed(t *testing.T, b broker) reference {
+func (s *stack) runUndisturbed(t *testing.T, b broker) baseline {
 	t.Helper()
 	r := newRun(t, b, "undisturbed", delays{time.Second, time.Second, time.Second}, s.idleTimeout())
 	defer r.deleteVHosts(t, b)
 	r.each(func(a *application) {
 		a.start(b)
-		if a.retriesLater {
+		if a.usesDelayedRetry {
 			a.disconnect()
 		}
 		a.startConsumers(b)
 		a.finish(b)
 	})
-	expected := reference{}
+	expected := baseline{}
 	for _, a := range r {
 		expected[a.name] = a.received()
 		assert.NoError(t, a.err, "%s, undisturbed", a.title)
@@ -127,7 +127,7 @@ var docsMutex sync.Mutex
 
 // verify compares a run with the undisturbed run, and then compares the results with a column of the table
 // in the documentation. Patterns that are not part of the run are marked as not applicable in that column.
-func (r run) verify(t *testing.T, column string, expected reference) {
+func (r run) verify(t *testing.T, column string, expected baseline) {
 	t.Helper()
 	require.Contains(t, columns, column)
 	cells := map[string]string{}

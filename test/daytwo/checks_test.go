@@ -97,11 +97,11 @@ func unsafeStops(stops []stopEvent, h history.History) []string {
 
 // leftovers returns the names that mention one of the removed nodes, each prefixed with its kind. names is
 // keyed by kind, such as "volume".
-func leftovers(hosts []string, names map[string][]string) []string {
+func leftovers(removedNodes []string, names map[string][]string) []string {
 	var matches []string
 	for _, kind := range slices.Sorted(maps.Keys(names)) {
 		for _, name := range names[kind] {
-			if slices.ContainsFunc(hosts, func(host string) bool { return strings.Contains(name, host) }) {
+			if slices.ContainsFunc(removedNodes, func(host string) bool { return strings.Contains(name, host) }) {
 				matches = append(matches, kind+" "+name)
 			}
 		}

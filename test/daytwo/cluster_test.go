@@ -54,7 +54,7 @@ func testRollingRestarts(t *testing.T, image string) {
 		underTraffic(t, c, change.name, maxRestartGap, func() {
 			s.Configure(change.config)
 			// The seven replaced resources are the trial node, three nodes and three join jobs.
-			elapsed := requireUp(t, s, 7)
+			elapsed := requireUpReplaces(t, s, 7)
 			// The durations are only logged, because they depend on the machine. docs/benchmarks.md has
 			// measurements.
 			t.Logf("one node restarts in %.1f s; the rolling restart took %.1f s, %.2f times as long",
@@ -104,7 +104,7 @@ func TestRollingRestartStopsAtAFailedNode(t *testing.T) {
 
 		s.Configure(map[string]any{"warren:rabbitmqConf": nil})
 		// The six replaced resources are the trial node, two nodes with their join jobs, and the reconcile job.
-		requireUp(t, s, 6)
+		requireUpReplaces(t, s, 6)
 	})
 	requireHealthy(t, c)
 	s.Destroy()
@@ -157,7 +157,7 @@ func TestUpgrade(t *testing.T) {
 		})
 		// The ten replaced resources are the image, the trial node, three nodes, three join jobs, the reconcile
 		// job and Prometheus.
-		requireUp(t, s, 10)
+		requireUpReplaces(t, s, 10)
 	})
 	requireHealthy(t, c)
 	requireMonitoringIntact(t, c, upgradeStart)
@@ -203,47 +203,47 @@ func TestScale(t *testing.T) { forEachSeries(t, testScale) }
 
 func testScale(t *testing.T, image string) {
 	s := livestack.New(t, map[string]any{"warren:image": image})
-	small := openHealthy(t, s.MustUp())
-	declareQuorumQueue(t, small, "asks-for-five", 5)
-	declareQuorumQueue(t, small, "asks-for-three", 3)
-	started := startTimes(t, small)
+	threeNodes := openHealthy(t, s.MustUp())
+	declareQuorumQueue(t, threeNodes, "asks-for-five", 5)
+	declareQuorumQueue(t, threeNodes, "asks-for-three", 3)
+	started := startTimes(t, threeNodes)
 
-	underTraffic(t, small, "three to five to three", maxScaleGap, func() {
+	underTraffic(t, threeNodes, "three to five to three", maxScaleGap, func() {
 		s.Configure(map[string]any{"warren:nodes": 5})
-		five := openHealthy(t, s.MustUp())
-		requireMembers(t, five, "asks-for-five", 5)
-		requireMembers(t, five, "asks-for-three", 3)
-		declareQuorumQueue(t, five, "led-by-one-that-leaves", 3)
+		fiveNodes := openHealthy(t, s.MustUp())
+		requireMembers(t, fiveNodes, "asks-for-five", 5)
+		requireMembers(t, fiveNodes, "asks-for-three", 3)
+		declareQuorumQueue(t, fiveNodes, "led-by-one-that-leaves", 3)
 		stream := traffic.Queue{Name: "stream-on-one-that-leaves", Type: cluster.Stream, Node: "rabbit@rabbit5"}
-		require.NoError(t, stream.Declare(t.Context(), five))
+		require.NoError(t, stream.Declare(t.Context(), fiveNodes))
 
 		t.Log("a node with the only copy of a queue cannot be removed, and nothing is changed")
 		classic := traffic.Queue{Name: "lives-alone", Type: "classic", Node: "rabbit@rabbit4"}
-		require.NoError(t, classic.Declare(t.Context(), five))
-		publish(t, five, classic.Name)
+		require.NoError(t, classic.Declare(t.Context(), fiveNodes))
+		publish(t, fiveNodes, classic.Name)
 		s.Configure(map[string]any{"warren:nodes": 3})
 		_, err := s.Up(t.Context())
 		require.ErrorContains(t, err, "rabbit@rabbit4 cannot leave the cluster: it has the only copy of")
 		assert.ErrorContains(t, err, "lives-alone")
-		servers, err := five.Servers(t.Context())
+		servers, err := fiveNodes.Servers(t.Context())
 		require.NoError(t, err)
 		assert.Contains(t, serverNames(servers), "rabbit5")
-		require.NoError(t, classic.Delete(t.Context(), five))
+		require.NoError(t, classic.Delete(t.Context(), fiveNodes))
 
-		deadNode, err := five.Node("rabbit5")
+		deadNode, err := fiveNodes.Node("rabbit5")
 		require.NoError(t, err)
-		require.NoError(t, five.Kill(t.Context(), deadNode.Container))
+		require.NoError(t, fiveNodes.Kill(t.Context(), deadNode.Container))
 		s.MustUp()
 	})
-	requireHealthy(t, small)
+	requireHealthy(t, threeNodes)
 	for _, queue := range []string{
 		"asks-for-five", "asks-for-three", "led-by-one-that-leaves", "stream-on-one-that-leaves",
 	} {
-		requireMembers(t, small, queue, 3)
+		requireMembers(t, threeNodes, queue, 3)
 	}
-	requireNoTrace(t, s, small, "rabbit4", "rabbit5")
-	assert.Equal(t, started, startTimes(t, small), "no node that stayed was restarted")
-	waitForLog := followLog(t, small.Nodes()[0].Container)
+	requireNoTrace(t, s, threeNodes, "rabbit4", "rabbit5")
+	assert.Equal(t, started, startTimes(t, threeNodes), "no node that stayed was restarted")
+	waitForLog := followLog(t, threeNodes.Nodes()[0].Container)
 	s.Destroy()
 	assert.NotContains(t, waitForLog(), "drain rabbit@",
 		"no node is drained when the whole stack is destroyed")

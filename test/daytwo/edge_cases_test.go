@@ -208,12 +208,12 @@ func testOneOfTwoReplicasLost(t *testing.T, s *sharedStack) {
 	publish(t, s.c, name)
 	q, err := s.c.Queue(t.Context(), traffic.VHost, name)
 	require.NoError(t, err)
-	lost := slices.IndexFunc(s.c.Nodes(), func(n topology.NodeOutput) bool {
+	lostIndex := slices.IndexFunc(s.c.Nodes(), func(n topology.NodeOutput) bool {
 		return slices.Contains(q.Members, n.NodeName)
 	})
 	// Wait until the new replicas are on disk. A node persists a new replica only after half a second.
 	require.NoError(t, wait.Sleep(t.Context(), time.Second))
-	removeNode(t, s.c, s.c.Nodes()[lost])
+	removeNode(t, s.c, s.c.Nodes()[lostIndex])
 	_, err = s.Up(t.Context())
 	require.ErrorContains(t, err, "has lost its data and cannot rejoin the cluster")
 	var commands int
@@ -236,7 +236,7 @@ func testOneOfTwoReplicasLost(t *testing.T, s *sharedStack) {
 // removed, which is the usual way to replace a node. The labels that record which RabbitMQ version wrote
 // the data disappear together with the containers.
 func testDowngradeWithoutLabels(t *testing.T, s *sharedStack) {
-	older := map[string]any{"warren:image": "warren/rabbitmq:4.0"}
+	olderImage := map[string]any{"warren:image": "warren/rabbitmq:4.0"}
 	// Declare the queue well before the containers are removed. A node persists its replica of a new queue
 	// only after half a second, and if a majority is killed before that, the nodes start new, empty replicas.
 	declareQuorumQueue(t, s.c, "wanted", 3)
@@ -249,7 +249,7 @@ func testDowngradeWithoutLabels(t *testing.T, s *sharedStack) {
 
 	t.Log("with one container removed, the labels of the others show the version, and nothing is changed")
 	remove(s.c.Nodes()[1])
-	s.Configure(older)
+	s.Configure(olderImage)
 	_, err := s.Up(t.Context())
 	require.ErrorContains(t, err, "4.3")
 	require.ErrorContains(t, err, "4.0")
@@ -259,14 +259,14 @@ func testDowngradeWithoutLabels(t *testing.T, s *sharedStack) {
 	s.Configure(map[string]any{"warren:image": nil})
 	s.MustUp()
 	requireHealthy(t, s.c)
-	now := startTimes(t, s.c)
-	assert.Equal(t, []string{started[0], started[2]}, []string{now[0], now[2]},
+	startedNow := startTimes(t, s.c)
+	assert.Equal(t, []string{started[0], started[2]}, []string{startedNow[0], startedNow[2]},
 		"the other nodes were not restarted")
 
 	t.Log("with all containers removed, the nodes refuse to start, and their data is unchanged")
 	publish(t, s.c, "wanted")
 	remove(s.c.Nodes()...)
-	s.Configure(older)
+	s.Configure(olderImage)
 	_, err = s.Up(t.Context())
 	require.ErrorContains(t, err, "4.3")
 	s.Configure(map[string]any{"warren:image": nil})

@@ -181,7 +181,7 @@ func acceptsClients(c *cluster.Cluster) func(context.Context, topology.NodeOutpu
 		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()
 		for {
-			err := c.Greet(ctx, node)
+			err := c.CheckAMQP(ctx, node)
 			var netErr net.Error
 			isTimeout := errors.As(err, &netErr) && netErr.Timeout()
 			if !isTimeout || ctx.Err() != nil {
@@ -191,9 +191,9 @@ func acceptsClients(c *cluster.Cluster) func(context.Context, topology.NodeOutpu
 	}
 }
 
-// requireUp deploys a stack, asserts how many resources were replaced, and returns how long the deployment
-// took.
-func requireUp(t *testing.T, s *livestack.Stack, replaced int) time.Duration {
+// requireUpReplaces deploys a stack, asserts how many resources were replaced, and returns how long the
+// deployment took.
+func requireUpReplaces(t *testing.T, s *livestack.Stack, replaced int) time.Duration {
 	t.Helper()
 	start := time.Now()
 	result, err := s.Up(t.Context())
@@ -210,7 +210,7 @@ func changes(result auto.UpResult) map[string]int {
 }
 
 // requireNoTrace requires that the cluster, HAProxy and Docker no longer refer to the removed nodes.
-func requireNoTrace(t *testing.T, s *livestack.Stack, c *cluster.Cluster, hosts ...string) {
+func requireNoTrace(t *testing.T, s *livestack.Stack, c *cluster.Cluster, removedNodes ...string) {
 	t.Helper()
 	members, running, err := c.Members(t.Context(), c.Nodes()[0])
 	require.NoError(t, err)
@@ -219,7 +219,7 @@ func requireNoTrace(t *testing.T, s *livestack.Stack, c *cluster.Cluster, hosts 
 	servers, err := c.Servers(t.Context())
 	require.NoError(t, err)
 	containers, volumes, _ := s.Leftovers(t.Context())
-	assert.Empty(t, leftovers(hosts, map[string][]string{
+	assert.Empty(t, leftovers(removedNodes, map[string][]string{
 		"member": members, "HAProxy's server": serverNames(servers), "container": containers, "volume": volumes,
 	}))
 }

@@ -49,7 +49,7 @@ func killDeployments(
 ) (killed int) {
 	t.Helper()
 	for ; killed < killsPerRound; killed++ {
-		if !s.KilledUp(time.Duration(random.Int64N(int64(usualDuration / 3)))) {
+		if !s.UpAndKill(time.Duration(random.Int64N(int64(usualDuration / 3)))) {
 			return killed
 		}
 	}
@@ -65,7 +65,7 @@ func TestKilledRollingRestarts(t *testing.T) {
 	c := openHealthy(t, s.MustUp())
 	underTraffic(t, c, "killed restarts", maxRestartGap, func() {
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 20})
-		usualDuration := requireUp(t, s, 7)
+		usualDuration := requireUpReplaces(t, s, 7)
 		for killed, round := 0, 1; killed < totalKills; round++ {
 			s.Configure(map[string]any{"warren:heartbeatSeconds": 20 + round})
 			killed += killDeployments(t, s, random, usualDuration)
@@ -122,7 +122,7 @@ func TestKilledScaleInIsReverted(t *testing.T) {
 		const times = 3
 		for range times {
 			s.Configure(map[string]any{"warren:nodes": 3})
-			require.True(t, s.KilledUpDuringReconcile(time.Duration(random.Int64N(int64(5*time.Second)))))
+			require.True(t, s.UpAndKillDuringReconcile(time.Duration(random.Int64N(int64(5*time.Second)))))
 			s.Configure(map[string]any{"warren:nodes": 4})
 			s.WarrenUp()
 			requireHealthy(t, c)

@@ -47,7 +47,7 @@ func TestManyQueues(t *testing.T) {
 
 	underTraffic(t, c, "many queues restart", maxScaleGap, func() {
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 30})
-		requireUp(t, s, 7)
+		requireUpReplaces(t, s, 7)
 	})
 	requireHealthy(t, c)
 	requireReplicas(t, c, 3, names...)

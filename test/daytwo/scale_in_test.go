@@ -122,10 +122,10 @@ func testMajorityOnRemovedNodes(t *testing.T, s *livestack.Stack, c *cluster.Clu
 	declareQuorumQueue(t, c, name, 3)
 	moveReplicas(t, s, c, name, "rabbit@rabbit3", "rabbit@rabbit4", "rabbit@rabbit5")
 	publishMany(t, c, name, messages, size)
-	small := c.Outputs()
-	small.Nodes = small.Nodes[:3]
-	small.AMQPURLs = small.AMQPURLs[:3]
-	remaining, err := cluster.Open(small)
+	remainingOutputs := c.Outputs()
+	remainingOutputs.Nodes = remainingOutputs.Nodes[:3]
+	remainingOutputs.AMQPURLs = remainingOutputs.AMQPURLs[:3]
+	remaining, err := cluster.Open(remainingOutputs)
 	require.NoError(t, err)
 	defer remaining.Close()
 	underTraffic(t, remaining, "a majority leaves", maxScaleGap, func() {

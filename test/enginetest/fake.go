@@ -51,13 +51,13 @@ type Fake struct {
 	// /containers/json".
 	Handlers map[string]http.HandlerFunc
 	// DialError, if set, is the error with which every in-memory connection attempt fails.
-	Down error
+	DialError error
 	// Local gives the clients from ClientFor a Unix socket address, so that the code under test treats the
 	// engine as running on this machine.
 	Local bool
 	// PulumiUsesOtherEngine simulates that Pulumi has deployed to a different Docker engine. A lookup of
 	// Pulumi's network by its ID then finds nothing on this engine.
-	Unused bool
+	PulumiUsesOtherEngine bool
 	// Memory is the memory of the engine's machine in bytes. The default is 64 GiB.
 	Memory int64
 	// Root is the engine's data directory.
@@ -111,12 +111,12 @@ type State struct {
 
 // Prints returns a function for Fake.Run that makes successive commands succeed with the given outputs. The
 // last output is repeated.
-func Prints(texts ...string) func([]string) (string, int) {
+func Prints(outputs ...string) func([]string) (string, int) {
 	var mu sync.Mutex
 	return func([]string) (string, int) {
 		mu.Lock()
 		defer mu.Unlock()
-		return popOrRepeat(&texts), 0
+		return popOrRepeat(&outputs), 0
 	}
 }
 
@@ -164,8 +164,8 @@ func (f *Fake) Group() engine.Group { return engine.Group{f.Client()} }
 
 // dial returns an in-memory connection that serves one request.
 func (f *Fake) dial(context.Context, string, string) (net.Conn, error) {
-	if f.Down != nil {
-		return nil, f.Down
+	if f.DialError != nil {
+		return nil, f.DialError
 	}
 	clientConn, serverConn := net.Pipe()
 	server := &http.Server{Handler: f} //nolint:gosec // Nothing else can connect.
@@ -255,7 +255,7 @@ func (f *Fake) routes() *http.ServeMux {
 		"DELETE /containers/{name}":      f.recordName(&f.Removed),
 		"POST /containers/{name}/wait":   RespondJSON(`{"StatusCode": 0}`),
 		"POST /containers/{name}/exec":   f.createExec,
-		"POST /containers/{name}/attach": func(w http.ResponseWriter, r *http.Request) { upgrade(w, r, "") },
+		"POST /containers/{name}/attach": func(w http.ResponseWriter, r *http.Request) { hijackAndSend(w, r, "") },
 		"POST /exec/{id}/start":          f.attachExec,
 		"GET /exec/{id}/json": func(w http.ResponseWriter, r *http.Request) {
 			fmt.Fprintf(w, `{"ExitCode": %d}`, f.resultOf(r).ExitCode)
@@ -347,7 +347,7 @@ func (f *Fake) listNetworks(r *http.Request) (any, error) {
 	switch {
 	case len(ids) == 0:
 		return f.Networks, nil
-	case f.Unused:
+	case f.PulumiUsesOtherEngine:
 		return []network.Network{}, nil
 	default:
 		return []network.Network{{ID: ids[0]}}, nil
@@ -454,12 +454,12 @@ func (f *Fake) resultOf(r *http.Request) engine.Result {
 
 // attachExec sends a command's output over the hijacked connection.
 func (f *Fake) attachExec(w http.ResponseWriter, r *http.Request) {
-	upgrade(w, r, f.resultOf(r).Stdout)
+	hijackAndSend(w, r, f.resultOf(r).Stdout)
 }
 
 // hijackAndSend hijacks the connection of a request, and sends stdout over it as the container's standard
 // output.
-func upgrade(w http.ResponseWriter, r *http.Request, stdout string) {
+func hijackAndSend(w http.ResponseWriter, r *http.Request, stdout string) {
 	// Read the request body first. Closing a connection with unread data can discard the response.
 	_, _ = io.Copy(io.Discard, r.Body)
 	conn, _, err := http.NewResponseController(w).Hijack()

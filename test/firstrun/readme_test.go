@@ -39,7 +39,7 @@ func readReadme(t *testing.T) readme {
 
 // runCodeBlock runs the commands in a code block and returns their output. It skips the installation
 // command, because Warren is already installed.
-func (u *user) follow(block string) string {
+func (u *user) runCodeBlock(block string) string {
 	u.t.Helper()
 	var output strings.Builder
 	for line := range strings.Lines(block) {
@@ -74,7 +74,7 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 	u := newUser(t, lab)
 	readme := readReadme(t)
 
-	output := u.follow(readme.start)
+	output := u.runCodeBlock(readme.start)
 	assert.Contains(t, output, "Pulling "+topology.OfficialImage)
 	assert.Contains(t, output, confirmationPrompt)
 	assert.Contains(t, output, "Nothing is wrong")
@@ -95,24 +95,24 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 	t.Log("an upgrade to an image that has not been pulled shows its warning before the confirmation prompt")
 	const next = "rabbitmq:4.3.7-management"
 	registry.push(t, buildImage(t, "next", buildImage(t, "rabbitmq", topology.DefaultImage)), "private/"+next)
-	u.set("warren:image", registry.address+"/private/"+next)
+	u.setConfig("warren:image", registry.address+"/private/"+next)
 	u.logIn(registry)
 	output, _ = u.try("warren up", "no") // Pulumi's exit status depends on its version.
 	before, _, prompted := strings.Cut(output, confirmationPrompt)
 	assert.True(t, prompted, output)
 	assert.Contains(t, before, "An upgrade can only be undone by restoring a backup")
 	assert.NotContains(t, output, registryPassword)
-	u.set("warren:image", topology.OfficialImage)
+	u.setConfig("warren:image", topology.OfficialImage)
 
 	require.Contains(t, readme.text, "`warren:memoryLimit: 768MiB`")
-	u.set("warren:memoryLimit", "768MiB")
+	u.setConfig("warren:memoryLimit", "768MiB")
 	u.runQuoted(readme, "warren up")
 	require.Contains(t, readme.text, "`eval \"$(warren env)\"`")
 	u.run(`eval "$(warren env)"; pulumi up --expect-no-changes`)
 	assert.Contains(t, u.run("warren consume --count 1"), "consumed 1")
 
-	u.set("warren:protect", "false")
-	output = u.follow(readme.breakAndDelete)
+	u.setConfig("warren:protect", "false")
+	output = u.runCodeBlock(readme.breakAndDelete)
 	assert.NotContains(t, output, "pulumi stack rm")
 	assertEmpty(t, lab)
 }
@@ -125,7 +125,7 @@ func (u *user) checkPullErrors(r registry) {
 		r.address + "/limited/rabbitmq:4.3.6":  "the rate limit of " + r.address + " is exceeded",
 		"127.0.0.1:1/rabbitmq:4.3.6":           "the engine cannot reach 127.0.0.1:1",
 	} {
-		u.set("warren:image", image)
+		u.setConfig("warren:image", image)
 		assert.Contains(u.t, u.mustFail("warren preview"), reason)
 	}
 }
@@ -151,7 +151,7 @@ func TestFirstRunOnThreeHosts(t *testing.T) {
 	for i, host := range lab.Hosts {
 		addresses = append(addresses, fmt.Sprint("192.0.2.", i+1), host.Address.String())
 	}
-	u.follow(install + strings.NewReplacer(addresses...).Replace(readme.initOnHosts))
+	u.runCodeBlock(install + strings.NewReplacer(addresses...).Replace(readme.initOnHosts))
 
 	t.Log("even without any images, a closed port and a nearly full disk are reported before anything is " +
 		"created")
@@ -173,7 +173,7 @@ func TestFirstRunOnThreeHosts(t *testing.T) {
 	setFirewall("-D")
 	require.NoError(t, syscall.Unmount(volumes, 0))
 
-	output = u.follow(deploy)
+	output = u.runCodeBlock(deploy)
 	assert.Contains(t, output, "Nothing is wrong")
 	assert.NotContains(t, output, "was not checked")
 	u.run("warren produce --count 1")
@@ -188,7 +188,7 @@ func TestFirstRunOnThreeHosts(t *testing.T) {
 	u.allowEngine(lab.Hosts[2])
 	u.run("until warren status; do sleep 1; done")
 
-	u.set("warren:protect", "false")
-	u.follow(readme.breakAndDelete)
+	u.setConfig("warren:protect", "false")
+	u.runCodeBlock(readme.breakAndDelete)
 	assertEmpty(t, lab)
 }

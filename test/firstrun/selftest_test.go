@@ -95,8 +95,8 @@ func TestImagesWithBrokenInternals(t *testing.T) {
 	}
 
 	t.Log("neither a refused backup nor a refused upgrade touches a node")
-	const started = "docker inspect --format '{{.Id}} {{.State.StartedAt}}' warren-prod-rabbit{1,2,3}"
-	before, err := s.Shell(started)
+	const inspectStartTimes = "docker inspect --format '{{.Id}} {{.State.StartedAt}}' warren-prod-rabbit{1,2,3}"
+	before, err := s.Shell(inspectStartTimes)
 	require.NoError(t, err)
 	dir := t.TempDir()
 	output, err := s.Warren("backup", filepath.Join(dir, "backup"), "--key", filepath.Join(dir, "key"), "--yes").
@@ -107,7 +107,7 @@ func TestImagesWithBrokenInternals(t *testing.T) {
 	s.Configure(map[string]any{"warren:image": unusable})
 	_, err = s.Up(t.Context())
 	require.ErrorContains(t, err, refusal)
-	after, err := s.Shell(started)
+	after, err := s.Shell(inspectStartTimes)
 	require.NoError(t, err)
 	assert.Equal(t, before, after)
 }

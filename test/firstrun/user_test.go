@@ -88,7 +88,7 @@ func newUser(t *testing.T, lab *hosts.Lab) *user {
 	bin := filepath.Join(home, "bin")
 	copyFile(t, filepath.Join(installed.Bin, "warren"), filepath.Join(bin, "warren"))
 	copyFile(t, filepath.Join(installed.Bin, "pulumi"), filepath.Join(bin, "pulumi"))
-	copyFile(t, filepath.Join(lab.ProgramDirectory(), "docker"), filepath.Join(bin, "docker"))
+	copyFile(t, filepath.Join(lab.BinaryDirectory(), "docker"), filepath.Join(bin, "docker"))
 	plugins, err := fs.Glob(os.DirFS(installed.Home), ".pulumi/plugins/*/*")
 	require.NoError(t, err)
 	for _, plugin := range plugins {
@@ -191,8 +191,8 @@ func (u *user) mustFail(command string) string {
 	return output
 }
 
-// set changes the value of a setting in the stack's file.
-func (u *user) set(key, value string) {
+// setConfig changes the value of a setting in the stack's file.
+func (u *user) setConfig(key, value string) {
 	u.t.Helper()
 	file := filepath.Join(u.dir, "Pulumi.prod.yaml")
 	text, err := os.ReadFile(file)

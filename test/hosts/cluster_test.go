@@ -28,8 +28,8 @@ import (
 )
 
 const (
-	// recoveryStall is how long the recovery of a host may go without making progress.
-	recoveryStall = 3 * time.Minute
+	// recoveryStallTimeout is how long the recovery of a host may go without making progress.
+	recoveryStallTimeout = 3 * time.Minute
 	// detectionTimeout is how long the other hosts may take to detect the loss of a host, even on a busy
 	// machine.
 	detectionTimeout = 2 * time.Minute
@@ -182,12 +182,12 @@ func TestAStackOnThreeHosts(t *testing.T) {
 		assert.Equal(t, before, nodeContainerIDs(t, c, "h1", "h2"), "a refused deployment must not replace a node")
 
 		require.NoError(t, l.PowerOn(t.Context(), lost))
-		require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
+		require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStallTimeout))
 		s.MustUp()
 		for name, id := range nodeContainerIDs(t, c, "h1", "h2") {
 			assert.NotEqual(t, before[name], id, "%s must get its new setting once all hosts are back", name)
 		}
-		require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
+		require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStallTimeout))
 	})
 
 	t.Run("a host is permanently lost and replaced", func(t *testing.T) {
@@ -199,7 +199,7 @@ func TestAStackOnThreeHosts(t *testing.T) {
 		s.WarrenUp() // This is what `make up` does.
 		s.UpExpectingNoChanges()
 		c := livetest.Connect(t, s.MustUp())
-		require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
+		require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStallTimeout))
 		assert.Equal(t, []string{"h1", "h2", "h4"}, nodeHosts(c))
 		assertHostForgotten(t, s, c, lost)
 		outputs := c.Outputs()
@@ -224,10 +224,10 @@ func TestAHostIsReplacedInTwoAttempts(t *testing.T) {
 	// After this delay, Pulumi has received the program's outputs, but the node on the replaced host has not
 	// been removed yet.
 	const killAfter = 15 * time.Second
-	require.True(t, s.KilledUp(killAfter))
+	require.True(t, s.UpAndKill(killAfter))
 	s.WarrenUp()
 	c = livetest.Connect(t, s.MustUp())
-	require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
+	require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStallTimeout))
 	assert.Equal(t, []string{"h1", "h2", "h4"}, nodeHosts(c))
 	assertHostForgotten(t, s, c, l.Hosts[2])
 	assert.Empty(t, leftovers(t, hosts[2:3], s.Cluster))

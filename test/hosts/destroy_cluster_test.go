@@ -22,9 +22,9 @@ func TestDestroyWithoutAHost(t *testing.T) {
 	l, hosts := newLab(t, "destroy", 3)
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts, "warren:ports": nil})
 	s.MustUp()
-	off := hosts[1:2]
+	poweredOffHosts := hosts[1:2]
 	others := []topology.Host{hosts[0], hosts[2]}
-	require.NotEmpty(t, leftovers(t, off, s.Cluster))
+	require.NotEmpty(t, leftovers(t, poweredOffHosts, s.Cluster))
 	require.NoError(t, l.PowerOff(t.Context(), l.Hosts[1]))
 
 	output := s.Down()
@@ -34,13 +34,14 @@ func TestDestroyWithoutAHost(t *testing.T) {
 	require.True(t, found)
 
 	require.NoError(t, l.PowerOn(t.Context(), l.Hosts[1]))
-	assert.NotEmpty(t, leftovers(t, off, s.Cluster), "the host must still have the stack's resources")
+	assert.NotEmpty(t, leftovers(t, poweredOffHosts, s.Cluster),
+		"the host must still have the stack's resources")
 	for line := range strings.Lines(remedy) {
 		if arguments, isCommand := strings.CutPrefix(line, "    docker "); isCommand {
 			runDockerOn(t, l.Hosts[1], strings.Fields(arguments)...)
 		}
 	}
-	assert.Empty(t, leftovers(t, off, s.Cluster))
+	assert.Empty(t, leftovers(t, poweredOffHosts, s.Cluster))
 }
 
 // runDockerOn runs the docker command against the engine of a host.

@@ -86,7 +86,7 @@ func stopAndStart(t *testing.T, c *cluster.Cluster, node topology.NodeOutput) {
 	require.NoError(t, c.Stop(t.Context(), node.Container, stopGrace))
 	requireDrained(t, c, node, stopTime)
 	require.NoError(t, c.Start(t.Context(), node.Container))
-	require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
+	require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStallTimeout))
 }
 
 // requireDrained requires that a node drained when it was stopped, as it should if the other nodes keep
@@ -119,7 +119,7 @@ func diagnoses(ctx context.Context, c *cluster.Cluster) (map[string]string, erro
 func requireNoDiagnosis(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	require.NoError(t,
-		wait.WhileProgressing(t.Context(), recoveryStall, time.Second, "a cluster without a diagnosis",
+		wait.WhileProgressing(t.Context(), recoveryStallTimeout, time.Second, "a cluster without a diagnosis",
 			func(ctx context.Context) error {
 				findings, err := diagnoses(ctx, c)
 				if err != nil {

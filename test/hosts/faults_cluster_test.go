@@ -44,9 +44,9 @@ const recoverySteps = 5
 // every host. It sends traffic over all paths and checks the result. Set WARREN_TEST_FAULTS to a
 // comma-separated list of names to run only those faults.
 func TestFaultsOfHosts(t *testing.T) {
-	killed, err := fault.Find("load-balancer-killed")
+	balancerKilled, err := fault.Find("load-balancer-killed")
 	require.NoError(t, err)
-	faults := append([]fault.Fault{killed}, fault.HostFaults()...)
+	faults := append([]fault.Fault{balancerKilled}, fault.HostFaults()...)
 	if only := os.Getenv("WARREN_TEST_FAULTS"); only != "" {
 		faults, err = scenario.Select(faults, strings.Split(only, ","))
 		require.NoError(t, err)

@@ -67,7 +67,7 @@ func TestHostsWithTLSOnly(t *testing.T) {
 // plain-text client ports on the hosts must be open if and only if allowsPlainText is true.
 func requireTLS(t *testing.T, c *cluster.Cluster, allowsPlainText bool) {
 	t.Helper()
-	require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStall))
+	require.NoError(t, doctor.WaitRecovered(t.Context(), c, recoveryStallTimeout))
 	status, err := doctor.Observe(t.Context(), c)
 	require.NoError(t, err)
 	assert.Empty(t, failures(status))

@@ -36,33 +36,33 @@ func (u *user) checkBackups() {
 	archiveDir := u.t.TempDir()
 	archive := filepath.Join(archiveDir, "archive")
 	key := filepath.Join(archiveDir, "key")
-	moved := filepath.Join(archiveDir, "moved")
-	ctl := func(args ...string) string {
+	movedKey := filepath.Join(archiveDir, "moved")
+	rabbitmqctl := func(args ...string) string {
 		return u.run(append([]string{"docker", "exec", "-u", "rabbitmq", "-e", "HOME=/var/lib/rabbitmq",
 			"warren-" + u.stack + "-rabbit2", "rabbitmqctl"}, args...)...)
 	}
 	// backupState returns the contents of the archive and the cluster's record of the last backup. A failed
 	// backup must change neither.
-	state := func() []string {
+	backupState := func() []string {
 		content, err := os.ReadFile(archive)
 		require.NoError(u.t, err)
 		return []string{
-			string(content), ctl("eval", "rabbit_runtime_parameters:value_global('warren_task.backup')."),
+			string(content), rabbitmqctl("eval", "rabbit_runtime_parameters:value_global('warren_task.backup')."),
 		}
 	}
 	assert.Contains(u.t, u.run("warren", "backup", archive, "--key", key), "Created the key")
 	// Move the private key away. The stack remembers the public key, so later backups must work without the
 	// file.
-	require.NoError(u.t, os.Rename(key, moved))
+	require.NoError(u.t, os.Rename(key, movedKey))
 	assert.NotContains(u.t, u.run("warren", "export"), "age1")
-	before := state()
-	other := filepath.Join(archiveDir, "other")
-	writeKey(u.t, other)
-	u.mustFail("add --change-key", "warren", "backup", archive, "--key", other)
+	before := backupState()
+	otherKey := filepath.Join(archiveDir, "other")
+	writeKey(u.t, otherKey)
+	u.mustFail("add --change-key", "warren", "backup", archive, "--key", otherKey)
 
 	// onAllReplicas calls a function of Erlang's ra module for every replica of the queue "orders".
 	onAllReplicas := func(function string) {
-		ctl("eval", `[ra:`+function+`(quorum_queues, {'%2F_orders', N}) || N <- [node() | nodes()],
+		rabbitmqctl("eval", `[ra:`+function+`(quorum_queues, {'%2F_orders', N}) || N <- [node() | nodes()],
 			lists:prefix("rabbit@", atom_to_list(N))].`)
 	}
 	onAllReplicas("stop_server")
@@ -70,12 +70,12 @@ func (u *user) checkBackups() {
 	assert.Error(u.t, err)
 	assert.Contains(u.t, output, `cannot be saved: "orders" in /`)
 	assert.NotContains(u.t, output, "Stopping")
-	assert.True(u.t, slices.Equal(before, state()), "the archive and the metric must be unchanged")
+	assert.True(u.t, slices.Equal(before, backupState()), "the archive and the metric must be unchanged")
 
 	assert.Contains(u.t, u.run("warren", "backup", archive, "--key", key, "--partial"), `"orders" in /`)
 	assert.NoFileExists(u.t, key)
-	assert.NotEqual(u.t, before[1], state()[1])
-	output, err = u.try("warren", "backup", "--check", archive, "--key", moved)
+	assert.NotEqual(u.t, before[1], backupState()[1])
+	output, err = u.try("warren", "backup", "--check", archive, "--key", movedKey)
 	assert.Error(u.t, err)
 	assert.Contains(u.t, output, "is intact, and signed")
 	assert.Contains(u.t, output, `partial backup, without the messages of "orders"`)

@@ -42,7 +42,7 @@ import (
 
 // backupFixture is a user's running stack, together with a separate directory for backup archives and their
 // key.
-type site struct {
+type backupFixture struct {
 	*user
 	c          *cluster.Cluster
 	archiveDir string
@@ -50,8 +50,8 @@ type site struct {
 	parent *testing.T
 }
 
-func newSite(t *testing.T, nodes int, initFlags ...string) *site {
-	s := &site{user: newUser(t), archiveDir: t.TempDir(), parent: t}
+func newBackupFixture(t *testing.T, nodes int, initFlags ...string) *backupFixture {
+	s := &backupFixture{user: newUser(t), archiveDir: t.TempDir(), parent: t}
 	s.run(slices.Concat([]string{"warren", "init", s.stack, "--image", topology.DefaultImage, "--haproxy-image",
 		topology.DefaultHAProxyImage}, initFlags)...)
 	s.edit(s.stackFile(), "  warren:protect: true", "  warren:protect: false")
@@ -65,16 +65,16 @@ func newSite(t *testing.T, nodes int, initFlags ...string) *site {
 	return s
 }
 
-func (s *site) stackFile() string { return "Pulumi." + s.stack + ".yaml" }
+func (s *backupFixture) stackFile() string { return "Pulumi." + s.stack + ".yaml" }
 
-func (s *site) connect() {
+func (s *backupFixture) connect() {
 	outputs, err := cluster.DecodeOutputs(strings.NewReader(s.run("warren", "output", "--json")))
 	require.NoError(s.t, err)
 	s.c = livetest.Connect(s.parent, outputs)
 }
 
 // step runs a subtest, and stops the whole test if the subtest fails.
-func (s *site) step(name string, do func()) {
+func (s *backupFixture) step(name string, do func()) {
 	defer func() { s.t = s.parent }()
 	passed := s.parent.Run(name, func(t *testing.T) {
 		s.t = t
@@ -86,13 +86,13 @@ func (s *site) step(name string, do func()) {
 }
 
 // archiveCommand returns a warren command line that uses the named archive and the key in archiveDir.
-func (s *site) archiveCommand(command, archive string, flags ...string) []string {
+func (s *backupFixture) archiveCommand(command, archive string, flags ...string) []string {
 	return append([]string{"warren", command, filepath.Join(s.archiveDir, archive), "--key",
 		filepath.Join(s.archiveDir, "key")}, flags...)
 }
 
 // destroyEverything deletes the stack, its project directory, its state and its passphrase.
-func (s *site) destroyEverything() {
+func (s *backupFixture) destroyEverything() {
 	for _, docker := range s.c.Engines() {
 		require.NoError(s.t, docker.RemoveStack(s.t.Context(), s.stack))
 	}
@@ -103,7 +103,7 @@ func (s *site) destroyEverything() {
 
 // killWhen starts a command, and kills its process group as soon as shouldKill returns true for the output
 // so far. It reports whether the command was still running at that point.
-func (s *site) killWhen(shouldKill func(output string) bool, command ...string) bool {
+func (s *backupFixture) killWhen(shouldKill func(output string) bool, command ...string) bool {
 	log, err := os.CreateTemp(s.t.TempDir(), "")
 	require.NoError(s.t, err)
 	defer log.Close()
@@ -151,7 +151,7 @@ func afterOutput(text string, maxDelay time.Duration) func(string) bool {
 
 // waitHealthy waits until the doctor finds no problems other than classic queues, and no temporary node is
 // left.
-func (s *site) waitHealthy() {
+func (s *backupFixture) waitHealthy() {
 	s.t.Helper()
 	require.NoError(s.t, wait.Within(s.t.Context(), livetest.RecoveryTimeout, time.Second, "a healthy cluster",
 		func(ctx context.Context) error {
@@ -171,7 +171,7 @@ func (s *site) waitHealthy() {
 
 // openChannel connects to a node as the application user, and returns a channel in confirm mode and a
 // function that closes the connection.
-func (s *site) openChannel(node int) (*amqp.Channel, func(), error) {
+func (s *backupFixture) openChannel(node int) (*amqp.Channel, func(), error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	urls := s.c.Outputs().Users["app"].AMQPURLs
@@ -193,7 +193,7 @@ func (s *site) openChannel(node int) (*amqp.Channel, func(), error) {
 }
 
 // withChannel calls work with a new channel to a node.
-func (s *site) withChannel(node int, work func(*amqp.Channel)) {
+func (s *backupFixture) withChannel(node int, work func(*amqp.Channel)) {
 	s.t.Helper()
 	channel, disconnect, err := s.openChannel(node)
 	require.NoError(s.t, err)
@@ -202,7 +202,7 @@ func (s *site) withChannel(node int, work func(*amqp.Channel)) {
 }
 
 // declare declares a durable queue, which is a quorum queue unless the arguments specify another type.
-func (s *site) declare(node int, name string, arguments amqp.Table) {
+func (s *backupFixture) declare(node int, name string, arguments amqp.Table) {
 	s.withChannel(node, func(channel *amqp.Channel) {
 		withType := amqp.Table{"x-queue-type": "quorum"}
 		maps.Copy(withType, arguments)
@@ -217,7 +217,7 @@ var (
 )
 
 // readyCount returns the number of ready messages in a queue.
-func (s *site) readyCount(queue string) (n int) {
+func (s *backupFixture) readyCount(queue string) (n int) {
 	s.withChannel(0, func(channel *amqp.Channel) {
 		q, err := channel.QueueDeclarePassive(queue, true, false, false, false, nil)
 		require.NoError(s.t, err)
@@ -272,14 +272,16 @@ func (l *ledger) publish(channel *amqp.Channel, exchange, key string, count, siz
 }
 
 // fill publishes count messages to a queue through a node, and records them in the ledger.
-func (s *site) fill(l *ledger, node int, queue string, count int) {
+func (s *backupFixture) fill(l *ledger, node int, queue string, count int) {
 	s.withChannel(node,
 		func(channel *amqp.Channel) { require.NoError(s.t, l.publish(channel, "", queue, count, 100)) })
 }
 
 // repeatInBackground calls work repeatedly until stop is called. After an error, it reconnects to the next
 // node.
-func (s *site) repeatInBackground(pause time.Duration, work func(*amqp.Channel) error) (stop func()) {
+func (s *backupFixture) repeatInBackground(
+	pause time.Duration, work func(*amqp.Channel) error,
+) (stop func()) {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	workUntilError := func(node int) {
 		channel, disconnect, err := s.openChannel(node)
@@ -311,7 +313,9 @@ func (s *site) repeatInBackground(pause time.Duration, work func(*amqp.Channel) 
 
 // drainAndCheck consumes all messages from the queues, and runs the checker on the ledger's history. If
 // inspect is not nil, it is called for each delivery.
-func (s *site) drainAndCheck(l *ledger, inspect func(amqp.Delivery), queues ...string) checker.Result {
+func (s *backupFixture) drainAndCheck(
+	l *ledger, inspect func(amqp.Delivery), queues ...string,
+) checker.Result {
 	l.TrafficStops()
 	for _, queue := range queues {
 		s.withChannel(0, func(channel *amqp.Channel) {
@@ -346,7 +350,7 @@ func (s *site) drainAndCheck(l *ledger, inspect func(amqp.Delivery), queues ...s
 
 // backUpUnderTraffic takes a backup while messages are being published to the queues and consumed from the
 // first queue.
-func (s *site) backUpUnderTraffic(archive string, queues ...string) *ledger {
+func (s *backupFixture) backUpUnderTraffic(archive string, queues ...string) *ledger {
 	l := newLedger(s.t)
 	var stops []func()
 	for _, queue := range queues {
@@ -374,7 +378,7 @@ func (s *site) backUpUnderTraffic(archive string, queues ...string) *ledger {
 
 // checkRestored checks that the restored cluster is healthy, has the same secrets as before, and has lost
 // no confirmed messages.
-func (s *site) checkRestored(l *ledger, queues ...string) {
+func (s *backupFixture) checkRestored(l *ledger, queues ...string) {
 	before := s.c.Outputs()
 	s.connect()
 	current := s.c.Outputs()
@@ -386,7 +390,7 @@ func (s *site) checkRestored(l *ledger, queues ...string) {
 }
 
 // destroyNodes removes nodes together with their data.
-func (s *site) destroyNodes(nodes ...int) {
+func (s *backupFixture) destroyNodes(nodes ...int) {
 	for _, i := range nodes {
 		node := s.c.Nodes()[i]
 		require.NoError(s.t, s.docker.Remove(s.t.Context(), node.Container))
@@ -395,7 +399,7 @@ func (s *site) destroyNodes(nodes ...int) {
 }
 
 func TestBackupsOnOneEngine(t *testing.T) {
-	s := newSite(t, 3)
+	s := newBackupFixture(t, 3)
 	s.declare(0, "stream", streamArguments)
 	var l *ledger
 	s.step("a backup under traffic needs only one node", func() {
@@ -441,9 +445,9 @@ func TestBackupsOnOneEngine(t *testing.T) {
 			s.mustFail("truncated or damaged", s.archiveCommand("backup", name, "--check")...)
 			s.mustFail("truncated or damaged", s.archiveCommand("restore", name)...)
 		}
-		other := filepath.Join(s.t.TempDir(), "other")
-		writeKey(s.t, other)
-		s.mustFail("another key", s.archiveCommand("restore", "first", "--key", other)...)
+		otherKey := filepath.Join(s.t.TempDir(), "other")
+		writeKey(s.t, otherKey)
+		s.mustFail("another key", s.archiveCommand("restore", "first", "--key", otherKey)...)
 		assert.NoFileExists(s.t, filepath.Join(s.dir, s.stackFile()), "nothing may be written for a bad archive")
 		require.True(s.t,
 			s.killWhen(afterOutput("Wrote", time.Millisecond), s.archiveCommand("restore", "first")...))
@@ -459,10 +463,10 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		s.t.Log(s.run(s.archiveCommand("restore", "first")...))
 		s.t.Logf("the restore took %.0f s", time.Since(start).Seconds())
 		s.checkRestored(l, "orders", "stream")
-		other := filepath.Join(s.t.TempDir(), "other")
-		writeKey(s.t, other)
+		otherKey := filepath.Join(s.t.TempDir(), "other")
+		writeKey(s.t, otherKey)
 		// The restored stack remembers its backup key, so it must refuse a backup with another key.
-		s.mustFail("add --change-key", "warren", "backup", "other.warren", "--key", other)
+		s.mustFail("add --change-key", "warren", "backup", "other.warren", "--key", otherKey)
 	})
 	queues := []string{"orders", "stream2", "classic0", "classic1", "classic2"}
 	s.step("classic queues need their nodes", func() {
@@ -513,7 +517,7 @@ func TestBackupsOnOneEngine(t *testing.T) {
 }
 
 func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
-	s := newSite(t, 3)
+	s := newBackupFixture(t, 3)
 	s.step("a deleted queue", func() {
 		l := newLedger(s.t)
 		s.declare(0, "mail", nil)
@@ -637,13 +641,13 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 }
 
 // rabbitmqctl runs rabbitmqctl on the first node.
-func (s *site) rabbitmqctl(args ...string) {
+func (s *backupFixture) rabbitmqctl(args ...string) {
 	_, err := s.c.Run(s.t.Context(), s.c.Nodes()[0].Container, append([]string{"rabbitmqctl"}, args...)...)
 	require.NoError(s.t, err)
 }
 
 func TestBackupsOfFiveNodes(t *testing.T) {
-	s := newSite(t, 5)
+	s := newBackupFixture(t, 5)
 	var queues []string
 	for i := range 6 {
 		queues = append(queues, fmt.Sprint("q", i))
@@ -691,7 +695,7 @@ func TestBackupsMoveToOtherHosts(t *testing.T) {
 	}
 	// The first three hosts run the original stack, and the other three receive the restore. Passing --host
 	// also enables TLS.
-	s := newSite(t, 3, flags[:6]...)
+	s := newBackupFixture(t, 3, flags[:6]...)
 	queues := []string{"orders", "stream", "classic1", "classic2"}
 	s.declare(0, "stream", streamArguments)
 	s.declare(1, "classic1", classicArguments)
@@ -728,7 +732,7 @@ func TestBackupCostComparedWithRestartAndTar(t *testing.T) {
 	if os.Getenv("WARREN_BENCH") == "" {
 		t.Skip("set WARREN_BENCH=1 to run this benchmark")
 	}
-	s := newSite(t, 3)
+	s := newBackupFixture(t, 3)
 	workload := traffic.ManyQueues(6)
 	workload.Queue.Name = "load"
 	for _, q := range workload.Queue.Family() {
@@ -736,7 +740,7 @@ func TestBackupCostComparedWithRestartAndTar(t *testing.T) {
 	}
 	// In this sequence, 0 is a backup and 1 is a rolling restart. Each kind follows both kinds about equally
 	// often, because the previous operation determines which nodes the clients are connected to.
-	sides := []int{1, 1, 0, 0, 1, 0, 0, 1, 1, 0}
+	operations := []int{1, 1, 0, 0, 1, 0, 0, 1, 1, 0}
 	var windows [][2]time.Time
 	h, missing, err := traffic.Background{
 		Config: traffic.Config{
@@ -745,9 +749,9 @@ func TestBackupCostComparedWithRestartAndTar(t *testing.T) {
 		},
 		Name: "backup", Before: checker.RateWindow, Timeout: livetest.RecoveryTimeout, Drain: time.Minute,
 	}.Do(t.Context(), func() error {
-		for i, side := range sides {
+		for i, operation := range operations {
 			command := s.archiveCommand("backup", "small")
-			if side == 1 {
+			if operation == 1 {
 				command = []string{"warren", "up", "--config", fmt.Sprint("warren:rabbitmqConf=channel_max = ", 100+i)}
 			}
 			start := time.Now()
@@ -761,7 +765,7 @@ func TestBackupCostComparedWithRestartAndTar(t *testing.T) {
 	var pauses [2][]time.Duration
 	for i, w := range windows {
 		span := history.Span{From: w[0].Sub(h.Started), To: w[1].Sub(h.Started)}
-		pauses[sides[i]] = append(pauses[sides[i]], checker.LongestPause(h, span).Round(time.Millisecond))
+		pauses[operations[i]] = append(pauses[operations[i]], checker.LongestPause(h, span).Round(time.Millisecond))
 	}
 	t.Logf("longest pauses: backup %v, rolling restart %v, ratio of the medians %.2f; %d lost", pauses[0],
 		pauses[1],

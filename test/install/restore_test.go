@@ -22,7 +22,7 @@ import (
 type outcome struct{ saved, restored, deadLettered, discarded int }
 
 // outcomes runs a command that prints a report, and returns the outcome for each queue that had messages.
-func (s *site) outcomes(command ...string) map[string]outcome {
+func (s *backupFixture) outcomes(command ...string) map[string]outcome {
 	printed := s.run(append(command, "--json")...)
 	var report backup.Report
 	_, fields, _ := strings.Cut(printed, "{\n")
@@ -38,7 +38,7 @@ func (s *site) outcomes(command ...string) map[string]outcome {
 }
 
 // send publishes copies of a message to a queue, and waits for the confirms.
-func (s *site) send(queue string, count int, m amqp.Publishing) {
+func (s *backupFixture) send(queue string, count int, m amqp.Publishing) {
 	s.withChannel(0, func(channel *amqp.Channel) {
 		var confirms []*amqp.DeferredConfirmation
 		for range count {
@@ -54,7 +54,7 @@ func (s *site) send(queue string, count int, m amqp.Publishing) {
 
 // holdUnacknowledged receives messages through a node, and leaves them unacknowledged until release is
 // called.
-func (s *site) holdUnacknowledged(node int, queue string, count int) (release func()) {
+func (s *backupFixture) holdUnacknowledged(node int, queue string, count int) (release func()) {
 	channel, release, err := s.openChannel(node)
 	require.NoError(s.t, err)
 	for range count {
@@ -67,7 +67,7 @@ func (s *site) holdUnacknowledged(node int, queue string, count int) (release fu
 
 func TestARestoreAccountsForEveryMessage(t *testing.T) {
 	const ttl = 150 * time.Second // The backup must be complete within this time.
-	s := newSite(t, 3)
+	s := newBackupFixture(t, 3)
 	merge := func(base amqp.Table, extra amqp.Table) amqp.Table {
 		merged := maps.Clone(base)
 		maps.Copy(merged, extra)
@@ -76,14 +76,14 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 	deadLetterTo := func(target string) amqp.Table {
 		return amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": target}
 	}
-	retry := merge(deadLetterTo("work"), amqp.Table{"x-message-ttl": ttl.Milliseconds()})
+	retryArguments := merge(deadLetterTo("work"), amqp.Table{"x-message-ttl": ttl.Milliseconds()})
 	persistent := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("x")}
 	expiring := amqp.Publishing{DeliveryMode: amqp.Persistent, Expiration: "150000"}
 
 	s.declare(0, "work", nil)
 	s.declare(2, "classic-work", classicArguments)
 	for i, name := range []string{"retry0", "retry1", "retry2"} {
-		s.declare(i, name, merge(classicArguments, retry))
+		s.declare(i, name, merge(classicArguments, retryArguments))
 	}
 	s.declare(0, "quorum-retry", deadLetterTo("classic-work"))
 	s.declare(1, "no-target", classicArguments)
@@ -91,9 +91,10 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 		merge(deadLetterTo("work"), amqp.Table{"x-message-ttl": (50 * time.Minute).Milliseconds()}))
 	s.declare(0, "tomorrow", amqp.Table{"x-message-ttl": (24 * time.Hour).Milliseconds()})
 	s.declare(0, "delayed", amqp.Table{"x-delayed-retry-type": "all", "x-delayed-retry-min": 600_000})
-	lease := merge(retry, amqp.Table{"x-expires": (ttl + 10*time.Second).Milliseconds()})
-	s.declare(1, "classic-lease", merge(classicArguments, lease))
-	s.declare(0, "quorum-lease", lease)
+	expiringQueueArguments := merge(retryArguments,
+		amqp.Table{"x-expires": (ttl + 10*time.Second).Milliseconds()})
+	s.declare(1, "classic-lease", merge(classicArguments, expiringQueueArguments))
+	s.declare(0, "quorum-lease", expiringQueueArguments)
 	s.declare(0, "limited", amqp.Table{"x-max-length": 1000})
 	s.declare(0, "stream", streamArguments)
 	s.withChannel(0, func(channel *amqp.Channel) {

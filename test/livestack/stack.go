@@ -146,15 +146,15 @@ func (s *Stack) InterruptedUp(nodes int, signal os.Signal) {
 
 // UpAndKill runs `warren up`, and kills both that command and Pulumi after a delay. It does not kill the
 // processes that Pulumi has started. It returns false if the deployment had already finished.
-func (s *Stack) KilledUp(after time.Duration) (killed bool) {
+func (s *Stack) UpAndKill(after time.Duration) (killed bool) {
 	s.t.Helper()
-	return s.killedUp(time.After(after))
+	return s.upAndKillOn(time.After(after))
 }
 
 // UpAndKillDuringReconcile is like [Stack.UpAndKill], but the delay begins when the reconcile job starts.
-func (s *Stack) KilledUpDuringReconcile(after time.Duration) (killed bool) {
+func (s *Stack) UpAndKillDuringReconcile(after time.Duration) (killed bool) {
 	s.t.Helper()
-	return s.killedUp(s.AfterReconcileStarts(after))
+	return s.upAndKillOn(s.AfterReconcileStarts(after))
 }
 
 // AfterReconcileStarts returns a channel that is closed once the next deployment has started its reconcile
@@ -180,7 +180,7 @@ func (s *Stack) AfterReconcileStarts(after time.Duration) <-chan time.Time {
 }
 
 // upAndKillOn is like [Stack.UpAndKill], but kills the deployment when trigger fires.
-func (s *Stack) killedUp(trigger <-chan time.Time) (killed bool) {
+func (s *Stack) upAndKillOn(trigger <-chan time.Time) (killed bool) {
 	s.t.Helper()
 	start := time.Now()
 	up, output := s.start(s.Warren("up"))

@@ -28,7 +28,7 @@ func measureBacklog(p clusterPair) {
 	}
 	const messages = 100_000
 	const rounds = 3
-	p.declare(backlog, 1)
+	p.declare(backlogQueue, 1)
 	// Start and finish a migration once, so that the queue and the user also exist in the stack.
 	p.migrate("start")
 	p.migrate("finish", "--force")
@@ -41,14 +41,15 @@ func measureBacklog(p clusterPair) {
 		{name: "warren migrate", start: func() { _ = p.command("start", "--move-all").Run() },
 			end: func() { p.migrate("finish", "--force") }},
 		{name: "a plain shovel", end: func() { p.send(p.new, http.MethodDelete, shovelPath, nil) }, start: func() {
-			from := fmt.Sprintf("amqp://%s:%s@%s/a", user, password, strings.TrimPrefix(p.oldAMQP(), "amqp://"))
+			from := fmt.Sprintf("amqp://%s:%s@%s/a", user, password, strings.TrimPrefix(p.oldAMQPURL(), "amqp://"))
 			_ = p.new.Send(p.t.Context(), p.new.Nodes()[0], time.Minute, http.MethodPut, shovelPath, map[string]any{
 				"value": map[string]any{
-					"src-uri": from, "src-queue": backlog.Name, "dest-uri": "amqp:///a", "dest-queue": backlog.Name,
+					"src-uri": from, "src-queue": backlogQueue.Name, "dest-uri": "amqp:///a",
+					"dest-queue": backlogQueue.Name,
 				}})
 		}},
 	}
-	connection, err := amqp.Dial(endpoint(p.new, backlog.VHost))
+	connection, err := amqp.Dial(endpoint(p.new, backlogQueue.VHost))
 	require.NoError(p.t, err)
 	defer connection.Close()
 	channel, err := connection.Channel()
@@ -59,7 +60,7 @@ func measureBacklog(p clusterPair) {
 		require.NoError(p.t,
 			wait.WhileProgressing(p.t.Context(), livetest.RecoveryTimeout, 50*time.Millisecond, "the backlog",
 				func(context.Context) error {
-					queue, err := channel.QueueDeclarePassive(backlog.Name, true, false, false, false, nil)
+					queue, err := channel.QueueDeclarePassive(backlogQueue.Name, true, false, false, false, nil)
 					if err != nil {
 						return err
 					}
@@ -72,13 +73,13 @@ func measureBacklog(p clusterPair) {
 	}
 	for round := range 2 * rounds {
 		method := &methods[round%2]
-		newWorkload(p.t, p.old).fill(backlog, messages)
+		newWorkload(p.t, p.old).fill(backlogQueue, messages)
 		go method.start()
 		first := awaitLength(1)
 		last := awaitLength(messages)
 		method.rates = append(method.rates, messages/last.Sub(first).Seconds())
 		method.end()
-		_, err := channel.QueuePurge(backlog.Name, false)
+		_, err := channel.QueuePurge(backlogQueue.Name, false)
 		require.NoError(p.t, err)
 	}
 	for _, method := range methods {

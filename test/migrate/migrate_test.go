@@ -47,11 +47,11 @@ var linkPlugins = []string{"rabbitmq_shovel_management"}
 
 // These are the queues of the old cluster.
 var (
-	mirrored = rabbitmq.QueueName{VHost: "a", Name: "work"}
-	dead     = rabbitmq.QueueName{VHost: "a", Name: "dead"}
-	backlog  = rabbitmq.QueueName{VHost: "a", Name: "backlog"}
-	classic  = rabbitmq.QueueName{VHost: "b", Name: "plain (1)"}
-	quorum   = rabbitmq.QueueName{VHost: "c", Name: "raft"}
+	mirroredQueue   = rabbitmq.QueueName{VHost: "a", Name: "work"}
+	deadLetterQueue = rabbitmq.QueueName{VHost: "a", Name: "dead"}
+	backlogQueue    = rabbitmq.QueueName{VHost: "a", Name: "backlog"}
+	classicQueue    = rabbitmq.QueueName{VHost: "b", Name: "plain (1)"}
+	quorumQueue     = rabbitmq.QueueName{VHost: "c", Name: "raft"}
 )
 
 func TestMigrations(t *testing.T) {
@@ -89,20 +89,20 @@ type clusterPair struct {
 }
 
 func newPair(t *testing.T) clusterPair {
-	oldBefore := livestack.New(t, map[string]any{
+	oldStack := livestack.New(t, map[string]any{
 		"warren:image": "warren/rabbitmq:3.10", "warren:bindAddress": "0.0.0.0", "warren:memoryLimit": "2GiB",
 		"warren:application": []string{},
 	})
 	p := clusterPair{t: t, stack: livestack.New(t, map[string]any{
 		"warren:plugins": linkPlugins, "warren:memoryLimit": "2GiB", "warren:application": []string{},
 	})}
-	from := oldBefore.MustUp()
-	p.old = livetest.Connect(t, from)
+	oldOutputs := oldStack.MustUp()
+	p.old = livetest.Connect(t, oldOutputs)
 	p.new = livetest.Connect(t, p.stack.MustUp())
-	p.env = []string{"WARREN_FROM_PASSWORD=" + from.Password}
-	for _, node := range from.Nodes {
+	p.env = []string{"WARREN_FROM_PASSWORD=" + oldOutputs.Password}
+	for _, node := range oldOutputs.Nodes {
 		p.flags = append(p.flags,
-			"--from", fmt.Sprintf("http://%s@127.0.0.1:%d", from.Username, node.ManagementPort),
+			"--from", fmt.Sprintf("http://%s@127.0.0.1:%d", oldOutputs.Username, node.ManagementPort),
 			"--amqp", "amqp://"+net.JoinHostPort(p.stack.Gateway(), strconv.Itoa(node.AMQPPort)))
 	}
 	return p
@@ -130,7 +130,7 @@ func (p clusterPair) forTest(t *testing.T) clusterPair {
 	mirror := map[string]any{"ha-mode": "all", "ha-sync-mode": "automatic", "queue-mode": "lazy"}
 	p.send(p.old, http.MethodPut, "policies/a/ha", map[string]any{"pattern": `^(?!amq\.)`, "definition": mirror})
 	mirror["dead-letter-exchange"] = ""
-	mirror["dead-letter-routing-key"] = dead.Name
+	mirror["dead-letter-routing-key"] = deadLetterQueue.Name
 	p.send(p.old, http.MethodPut, "policies/a/work",
 		map[string]any{"pattern": "^work$", "priority": 1, "definition": mirror})
 	return p
@@ -139,8 +139,8 @@ func (p clusterPair) forTest(t *testing.T) clusterPair {
 // oldManagementURL returns the value of the first --from flag.
 func (p clusterPair) oldManagementURL() string { return p.flags[1] }
 
-// oldAMQP returns the value of the first --amqp flag.
-func (p clusterPair) oldAMQP() string { return p.flags[3] }
+// oldAMQPURL returns the value of the first --amqp flag.
+func (p clusterPair) oldAMQPURL() string { return p.flags[3] }
 
 func (p clusterPair) send(c *cluster.Cluster, method, path string, body any) {
 	p.t.Helper()
@@ -157,14 +157,14 @@ func (p clusterPair) declare(queue rabbitmq.QueueName, node int) {
 // startTraffic fills the old cluster's queues and starts its applications.
 func (p clusterPair) startTraffic(messages int) *workload {
 	apps := newWorkload(p.t, p.old)
-	p.declare(classic, 0)
-	p.declare(dead, 1)
-	p.declare(backlog, 1)
-	apps.fill(dead, 1000)
-	apps.fill(backlog, messages)
-	apps.startClients(mirrored, amqp.Table{"x-queue-mode": "lazy"})
-	apps.startClients(classic, nil)
-	apps.startClients(quorum, amqp.Table{topology.QueueTypeArgument: topology.QuorumQueue})
+	p.declare(classicQueue, 0)
+	p.declare(deadLetterQueue, 1)
+	p.declare(backlogQueue, 1)
+	apps.fill(deadLetterQueue, 1000)
+	apps.fill(backlogQueue, messages)
+	apps.startClients(mirroredQueue, amqp.Table{"x-queue-mode": "lazy"})
+	apps.startClients(classicQueue, nil)
+	apps.startClients(quorumQueue, amqp.Table{topology.QueueTypeArgument: topology.QuorumQueue})
 	p.await("the applications", func(s migrate.Status) bool {
 		return countQueues(s,
 			func(q migrate.QueueStatus) bool { return q.Old.Consumers > 0 && q.Old.Incoming > 0 }) == 3
@@ -294,7 +294,7 @@ func (p clusterPair) awaitConsumers(n int) {
 }
 
 // awaitOldClusterUnused waits until nothing prevents `warren migrate finish`.
-func (p clusterPair) awaitEnd() {
+func (p clusterPair) awaitOldClusterUnused() {
 	p.t.Helper()
 	p.await("the old cluster to be unused", func(s migrate.Status) bool { return len(s.Obstacles()) == 0 })
 }
@@ -311,25 +311,25 @@ func (p clusterPair) definitions(c *cluster.Cluster) (lines []string) {
 
 // migrateEverything performs a complete migration. It calls runSubcommand for the subcommands that start
 // and finish the migration, and calls disturb once messages are moving.
-func (p clusterPair) migrateEverything(run func(args ...string), disturb func()) {
+func (p clusterPair) migrateEverything(runSubcommand func(args ...string), disturb func()) {
 	apps := p.startTraffic(100_000)
 	oldBefore := p.definitions(p.old)
 	newBefore := p.definitions(p.new)
 	p.migrate("plan")
 	require.Equal(p.t, newBefore, p.definitions(p.new))
-	run("start")
+	runSubcommand("start")
 	awaitExit := p.follow()
 	apps.consumers.Store(p.new)
 	p.awaitConsumers(3)
-	run("start", "--move", backlog.Name)
+	runSubcommand("start", "--move", backlogQueue.Name)
 	disturb()
 	p.awaitConsumers(3)
 	p.requireRefusal("move its producers", "finish")
 	apps.producers.Store(p.new)
-	p.awaitEnd()
+	p.awaitOldClusterUnused()
 	awaitExit()
-	run("finish")
-	assert.Empty(p.t, apps.verify(time.Minute, dead, backlog).Violations)
+	runSubcommand("finish")
+	assert.Empty(p.t, apps.verify(time.Minute, deadLetterQueue, backlogQueue).Violations)
 	assert.Equal(p.t, oldBefore, p.definitions(p.old))
 	stackDefinitions := strings.Join(p.definitions(p.new), "\n")
 	assert.NotContains(p.t, stackDefinitions, definitions.MigrationName)
@@ -342,11 +342,11 @@ func (p clusterPair) killNodes() {
 	var shovels []struct{ Name, Node string }
 	require.NoError(p.t, p.new.Get(p.t.Context(), p.new.Nodes()[0], "shovels", &shovels))
 	i := slices.IndexFunc(shovels, func(s struct{ Name, Node string }) bool {
-		return strings.HasSuffix(s.Name, backlog.Name)
+		return strings.HasSuffix(s.Name, backlogQueue.Name)
 	})
 	shovelNode, err := p.new.Node(shovels[i].Node)
 	require.NoError(p.t, err)
-	source, err := p.old.RabbitMQ().QueueWithStats(p.t.Context(), p.old.Nodes()[0].NodeName, backlog)
+	source, err := p.old.RabbitMQ().QueueWithStats(p.t.Context(), p.old.Nodes()[0].NodeName, backlogQueue)
 	require.NoError(p.t, err)
 	require.Positive(p.t, source.Messages, "the backlog has moved too soon")
 	for _, container := range []string{p.old.Nodes()[1].Container, shovelNode.Container} {
@@ -368,7 +368,7 @@ func testAbort(p clusterPair) {
 	apps.consumers.Store(p.new)
 	p.awaitConsumers(3)
 	apps.producers.Store(p.new)
-	p.awaitEnd()
+	p.awaitOldClusterUnused()
 	awaitExit()
 	p.requireRefusal("user shop from", "abort")
 	apps.consumers.Store(p.old) // Messages now accumulate in the stack.
@@ -382,7 +382,7 @@ func testAbort(p clusterPair) {
 			func(q migrate.QueueStatus) bool { return q.Old.Incoming > 0 && q.New.Incoming == 0 }) == 3
 	})
 	p.migrateWithKills("abort")
-	assert.Empty(p.t, apps.verify(time.Minute, dead, backlog).Violations)
+	assert.Empty(p.t, apps.verify(time.Minute, deadLetterQueue, backlogQueue).Violations)
 	assert.Equal(p.t, oldBefore, p.definitions(p.old))
 	assert.Equal(p.t, newBefore, p.definitions(p.new))
 }
@@ -392,10 +392,10 @@ func testAbort(p clusterPair) {
 // detect a loss.
 func testUnlinkedQueue(p clusterPair) {
 	apps := newWorkload(p.t, p.old)
-	p.declare(dead, 0)
+	p.declare(deadLetterQueue, 0)
 	p.migrate("start")
 	p.send(p.new, http.MethodDelete, "parameters/shovel/a/"+definitions.MigrationName+"%20dead", nil)
-	apps.fill(dead, 100)
+	apps.fill(deadLetterQueue, 100)
 	p.await("the messages to be counted",
 		func(s migrate.Status) bool { return len(s.Obstacles()) == 1 && s.Messages == 100 })
 	p.requireRefusal("queue dead in vhost a contains 100 messages: it is ready to be linked", "finish")
@@ -403,7 +403,7 @@ func testUnlinkedQueue(p clusterPair) {
 	require.NoError(p.t, err, "%s", output)
 	assert.Contains(p.t, string(output), "Left behind:\n  queue dead in vhost a contains 100 messages")
 	apps.consumers.Store(p.new)
-	result := apps.verify(10*time.Second, dead)
+	result := apps.verify(10*time.Second, deadLetterQueue)
 	assert.Equal(p.t, 100, result.Lost.Count)
 	assert.NotEmpty(p.t, result.Violations)
 }
@@ -419,15 +419,15 @@ func testInvalidArguments(p clusterPair) {
 	admin := p.old.Outputs().Username
 	stackURL := fmt.Sprintf("http://%s@127.0.0.1:%d", admin, p.new.Nodes()[0].ManagementPort)
 	for _, mistake := range []struct{ from, amqp, password, wantErr string }{
-		{"http://admin@127.0.0.1:1", p.oldAMQP(), validPassword, "no management API responds"},
+		{"http://admin@127.0.0.1:1", p.oldAMQPURL(), validPassword, "no management API responds"},
 		{from, gateway + ":1", validPassword, "cannot reach the old cluster over AMQP"},
 		{from, "amqp://127.0.0.1", validPassword, "refers to the stack itself"},
-		{from, p.oldAMQP(), "wrong", "rejected the user name or password of admin"},
-		{strings.Replace(from, admin, "watcher", 1), p.oldAMQP(), password, "watcher is not an administrator"},
-		{strings.Replace(from, admin, user, 1), p.oldAMQP(), password, "shop is not an administrator"},
-		{strings.Replace(from, "@", ":"+validPassword+"@", 1), p.oldAMQP(), validPassword,
+		{from, p.oldAMQPURL(), "wrong", "rejected the user name or password of admin"},
+		{strings.Replace(from, admin, "watcher", 1), p.oldAMQPURL(), password, "watcher is not an administrator"},
+		{strings.Replace(from, admin, user, 1), p.oldAMQPURL(), password, "shop is not an administrator"},
+		{strings.Replace(from, "@", ":"+validPassword+"@", 1), p.oldAMQPURL(), validPassword,
 			"--from contains a password"},
-		{stackURL, p.oldAMQP(), p.new.Outputs().Password, "the address of the stack itself"},
+		{stackURL, p.oldAMQPURL(), p.new.Outputs().Password, "the address of the stack itself"},
 	} {
 		misconfigured := p
 		misconfigured.flags = []string{"--from", mistake.from, "--amqp", mistake.amqp}
@@ -486,7 +486,7 @@ func testPythonClients(p clusterPair) {
 	p.awaitConsumers(2)
 	stopProducers()
 	stopProducers = start(p.new, "producer")
-	p.awaitEnd()
+	p.awaitOldClusterUnused()
 	awaitExit()
 	p.migrate("finish")
 	stopProducers()

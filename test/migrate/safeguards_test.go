@@ -23,7 +23,7 @@ import (
 )
 
 // openChannel opens a channel with publisher confirms in virtual host b, as the application's user.
-func (p clusterPair) channel(c *cluster.Cluster) (channel *amqp.Channel, disconnect func()) {
+func (p clusterPair) openChannel(c *cluster.Cluster) (channel *amqp.Channel, disconnect func()) {
 	connection, err := amqp.Dial(endpoint(c, "b"))
 	require.NoError(p.t, err)
 	disconnect = func() { _ = connection.Close() }
@@ -65,13 +65,13 @@ func (p clusterPair) awaitMessages(c *cluster.Cluster, queue rabbitmq.QueueName,
 
 // awaitUnlinked waits until the status shows every queue in wantByQueue without a link. wantByQueue maps a
 // queue name to text that must appear in the status's advice for that queue (the ToDo field).
-func (p clusterPair) awaitToDo(texts map[string]string) {
+func (p clusterPair) awaitUnlinked(wantByQueue map[string]string) {
 	p.t.Helper()
-	p.await(fmt.Sprint(texts), func(s migrate.Status) bool {
+	p.await(fmt.Sprint(wantByQueue), func(s migrate.Status) bool {
 		return countQueues(s, func(q migrate.QueueStatus) bool {
-			text, expected := texts[q.Name]
+			text, expected := wantByQueue[q.Name]
 			return expected && q.Link == "" && strings.Contains(q.ToDo, text)
-		}) == len(texts)
+		}) == len(wantByQueue)
 	})
 }
 
@@ -81,16 +81,17 @@ func testLinkRules(p clusterPair) {
 	small := amqp.Publishing{Body: []byte("x")}
 	large := amqp.Publishing{Body: make([]byte, 17<<20)}
 	longName := strings.Repeat("n", 255)
-	old, disconnectOld := p.channel(p.old)
-	p.declareAndPublish(old, "rpc", nil, amqp.Publishing{ReplyTo: "amq.gen-caller"})
-	p.declareAndPublish(old, "delay", amqp.Table{"x-message-ttl": 3_600_000, "x-dead-letter-exchange": ""},
+	oldChannel, disconnectOld := p.openChannel(p.old)
+	p.declareAndPublish(oldChannel, "rpc", nil, amqp.Publishing{ReplyTo: "amq.gen-caller"})
+	p.declareAndPublish(oldChannel, "delay",
+		amqp.Table{"x-message-ttl": 3_600_000, "x-dead-letter-exchange": ""},
 		small)
-	p.declareAndPublish(old, "large", nil, small, small, large)
-	p.declareAndPublish(old, "stream", amqp.Table{"x-queue-type": "stream"}, small)
-	p.declareAndPublish(old, longName, nil, small)
-	p.declareAndPublish(old, "late", nil)
-	p.declareAndPublish(old, "polled", nil, small, small)
-	_, _, err := old.Get("polled", true)
+	p.declareAndPublish(oldChannel, "large", nil, small, small, large)
+	p.declareAndPublish(oldChannel, "stream", amqp.Table{"x-queue-type": "stream"}, small)
+	p.declareAndPublish(oldChannel, longName, nil, small)
+	p.declareAndPublish(oldChannel, "late", nil)
+	p.declareAndPublish(oldChannel, "polled", nil, small, small)
+	_, _, err := oldChannel.Get("polled", true)
 	require.NoError(p.t, err)
 	// The queue "delay" dead-letters messages with their original routing keys, and a link drops BCC routing
 	// keys. Warren cannot detect whether publishers use BCC, so it refuses to start without --accept-changes.
@@ -98,8 +99,8 @@ func testLinkRules(p clusterPair) {
 	p.migrate("start", "--accept-changes")
 
 	// Give "rpc" a consumer in the stack, so that only its pending RPC request prevents it from being linked.
-	stack, disconnectStack := p.channel(p.new)
-	_, err = stack.Consume("rpc", "", false, false, false, false, nil)
+	newChannel, disconnectNew := p.openChannel(p.new)
+	_, err = newChannel.Consume("rpc", "", false, false, false, false, nil)
 	require.NoError(p.t, err)
 	awaitExit := p.follow("--move", "large", "--move", "late")
 	p.await("the link of the empty queue", func(s migrate.Status) bool {
@@ -107,24 +108,24 @@ func testLinkRules(p clusterPair) {
 	})
 	// Publish an oversized message after "late" has been linked. The size check has already run, so the
 	// message is detected only when the link fails.
-	p.declareAndPublish(old, "late", nil, large, small, small)
-	p.awaitToDo(map[string]string{
+	p.declareAndPublish(oldChannel, "late", nil, large, small, small)
+	p.awaitUnlinked(map[string]string{
 		"rpc": "carries RPC requests", "delay": "delay queue", "large": "larger than the stack's limit",
 		"late": "larger than the stack's limit", "polled": "polled with basic.get",
 		longName: "has no consumers in the stack",
 	})
 
 	for _, queue := range []string{"large", "late"} {
-		_, err = old.QueueDelete(queue, false, false, false)
+		_, err = oldChannel.QueueDelete(queue, false, false, false)
 		require.NoError(p.t, err)
 	}
 	// Disconnect all clients, so that "rpc" has no consumers and may be linked. Warren has inspected its
 	// message with basic.get, and must not mistake that for an application that polls the queue.
-	disconnectStack()
+	disconnectNew()
 	disconnectOld()
 	p.awaitMessages(p.new, rabbitmq.QueueName{VHost: "b", Name: "rpc"}, 1)
 	p.awaitMessages(p.new, rabbitmq.QueueName{VHost: "b", Name: longName}, 1)
-	p.awaitToDo(map[string]string{"delay": "delay queue", "polled": "polled with basic.get"})
+	p.awaitUnlinked(map[string]string{"delay": "delay queue", "polled": "polled with basic.get"})
 
 	p.migrate("start", "--move", "polled", "--move", "delay")
 	awaitExit()
@@ -142,7 +143,7 @@ func testDeletedDestination(p clusterPair) {
 		map[string]any{"pattern": "^warren", "definition": map[string]any{"message-ttl": 1}})
 	queue := rabbitmq.QueueName{VHost: "b", Name: "q"}
 	p.declare(queue, 0)
-	before := p.definitions(p.old)
+	oldDefinitions := p.definitions(p.old)
 	p.migrate("start")
 	p.send(p.new, http.MethodDelete, "queues/b/q", nil)
 	apps := newWorkload(p.t, p.old)
@@ -158,8 +159,8 @@ func testDeletedDestination(p clusterPair) {
 
 	// A queue that exists only in the stack has no counterpart to move its messages back to, so it blocks the
 	// abort.
-	stack, disconnect := p.channel(p.new)
-	p.declareAndPublish(stack, "new", nil, amqp.Publishing{})
+	newChannel, disconnect := p.openChannel(p.new)
+	p.declareAndPublish(newChannel, "new", nil, amqp.Publishing{})
 	disconnect()
 	p.requireRefusal("queue new in vhost b contains 1 message that would stay in the stack", "abort")
 	p.send(p.new, http.MethodDelete, "queues/b/new", nil)
@@ -172,21 +173,21 @@ func testDeletedDestination(p clusterPair) {
 	abort.Stderr = p.t.Output()
 	require.NoError(p.t, abort.Start())
 	p.awaitMessages(p.old, queue, 10)
-	old, _ := p.channel(p.old)
-	require.NoError(p.t, old.QueueUnbind(queue.Name, "", exchange, nil))
-	require.NoError(p.t, old.Publish(exchange, "key", false, false, amqp.Publishing{}))
+	oldChannel, _ := p.openChannel(p.old)
+	require.NoError(p.t, oldChannel.QueueUnbind(queue.Name, "", exchange, nil))
+	require.NoError(p.t, oldChannel.Publish(exchange, "key", false, false, amqp.Publishing{}))
 	require.NoError(p.t, abort.Wait())
 	p.awaitMessages(p.old, queue, 11)
 	for range 10 {
-		_, _, err := old.Get(queue.Name, false)
+		_, _, err := oldChannel.Get(queue.Name, false)
 		require.NoError(p.t, err)
 	}
-	unrouted, _, err := old.Get(queue.Name, true)
+	unrouted, _, err := oldChannel.Get(queue.Name, true)
 	require.NoError(p.t, err)
 	assert.Equal(p.t, "key", unrouted.RoutingKey)
-	require.NoError(p.t, old.Close()) // This requeues the other messages.
+	require.NoError(p.t, oldChannel.Close()) // This requeues the other messages.
 	assert.Empty(p.t, apps.verify(time.Minute, queue).Violations)
-	assert.Equal(p.t, before, p.definitions(p.old))
+	assert.Equal(p.t, oldDefinitions, p.definitions(p.old))
 }
 
 // testDiskAlarm checks that the commands report a disk alarm instead of waiting for it to clear.
@@ -218,13 +219,13 @@ func testDiskAlarm(p clusterPair) {
 		do()
 	}
 	// The migration needs at least one queue to move.
-	p.declare(dead, 0)
-	empty := p.definitions(p.new)
+	p.declare(deadLetterQueue, 0)
+	initialDefinitions := p.definitions(p.new)
 	withDiskAlarm(p.new, func() {
 		p.requireRefusal("alarm", "start")
 		p.requireRefusal("has a disk alarm", "status")
 	})
-	assert.Equal(p.t, empty, p.definitions(p.new))
+	assert.Equal(p.t, initialDefinitions, p.definitions(p.new))
 	p.migrate("start")
 	withDiskAlarm(p.old, func() { p.requireRefusal("has a disk alarm", "abort") })
 	p.migrate("abort")

@@ -43,16 +43,16 @@ type workload struct {
 }
 
 func newWorkload(t *testing.T, target *cluster.Cluster) *workload {
-	p := &workload{t: t, recorder: history.NewRecorder(t.Name(), history.LoadBalancer)}
-	p.producers.Store(target)
-	p.consumers.Store(target)
-	p.recorder.TrafficStarts()
-	return p
+	w := &workload{t: t, recorder: history.NewRecorder(t.Name(), history.LoadBalancer)}
+	w.producers.Store(target)
+	w.consumers.Store(target)
+	w.recorder.TrafficStarts()
+	return w
 }
 
 // run calls work with a channel to the cluster in target, until the test ends or stop is called. It
 // reconnects after an error and when target changes.
-func (p *workload) run(
+func (w *workload) run(
 	target *atomic.Pointer[cluster.Cluster], vhost string, work func(*amqp.Channel) error,
 ) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
@@ -78,7 +78,7 @@ func (p *workload) run(
 				err = work(channel)
 			}
 			if amqpErr, ok := errors.AsType[*amqp.Error](err); ok && amqpErr.Code == amqp.PreconditionFailed {
-				p.t.Errorf("the broker rejected an application's request: %v", err)
+				w.t.Errorf("the broker rejected an application's request: %v", err)
 				return
 			}
 			_ = connection.CloseDeadline(time.Now().Add(time.Second))
@@ -88,16 +88,16 @@ func (p *workload) run(
 		cancel()
 		wg.Wait()
 	}
-	p.t.Cleanup(stop)
+	w.t.Cleanup(stop)
 	return stop
 }
 
 // publish publishes messages with the user_id property set, and waits for their confirms.
-func (p *workload) publish(channel *amqp.Channel, path, queue string, ids ...string) (err error) {
+func (w *workload) publish(channel *amqp.Channel, path, queue string, ids ...string) (err error) {
 	attempts := make([]history.Attempt, len(ids))
 	confirms := make([]*amqp.DeferredConfirmation, len(ids))
 	for i, id := range ids {
-		attempts[i] = p.recorder.Attempt(queue, path, id)
+		attempts[i] = w.recorder.Attempt(queue, path, id)
 		if err == nil {
 			confirms[i], err = channel.PublishWithDeferredConfirm("", queue, false, false,
 				amqp.Publishing{MessageId: id, UserId: user, DeliveryMode: amqp.Persistent, Body: make([]byte, 100)})
@@ -116,13 +116,13 @@ func (p *workload) publish(channel *amqp.Channel, path, queue string, ids ...str
 
 // startClients starts a producer and a consumer for a queue. Both declare the queue with the given
 // arguments.
-func (p *workload) startClients(queue rabbitmq.QueueName, arguments amqp.Table) {
+func (w *workload) startClients(queue rabbitmq.QueueName, arguments amqp.Table) {
 	declare := func(channel *amqp.Channel) error {
 		_, err := channel.QueueDeclare(queue.Name, true, false, false, false, arguments)
 		return err
 	}
 	sent := 0
-	p.stops = append(p.stops, p.run(&p.producers, queue.VHost, func(channel *amqp.Channel) error {
+	w.stops = append(w.stops, w.run(&w.producers, queue.VHost, func(channel *amqp.Channel) error {
 		if err := declare(channel); err != nil {
 			return err
 		}
@@ -131,18 +131,18 @@ func (p *workload) startClients(queue rabbitmq.QueueName, arguments amqp.Table) 
 		}
 		for {
 			sent++
-			err := p.publish(channel, history.LoadBalancer, queue.Name, fmt.Sprint(queue.Name, "-", sent))
+			err := w.publish(channel, history.LoadBalancer, queue.Name, fmt.Sprint(queue.Name, "-", sent))
 			if err != nil {
 				return err
 			}
 			time.Sleep(50 * time.Millisecond)
 		}
 	}))
-	p.consume(queue, declare)
+	w.consume(queue, declare)
 }
 
-func (p *workload) consume(queue rabbitmq.QueueName, prepare func(*amqp.Channel) error) {
-	p.run(&p.consumers, queue.VHost, func(channel *amqp.Channel) error {
+func (w *workload) consume(queue rabbitmq.QueueName, prepare func(*amqp.Channel) error) {
+	w.run(&w.consumers, queue.VHost, func(channel *amqp.Channel) error {
 		if err := prepare(channel); err != nil {
 			return err
 		}
@@ -154,7 +154,7 @@ func (p *workload) consume(queue rabbitmq.QueueName, prepare func(*amqp.Channel)
 			return err
 		}
 		for d := range deliveries {
-			p.recorder.Received(history.Delivery{
+			w.recorder.Received(history.Delivery{
 				ID: d.MessageId, Consumer: queue.Name, Path: history.LoadBalancer, Redelivered: d.Redelivered,
 			})
 			_ = d.Ack(false) // If this fails, the message is redelivered.
@@ -164,18 +164,18 @@ func (p *workload) consume(queue rabbitmq.QueueName, prepare func(*amqp.Channel)
 }
 
 // fill publishes the given number of messages to a queue.
-func (p *workload) fill(queue rabbitmq.QueueName, messages int) {
-	connection, err := amqp.Dial(endpoint(p.producers.Load(), queue.VHost))
-	require.NoError(p.t, err)
+func (w *workload) fill(queue rabbitmq.QueueName, messages int) {
+	connection, err := amqp.Dial(endpoint(w.producers.Load(), queue.VHost))
+	require.NoError(w.t, err)
 	defer connection.Close()
 	channel, err := connection.Channel()
-	require.NoError(p.t, err)
-	require.NoError(p.t, channel.Confirm(false))
+	require.NoError(w.t, err)
+	require.NoError(w.t, channel.Confirm(false))
 	var batch []string
 	for i := range messages {
 		batch = append(batch, fmt.Sprint(queue.Name, "-", i))
 		if len(batch) == 1000 || i == messages-1 {
-			require.NoError(p.t, p.publish(channel, history.Stored, queue.Name, batch...))
+			require.NoError(w.t, w.publish(channel, history.Stored, queue.Name, batch...))
 			batch = nil
 		}
 	}
@@ -184,25 +184,25 @@ func (p *workload) fill(queue rabbitmq.QueueName, messages int) {
 // verify stops the producers, and starts consumers for the given queues, which have had none so far. It
 // waits until all messages have arrived, or none has arrived for the stall duration, and then checks the
 // recorded history.
-func (p *workload) verify(stall time.Duration, stored ...rabbitmq.QueueName) checker.Result {
-	for _, stop := range p.stops {
+func (w *workload) verify(stall time.Duration, stored ...rabbitmq.QueueName) checker.Result {
+	for _, stop := range w.stops {
 		stop()
 	}
-	p.recorder.TrafficStops()
+	w.recorder.TrafficStops()
 	for _, queue := range stored {
-		p.consume(queue, func(*amqp.Channel) error { return nil })
+		w.consume(queue, func(*amqp.Channel) error { return nil })
 	}
 	// The error is ignored, because the checker reports which messages are missing.
-	_ = wait.WhileProgressing(p.t.Context(), min(stall, livetest.RecoveryTimeout), time.Second, "the messages",
+	_ = wait.WhileProgressing(w.t.Context(), min(stall, livetest.RecoveryTimeout), time.Second, "the messages",
 		func(context.Context) error {
-			if missing := p.recorder.Missing(); missing > 0 {
+			if missing := w.recorder.Missing(); missing > 0 {
 				return wait.AtStage(missing, errors.New("some messages are missing"))
 			}
 			return nil
 		})
-	p.recorder.Drained()
-	result := checker.Check(p.recorder.History(), nil)
-	p.t.Logf("%d confirmed, %d lost, %d duplicated", result.Acknowledged, result.Lost.Count,
+	w.recorder.Drained()
+	result := checker.Check(w.recorder.History(), nil)
+	w.t.Logf("%d confirmed, %d lost, %d duplicated", result.Acknowledged, result.Lost.Count,
 		result.Duplicated.Count)
 	return result
 }

@@ -32,12 +32,12 @@ func (w *world) call(a plan.Action, want stackConfig) error {
 	case plan.ReviveNode:
 		return n.ifRunning(func() { n.container.maintenance = false })
 	case plan.StartApp:
-		if !n.container.vm || n.container.app {
+		if !n.container.vmRunning || n.container.appRunning {
 			return errUnavailable
 		}
 		return w.launch(n, false, want)
 	case plan.StopApp:
-		return n.ifRunning(func() { n.container.app, n.container.maintenance = false, false })
+		return n.ifRunning(func() { n.container.appRunning, n.container.maintenance = false, false })
 	case plan.ResetNode:
 		return w.reset(n)
 	default:
@@ -61,9 +61,9 @@ func (w *world) callCluster(a plan.Action, n *node, main *cluster) error {
 	q := main.queue(a.Queue)
 	switch a.Verb {
 	case plan.RecordLostReplicas:
-		main.lost[a.Node] = slices.Clone(a.Queues)
+		main.lostReplicas[a.Node] = slices.Clone(a.Queues)
 		if len(a.Queues) == 0 {
-			delete(main.lost, a.Node)
+			delete(main.lostReplicas, a.Node)
 		}
 		return nil
 	case plan.ForgetNode:
@@ -105,7 +105,7 @@ func (w *world) callCluster(a plan.Action, n *node, main *cluster) error {
 
 // ifRunning calls do if RabbitMQ is running on the node, and returns errUnavailable otherwise.
 func (n *node) ifRunning(do func()) error {
-	if n.container == nil || !n.container.app {
+	if n.container == nil || !n.container.appRunning {
 		return errUnavailable
 	}
 	do()
@@ -116,7 +116,7 @@ func (n *node) ifRunning(do func()) error {
 func (w *world) drain(n *node) {
 	n.container.maintenance = true
 	cl := n.volume.cluster
-	if cl.leader == n && cl.majorityWithout(nil) {
+	if cl.leader == n && cl.hasMajorityAfterStop(nil) {
 		cl.leader = nil
 		w.electMetadata(cl)
 	}
@@ -136,15 +136,15 @@ func (w *world) drain(n *node) {
 
 // halt stops all processes in the container.
 func (c *container) halt() {
-	c.up, c.vm, c.booting, c.app, c.maintenance = false, false, false, false, false
-	c.discovers = nil
+	c.up, c.vmRunning, c.booting, c.appRunning, c.maintenance = false, false, false, false, false
+	c.pendingDiscovery = nil
 	c.generation++
 	c.agent = nil
 }
 
 // wipe deletes all data on the node's volume.
 func (n *node) wipe() {
-	n.volume.data = false
+	n.volume.hasData = false
 	n.volume.cluster = nil
 	n.volume.logs = map[*queue][]entry{}
 }
@@ -155,29 +155,29 @@ func (w *world) launch(n *node, mayBootstrap bool, want stackConfig) error {
 	c := n.container
 	if !n.hasData() {
 		if mayBootstrap && !w.faultFree {
-			c.vm, c.booting = true, true
-			c.discovers = &want
+			c.vmRunning, c.booting = true, true
+			c.pendingDiscovery = &want
 			return nil
 		}
 		if err := w.discoverPeers(n, mayBootstrap, want); err != nil {
-			return c.fail(err)
+			return c.failStart(err)
 		}
 	}
 	if !n.volume.series.SupportsUpgradeTo(c.series) {
 		w.violatef(plan.RuleOwner, "%s starts %s on data written by %s", n.name, c.series, n.volume.series)
 	}
 	if !n.volume.cluster.has(n) {
-		return c.fail(errors.New("inconsistent cluster")) // The node was removed from its cluster.
+		return c.failStart(errors.New("inconsistent cluster")) // The node was removed from its cluster.
 	}
-	c.vm, c.booting = true, true
+	c.vmRunning, c.booting = true, true
 	w.boot(n)
 	return nil
 }
 
 // failStart handles a failed start of RabbitMQ, and returns err. The container exits unless the Erlang VM
 // was already running.
-func (c *container) fail(err error) error {
-	if !c.vm {
+func (c *container) failStart(err error) error {
+	if !c.vmRunning {
 		c.halt()
 	}
 	return err
@@ -201,22 +201,22 @@ func (w *world) discoverPeers(n *node, mayBootstrap bool, want stackConfig) erro
 	switch {
 	case main != nil && !main.flags.SupportsUpgradeTo(n.container.series):
 		return errors.New("incompatible feature flags")
-	case main != nil && (main.majority(nil) || len(main.members) == 1):
+	case main != nil && (main.hasMajority(nil) || len(main.members) == 1):
 		if _, isMember := main.members[n]; isMember {
 			w.violatef(plan.RuleMajority, "%s starts without data while it is still a member of the cluster", n.name)
 		}
 	case mayBootstrap:
 		main = &cluster{
 			id: fmt.Sprintf("cluster%d", len(w.clusters)+1), members: map[*node]topology.NodeType{},
-			lost:  map[plan.NodeName][]plan.QueueID{},
-			flags: n.container.series, mnesia: w.mnesia,
+			lostReplicas: map[plan.NodeName][]plan.QueueID{},
+			flags:        n.container.series, mnesia: w.mnesia,
 		}
 		w.clusters = append(w.clusters, main)
 		w.logf("%s forms %s", n.name, main.id)
 	default:
 		return errUnavailable
 	}
-	n.volume.data = true
+	n.volume.hasData = true
 	n.volume.cluster = main
 	n.volume.series = n.container.series
 	main.members[n] = n.container.want.typeOf(n)
@@ -230,14 +230,14 @@ func (w *world) discoverPeers(n *node, mayBootstrap bool, want stackConfig) erro
 
 // boot completes the start of a node once its cluster has a majority, counting the node itself.
 func (w *world) boot(n *node) {
-	if c := n.container; c.discovers != nil {
+	if c := n.container; c.pendingDiscovery != nil {
 		// While faults are injected, peer discovery sometimes takes another step.
 		if !w.faultFree && w.pick("discovers", 8) > 5 {
 			return
 		}
 		w.changes++
-		want := *c.discovers
-		c.discovers = nil
+		want := *c.pendingDiscovery
+		c.pendingDiscovery = nil
 		if err := w.discoverPeers(n, true, want); err != nil {
 			c.halt()
 			return
@@ -246,7 +246,8 @@ func (w *world) boot(n *node) {
 	cl := n.volume.cluster
 	launched := 0
 	for m := range cl.members {
-		if m.container != nil && (m.container.app || m.container.booting) && !m.isolated && m.volume.cluster == cl {
+		if m.container != nil && (m.container.appRunning || m.container.booting) && !m.isolated &&
+			m.volume.cluster == cl {
 			launched++
 		}
 	}
@@ -254,20 +255,20 @@ func (w *world) boot(n *node) {
 		return
 	}
 	w.changes++
-	n.container.booting, n.container.app, n.container.maintenance = false, true, false
+	n.container.booting, n.container.appRunning, n.container.maintenance = false, true, false
 	n.volume.series = n.container.series
 }
 
 // reset stops RabbitMQ on a node, deletes its data and removes it from its cluster.
 func (w *world) reset(n *node) error {
-	if !n.container.vm {
+	if !n.container.vmRunning {
 		return errUnavailable
 	}
 	cl := n.volume.cluster
-	if cl != nil && len(cl.members) > 1 && !cl.majority(n) {
+	if cl != nil && len(cl.members) > 1 && !cl.hasMajority(n) {
 		return errUnavailable
 	}
-	n.container.app, n.container.booting, n.container.maintenance = false, false, false
+	n.container.appRunning, n.container.booting, n.container.maintenance = false, false, false
 	if cl != nil {
 		delete(cl.members, n)
 	}
@@ -278,12 +279,12 @@ func (w *world) reset(n *node) error {
 // forget removes a node from the cluster. It deletes the queues that exist only on that node, and removes
 // the node's replicas from every queue whose membership can currently be changed.
 func (w *world) forget(cl *cluster, n *node) error {
-	isLaunched := n.container != nil && (n.container.app || n.container.booting)
+	isLaunched := n.container != nil && (n.container.appRunning || n.container.booting)
 	isConnected := isLaunched && !n.isolated && n.volume.cluster == cl
 	if isConnected || !cl.has(n) {
 		return errUnavailable
 	}
-	if !cl.majority(n) || !cl.writable() && cl.leader == nil {
+	if !cl.hasMajority(n) || !cl.writable() && cl.leader == nil {
 		return errUnavailable
 	}
 	delete(cl.members, n)

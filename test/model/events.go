@@ -13,14 +13,14 @@ const (
 	// scheduleSteps is the length of a schedule.
 	scheduleSteps = 160
 	// quiesceSteps is the maximum number of steps that quiesce waits for the cluster to become idle.
-	restingSteps = 60
+	quiesceSteps = 60
 	// settlingSteps limits each deployment in the fault-free phase after the schedule.
 	settlingSteps = 800
 )
 
 // step performs one randomly chosen event. The first eight of the twelve choices only advance a control
 // loop, and the others involve clients, a fault or the operator.
-func (w *run) step() {
+func (w *simulation) step() {
 	w.steps++
 	switch w.pick("step", 12) {
 	case 8, 9:
@@ -37,33 +37,33 @@ func (w *run) step() {
 }
 
 // advanceAnyLoop advances a randomly chosen loop.
-func (w *run) advanceAnyLoop() {
-	var moves []func()
+func (w *simulation) advanceAnyLoop() {
+	var possibleSteps []func()
 	if w.deploying != nil && w.deploying.state == running && w.deploying.failure == "" {
-		moves = append(moves, w.stepDeployment)
+		possibleSteps = append(possibleSteps, w.stepDeployment)
 	}
 	for _, l := range w.loops {
 		if l.state == running {
-			moves = append(moves, func() { w.advance(l) })
+			possibleSteps = append(possibleSteps, func() { w.advance(l) })
 		}
 	}
 	for _, n := range w.nodes {
 		switch c := n.container; {
 		case c == nil:
 		case c.restarts && !c.up && !c.stopRequested:
-			moves = append(moves, func() { w.startAgent(n) })
+			possibleSteps = append(possibleSteps, func() { w.startAgent(n) })
 		case c.up && c.agent != nil && c.agent.state == running:
-			moves = append(moves, func() { w.stepAgent(n) })
+			possibleSteps = append(possibleSteps, func() { w.stepAgent(n) })
 		}
 	}
-	if len(moves) > 0 {
-		moves[w.pick("loop", len(moves))]()
+	if len(possibleSteps) > 0 {
+		possibleSteps[w.pick("loop", len(possibleSteps))]()
 	}
 }
 
 // replicate performs the queues' background work. In each queue, either a leader is elected if there is
 // none, or one follower catches up and is promoted.
-func (w *run) replicate() {
+func (w *simulation) replicate() {
 	for _, c := range w.clusters {
 		w.electMetadata(c)
 		for _, q := range c.queues {
@@ -94,7 +94,7 @@ func (w *run) replicate() {
 	}
 }
 
-func (w *run) bootAll() {
+func (w *simulation) bootAll() {
 	for _, n := range w.nodes {
 		if n.container != nil && n.container.booting {
 			w.boot(n)
@@ -103,7 +103,7 @@ func (w *run) bootAll() {
 }
 
 // stepClients lets a client publish, consume or declare a queue.
-func (w *run) stepClients() {
+func (w *simulation) stepClients() {
 	main := w.mainCluster()
 	if main == nil {
 		return
@@ -134,14 +134,14 @@ func (w *run) stepClients() {
 }
 
 // declare declares a quorum queue, a stream or a classic queue.
-func (w *run) declare(main *cluster) {
+func (w *simulation) declare(main *cluster) {
 	var candidates []*node
 	for _, n := range w.nodes {
 		if n.serving() && n.volume.cluster == main {
 			candidates = append(candidates, n)
 		}
 	}
-	if len(main.queues) >= 5 || len(candidates) == 0 || !main.majority(nil) {
+	if len(main.queues) >= 5 || len(candidates) == 0 || !main.hasMajority(nil) {
 		return
 	}
 	id := plan.QueueID{VHost: oddNames[w.messages%len(oddNames)], Name: fmt.Sprintf("q%d", w.messages)}
@@ -161,7 +161,7 @@ func (w *run) declare(main *cluster) {
 			q.exclusive)
 		return
 	}
-	q.wanted = []int{0, 5, 1, 2}[w.pick("wanted", 4)]
+	q.requestedReplicas = []int{0, 5, 1, 2}[w.pick("wanted", 4)]
 	for i := range min(q.wantedReplicas(), len(candidates)) {
 		n := candidates[(first+i)%len(candidates)]
 		q.replicas = append(q.replicas, &replica{node: n, voter: true})
@@ -174,7 +174,7 @@ func (w *run) declare(main *cluster) {
 
 // injectFault injects a random fault. Data is only destroyed if a majority still has it, because the
 // planner cannot be blamed for faults that Raft does not survive.
-func (w *run) injectFault() {
+func (w *simulation) injectFault() {
 	n := w.nodes[w.pick("victim", len(w.nodes))]
 	kind := w.pick("fault", 10)
 	switch {
@@ -206,7 +206,7 @@ func (w *run) injectFault() {
 		w.logf("%s is partitioned", shortName(n.name))
 	case kind == 6 && n.up():
 		w.logf("operator: stop_app on %s", shortName(n.name))
-		n.container.app, n.container.maintenance = false, false
+		n.container.appRunning, n.container.maintenance = false, false
 	case kind == 7:
 		w.halfDelete()
 	case kind == 8 && n.container != nil:
@@ -217,7 +217,7 @@ func (w *run) injectFault() {
 	}
 }
 
-func (w *run) countIsolated() (count int) {
+func (w *simulation) countIsolated() (count int) {
 	for _, n := range w.nodes {
 		if n.isolated {
 			count++
@@ -228,7 +228,7 @@ func (w *run) countIsolated() (count int) {
 
 // halfDelete simulates an interrupted deletion of a random queue. The replicas lose their data, but the
 // queue stays in the metadata store.
-func (w *run) halfDelete() {
+func (w *simulation) halfDelete() {
 	main := w.mainCluster()
 	if main == nil || len(main.queues) == 0 {
 		return
@@ -249,13 +249,14 @@ func (w *run) halfDelete() {
 }
 
 // loseReplica deletes the data of one replica while its node keeps running.
-func (w *run) loseReplica(n *node) {
+func (w *simulation) loseReplica(n *node) {
 	main := w.mainCluster()
 	if main == nil || n.volume == nil {
 		return
 	}
 	for _, q := range main.queues {
-		if r := q.replicaOn(n); q.replicated() && !q.halfDeleted && r != nil && r.stored(q) && w.dispensable(q, n) {
+		if r := q.replicaOn(n); q.replicated() && !q.halfDeleted && r != nil && r.stored(q) &&
+			w.canLoseReplica(q, n) {
 			delete(n.volume.logs, q)
 			w.logf("%s loses its replica of %s", shortName(n.name), q.id.Name)
 			return
@@ -265,7 +266,7 @@ func (w *run) loseReplica(n *node) {
 
 // canLoseReplica reports whether a queue can safely lose its replica on a node. That is the case if the
 // voters on other nodes that have all confirmed messages form a majority.
-func (w *run) dispensable(q *queue, n *node) bool {
+func (w *simulation) canLoseReplica(q *queue, n *node) bool {
 	if r := q.replicaOn(n); r == nil || q.halfDeleted || !r.stored(q) {
 		return r == nil || q.halfDeleted
 	}
@@ -290,11 +291,11 @@ func (w *run) dispensable(q *queue, n *node) bool {
 
 // loseData deletes a node's container and volume if all the node's data also exists elsewhere. It reports
 // whether it deleted them.
-func (w *run) loseData(n *node) bool {
+func (w *simulation) loseData(n *node) bool {
 	if n.volume == nil || len(n.volume.setAside) > 0 {
 		return false
 	}
-	if cl := n.volume.cluster; cl != nil && n.volume.data {
+	if cl := n.volume.cluster; cl != nil && n.volume.hasData {
 		kept := 0
 		for m := range cl.members {
 			if m != n && m.hasData() && m.volume.cluster == cl {
@@ -305,7 +306,7 @@ func (w *run) loseData(n *node) bool {
 			return false
 		}
 		for _, q := range cl.queues {
-			if !w.dispensable(q, n) {
+			if !w.canLoseReplica(q, n) {
 				return false
 			}
 		}
@@ -321,7 +322,7 @@ func (w *run) loseData(n *node) bool {
 
 // stepOperator changes the configuration and deploys it, or performs a manual operation such as resetting a
 // node.
-func (w *run) stepOperator() {
+func (w *simulation) stepOperator() {
 	kind := w.pick("operator", 15)
 	if w.deploying != nil && w.deploying.state == running && w.deploying.failure == "" && kind < 11 {
 		w.stepDeployment()
@@ -372,12 +373,12 @@ func (w *run) stepOperator() {
 		}
 		return
 	}
-	w.config = next.valid()
+	w.config = next.normalized()
 	w.deploy()
 }
 
-func (w *run) pickSeries() topology.Series {
-	all := []topology.Series{older, newer, {Major: 4, Minor: 5}}
+func (w *simulation) pickSeries() topology.Series {
+	all := []topology.Series{olderKhepri, newerKhepri, {Major: 4, Minor: 5}}
 	if w.mnesia {
 		all = []topology.Series{olderMnesia, newerMnesia, {Major: 3, Minor: 13}}
 	}
@@ -386,7 +387,7 @@ func (w *run) pickSeries() topology.Series {
 
 // changeOwnerOrType returns a configuration with a different node type for one node, or with a different
 // owner. A different owner simulates a deployment from a second clone of the project.
-func (w *run) changeOwnerOrType(next stackConfig) stackConfig {
+func (w *simulation) changeOwnerOrType(next stackConfig) stackConfig {
 	if w.pick("kind", 2) == 1 || !w.mnesia {
 		next.owner = []string{"mine", "other"}[w.pick("owner", 2)]
 		next.destroy = next.owner == "other" && w.pick("destroy", 2) == 1
@@ -407,7 +408,7 @@ func (w *run) changeOwnerOrType(next stackConfig) stackConfig {
 
 // isScalingIn reports whether a running deployment is removing members of the cluster. Pulumi then deletes
 // nodes based on an earlier observation, so the operator must not reset a node in the meantime.
-func (w *run) isScalingIn(main *cluster) bool {
+func (w *simulation) isScalingIn(main *cluster) bool {
 	if w.deploying == nil || w.deploying.state != running {
 		return false
 	}
@@ -420,7 +421,7 @@ func (w *run) isScalingIn(main *cluster) bool {
 }
 
 // resetManually resets a node as an operator would. The node then forms a cluster of its own.
-func (w *run) resetManually(n *node) {
+func (w *simulation) resetManually(n *node) {
 	main := w.mainCluster()
 	if main == nil || !n.up() || n.volume.cluster != main || len(main.members) < 3 ||
 		n.container.stopRequested ||
@@ -429,11 +430,11 @@ func (w *run) resetManually(n *node) {
 	}
 	volume := n.volume
 	for _, q := range main.queues {
-		if !w.dispensable(q, n) {
+		if !w.canLoseReplica(q, n) {
 			return
 		}
 	}
-	if !main.majorityWithout(n) || len(volume.setAside) > 0 {
+	if !main.hasMajorityAfterStop(n) || len(volume.setAside) > 0 {
 		return
 	}
 	for _, q := range slices.Clone(main.queues) {
@@ -448,19 +449,19 @@ func (w *run) resetManually(n *node) {
 	}
 	delete(main.members, n)
 	n.wipe()
-	own := &cluster{
-		id:      fmt.Sprintf("cluster%d", len(w.clusters)+1),
-		members: map[*node]topology.NodeType{n: topology.Disc},
-		lost:    map[plan.NodeName][]plan.QueueID{}, flags: n.container.series, mnesia: w.mnesia,
+	standalone := &cluster{
+		id:           fmt.Sprintf("cluster%d", len(w.clusters)+1),
+		members:      map[*node]topology.NodeType{n: topology.Disc},
+		lostReplicas: map[plan.NodeName][]plan.QueueID{}, flags: n.container.series, mnesia: w.mnesia,
 	}
-	w.clusters = append(w.clusters, own)
-	n.volume.data = true
-	n.volume.cluster = own
+	w.clusters = append(w.clusters, standalone)
+	n.volume.hasData = true
+	n.volume.cluster = standalone
 	w.logf("operator: resets %s, which forms a cluster of its own", shortName(n.name))
 	if w.pick("own queue", 3) == 1 {
 		q := &queue{id: plan.QueueID{VHost: "/", Name: "own"}, kind: plan.Classic,
 			replicas: []*replica{{node: n, voter: true}}}
 		n.volume.logs[q] = nil
-		own.queues = append(own.queues, q)
+		standalone.queues = append(standalone.queues, q)
 	}
 }

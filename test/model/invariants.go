@@ -9,7 +9,7 @@ import (
 // checkAction records a violation if an action is unsafe in the true state of the cluster. It is called
 // once the action's preconditions hold in the observed state. It implements the rules independently,
 // without using the planner's predicates.
-func (w *run) checkAction(a plan.Action, l *loop) {
+func (w *simulation) checkAction(a plan.Action, l *loop) {
 	n := w.node(a.Node)
 	main := w.mainCluster()
 	d := l.desired
@@ -44,7 +44,7 @@ func (w *run) checkAction(a plan.Action, l *loop) {
 }
 
 // checkPause checks that stopping a node temporarily does not endanger any majority.
-func (w *run) checkPause(verb plan.Verb, n *node, main *cluster) {
+func (w *simulation) checkPause(verb plan.Verb, n *node, main *cluster) {
 	for _, q := range main.queues {
 		if !q.replicated() || q.halfDeleted {
 			continue
@@ -68,14 +68,14 @@ func (w *run) checkPause(verb plan.Verb, n *node, main *cluster) {
 				verb, n.name, q.id.Name)
 		}
 	}
-	if len(main.members) > 2 && main.majority(nil) && !main.majorityWithout(n) {
+	if len(main.members) > 2 && main.hasMajority(nil) && !main.hasMajorityAfterStop(n) {
 		w.violatef(plan.RuleMajority, "%s %s leaves the metadata store without a majority", verb, n.name)
 	}
 }
 
 // checkOthersServe checks that a serving node is not changed while another member of the cluster is not
 // serving.
-func (w *run) checkOthersServe(n *node, want stackConfig) {
+func (w *simulation) checkOthersServe(n *node, want stackConfig) {
 	main := w.mainCluster()
 	if main == nil || !n.serving() || n.volume.cluster != main || !main.has(n) {
 		return // A node that was removed from the cluster is not a member, even if it is running.
@@ -89,12 +89,12 @@ func (w *run) checkOthersServe(n *node, want stackConfig) {
 
 // checkStartedTogether checks that stopped members are started together if none of them can boot without
 // the others. Otherwise the deployment would start one of them and wait for it forever.
-func (w *run) checkStartedTogether(actions []plan.Action, want stackConfig) {
+func (w *simulation) checkStartedTogether(actions []plan.Action, want stackConfig) {
 	up := map[*node]bool{}
 	for _, n := range w.nodes {
 		up[n] = n.up()
 	}
-	mayRun := func(cl *cluster, runs func(*node) bool) bool {
+	canBoot := func(cl *cluster, runs func(*node) bool) bool {
 		running := 0
 		for m := range cl.members {
 			if m.hasData() && m.volume.cluster == cl && runs(m) {
@@ -115,8 +115,8 @@ func (w *run) checkStartedTogether(actions []plan.Action, want stackConfig) {
 			if !n.hasData() || !n.volume.cluster.has(n) {
 				continue
 			}
-			now := mayRun(n.volume.cluster, func(m *node) bool { return up[m] })
-			if !now && mayRun(n.volume.cluster, func(m *node) bool { return up[m] || want.has(m) }) {
+			canBootNow := canBoot(n.volume.cluster, func(m *node) bool { return up[m] })
+			if !canBootNow && canBoot(n.volume.cluster, func(m *node) bool { return up[m] || want.has(m) }) {
 				w.violatef(plan.RuleOneAtATime, "%s is started without the stopped members that it needs to boot", n.name)
 			}
 		}
@@ -125,7 +125,7 @@ func (w *run) checkStartedTogether(actions []plan.Action, want stackConfig) {
 
 // checkRemoval checks that removing a replica leaves its queue with a majority and with enough caught-up
 // replicas, and that a lost replica is recorded before it is removed.
-func (w *run) checkRemoval(main *cluster, a plan.Action, n *node, l *loop) {
+func (w *simulation) checkRemoval(main *cluster, a plan.Action, n *node, l *loop) {
 	if main == nil {
 		return
 	}
@@ -165,7 +165,7 @@ func (w *run) checkRemoval(main *cluster, a plan.Action, n *node, l *loop) {
 			q.id.Name, n.name,
 			kept)
 	}
-	if l.want.has(n) && lost && !slices.Contains(main.lost[n.name], q.id) {
+	if l.want.has(n) && lost && !slices.Contains(main.lostReplicas[n.name], q.id) {
 		w.violatef(plan.RuleRecordLost, "%s lost its replica of %s, but that is not recorded", n.name, q.id.Name)
 	}
 }
@@ -173,7 +173,7 @@ func (w *run) checkRemoval(main *cluster, a plan.Action, n *node, l *loop) {
 // checkForget checks that a node may be removed from the cluster. A node that is leaving the stack must
 // have no replicas or durable classic queues. For a node that will rejoin, all replicas must be recorded as
 // lost.
-func (w *run) checkForget(main *cluster, n *node, l *loop) {
+func (w *simulation) checkForget(main *cluster, n *node, l *loop) {
 	if main == nil || !main.has(n) {
 		return
 	}
@@ -189,7 +189,7 @@ func (w *run) checkForget(main *cluster, n *node, l *loop) {
 		return
 	}
 	for _, q := range main.queues {
-		if q.replicated() && q.replicaOn(n) != nil && !slices.Contains(main.lost[n.name], q.id) {
+		if q.replicated() && q.replicaOn(n) != nil && !slices.Contains(main.lostReplicas[n.name], q.id) {
 			w.violatef(plan.RuleRecordLost, "%s lost its replica of %s, but that is not recorded", n.name, q.id.Name)
 		}
 	}
@@ -197,11 +197,11 @@ func (w *run) checkForget(main *cluster, n *node, l *loop) {
 
 // checkRecord checks that a replica is only cleared from the record of lost replicas after it has been
 // restored.
-func (w *run) checkRecord(main *cluster, a plan.Action, n *node, l *loop) {
+func (w *simulation) checkRecord(main *cluster, a plan.Action, n *node, l *loop) {
 	if main == nil || !l.want.has(n) {
 		return
 	}
-	for _, id := range main.lost[a.Node] {
+	for _, id := range main.lostReplicas[a.Node] {
 		q := main.queue(id)
 		if q == nil || q.halfDeleted || slices.Contains(a.Queues, id) {
 			continue
@@ -215,7 +215,7 @@ func (w *run) checkRecord(main *cluster, a plan.Action, n *node, l *loop) {
 
 // checkDeletion checks that a volume is only deleted by its owner, and only by a destroy or after its node
 // has been removed from the cluster.
-func (w *run) checkDeletion(n *node, want stackConfig) {
+func (w *simulation) checkDeletion(n *node, want stackConfig) {
 	if n.volume == nil {
 		return
 	}
@@ -232,7 +232,7 @@ func (w *run) checkDeletion(n *node, want stackConfig) {
 }
 
 // checkReplacement checks that a deployment may replace or stop a node's container.
-func (w *run) checkReplacement(n *node, want stackConfig) {
+func (w *simulation) checkReplacement(n *node, want stackConfig) {
 	w.checkOthersServe(n, want)
 	if n.volume != nil && n.volume.owner != want.owner {
 		w.violatef(plan.RuleOwner, "%s changes %s, which %s created", want.owner, n.name, n.volume.owner)

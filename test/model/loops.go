@@ -55,7 +55,7 @@ const stopTimeoutSteps = 25
 
 var errInterrupted = errors.New("interrupted")
 
-func (w *run) newLoop(scope plan.Scope, self *node, want stackConfig) *loop {
+func (w *simulation) newLoop(scope plan.Scope, self *node, want stackConfig) *loop {
 	l := &loop{name: string(scope), want: want, desired: want.desired(scope, self)}
 	if self != nil {
 		l.name += " of " + shortName(self.name)
@@ -64,7 +64,7 @@ func (w *run) newLoop(scope plan.Scope, self *node, want stackConfig) *loop {
 }
 
 // advance performs one step of a loop.
-func (w *run) advance(l *loop) {
+func (w *simulation) advance(l *loop) {
 	if l.state != running {
 		return
 	}
@@ -91,7 +91,7 @@ func (w *run) advance(l *loop) {
 	}
 	err := w.attempt(a, l)
 	if err == nil {
-		w.done[a.Verb]++
+		w.executed[a.Verb]++
 	}
 	w.logf("%s: %s%s", l.name, a, errSuffix(err))
 	if err != nil {
@@ -111,7 +111,7 @@ func errSuffix(err error) string {
 
 // decide observes and plans. It skips both if there are no faults and nothing has changed since the last
 // decision.
-func (w *run) decide(l *loop) {
+func (w *simulation) decide(l *loop) {
 	if w.faultFree && l.idleAt == w.changes && !l.desired.DeadlinePassed {
 		return
 	}
@@ -148,7 +148,7 @@ func joinKinds(refusals []plan.Refusal) string {
 
 // attempt runs an action. The call may succeed (outcome 0), fail (1), be interrupted after taking effect
 // (2), or hang (3).
-func (w *run) attempt(a plan.Action, l *loop) error {
+func (w *simulation) attempt(a plan.Action, l *loop) error {
 	n := w.node(a.Node)
 	outcome := 0
 	if !w.faultFree {
@@ -172,17 +172,17 @@ func (w *run) attempt(a plan.Action, l *loop) error {
 // hang postpones the effect of a call until injectFault applies it. The call is dropped if the node's
 // Erlang VM exits first. A hanging reset stops RabbitMQ immediately, and the rest of the reset is dropped
 // if RabbitMQ has been started again in the meantime.
-func (w *run) hang(a plan.Action, l *loop, n *node) {
+func (w *simulation) hang(a plan.Action, l *loop, n *node) {
 	c := n.container
 	generation := c.generation
 	reset := a.Verb == plan.ResetNode
 	if reset {
-		c.app, c.maintenance = false, false
+		c.appRunning, c.maintenance = false, false
 	}
 	w.hanging = append(w.hanging, hangingCall{
 		description: a.String(),
 		alive: func() bool {
-			refused := reset && (c.app || c.booting)
+			refused := reset && (c.appRunning || c.booting)
 			return n.container == c && c.generation == generation && !refused
 		},
 		do: func() error { return w.call(a, l.want) },
@@ -190,7 +190,7 @@ func (w *run) hang(a plan.Action, l *loop, n *node) {
 }
 
 // startAgent starts a container's agent, which decides how RabbitMQ starts.
-func (w *run) startAgent(n *node) {
+func (w *simulation) startAgent(n *node) {
 	n.container.up = true
 	n.container.stopRequested = false
 	n.container.stopping = false
@@ -209,7 +209,7 @@ func (w *run) startAgent(n *node) {
 }
 
 // stopContainer asks a container to stop. Its agent then takes the node out of service.
-func (w *run) stopContainer(n *node, destroy bool) {
+func (w *simulation) stopContainer(n *node, destroy bool) {
 	c := n.container
 	if c.stopRequested {
 		return
@@ -231,7 +231,7 @@ func (w *run) stopContainer(n *node, destroy bool) {
 }
 
 // stepAgent advances the agent in a node's container, if the container is up.
-func (w *run) stepAgent(n *node) {
+func (w *simulation) stepAgent(n *node) {
 	c := n.container
 	if c == nil || c.agent == nil || !c.up {
 		return
@@ -257,7 +257,7 @@ type deployment struct {
 	failure string
 }
 
-func (w *run) deploy() {
+func (w *simulation) deploy() {
 	d := &deployment{loop: w.newLoop(plan.ScopeDeployment, nil, w.config), changed: map[*node]bool{}}
 	d.name = "up"
 	if w.config.destroy {
@@ -268,7 +268,7 @@ func (w *run) deploy() {
 }
 
 // stepDeployment advances the deployment.
-func (w *run) stepDeployment() {
+func (w *simulation) stepDeployment() {
 	d := w.deploying
 	switch {
 	case d == nil || d.failure != "" || d.state != running:
@@ -301,7 +301,7 @@ func (w *run) stepDeployment() {
 }
 
 // stepChange advances the deployment's current action.
-func (w *run) stepChange(d *deployment) {
+func (w *simulation) stepChange(d *deployment) {
 	a := *d.action
 	switch a.Verb {
 	case plan.ChangeNodes:
@@ -328,7 +328,7 @@ func (w *run) stepChange(d *deployment) {
 
 // changeNodes updates the containers of the nodes that an action names to match the configuration, and
 // waits for their join jobs.
-func (w *run) changeNodes(d *deployment, a plan.Action) {
+func (w *simulation) changeNodes(d *deployment, a plan.Action) {
 	for _, name := range a.Nodes {
 		n := w.node(name)
 		if d.changed[n] {
@@ -361,20 +361,20 @@ func (w *run) changeNodes(d *deployment, a plan.Action) {
 		w.startAgent(n)
 		w.startJoinJob(d, n)
 	}
-	for _, m := range d.joins {
-		if refusals := w.node(m.desired.Self).container.agentRefusal(); refusals != nil {
+	for _, joinJob := range d.joins {
+		if refusals := w.node(joinJob.desired.Self).container.agentRefusal(); refusals != nil {
 			d.state = refused
 			d.last.Refusals = refusals
 			return
 		}
 	}
-	for _, m := range d.joins {
-		switch m.state {
+	for _, joinJob := range d.joins {
+		switch joinJob.state {
 		case running:
 			return
 		case refused:
 			d.state = refused
-			d.last.Refusals = m.last.Refusals
+			d.last.Refusals = joinJob.last.Refusals
 			return
 		}
 	}
@@ -383,7 +383,7 @@ func (w *run) changeNodes(d *deployment, a plan.Action) {
 
 // failIfUnmet fails the deployment if a precondition of its action no longer holds, and reports whether it
 // did.
-func (w *run) failIfUnmet(d *deployment, a plan.Action) bool {
+func (w *simulation) failIfUnmet(d *deployment, a plan.Action) bool {
 	unmet := a.Unmet(w.observe(d.want, d.desired), d.desired)
 	if len(unmet) == 0 {
 		return false
@@ -394,7 +394,7 @@ func (w *run) failIfUnmet(d *deployment, a plan.Action) bool {
 }
 
 // startJoinJob marks a node as changed and starts its join job.
-func (w *run) startJoinJob(d *deployment, n *node) {
+func (w *simulation) startJoinJob(d *deployment, n *node) {
 	d.changed[n] = true
 	w.changes++
 	l := w.newLoop(plan.ScopeJoin, n, d.want)
@@ -402,7 +402,7 @@ func (w *run) startJoinJob(d *deployment, n *node) {
 	w.replaceLoop(l)
 }
 
-func (w *run) deleteNode(d *deployment, a plan.Action) {
+func (w *simulation) deleteNode(d *deployment, a plan.Action) {
 	n := w.node(a.Node)
 	if n.container != nil && n.container.up {
 		if !n.container.stopRequested {
@@ -430,12 +430,12 @@ func joinJobOf(n *node) string {
 }
 
 // endLoop stops the job with the given name.
-func (w *run) endLoop(name string) {
+func (w *simulation) endLoop(name string) {
 	w.loops = slices.DeleteFunc(w.loops, func(l *loop) bool { return l.name == name })
 }
 
 // replaceLoop starts a job, and replaces any job with the same name.
-func (w *run) replaceLoop(l *loop) {
+func (w *simulation) replaceLoop(l *loop) {
 	for i, old := range w.loops {
 		if old.name == l.name {
 			w.loops[i] = l

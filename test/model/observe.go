@@ -103,7 +103,7 @@ func (w *world) observeCluster(s *plan.State, main *cluster) {
 		s.Queues = append(s.Queues, q.observe())
 	}
 	for _, n := range w.nodes {
-		if lost := main.lost[n.name]; len(lost) > 0 {
+		if lost := main.lostReplicas[n.name]; len(lost) > 0 {
 			s.LostReplicas = append(s.LostReplicas, plan.LostReplicas{Node: n.name, Queues: slices.Clone(lost)})
 		}
 	}
@@ -126,7 +126,7 @@ func (w *world) oldestRunning(c *cluster) topology.Series {
 
 func (q *queue) observe() plan.Queue {
 	observed := plan.Queue{QueueID: q.id, Type: q.kind, Durable: true, Exclusive: q.exclusive,
-		RequestedReplicas: q.wanted}
+		RequestedReplicas: q.requestedReplicas}
 	observed.Replicas = make([]plan.Replica, 0, len(q.replicas))
 	hasLeader := q.hasLeader()
 	if hasLeader && q.replicated() {
@@ -156,13 +156,13 @@ func (w *world) observeNode(n *node, main *cluster, d plan.Desired) plan.Node {
 	}
 	if n.agentUp() {
 		observed.Stopping = n.container.stopping
-		observed.HasData = plan.Known(n.volume.data)
+		observed.HasData = plan.Known(n.volume.hasData)
 		id := ""
 		if n.volume.cluster != nil {
 			id = n.volume.cluster.id
 		}
 		observed.ClusterID = plan.Known(id)
-		if n.volume.data {
+		if n.volume.hasData {
 			observed.Version = plan.Known(n.volume.series.String() + ".1")
 		}
 	}
@@ -193,11 +193,11 @@ func (w *world) observeNode(n *node, main *cluster, d plan.Desired) plan.Node {
 
 func (n *node) state() plan.NodeState {
 	switch {
-	case n.container == nil || !n.container.vm || n.isolated:
+	case n.container == nil || !n.container.vmRunning || n.isolated:
 		return plan.Down
-	case n.container.app && n.container.maintenance:
+	case n.container.appRunning && n.container.maintenance:
 		return plan.Maintenance
-	case n.container.app:
+	case n.container.appRunning:
 		return plan.Serving
 	case n.container.booting:
 		return plan.Starting
@@ -213,7 +213,7 @@ func (x stackConfig) desired(scope plan.Scope, self *node) plan.Desired {
 		d.Self = self.name
 	}
 	for i, n := range x.nodes {
-		d.Nodes = append(d.Nodes, plan.DesiredNode{Name: n.name, Type: x.typeOf(n), Seed: i < seeds})
+		d.Nodes = append(d.Nodes, plan.DesiredNode{Name: n.name, Type: x.typeOf(n), Seed: i < seedCount})
 	}
 	return d
 }

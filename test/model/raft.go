@@ -249,8 +249,8 @@ func (q *queue) nodeNames() string {
 
 // wantedReplicas returns the number of replicas that the queue should have.
 func (q *queue) wantedReplicas() int {
-	if q.wanted > 0 {
-		return q.wanted
+	if q.requestedReplicas > 0 {
+		return q.requestedReplicas
 	}
 	return 3
 }

@@ -30,10 +30,10 @@ func (r Result) String() string { return strings.Join(r.Trace, "\n") }
 type Planner func(plan.State, plan.Desired) plan.Decision
 
 // simulation is a world together with the control loops that act on it.
-type run struct {
+type simulation struct {
 	*world
 	plan      Planner
-	remaining Remaining
+	remaining RemainingFunc
 	loops     []*loop
 	deploying *deployment
 	hanging   []hangingCall
@@ -49,7 +49,7 @@ type hangingCall struct {
 
 // Run runs a planner through one schedule.
 func Run(choose Chooser, planner Planner) Result {
-	w := &run{world: newWorld(choose), plan: planner, remaining: plan.RemainingAfterFailure}
+	w := &simulation{world: newWorld(choose), plan: planner, remaining: plan.RemainingAfterFailure}
 	w.deploy()
 	for w.steps < scheduleSteps && w.violation == "" {
 		w.step()
@@ -57,12 +57,12 @@ func Run(choose Chooser, planner Planner) Result {
 	if w.violation == "" {
 		w.settle()
 	}
-	return Result{Violation: w.violation, Trace: w.trace, End: w.end, Actions: w.done}
+	return Result{Violation: w.violation, Trace: w.trace, End: w.end, Actions: w.executed}
 }
 
 // settle heals all faults, and then deploys repeatedly until the cluster matches its configuration. It
 // checks that each refusal is justified, and resolves it as an operator would.
-func (w *run) settle() {
+func (w *simulation) settle() {
 	w.faultFree = true
 	w.logf("no more faults from here on")
 	w.heal()
@@ -110,14 +110,14 @@ func (w *run) settle() {
 			}
 		}
 		ends = append(ends, joinKinds(d.last.Refusals))
-		w.comply(d.last.Refusals)
+		w.resolveRefusals(d.last.Refusals)
 	}
 	w.violatef(0, "refused repeatedly: %s", strings.Join(ends, "; "))
 }
 
 // heal ends all faults, except for those that the planner itself must repair. These are stopped nodes, lost
 // replicas and lost data.
-func (w *run) heal() {
+func (w *simulation) heal() {
 	w.hanging = nil
 	for _, n := range w.nodes {
 		n.isolated = false
@@ -130,7 +130,7 @@ func (w *run) heal() {
 
 // startLeavingNodes starts the stopped nodes that are no longer in the configuration, as an operator would
 // after a deployment has failed because of them. It reports whether it started any.
-func (w *run) startLeavingNodes() (changed bool) {
+func (w *simulation) startLeavingNodes() (changed bool) {
 	for _, n := range w.nodes {
 		if n.container != nil && !n.container.up && !w.config.has(n) {
 			w.startAgent(n)
@@ -143,7 +143,7 @@ func (w *run) startLeavingNodes() (changed bool) {
 // repairQueues removes lost replicas and adds them again if their nodes are running, as an operator would
 // after a deployment has failed because of them. This needs an operator because a join job that has
 // finished does not run again while its node stays up. It reports whether it changed anything.
-func (w *run) repairQueues() (changed bool) {
+func (w *simulation) repairQueues() (changed bool) {
 	main := w.mainCluster()
 	if main == nil {
 		return false
@@ -171,16 +171,16 @@ func (w *run) repairQueues() (changed bool) {
 }
 
 // keepMembers adds all current members of the cluster to the stack's configuration.
-func (w *run) keepMembers() {
+func (w *simulation) keepMembers() {
 	main := w.mainCluster()
 	w.config.nodes = slices.DeleteFunc(slices.Clone(w.nodes), func(n *node) bool {
 		return (main == nil || !main.has(n)) && !w.config.has(n)
 	})
-	w.config = w.config.valid()
+	w.config = w.config.normalized()
 }
 
 // awaitDeployment advances all loops in turn until the deployment ends.
-func (w *run) awaitDeployment() {
+func (w *simulation) awaitDeployment() {
 	for range settlingSteps {
 		w.stepDeployment()
 		w.stepBackground()
@@ -207,8 +207,8 @@ func (w *run) awaitDeployment() {
 // quiesce advances everything except the deployment until the world is idle. Without faults, the world is
 // idle as soon as one step changes nothing. The exception is a node that is stopping, which may still reach
 // its deadline.
-func (w *run) quiesce() {
-	for range restingSteps {
+func (w *simulation) quiesce() {
+	for range quiesceSteps {
 		before := w.changes
 		w.stepBackground()
 		if w.violation != "" || w.changes == before && !slices.ContainsFunc(w.nodes, (*node).isStopping) {
@@ -218,7 +218,7 @@ func (w *run) quiesce() {
 }
 
 // stepBackground advances everything except the deployment.
-func (w *run) stepBackground() {
+func (w *simulation) stepBackground() {
 	w.steps++
 	for _, l := range w.loops {
 		w.advance(l)
@@ -236,9 +236,9 @@ func (w *run) stepBackground() {
 // blockingNotices returns the notices that explain why a join job's node does not come up. Either the node
 // has data from another cluster, or the cluster that it is waiting for cannot start.
 func (d *deployment) blockingNotices() (notices []plan.Refusal) {
-	for _, m := range d.joins {
-		for _, r := range m.last.Notices {
-			if m.state == running && (r.Kind == plan.ForeignData || r.Kind == plan.BootstrapOverData) {
+	for _, joinJob := range d.joins {
+		for _, r := range joinJob.last.Notices {
+			if joinJob.state == running && (r.Kind == plan.ForeignData || r.Kind == plan.BootstrapOverData) {
 				notices = append(notices, r)
 			}
 		}
@@ -246,7 +246,7 @@ func (d *deployment) blockingNotices() (notices []plan.Refusal) {
 	return notices
 }
 
-func (w *run) reportStuck() {
+func (w *simulation) reportStuck() {
 	var waits []string
 	loops := slices.Clone(w.loops)
 	loops = append(loops, w.deploying.loop)
@@ -265,7 +265,7 @@ func (w *run) reportStuck() {
 }
 
 // checkEnd checks that the cluster matches its configuration and has lost no data.
-func (w *run) checkEnd() {
+func (w *simulation) checkEnd() {
 	main := w.mainCluster()
 	if main == nil {
 		w.violatef(0, "no cluster is running at the end")
@@ -285,7 +285,7 @@ func (w *run) checkEnd() {
 	for _, q := range main.queues {
 		w.checkQueue(q)
 	}
-	if len(main.lost) > 0 {
+	if len(main.lostReplicas) > 0 {
 		w.violatef(plan.RuleRecordLost, "replicas are still recorded as lost at the end")
 	}
 	if main.flags != w.config.series {
@@ -293,7 +293,7 @@ func (w *run) checkEnd() {
 	}
 }
 
-func (w *run) checkQueue(q *queue) {
+func (w *simulation) checkQueue(q *queue) {
 	if !q.replicated() {
 		if w.config.has(q.replicas[0].node) || q.exclusive {
 			return
@@ -322,7 +322,7 @@ func (w *run) checkQueue(q *queue) {
 
 // typesDiffer reports whether any node's type differs from the configuration. The planner cannot detect
 // this while no cluster is running.
-func (w *run) typesDiffer() bool {
+func (w *simulation) typesDiffer() bool {
 	main := w.mainCluster()
 	return w.mnesia && main != nil && slices.ContainsFunc(w.config.nodes, func(n *node) bool {
 		return main.has(n) && main.members[n] != w.config.typeOf(n)
@@ -330,7 +330,7 @@ func (w *run) typesDiffer() bool {
 }
 
 // justified reports whether a refusal is correct in the true state of the cluster.
-func (w *run) justified(r plan.Refusal, want stackConfig) bool {
+func (w *simulation) justified(r plan.Refusal, want stackConfig) bool {
 	main := w.mainCluster()
 	var n *node
 	if len(r.Nodes) > 0 {
@@ -343,7 +343,7 @@ func (w *run) justified(r plan.Refusal, want stackConfig) bool {
 	case plan.QueueMinorityOnRemoval, plan.QueueMinorityOnRejoin:
 		return !main.queue(r.Queues[0]).hasLeader()
 	case plan.ClusterMinority:
-		return !main.majority(nil)
+		return !main.hasMajority(nil)
 	case plan.MembershipUnknown:
 		return (main == nil || !main.readable()) && (n.volume != nil || n.container != nil) && !want.has(n)
 	case plan.LastMnesiaNode:
@@ -372,7 +372,7 @@ func (w *run) justified(r plan.Refusal, want stackConfig) bool {
 		})
 	case plan.BootstrapOverData:
 		if main != nil { // The cluster may be running, but without a majority.
-			return !main.majority(nil) && n.hasData()
+			return !main.hasMajority(nil) && n.hasData()
 		}
 		agentIsUp := n.container != nil && n.container.up
 		return !n.serving() && (n.hasData() || !agentIsUp)
@@ -382,7 +382,7 @@ func (w *run) justified(r plan.Refusal, want stackConfig) bool {
 }
 
 // isSplit reports whether nodes are running in more than one cluster.
-func (w *run) isSplit() bool {
+func (w *simulation) isSplit() bool {
 	running := map[*cluster]bool{}
 	for _, n := range w.nodes {
 		if c := n.cluster(); c != nil {
@@ -393,7 +393,7 @@ func (w *run) isSplit() bool {
 }
 
 // finishDestroy completes an interrupted destroy.
-func (w *run) finishDestroy() {
+func (w *simulation) finishDestroy() {
 	w.config.destroy = true
 	w.deploy()
 	w.awaitDeployment()
@@ -402,14 +402,14 @@ func (w *run) finishDestroy() {
 	w.destroyed = false
 }
 
-// comply resolves refusals as an operator would.
-func (w *run) comply(refusals []plan.Refusal) {
+// resolveRefusals resolves refusals as an operator would.
+func (w *simulation) resolveRefusals(refusals []plan.Refusal) {
 	for _, r := range refusals {
-		w.complyWith(r)
+		w.resolveRefusal(r)
 	}
 }
 
-func (w *run) complyWith(r plan.Refusal) {
+func (w *simulation) resolveRefusal(r plan.Refusal) {
 	switch r.Kind {
 	case plan.CookieChange:
 		w.config.cookie = w.node(r.Nodes[0]).container.cookie
@@ -452,7 +452,7 @@ func (w *run) complyWith(r plan.Refusal) {
 				w.keepMembers()
 			case !n.container.up:
 				w.startAgent(n)
-			case n.container.vm && !n.container.app && !n.container.booting:
+			case n.container.vmRunning && !n.container.appRunning && !n.container.booting:
 				_ = w.launch(n, false, n.container.want)
 			}
 		}
@@ -466,13 +466,13 @@ func (w *run) complyWith(r plan.Refusal) {
 				w.config.nodes = append(w.config.nodes, n)
 			}
 		}
-		w.config = w.config.valid()
+		w.config = w.config.normalized()
 	}
 }
 
 // keepLargerCluster resolves a refusal about a node that belongs to a second cluster with several members.
 // The operator keeps the cluster with more queues, and deletes nodes of the other cluster.
-func (w *run) keepLargerCluster(n *node) {
+func (w *simulation) keepLargerCluster(n *node) {
 	main, other := w.mainCluster(), n.cluster()
 	switch {
 	case other == main: // This cluster was kept, and the other one is already gone.
@@ -491,15 +491,15 @@ func (w *run) keepLargerCluster(n *node) {
 var oddNames = []string{"..", ".", "/", "%2F", "-q", "a\x00\nb", `"'\`}
 
 // RemainingFunc returns the actions that a loop still runs after one of its actions has failed.
-type Remaining func(failed plan.Action, rest []plan.Action) []plan.Action
+type RemainingFunc func(failed plan.Action, rest []plan.Action) []plan.Action
 
 // RunWithFailingQueue replaces a node's volume while every call for the first queue fails. The replicas of
 // all other queues must still be restored.
-func RunWithFailingQueue(choose Chooser, planner Planner, remaining Remaining) Result {
-	w := &run{world: newWorld(choose), plan: planner, remaining: remaining}
+func RunWithFailingQueue(choose Chooser, planner Planner, remaining RemainingFunc) Result {
+	w := &simulation{world: newWorld(choose), plan: planner, remaining: remaining}
 	w.faultFree = true
 	w.config.nodes = slices.Clone(w.nodes[:3])
-	w.config = w.config.valid()
+	w.config = w.config.normalized()
 	w.deploy()
 	w.awaitDeployment()
 	main := w.mainCluster()
@@ -520,5 +520,5 @@ func RunWithFailingQueue(choose Chooser, planner Planner, remaining Remaining) R
 	for _, q := range main.queues[1:] {
 		w.checkQueue(q)
 	}
-	return Result{Violation: w.violation, Trace: w.trace, End: w.end, Actions: w.done}
+	return Result{Violation: w.violation, Trace: w.trace, End: w.end, Actions: w.executed}
 }

@@ -26,9 +26,9 @@ type node struct {
 
 // volume is a node's disk.
 type volume struct {
-	owner  string
-	data   bool
-	series topology.Series
+	owner   string
+	hasData bool
+	series  topology.Series
 	// cluster is the cluster that the data belongs to.
 	cluster *cluster
 	// logs contains the Raft log of each replica on the volume.
@@ -51,12 +51,12 @@ type container struct {
 	restarts bool
 	// vmRunning is true if the Erlang VM is running. booting is true while RabbitMQ starts in that VM, and
 	// appRunning is true once RabbitMQ has started.
-	vm, booting, app bool
+	vmRunning, booting, appRunning bool
 	// pendingDiscovery is the configuration that peer discovery will use. It is set while the node boots
 	// without data, until peer discovery has decided whether the node joins a cluster or forms one.
-	discovers   *stackConfig
-	maintenance bool
-	stopping    bool
+	pendingDiscovery *stackConfig
+	maintenance      bool
+	stopping         bool
 	// generation changes whenever the VM starts or exits, so that a hanging call is dropped together with its
 	// VM.
 	generation int
@@ -69,10 +69,10 @@ type container struct {
 
 // cluster is a cluster's metadata. It can be changed while a majority of the members is up.
 type cluster struct {
-	id      string
-	members map[*node]topology.NodeType
-	queues  []*queue
-	lost    map[plan.NodeName][]plan.QueueID
+	id           string
+	members      map[*node]topology.NodeType
+	queues       []*queue
+	lostReplicas map[plan.NodeName][]plan.QueueID
 	// flags is the newest RabbitMQ series whose feature flags are enabled.
 	flags  topology.Series
 	mnesia bool
@@ -92,13 +92,13 @@ type replica struct {
 // queue is a queue or a stream. A classic queue has a single replica, and keeps its messages in the stored
 // field instead of a Raft log.
 type queue struct {
-	id        plan.QueueID
-	kind      plan.QueueType
-	exclusive bool
-	wanted    int
-	replicas  []*replica
-	leader    *node
-	term      int
+	id                plan.QueueID
+	kind              plan.QueueType
+	exclusive         bool
+	requestedReplicas int
+	replicas          []*replica
+	leader            *node
+	term              int
 	// halfDeleted is true if the queue's deletion was interrupted. Its messages no longer need to be
 	// preserved.
 	halfDeleted bool
@@ -146,34 +146,34 @@ type world struct {
 	steps     int
 	violation string
 	// executed counts the executed actions by verb.
-	done map[plan.Verb]int
-	end  string
+	executed map[plan.Verb]int
+	end      string
 }
 
 // These are the series that a stack moves between. A stack with Mnesia uses older series, in which nodes
 // have types and new replicas become voters immediately.
 var (
 	// olderKhepri is the initial series of a stack with Khepri.
-	older = topology.Series{Major: 4, Minor: 2}
+	olderKhepri = topology.Series{Major: 4, Minor: 2}
 	// newerKhepri is the series that follows olderKhepri.
-	newer = topology.Series{Major: 4, Minor: 3}
+	newerKhepri = topology.Series{Major: 4, Minor: 3}
 	// olderMnesia is the initial series of a stack with Mnesia.
 	olderMnesia = topology.Series{Major: 3, Minor: 10}
 	// newerMnesia is the series that follows olderMnesia.
 	newerMnesia = topology.Series{Major: 3, Minor: 11}
 )
 
-const seeds = 3
+const seedCount = 3
 
 // newWorld returns a world in which nothing has been deployed yet.
 func newWorld(choose Chooser) *world {
-	w := &world{choose: choose, done: map[plan.Verb]int{}}
+	w := &world{choose: choose, executed: map[plan.Verb]int{}}
 	for i := range 5 {
 		w.nodes = append(w.nodes, &node{name: plan.NodeName(topology.NodeName(fmt.Sprintf("rabbit%d", i+1)))})
 	}
 	w.mnesia = w.pick("mnesia", 4) == 3
 	w.promotable = !w.mnesia
-	series := older
+	series := olderKhepri
 	if w.mnesia {
 		series = olderMnesia
 	}
@@ -203,7 +203,7 @@ func (w *world) violatef(rule plan.Rule, format string, args ...any) {
 }
 
 // up reports whether RabbitMQ is running on the node and the rest of the cluster can reach it.
-func (n *node) up() bool { return n.container != nil && n.container.app && !n.isolated }
+func (n *node) up() bool { return n.container != nil && n.container.appRunning && !n.isolated }
 
 // serving reports whether the node is up and not in maintenance mode.
 func (n *node) serving() bool { return n.up() && !n.container.maintenance }
@@ -215,11 +215,11 @@ func (n *node) agentUp() bool { return n.container != nil && n.container.up && !
 func (n *node) isStopping() bool { return n.container != nil && n.container.up && n.container.stopping }
 
 // hasData reports whether the node's volume contains a cluster's data.
-func (n *node) hasData() bool { return n.volume != nil && n.volume.data }
+func (n *node) hasData() bool { return n.volume != nil && n.volume.hasData }
 
 // cluster returns the node's cluster, or nil if RabbitMQ is not running on the node.
 func (n *node) cluster() *cluster {
-	if n.container == nil || !n.container.app {
+	if n.container == nil || !n.container.appRunning {
 		return nil
 	}
 	return n.volume.cluster
@@ -233,10 +233,10 @@ func (c *cluster) has(n *node) bool {
 
 // hasMajority reports whether a majority of the members is running. If removed is not nil, the result is
 // computed as if that node had been removed from the cluster.
-func (c *cluster) majority(without *node) bool {
+func (c *cluster) hasMajority(removed *node) bool {
 	up, members := 0, 0
 	for n := range c.members {
-		if n == without {
+		if n == removed {
 			continue
 		}
 		members++
@@ -248,21 +248,21 @@ func (c *cluster) majority(without *node) bool {
 }
 
 // writable reports whether the metadata can be changed.
-func (c *cluster) writable() bool { return c.majority(nil) && (c.mnesia || c.leader != nil) }
+func (c *cluster) writable() bool { return c.hasMajority(nil) && (c.mnesia || c.leader != nil) }
 
 // readable reports whether the metadata can be read.
-func (c *cluster) readable() bool { return c.majority(nil) || c.leader != nil }
+func (c *cluster) readable() bool { return c.hasMajority(nil) || c.leader != nil }
 
 // electMetadata elects a leader for the metadata store if it has none.
 func (w *world) electMetadata(c *cluster) {
 	if c.leader != nil && c.leader.up() && c.leader.volume.cluster == c && c.has(c.leader) {
 		return
 	}
-	if c.leader != nil || c.majority(nil) {
+	if c.leader != nil || c.hasMajority(nil) {
 		w.changes++
 	}
 	c.leader = nil
-	if !c.majority(nil) {
+	if !c.hasMajority(nil) {
 		return
 	}
 	for _, n := range w.nodes {
@@ -326,7 +326,7 @@ func (n *node) matches(want stackConfig) bool {
 
 // seeds returns the seed nodes. They are listed in every node's configuration, so changing them replaces
 // all containers.
-func (x stackConfig) seeds() []*node { return x.nodes[:min(seeds, len(x.nodes))] }
+func (x stackConfig) seeds() []*node { return x.nodes[:min(seedCount, len(x.nodes))] }
 
 // String formats the configuration as a single line.
 func (x stackConfig) String() string {
@@ -347,7 +347,7 @@ func shortName(name plan.NodeName) string { return topology.HostOfNode(string(na
 
 // normalized returns the configuration in a form that passes the stack's validation, which requires at
 // least one seed to be a disc node. If all seeds are RAM nodes, it makes every node a disc node.
-func (x stackConfig) valid() stackConfig {
+func (x stackConfig) normalized() stackConfig {
 	if !slices.ContainsFunc(x.seeds(), func(n *node) bool { return x.types[n] != topology.RAM }) {
 		x.types = nil
 	}
@@ -356,7 +356,7 @@ func (x stackConfig) valid() stackConfig {
 
 // hasMajorityAfterStop reports whether a majority of the members would still be running after the given
 // node stops.
-func (c *cluster) majorityWithout(stopped *node) bool {
+func (c *cluster) hasMajorityAfterStop(stopped *node) bool {
 	up := 0
 	for n := range c.members {
 		if n != stopped && n.up() && n.volume.cluster == c {

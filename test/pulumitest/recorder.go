@@ -113,7 +113,7 @@ func (r *Recorder) Call(args pulumi.MockCallArgs) (resource.PropertyMap, error) 
 }
 
 // OfType returns the resources of a type, keyed by name.
-func (r *Recorder) Of(typ string) map[string]Resource {
+func (r *Recorder) OfType(typ string) map[string]Resource {
 	resources := map[string]Resource{}
 	for _, res := range r.Resources {
 		if res.Type == typ {

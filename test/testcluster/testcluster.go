@@ -47,7 +47,7 @@ type Cluster struct {
 }
 
 // BuildAgent builds the agent for use in containers, and returns the path of the binary.
-func Build(t *testing.T) string {
+func BuildAgent(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "agent")
 	build := exec.CommandContext(t.Context(), "go", "build", "-trimpath", "-ldflags=-s -w", "-o", file,
@@ -68,7 +68,7 @@ func New(t *testing.T, image string, nodes int) *Cluster {
 		map[string]string{"image": image, "nodes": strconv.Itoa(nodes), "memoryLimit": "512MiB"})
 	require.NoError(t, err)
 	c := &Cluster{
-		t: t, prefix: prefix, image: image, binary: Build(t), Cluster: cluster,
+		t: t, prefix: prefix, image: image, binary: BuildAgent(t), Cluster: cluster,
 		Secrets: topology.Secrets{AdminPassword: "admin", StatsPassword: "stats",
 			ErlangCookie: "RIG" + hex.EncodeToString(token)},
 	}

@@ -28,22 +28,22 @@ func TestARunningStackMovesToTLS(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:plugins": []string{"rabbitmq_mqtt", "rabbitmq_stomp", "rabbitmq_stream"},
 	})
-	plain := s.MustUp()
-	before := livetest.Connect(t, plain)
-	livetest.WaitHealthyWithin(t, before, settleTimeout)
-	requireProtocols(t, plain, plain)
+	plainOutputs := s.MustUp()
+	plainCluster := livetest.Connect(t, plainOutputs)
+	livetest.WaitHealthyWithin(t, plainCluster, settleTimeout)
+	requireProtocols(t, plainOutputs, plainOutputs)
 
 	var outputs topology.Outputs
-	after := before
+	currentCluster := plainCluster
 	for _, step := range []struct {
 		to string
 		// clients is the connection that carries the traffic during the step. If it is nil, the traffic uses
 		// the endpoints that the previous step produced.
 		clients *cluster.Cluster
-	}{{"optional", before}, {"required", nil}, {"optional", nil}, {"off", before}} {
+	}{{"optional", plainCluster}, {"required", nil}, {"optional", nil}, {"off", plainCluster}} {
 		clients := step.clients
 		if clients == nil {
-			clients = after
+			clients = currentCluster
 		}
 		t.Log("setting warren:tls to", step.to)
 		verdict := underTraffic(t, clients, func() {
@@ -51,10 +51,10 @@ func TestARunningStackMovesToTLS(t *testing.T) {
 			outputs = s.MustUp()
 		})
 		assert.Zero(t, verdict.Lost.Count, step.to)
-		after = livetest.Connect(t, outputs)
-		livetest.WaitHealthyWithin(t, after, settleTimeout)
-		requireProtocols(t, outputs, plain)
-		for name, ports := range plain.ProtocolPorts {
+		currentCluster = livetest.Connect(t, outputs)
+		livetest.WaitHealthyWithin(t, currentCluster, settleTimeout)
+		requireProtocols(t, outputs, plainOutputs)
+		for name, ports := range plainOutputs.ProtocolPorts {
 			_, err := sendGreeting(t, nil, ports[0], greetings(outputs)[name])
 			assert.Equal(t, step.to == "required", err != nil, "%s in plain text: %v", name, err)
 		}

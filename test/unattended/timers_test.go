@@ -114,7 +114,7 @@ func TestTimersAndAlerts(t *testing.T) {
 	eventually(t, "a certificate expiry warning", func() bool {
 		return slices.Contains(hook.notifications(), "CertificateEnds")
 	})
-	eventually(t, "the expiry", func() bool { return c.Greet(t.Context(), c.Nodes()[0]) != nil })
+	eventually(t, "the expiry", func() bool { return c.CheckAMQP(t.Context(), c.Nodes()[0]) != nil })
 	t.Log(runUnit(topology.TaskRenew))
 	livetest.WaitHealthy(t, c)
 	runWarren(t, s, "timers", "--remove")

@@ -56,7 +56,7 @@ func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 	t.Log("during a deployment without changes:", traffic.longestGap())
 	s.SetSecret(passwordsSetting+".app", secrets["the second password"])
 	changed := s.MustUp()
-	renewed := livetest.Connect(t, changed)
+	withNewPassword := livetest.Connect(t, changed)
 	require.NoError(t, wait.Sleep(t.Context(), trafficMargin))
 	t.Log("during the password change:", traffic.longestGap())
 	traffic.stop(t)
@@ -68,11 +68,11 @@ func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 	t.Log("no secret is exposed")
 	secrets["the administrator's password"] = out.Password
 	secrets["the statistics password"] = out.StatsPassword
-	requireHidden(t, s, renewed, secrets)
+	requireHidden(t, s, withNewPassword, secrets)
 
 	t.Log("a user that is no longer in the definitions is removed")
 	require.NoError(t, s.Unset(passwordsSetting))
-	declare(t, renewed, "queues: []", live.Options{Prune: true})
+	declare(t, withNewPassword, "queues: []", live.Options{Prune: true})
 	assert.ErrorIs(t, logIn(t, changed.AMQPURL, changed), amqp.ErrCredentials)
 	s.Destroy()
 	s.AssertNothingLeft()

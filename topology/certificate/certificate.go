@@ -60,16 +60,16 @@ func (p Pair) PEM() string {
 // filterBlocks returns the PEM blocks in text whose type is wanted, encoded as PEM again.
 func filterBlocks(text string, wanted func(kind string) bool) string {
 	var b strings.Builder
-	for _, block := range decode(text) {
+	for _, block := range decodePEM(text) {
 		if wanted(block.Type) {
-			b.WriteString(encode(block.Type, block.Bytes))
+			b.WriteString(encodePEM(block.Type, block.Bytes))
 		}
 	}
 	return b.String()
 }
 
-// decode returns the PEM blocks in a text.
-func decode(text string) []*pem.Block {
+// decodePEM returns the PEM blocks in a text.
+func decodePEM(text string) []*pem.Block {
 	var all []*pem.Block
 	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
 		all = append(all, block)
@@ -77,7 +77,7 @@ func decode(text string) []*pem.Block {
 	return all
 }
 
-func encode(kind string, der []byte) string {
+func encodePEM(kind string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 }
 
@@ -85,7 +85,7 @@ func encode(kind string, der []byte) string {
 // blocks.
 func Parse(text string) ([]*x509.Certificate, error) {
 	var certificates []*x509.Certificate
-	for _, block := range decode(text) {
+	for _, block := range decodePEM(text) {
 		if block.Type != typeCertificate {
 			continue
 		}

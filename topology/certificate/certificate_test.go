@@ -89,20 +89,20 @@ func TestCertificatesAreAccepted(t *testing.T) {
 	assert.Error(t, err)
 	assert.Equal(t, Lifetime, leaf.NotAfter.Sub(leaf.NotBefore))
 
-	other := x509.NewCertPool()
-	require.True(t, other.AppendCertsFromPEM([]byte(newAuthority(t).Certificate)))
-	_, err = leaf.Verify(x509.VerifyOptions{Roots: other, CurrentTime: now})
+	otherRoots := x509.NewCertPool()
+	require.True(t, otherRoots.AppendCertsFromPEM([]byte(newAuthority(t).Certificate)))
+	_, err = leaf.Verify(x509.VerifyOptions{Roots: otherRoots, CurrentTime: now})
 	assert.Error(t, err)
 }
 
 // A newly issued certificate is always valid for more than half a year, unless the CA expires earlier.
 func TestHowLongCertificatesLast(t *testing.T) {
 	a := newAuthority(t)
-	for _, after := range []time.Duration{0, renewalPeriod - time.Second, renewalPeriod, 5*renewalPeriod +
+	for _, caAge := range []time.Duration{0, renewalPeriod - time.Second, renewalPeriod, 5*renewalPeriod +
 		time.Hour} {
-		_, leaf := issue(t, a, rabbit1, "", now.Add(after))
-		assert.Greater(t, leaf.NotAfter.Sub(now.Add(after)), 216*24*time.Hour, after)
-		assert.False(t, leaf.NotBefore.After(now.Add(after)), after)
+		_, leaf := issue(t, a, rabbit1, "", now.Add(caAge))
+		assert.Greater(t, leaf.NotAfter.Sub(now.Add(caAge)), 216*24*time.Hour, caAge)
+		assert.False(t, leaf.NotBefore.After(now.Add(caAge)), caAge)
 	}
 	// A certificate that is issued shortly before the CA expires must not outlive the CA.
 	_, last := issue(t, a, rabbit1, "", now.Add(AuthorityLifetime-time.Hour))
@@ -131,9 +131,9 @@ func TestReadAuthorityRejectsInvalidPairs(t *testing.T) {
 
 func TestCustomCertificates(t *testing.T) {
 	a := newAuthority(t)
-	good, _ := issue(t, a,
+	validPair, _ := issue(t, a,
 		Subject{Name: "rabbit.example.com", Names: []string{"rabbit.example.com", "127.0.0.1"}}, "", now)
-	custom := Custom{Certificate: good.Chain, Key: good.Key, Authority: a.Certificate}
+	custom := Custom{Certificate: validPair.Chain, Key: validPair.Key, Authority: a.Certificate}
 	names := []string{"rabbit.example.com", "127.0.0.1"}
 	assert.Empty(t, custom.Check(names, now))
 	assert.True(t, custom.IsSet())
@@ -155,19 +155,19 @@ func TestCustomCertificates(t *testing.T) {
 			o.Certificate = "MII"
 		}, now, []string{"tlsCertificate contains no certificate"}},
 		"key of another certificate": {func(o *Custom) {
-			o.Key = encode("EC PRIVATE KEY", der)
+			o.Key = encodePEM("EC PRIVATE KEY", der)
 		}, now, []string{"tlsKey does not match the certificate"}},
 		"encrypted key": {func(o *Custom) {
-			o.Key = encode("ENCRYPTED PRIVATE KEY", der)
+			o.Key = encodePEM("ENCRYPTED PRIVATE KEY", der)
 		}, now, []string{"tlsKey is encrypted"}},
 		"different CA": {func(o *Custom) {
 			o.Authority = otherCA.Certificate
 		}, now, []string{"tlsCertificate does not chain"}},
 		"CA certificate is not a CA": {func(o *Custom) {
-			o.Authority = good.Chain
+			o.Authority = validPair.Chain
 		}, now, []string{"tlsCaCertificate contains the certificate of rabbit.example.com, which is not a CA"}},
 		"CA certificate first": {func(o *Custom) {
-			o.Certificate = a.Certificate + good.Chain
+			o.Certificate = a.Certificate + validPair.Chain
 		}, now, []string{"tlsCertificate begins with a CA certificate", "tlsKey does not match"}},
 		"expired": {func(*Custom) {}, now.Add(Lifetime + time.Hour),
 			[]string{"tlsCertificate expired on 2027-12-28"}},
@@ -202,17 +202,17 @@ func TestWeakKeysAreRefused(t *testing.T) {
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{SerialNumber: big.NewInt(1)},
 		&x509.Certificate{}, key.Public(), key)
 	require.NoError(t, err)
-	weak := Custom{Certificate: encode(typeCertificate, der)}.Check(nil, now)
-	assert.True(t, slices.ContainsFunc(weak, func(m topology.Problem) bool {
+	problems := Custom{Certificate: encodePEM(typeCertificate, der)}.Check(nil, now)
+	assert.True(t, slices.ContainsFunc(problems, func(m topology.Problem) bool {
 		return m.Description == "has a 1024-bit key, which HAProxy and clients reject"
-	}), "%v", weak)
+	}), "%v", problems)
 }
 
 func TestPEMContainsOnlyTheKeyAndCertificates(t *testing.T) {
 	pair, err := NewAuthority("dev", now)
 	require.NoError(t, err)
 	assert.Equal(t, pair.Key+pair.Chain, pair.PEM())
-	padded := Pair{Key: encode("EC PARAMETERS", []byte{1}) + "\n\n" + pair.Key + "\n",
+	padded := Pair{Key: encodePEM("EC PARAMETERS", []byte{1}) + "\n\n" + pair.Key + "\n",
 		Chain: "subject=x\n\n" + pair.Chain + "\n\n"}
 	assert.Equal(t, pair.PEM(), padded.PEM())
 }
@@ -248,11 +248,11 @@ func TestCertificatesAreRenewedLongBeforeTheWarning(t *testing.T) {
 
 func TestWarningsAreRelativeToTheLifetime(t *testing.T) {
 	const day = 24 * time.Hour
-	for lifetime, before := range map[time.Duration]time.Duration{
+	for lifetime, warningPeriod := range map[time.Duration]time.Duration{
 		5 * day: day, 90 * day: 18 * day, Lifetime: 30 * day,
 	} {
 		chain := []*x509.Certificate{{NotBefore: now, NotAfter: now.Add(lifetime)}}
-		assert.Equal(t, now.Add(lifetime-before), WarningTime(chain), lifetime)
+		assert.Equal(t, now.Add(lifetime-warningPeriod), WarningTime(chain), lifetime)
 	}
 }
 
@@ -274,6 +274,6 @@ func TestAChainMustEndAtARoot(t *testing.T) {
 	require.NoError(t, err)
 	leaf, _ := issue(t, intermediate, rabbit1, "", now)
 
-	own := Custom{Certificate: leaf.Chain, Key: leaf.Key, Authority: intermediate.Certificate}
-	require.ErrorContains(t, own.Check(rabbit1.Names, now).Err(), "no self-signed root certificate")
+	custom := Custom{Certificate: leaf.Chain, Key: leaf.Key, Authority: intermediate.Certificate}
+	require.ErrorContains(t, custom.Check(rabbit1.Names, now).Err(), "no self-signed root certificate")
 }

@@ -155,7 +155,7 @@ func (custom Custom) readKey(add reportFunc) crypto.Signer {
 // parseKey returns the private key in a PEM text. Its errors never quote the text, and are worded to follow
 // the name of a setting.
 func parseKey(text string) (crypto.Signer, error) {
-	for _, block := range decode(text) {
+	for _, block := range decodePEM(text) {
 		if strings.Contains(block.Type, "ENCRYPTED") || block.Headers["DEK-Info"] != "" {
 			return nil, errors.New("is encrypted with a passphrase")
 		}

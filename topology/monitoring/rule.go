@@ -124,7 +124,7 @@ func RuleGroup(stack string) string { return "warren-" + stack }
 
 // RuleFile renders the given alerts as a Prometheus rule file.
 func RuleFile(stack string, rules []Rule) string {
-	return renderYAML(ruleFile{[]ruleGroup{groupOf(stack, rules)}})
+	return renderYAML(ruleFile{[]ruleGroup{ruleGroupOf(stack, rules)}})
 }
 
 // Watchdog is the name of an alert that always fires. It is meant for an external service (a dead man's
@@ -138,11 +138,11 @@ func OwnRuleFile(s Stack) string {
 		Alert: Watchdog, Expr: "vector(1)", Labels: map[string]string{LabelSeverity: "none"},
 		Annotations: map[string]string{AnnotationSummary: "This alert always fires, to show that alerting works."},
 	}}}
-	return renderYAML(ruleFile{[]ruleGroup{groupOf(s.Name, Rules(s)), watchdog}})
+	return renderYAML(ruleFile{[]ruleGroup{ruleGroupOf(s.Name, Rules(s)), watchdog}})
 }
 
 // ruleGroupOf converts a stack's alerts to a Prometheus rule group.
-func groupOf(stack string, rules []Rule) ruleGroup {
+func ruleGroupOf(stack string, rules []Rule) ruleGroup {
 	group := ruleGroup{Name: RuleGroup(stack), Interval: formatDuration(scrapeInterval)}
 	for _, r := range rules {
 		labels := map[string]string{LabelSeverity: string(r.Severity), LabelStack: stack}

@@ -61,8 +61,8 @@ var promtool = func(t *testing.T) func(dir string, args ...string) (string, erro
 	}
 }
 
-// ruleTests converts scenarios to a promtool test file. The result is JSON, which is also valid YAML.
-func ruleTests(t *testing.T, selected []scenario) []byte {
+// promtoolTestFile converts scenarios to a promtool test file. The result is JSON, which is also valid YAML.
+func promtoolTestFile(t *testing.T, selected []scenario) []byte {
 	t.Helper()
 	type sample struct {
 		Labels string `json:"labels"`
@@ -113,7 +113,7 @@ func runScenarios(t *testing.T, rules []Rule, selected []scenario) (string, erro
 	// The user that runs promtool in a container must be able to read the directory.
 	require.NoError(t, os.Chmod(dir, 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "rules.yml"), []byte(RuleFile("test", rules)), 0o644))
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "test.yml"), ruleTests(t, selected), 0o644))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "test.yml"), promtoolTestFile(t, selected), 0o644))
 	return tool(dir, "test", "rules", "test.yml")
 }
 

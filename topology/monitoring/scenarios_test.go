@@ -23,10 +23,10 @@ type scenario struct {
 
 // The number of samples in a period. Scrapes are five seconds apart.
 const (
-	for1min  = 12
-	for2min  = 2 * for1min
-	for10min = 10 * for1min
-	for1h    = 60 * for1min
+	samplesIn1Min  = 12
+	samplesIn2Min  = 2 * samplesIn1Min
+	samplesIn10Min = 10 * samplesIn1Min
+	samplesIn1Hour = 60 * samplesIn1Min
 )
 
 // nodeNames lists the nodes of the stack in the scenarios.
@@ -103,12 +103,12 @@ var virtualAddressUp = agentSeries("warren_virtual_address_answers", "rabbit1", 
 
 // always extends a value to an hour and twenty minutes of samples, which is longer than any scenario. The
 // value is either a constant such as "3", or a start and an increment per scrape such as "0+5".
-func always(value string) string { return value + "x" + fmt.Sprint(for1h+2*for10min) }
+func always(value string) string { return value + "x" + fmt.Sprint(samplesIn1Hour+2*samplesIn10Min) }
 
 // stepAfterOneMinute returns samples that have one value for the first minute, and another value from then
 // on.
 func stepAfterOneMinute(before, after string) string {
-	return fmt.Sprintf("%sx%d %s", before, for1min-1, always(after))
+	return fmt.Sprintf("%sx%d %s", before, samplesIn1Min-1, always(after))
 }
 
 // healthySeries returns the metrics of a healthy three-node stack that handles 100 messages per second.
@@ -172,7 +172,7 @@ func onEveryNode(metric, labels, values string) map[string]string {
 // number of samples.
 func nodesDown(samples int, nodes ...string) map[string]string {
 	// outageFormat produces samples from two arguments: the normal value, and the value during the outage.
-	outageFormat := fmt.Sprintf("%sx%d %sx%d %s", "%[1]s", for1min-1, "%[2]s", samples-1, always("%[1]s"))
+	outageFormat := fmt.Sprintf("%sx%d %sx%d %s", "%[1]s", samplesIn1Min-1, "%[2]s", samples-1, always("%[1]s"))
 	changes := map[string]string{activeServers: fmt.Sprintf(outageFormat, "3", fmt.Sprint(3-len(nodes)))}
 	for _, node := range nodes {
 		changes[nodeSeries("up", node, "")] = fmt.Sprintf(outageFormat, "1", "0")
@@ -180,8 +180,8 @@ func nodesDown(samples int, nodes ...string) map[string]string {
 		changes[serverUp(node)] = fmt.Sprintf(outageFormat, "1", "0")
 		for _, peer := range nodeNames {
 			if peer != node {
-				changes[linkState(node, peer)] = fmt.Sprintf("3x%d _x%d %s", for1min-1, samples, always("3"))
-				changes[linkState(peer, node)] = fmt.Sprintf("3x%d _x%d %s", for1min-1, samples, always("3"))
+				changes[linkState(node, peer)] = fmt.Sprintf("3x%d _x%d %s", samplesIn1Min-1, samples, always("3"))
+				changes[linkState(peer, node)] = fmt.Sprintf("3x%d _x%d %s", samplesIn1Min-1, samples, always("3"))
 			}
 		}
 	}
@@ -196,19 +196,19 @@ var scenarios = []scenario{
 	},
 	{
 		name:       "a node restarts",
-		changes:    nodesDown(for2min-3, "rabbit2"),
+		changes:    nodesDown(samplesIn2Min-3, "rabbit2"),
 		firing:     map[time.Duration][]string{2 * time.Minute: nil, 3 * time.Minute: nil, 5 * time.Minute: nil},
 		nearMisses: []string{"NodeDown", "ServerDown", "NodesSeparated"},
 	},
 	{
 		name:       "a node stops",
-		changes:    nodesDown(for1h, "rabbit2"),
+		changes:    nodesDown(samplesIn1Hour, "rabbit2"),
 		firing:     map[time.Duration][]string{2 * time.Minute: nil, 3*time.Minute + 15*time.Second: {"NodeDown"}},
 		nearMisses: []string{"QueuesNotRead"},
 	},
 	{
 		name:    "two nodes stop",
-		changes: nodesDown(for1h, "rabbit1", "rabbit3"),
+		changes: nodesDown(samplesIn1Hour, "rabbit1", "rabbit3"),
 		firing: map[time.Duration][]string{
 			time.Minute + 10*time.Second: nil, time.Minute + 30*time.Second: {"NoMajority"},
 			4 * time.Minute: {"NoMajority", "NodeDown"},
@@ -216,7 +216,7 @@ var scenarios = []scenario{
 	},
 	{
 		name:    "all nodes stop, and the load balancer has no servers",
-		changes: nodesDown(for1h, nodeNames...),
+		changes: nodesDown(samplesIn1Hour, nodeNames...),
 		firing: map[time.Duration][]string{
 			time.Minute + 10*time.Second: nil, time.Minute + 30*time.Second: {"NoMajority", "NoServers"},
 		},
@@ -238,8 +238,8 @@ var scenarios = []scenario{
 	{
 		name: "two nodes are cut off from each other for a moment",
 		changes: map[string]string{
-			linkState("rabbit1", "rabbit2"): fmt.Sprintf("3x%d _ _ %s", for1min, always("3")),
-			linkState("rabbit2", "rabbit1"): fmt.Sprintf("3x%d _ _ %s", for1min, always("3")),
+			linkState("rabbit1", "rabbit2"): fmt.Sprintf("3x%d _ _ %s", samplesIn1Min, always("3")),
+			linkState("rabbit2", "rabbit1"): fmt.Sprintf("3x%d _ _ %s", samplesIn1Min, always("3")),
 		},
 		firing: map[time.Duration][]string{time.Minute + 10*time.Second: nil, time.Minute +
 			25*time.Second: nil},
@@ -274,7 +274,7 @@ var scenarios = []scenario{
 		name: "a disk with 50 GB free fills up by 3 GB per hour",
 		changes: map[string]string{
 			nodeSeries("rabbitmq_disk_space_available_bytes", "rabbit1", ""): fmt.Sprintf("50000000000-4166666x%d",
-				for1h+2*for10min),
+				samplesIn1Hour+2*samplesIn10Min),
 		},
 		firing: map[time.Duration][]string{
 			20 * time.Minute: nil, 35 * time.Minute: nil, 50 * time.Minute: {"DiskFillsUp"},
@@ -284,7 +284,7 @@ var scenarios = []scenario{
 		name: "a disk with 50 GB free fills up by only 1 GB per hour",
 		changes: map[string]string{
 			nodeSeries("rabbitmq_disk_space_available_bytes", "rabbit1", ""): fmt.Sprintf("50000000000-1388888x%d",
-				for1h+2*for10min),
+				samplesIn1Hour+2*samplesIn10Min),
 		},
 		firing:     map[time.Duration][]string{50 * time.Minute: nil},
 		nearMisses: []string{"DiskFillsUp"},
@@ -294,7 +294,7 @@ var scenarios = []scenario{
 		changes: map[string]string{
 			nodeSeries("rabbitmq_disk_space_available_bytes", "rabbit1",
 				""): fmt.Sprintf("50000000000x%d 45000000000x%d",
-				for1h/2, for1h/2+2*for10min),
+				samplesIn1Hour/2, samplesIn1Hour/2+2*samplesIn10Min),
 		},
 		firing:     map[time.Duration][]string{50 * time.Minute: nil, time.Hour: nil},
 		nearMisses: []string{"DiskFillsUp"},
@@ -336,7 +336,7 @@ var scenarios = []scenario{
 	{
 		name: "a single observation catches an election",
 		changes: map[string]string{
-			agentSeries("warren_queues_without_leader", "rabbit1", ""): fmt.Sprintf("0x%d 2x3 %s", for1min-1,
+			agentSeries("warren_queues_without_leader", "rabbit1", ""): fmt.Sprintf("0x%d 2x3 %s", samplesIn1Min-1,
 				always("0")),
 		},
 		firing: map[time.Duration][]string{
@@ -390,7 +390,7 @@ var scenarios = []scenario{
 	},
 	{
 		name: "a node is down with its replicas",
-		changes: merge(nodesDown(for1h, "rabbit2"), map[string]string{
+		changes: merge(nodesDown(samplesIn1Hour, "rabbit2"), map[string]string{
 			agentSeries("warren_queues_with_offline_replicas", "rabbit1", ""): stepAfterOneMinute("0", "4"),
 		}),
 		firing:     map[time.Duration][]string{4 * time.Minute: {"NodeDown"}},
@@ -472,8 +472,9 @@ var scenarios = []scenario{
 		nearMisses: []string{"ConsumersGone"},
 	},
 	{
-		name:    "the number of unacknowledged messages grows",
-		changes: onEveryNode("rabbitmq_queue_messages_unacked", "", fmt.Sprintf("20x%d 20+10x%d", for10min, for1h)),
+		name: "the number of unacknowledged messages grows",
+		changes: onEveryNode("rabbitmq_queue_messages_unacked", "",
+			fmt.Sprintf("20x%d 20+10x%d", samplesIn10Min, samplesIn1Hour)),
 		firing: map[time.Duration][]string{
 			10 * time.Minute: nil, 15 * time.Minute: nil, 25 * time.Minute: {"UnacknowledgedGrows"},
 			45 * time.Minute: {"UnacknowledgedGrows"},
@@ -533,8 +534,9 @@ var scenarios = []scenario{
 	{
 		name: "a queue has no leader, and another agent takes over",
 		changes: map[string]string{
-			agentSeries("warren_queues_without_leader", "rabbit1", ""): fmt.Sprintf("1x%d stale", for1min-1),
-			agentSeries("warren_queues_without_leader", "rabbit2", ""): fmt.Sprintf("_x%d %s", for1min, always("1")),
+			agentSeries("warren_queues_without_leader", "rabbit1", ""): fmt.Sprintf("1x%d stale", samplesIn1Min-1),
+			agentSeries("warren_queues_without_leader", "rabbit2", ""): fmt.Sprintf("_x%d %s", samplesIn1Min,
+				always("1")),
 		},
 		firing: map[time.Duration][]string{time.Minute + 10*time.Second: {"QueueWithoutLeader"}},
 	},
@@ -564,7 +566,7 @@ var scenarios = []scenario{
 	},
 	{
 		name:    "a rule cannot be evaluated",
-		changes: map[string]string{ruleFailures: fmt.Sprintf("0x%d 0+1x%d", for1min-1, for1h)},
+		changes: map[string]string{ruleFailures: fmt.Sprintf("0x%d 0+1x%d", samplesIn1Min-1, samplesIn1Hour)},
 		firing: map[time.Duration][]string{
 			time.Minute + 5*time.Second: nil, time.Minute + 40*time.Second: {"RulesFail"},
 		},
@@ -577,8 +579,9 @@ var scenarios = []scenario{
 		},
 	},
 	{
-		name:       "the other Prometheus is replaced",
-		changes:    map[string]string{prometheusUp: fmt.Sprintf("1x%d 0x%d %s", for1min-1, for1min, always("1"))},
+		name: "the other Prometheus is replaced",
+		changes: map[string]string{prometheusUp: fmt.Sprintf("1x%d 0x%d %s", samplesIn1Min-1, samplesIn1Min,
+			always("1"))},
 		firing:     map[time.Duration][]string{2 * time.Minute: nil, 4 * time.Minute: nil},
 		nearMisses: []string{"PrometheusDown"},
 	},
@@ -590,7 +593,7 @@ var scenarios = []scenario{
 	{
 		name: "a burst is consumed within two minutes",
 		changes: map[string]string{
-			queueSeries("messages"): fmt.Sprintf("3x%d 5000x%d %s", for1min-1, 2*for1min, always("3")),
+			queueSeries("messages"): fmt.Sprintf("3x%d 5000x%d %s", samplesIn1Min-1, 2*samplesIn1Min, always("3")),
 		},
 		firing:     map[time.Duration][]string{2 * time.Minute: nil, 7 * time.Minute: nil},
 		nearMisses: []string{"QueueBacklog"},
@@ -605,7 +608,7 @@ var scenarios = []scenario{
 	{
 		name: "Alertmanager is replaced",
 		changes: map[string]string{
-			alertmanagerUp: fmt.Sprintf("1x%d 0x%d %s", for1min-1, for1min, always("1")),
+			alertmanagerUp: fmt.Sprintf("1x%d 0x%d %s", samplesIn1Min-1, samplesIn1Min, always("1")),
 		},
 		firing:     map[time.Duration][]string{2 * time.Minute: nil, 4 * time.Minute: nil},
 		nearMisses: []string{"AlertmanagerDown"},

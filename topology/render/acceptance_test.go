@@ -67,8 +67,8 @@ func TestHAProxyRejectsABrokenFile(t *testing.T) {
 	require.NoError(t, err)
 	broken := bytes.ReplaceAll(conf, []byte("balance leastconn"), []byte("balance fairly"))
 	assert.ErrorContains(t, docker.checkHAProxyConf(t, broken), "balance only supports")
-	warned := bytes.ReplaceAll(conf, []byte("    timeout client 20d\n"), nil)
-	assert.ErrorContains(t, docker.checkHAProxyConf(t, warned), "missing timeouts",
+	withoutTimeout := bytes.ReplaceAll(conf, []byte("    timeout client 20d\n"), nil)
+	assert.ErrorContains(t, docker.checkHAProxyConf(t, withoutTimeout), "missing timeouts",
 		"warnings must be treated as errors")
 }
 
@@ -84,7 +84,7 @@ func TestNodesBootWithTheGoldenFiles(t *testing.T) {
 		t.Run(v.name, func(t *testing.T) {
 			t.Parallel()
 			dir := filepath.Join("testdata", v.name)
-			node, err := docker.bootNode(t, image, cluster, readAll(t, dir))
+			node, err := docker.bootNode(t, image, cluster, readGoldenFiles(t, dir))
 			require.NoError(t, err)
 
 			// Create the administrator through the management API, as a join job does.
@@ -105,7 +105,7 @@ func TestNodesRefuseABrokenFile(t *testing.T) {
 	docker := newDocker(t)
 	cluster, err := stackconfig.New("test", topology.Config{RabbitMQConf: "no_such_key = 1"})
 	require.NoError(t, err)
-	files := readAll(t, filepath.Join("testdata", "series-4.3"))
+	files := readGoldenFiles(t, filepath.Join("testdata", "series-4.3"))
 	files["rabbitmq.conf"] = []byte(render.RabbitMQConf(cluster, cluster.Nodes[0]))
 	_, err = docker.bootNode(t, imageOfSeries[cluster.Series], cluster, files)
 	assert.ErrorContains(t, err, "no_such_key")
@@ -121,7 +121,7 @@ func TestNodesApplyTheRenderedLimits(t *testing.T) {
 			config := topology.Config{Image: image, MemoryHighWatermark: 1, DiskFreeLimit: "1.5GB"}
 			cluster, err := stackconfig.New("test", config)
 			require.NoError(t, err)
-			node, err := docker.bootNode(t, image, cluster, filesOf(t, cluster))
+			node, err := docker.bootNode(t, image, cluster, renderNodeFiles(t, cluster))
 			require.NoError(t, err)
 			const limits = `{vm_memory_monitor:get_vm_memory_high_watermark(), ` +
 				`vm_memory_monitor:get_memory_limit(), rabbit_disk_monitor:get_disk_free_limit()}.`
@@ -143,12 +143,12 @@ func TestNodesRejectUnformattedWatermarks(t *testing.T) {
 			t.Parallel()
 			cluster, err := stackconfig.New("test", topology.Config{Image: image, MemoryHighWatermark: 1})
 			require.NoError(t, err)
-			for _, written := range []string{"1", "1e-05"} {
-				files := filesOf(t, cluster)
+			for _, watermark := range []string{"1", "1e-05"} {
+				files := renderNodeFiles(t, cluster)
 				files["rabbitmq.conf"] = bytes.ReplaceAll(files["rabbitmq.conf"],
-					[]byte(".relative = 1.0"), []byte(".relative = "+written))
+					[]byte(".relative = 1.0"), []byte(".relative = "+watermark))
 				_, err = docker.bootNode(t, image, cluster, files)
-				assert.ErrorContains(t, err, "vm_memory_high_watermark", written)
+				assert.ErrorContains(t, err, "vm_memory_high_watermark", watermark)
 			}
 		})
 	}
@@ -273,7 +273,7 @@ func (d dockerEngine) bootNode(
 		},
 	}, &container.HostConfig{ExtraHosts: peers}, upload)
 
-	started := func(context.Context) error {
+	checkStarted := func(context.Context) error {
 		logs := d.logs(t, id)
 		if strings.Contains(logs, startupMessage) {
 			return nil
@@ -287,7 +287,8 @@ func (d dockerEngine) bootNode(
 		}
 		return errors.New(logs)
 	}
-	if err := wait.Within(t.Context(), bootDeadline, time.Second, "the node to start", started); err != nil {
+	if err := wait.Within(t.Context(), bootDeadline, time.Second, "the node to start",
+		checkStarted); err != nil {
 		return nil, err
 	}
 	return &bootedNode{d, id}, nil
@@ -345,7 +346,7 @@ type bootedNode struct {
 // node on a busy machine.
 func (n *bootedNode) eval(t *testing.T, expression string) (answer string) {
 	t.Helper()
-	reached := func(context.Context) error {
+	tryEval := func(context.Context) error {
 		answer = n.run(t, "rabbitmqctl", "--quiet", "eval", expression)
 		// The error text has no spaces, because run removes all white space from the output.
 		if strings.Contains(answer, "unabletoperformanoperationonnode") {
@@ -353,7 +354,7 @@ func (n *bootedNode) eval(t *testing.T, expression string) (answer string) {
 		}
 		return nil
 	}
-	require.NoError(t, wait.Within(t.Context(), bootDeadline, time.Second, "the node to respond", reached))
+	require.NoError(t, wait.Within(t.Context(), bootDeadline, time.Second, "the node to respond", tryEval))
 	return answer
 }
 
@@ -377,8 +378,8 @@ func (n *bootedNode) run(t *testing.T, command ...string) string {
 	return strings.Join(strings.Fields(result.Output()), "")
 }
 
-// filesOf renders the files of the first node of a cluster.
-func filesOf(t *testing.T, c *topology.Cluster) map[string][]byte {
+// renderNodeFiles renders the files of the first node of a cluster.
+func renderNodeFiles(t *testing.T, c *topology.Cluster) map[string][]byte {
 	t.Helper()
 	files := map[string][]byte{}
 	for name, text := range renderAll(t, c) {
@@ -388,7 +389,7 @@ func filesOf(t *testing.T, c *topology.Cluster) map[string][]byte {
 }
 
 // readGoldenFiles returns the contents of all files in a directory, by file name.
-func readAll(t *testing.T, dir string) map[string][]byte {
+func readGoldenFiles(t *testing.T, dir string) map[string][]byte {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
 	require.NoError(t, err)

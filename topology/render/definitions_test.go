@@ -48,12 +48,12 @@ func TestDefinitionsContainOnlyManagedUsers(t *testing.T) {
 	require.NoError(t, err)
 	bootText, err := render.Definitions(sampleSecrets)
 	require.NoError(t, err)
-	nodes := parseDefinitions(t, bootText)
+	boot := parseDefinitions(t, bootText)
 	administratorText, err := render.Administrator(c, sampleSecrets)
 	require.NoError(t, err)
 	administrator := parseDefinitions(t, administratorText)
 
-	require.Len(t, nodes.Users, 1, "there must be no guest or any other additional user")
+	require.Len(t, boot.Users, 1, "there must be no guest or any other additional user")
 	require.Len(t, administrator.Users, 1)
 	var names []string
 	for i, want := range []struct {
@@ -64,7 +64,7 @@ func TestDefinitionsContainOnlyManagedUsers(t *testing.T) {
 			[]string{"administrator", "warren", sampleSecrets.PasswordTag("operator")}},
 		{"warren-agent", sampleSecrets.AgentPassword(), []string{"administrator", "warren"}},
 	} {
-		user := append(administrator.Users, nodes.Users...)[i]
+		user := append(administrator.Users, boot.Users...)[i]
 		names = append(names, user.Name)
 		assert.Equal(t, want.name, user.Name)
 		assert.Equal(t, want.tags, user.Tags)
@@ -72,12 +72,12 @@ func TestDefinitionsContainOnlyManagedUsers(t *testing.T) {
 		assert.NotContains(t, bootText+administratorText, want.password)
 	}
 	assert.Equal(t, c.ManagedUsers(), names)
-	full := func(user string) []render.PermissionDefinition {
+	fullPermissions := func(user string) []render.PermissionDefinition {
 		return []render.PermissionDefinition{{User: user, VHost: "/", Configure: ".*", Write: ".*", Read: ".*"}}
 	}
-	assert.Equal(t, full("warren-agent"), nodes.Permissions)
-	assert.Equal(t, full("operator"), administrator.Permissions)
-	assert.Equal(t, []render.VHostDefinition{{Name: "/"}}, nodes.VHosts)
+	assert.Equal(t, fullPermissions("warren-agent"), boot.Permissions)
+	assert.Equal(t, fullPermissions("operator"), administrator.Permissions)
+	assert.Equal(t, []render.VHostDefinition{{Name: "/"}}, boot.VHosts)
 }
 
 // The tag must change when the username or password changes, and only then, so that an unchanged

@@ -24,8 +24,8 @@ func TestPausesAreNotTreatedAsFailures(t *testing.T) {
 			assert.Zero(t, d.NetTickTime%time.Second, "%s: net_ticktime is in whole seconds", mode)
 		}
 		// timeToMarkDown is how long HAProxy takes to mark a server as down if every check times out.
-		paused := time.Duration(d.Fall)*d.CheckTimeout + time.Duration(d.Fall-1)*d.FastInterval
-		assert.Greater(t, paused, longestPause+time.Second,
+		timeToMarkDown := time.Duration(d.Fall)*d.CheckTimeout + time.Duration(d.Fall-1)*d.FastInterval
+		assert.Greater(t, timeToMarkDown, longestPause+time.Second,
 			"%s: HAProxy's checks must outlast the pause by a margin", mode)
 	}
 }

@@ -148,10 +148,11 @@ func TestRenderedFilesAreTheGoldenOnes(t *testing.T) {
 // the node's data.
 func TestRAMNodeJoinsAsRAMNode(t *testing.T) {
 	c := &topology.Cluster{Series: topology.Series{Major: 3, Minor: 10}}
-	for nodeType, joins := range map[topology.NodeType]bool{topology.RAM: true, topology.Disc: false} {
+	for nodeType, wantRAM := range map[topology.NodeType]bool{topology.RAM: true, topology.Disc: false} {
 		node := topology.Node{Name: "a", Type: nodeType}
 		c.Nodes = []topology.Node{node}
-		assert.Equal(t, joins, strings.Contains(render.RabbitMQConf(c, node), "cluster_formation.node_type = ram"))
+		assert.Equal(t, wantRAM,
+			strings.Contains(render.RabbitMQConf(c, node), "cluster_formation.node_type = ram"))
 	}
 }
 

@@ -45,21 +45,21 @@ func TestHealthChecksDoNotUseTheManagementAPI(t *testing.T) {
 // With TLS, HAProxy serves its metrics only over TLS. It listens on the plain-text metrics port only if the
 // stack has a virtual address, because keepalived's health check needs that port.
 func TestMetricsOfHAProxyOverTLS(t *testing.T) {
-	metrics := func(config topology.Config) string {
+	metricsSection := func(config topology.Config) string {
 		c, err := stackconfig.New("dev", config)
 		require.NoError(t, err)
 		_, text, found := strings.Cut(render.HAProxyConf(c.Balancers()[0], sampleSecrets), "\nlisten metrics\n")
 		require.True(t, found)
 		return text
 	}
-	const plain = "    bind :8405\n"
-	assert.Contains(t, metrics(topology.Config{}), plain)
-	assert.NotContains(t, metrics(topology.Config{TLS: topology.TLSOptional}), plain)
-	virtual := metrics(topology.Config{
+	const plainTextBind = "    bind :8405\n"
+	assert.Contains(t, metricsSection(topology.Config{}), plainTextBind)
+	assert.NotContains(t, metricsSection(topology.Config{TLS: topology.TLSOptional}), plainTextBind)
+	withVirtualAddress := metricsSection(topology.Config{
 		TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99",
 	})
-	assert.Contains(t, virtual, plain)
-	assert.Contains(t, virtual, "prometheus-exporter if { path /metrics } { ssl_fc }\n")
+	assert.Contains(t, withVirtualAddress, plainTextBind)
+	assert.Contains(t, withVirtualAddress, "prometheus-exporter if { path /metrics } { ssl_fc }\n")
 }
 
 // If TLS is required, all traffic between a load balancer and the nodes on other hosts must use TLS.

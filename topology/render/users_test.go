@@ -16,7 +16,7 @@ import (
 // deleted. It must not report users that Warren did not create, or users that Warren still manages.
 func TestPreviousAdministratorIsStale(t *testing.T) {
 	// tagsByUser simulates the users of a cluster. It starts with two users that Warren did not create.
-	tags := map[string][]string{"somebody": {"administrator"}, "app": {}}
+	tagsByUser := map[string][]string{"somebody": {"administrator"}, "app": {}}
 	for _, username := range []string{"admin", "operator"} { // Deploy two configurations in turn.
 		c, err := stackconfig.New("dev", topology.Config{Username: username})
 		require.NoError(t, err)
@@ -25,15 +25,16 @@ func TestPreviousAdministratorIsStale(t *testing.T) {
 		var d render.DefinitionsFile
 		require.NoError(t, json.Unmarshal([]byte(text), &d))
 		for _, user := range d.Users { // Simulate the import.
-			tags[user.Name] = user.Tags
+			tagsByUser[user.Name] = user.Tags
 		}
 		if username == "admin" {
-			assert.Empty(t, topology.StaleUsers(c.ManagedUsers(), tags))
+			assert.Empty(t, topology.StaleUsers(c.ManagedUsers(), tagsByUser))
 			continue
 		}
-		assert.Equal(t, []string{"admin"}, topology.StaleUsers(c.ManagedUsers(), tags))
+		assert.Equal(t, []string{"admin"}, topology.StaleUsers(c.ManagedUsers(), tagsByUser))
 
-		tags["admin"] = []string{"administrator"}
-		assert.Empty(t, topology.StaleUsers(c.ManagedUsers(), tags), "a user without Warren's tag must be kept")
+		tagsByUser["admin"] = []string{"administrator"}
+		assert.Empty(t, topology.StaleUsers(c.ManagedUsers(), tagsByUser),
+			"a user without Warren's tag must be kept")
 	}
 }

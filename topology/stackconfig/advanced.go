@@ -12,12 +12,12 @@ var (
 	// applicationPattern matches the name of an Erlang application.
 	applicationPattern = regexp.MustCompile(`^[a-z][a-z0-9_]*$`)
 	// termKeyPattern matches the key of a {key, value} tuple at any depth.
-	termKey = regexp.MustCompile(`\{\s*([a-z][A-Za-z0-9_]*)\s*,`)
+	termKeyPattern = regexp.MustCompile(`\{\s*([a-z][A-Za-z0-9_]*)\s*,`)
 	// quotedKeyPattern matches a quoted atom that would also be valid without quotes.
-	quotedKey = regexp.MustCompile(`^'[a-z][A-Za-z0-9_]*'$`)
+	quotedKeyPattern = regexp.MustCompile(`^'[a-z][A-Za-z0-9_]*'$`)
 	// literalOrCommentPattern matches Erlang strings, quoted atoms and comments, which must not be searched
 	// for keys.
-	erlangText = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|%[^\n]*`)
+	literalOrCommentPattern = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|%[^\n]*`)
 )
 
 // checkAdvancedConfig validates the operator's advanced.config settings as far as possible without Erlang.
@@ -31,11 +31,11 @@ func checkAdvancedConfig(c checker, config map[string]string) {
 				"use the name of an Erlang application, such as rabbit or rabbitmq_auth_backend_ldap")
 			continue
 		}
-		stripped := strings.TrimSpace(erlangText.ReplaceAllStringFunc(terms, func(text string) string {
+		stripped := strings.TrimSpace(literalOrCommentPattern.ReplaceAllStringFunc(terms, func(text string) string {
 			switch {
 			case strings.HasPrefix(text, "%"):
 				return ""
-			case quotedKey.MatchString(text): // The quotes make no difference to Erlang.
+			case quotedKeyPattern.MatchString(text): // The quotes make no difference to Erlang.
 				return strings.Trim(text, "'")
 			}
 			return "x"
@@ -45,7 +45,7 @@ func checkAdvancedConfig(c checker, config map[string]string) {
 				"write Erlang terms separated by commas, such as {key, value}, {other, [1, 2]}")
 			continue
 		}
-		for _, match := range termKey.FindAllStringSubmatch(stripped, -1) {
+		for _, match := range termKeyPattern.FindAllStringSubmatch(stripped, -1) {
 			if r, reserved := reservedTerm(application, match[1]); reserved {
 				c.field(application).add("sets "+match[1]+", which "+r.effect, r.advice())
 			}

@@ -32,7 +32,7 @@ func Decode(raw map[string]string) (topology.Config, topology.Problems) {
 			_, name, _ := strings.Cut(key, ":")
 			problems.Add(name, "is written as "+strconv.Quote(key), "begin the key with "+strconv.Quote(Namespace))
 		case !known:
-			c.unknownKey(key, fields)
+			c.reportUnknownKey(key, fields)
 		case !field.IsValid(): // The setting is a secret.
 		case field.Kind() == reflect.String: // Pulumi stores strings without JSON quotes.
 			field.SetString(raw[key])
@@ -44,7 +44,7 @@ func Decode(raw map[string]string) (topology.Config, topology.Problems) {
 }
 
 // reportUnknownKey reports that name is not one of the keys of fields, and suggests a similar key.
-func (c checker) unknownKey(name string, fields map[string]reflect.Value) {
+func (c checker) reportUnknownKey(name string, fields map[string]reflect.Value) {
 	c.add("is an unknown key", "remove it"+suggest.DidYouMean(name, slices.Sorted(maps.Keys(fields))))
 }
 
@@ -160,7 +160,7 @@ func decodeStruct(c checker, text string, value reflect.Value) {
 		if field, known := fields[name]; known {
 			decodeValue(c.field(name), string(entries[name]), field)
 		} else {
-			c.field(name).unknownKey(name, fields)
+			c.field(name).reportUnknownKey(name, fields)
 		}
 	}
 }

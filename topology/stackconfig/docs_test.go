@@ -15,7 +15,7 @@ import (
 )
 
 // stackFileExample matches a YAML code block in Markdown that shows a stack's configuration file.
-var yamlBlock = regexp.MustCompile("(?ms)^```yaml\n(config:\n.*?)^```")
+var stackFileExample = regexp.MustCompile("(?ms)^```yaml\n(config:\n.*?)^```")
 
 // Readers must be able to copy the Pulumi.<stack>.yaml examples from the documentation unchanged.
 func TestExamplesInTheDocumentationAreValid(t *testing.T) {
@@ -26,7 +26,7 @@ func TestExamplesInTheDocumentationAreValid(t *testing.T) {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		hosts := ""
-		for _, block := range yamlBlock.FindAllStringSubmatch(string(text), -1) {
+		for _, block := range stackFileExample.FindAllStringSubmatch(string(text), -1) {
 			examples++
 			raw := rawConfig(t, block[1])
 			if raw["hosts"] != "" {

@@ -75,13 +75,13 @@ func TestOutputsOfHosts(t *testing.T) {
 }
 
 func TestInvalidHostsAreReported(t *testing.T) {
-	three := hostsWith(func(*topology.Host) {})
+	threeHosts := hostsWith(func(*topology.Host) {})
 	// nodesPinnedTo returns three nodes as JSON, of which the first two are pinned to the given hosts. An
 	// empty host name leaves the node unpinned.
-	pin := func(first, second string) string {
+	nodesPinnedTo := func(first, second string) string {
 		return fmt.Sprintf(`[{"name":"a","host":%q},{"name":"b","host":%q},{"name":"c"}]`, first, second)
 	}
-	for name, m := range map[string]struct {
+	for name, test := range map[string]struct {
 		raw  rawSettings
 		key  string
 		want string
@@ -90,7 +90,8 @@ func TestInvalidHostsAreReported(t *testing.T) {
 		"entry is not a map": {rawSettings{"hosts": `["h1"]`}, "hosts[0]", "use a map with the keys address"},
 		"unknown key": {rawSettings{"hosts": hostsWithField(`"zoned":"192.0.2.2"`)}, "hosts[1].zoned",
 			`did you mean "zone"?`},
-		"fewer hosts than nodes": {rawSettings{"hosts": three, "nodes": "5"}, "hosts", "has 3 hosts for 5 nodes"},
+		"fewer hosts than nodes": {rawSettings{"hosts": threeHosts, "nodes": "5"}, "hosts",
+			"has 3 hosts for 5 nodes"},
 		"no name": {rawSettings{"hosts": hostsWith(func(h *topology.Host) {
 			h.Name = ""
 		})}, "hosts[1].name", "lower-case"},
@@ -132,32 +133,34 @@ func TestInvalidHostsAreReported(t *testing.T) {
 		"zone on only one host": {rawSettings{"hosts": hostsWith(func(h *topology.Host) {
 			h.Zone = "a"
 		})}, "hosts[1].zone", "a zone for all hosts or for none"},
-		"node pinned to an unknown host": {rawSettings{"hosts": three, "nodes": pin("h9", "")}, "nodes[0].host",
+		"node pinned to an unknown host": {rawSettings{"hosts": threeHosts, "nodes": nodesPinnedTo("h9", "")},
+			"nodes[0].host",
 			"which is not in warren:hosts"},
-		"two nodes pinned to one host": {rawSettings{"hosts": three, "nodes": pin("h2", "h2")}, "nodes[1].host",
+		"two nodes pinned to one host": {rawSettings{"hosts": threeHosts, "nodes": nodesPinnedTo("h2", "h2")},
+			"nodes[1].host",
 			"the same as in nodes[0]"},
-		"pinned node without hosts": {rawSettings{"nodes": pin("h2", "")}, "nodes[0].host",
+		"pinned node without hosts": {rawSettings{"nodes": nodesPinnedTo("h2", "")}, "nodes[0].host",
 			"warren:hosts is not set"},
-		"more load balancers than hosts": {rawSettings{"hosts": three, "loadBalancers": "4"}, "loadBalancers",
+		"more load balancers than hosts": {rawSettings{"hosts": threeHosts, "loadBalancers": "4"}, "loadBalancers",
 			"is 4, but the stack has 3 hosts"},
 		"two load balancers and no hosts": {rawSettings{"loadBalancers": "2"}, "loadBalancers",
 			"warren:hosts is not set"},
-		"non-standard AMQP port": {rawSettings{"hosts": three, "ports": `{"amqp":6000}`}, "ports.amqp",
+		"non-standard AMQP port": {rawSettings{"hosts": threeHosts, "ports": `{"amqp":6000}`}, "ports.amqp",
 			"must use port 5672"},
-		"non-standard port on one node": {rawSettings{"hosts": three,
+		"non-standard port on one node": {rawSettings{"hosts": threeHosts,
 			"nodes": `[{"name":"a","managementPort":1},{"name":"b"},{"name":"c"}]`},
 			"nodes[0].managementPort", "must use port 15672"},
-		"load balancer port used by the nodes": {rawSettings{"hosts": three, "ports": `{"stats":15692}`}, "ports",
+		"load balancer port used by the nodes": {rawSettings{"hosts": threeHosts, "ports": `{"stats":15692}`}, "ports",
 			"which the nodes use"},
-		"duplicate load balancer port": {rawSettings{"hosts": three, "ports": `{"stats":5671}`}, "ports",
+		"duplicate load balancer port": {rawSettings{"hosts": threeHosts, "ports": `{"stats":5671}`}, "ports",
 			"assigns port 5671 to AMQP of the load balancer and to statistics of the load balancer"},
-		"TLS port collides with an inter-host port": {rawSettings{"hosts": three, "tls": "required",
+		"TLS port collides with an inter-host port": {rawSettings{"hosts": threeHosts, "tls": "required",
 			"ports": `{"tlsOffset":10019}`}, "ports", "assigns AMQP over TLS of the nodes port 15691"},
 		"an IPv6 address": {rawSettings{"hosts": hostsWith(func(h *topology.Host) { h.Address = "2001:db8::2" })},
 			"hosts[1].address", "use an IPv4 address"},
-		"a bind address": {rawSettings{"hosts": three, "bindAddress": "0.0.0.0"}, "bindAddress",
+		"a bind address": {rawSettings{"hosts": threeHosts, "bindAddress": "0.0.0.0"}, "bindAddress",
 			"published on the hosts' addresses"},
-		"node named like a load balancer": {rawSettings{"hosts": three,
+		"node named like a load balancer": {rawSettings{"hosts": threeHosts,
 			"nodes": `[{"name":"haproxy-h2"},{"name":"b"},{"name":"c"}]`},
 			"nodes[0].name", "the name of the load balancer on h2"},
 		"a zone with a majority": {rawSettings{"hosts": mustJSON(sampleHosts("a", "a", "b", "c")),
@@ -165,12 +168,12 @@ func TestInvalidHostsAreReported(t *testing.T) {
 			"hosts", "half of the nodes or more in zone a"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := Parse("dev", m.raw)
+			_, err := Parse("dev", test.raw)
 			var problems topology.Problems
 			require.ErrorAs(t, err, &problems)
-			index := slices.IndexFunc(problems, func(p topology.Problem) bool { return p.Key == m.key })
+			index := slices.IndexFunc(problems, func(p topology.Problem) bool { return p.Key == test.key })
 			require.GreaterOrEqual(t, index, 0, "%v", err)
-			assert.Contains(t, problems[index].String(), m.want)
+			assert.Contains(t, problems[index].String(), test.want)
 			assert.Len(t, problems, 1, "one mistake must be reported as one problem: %v", err)
 		})
 	}

@@ -26,14 +26,14 @@ func settingIn(t require.TestingT, conf, key string) string {
 }
 
 func TestTheWatermarkIsRenderedAsAFloat(t *testing.T) {
-	for written, want := range map[string]string{
+	for input, want := range map[string]string{
 		"1": "1.0", "1.0": "1.0", "1e0": "1.0", "0.6": "0.6", ".5": "0.5", "5e-1": "0.5",
 		"0.25000001": "0.25000001",
 	} {
-		cluster, err := Parse("dev", map[string]string{"memoryHighWatermark": written})
-		require.NoError(t, err, written)
+		cluster, err := Parse("dev", map[string]string{"memoryHighWatermark": input})
+		require.NoError(t, err, input)
 		conf := render.RabbitMQConf(cluster, cluster.Nodes[0])
-		assert.Equal(t, want, settingIn(t, conf, "vm_memory_high_watermark.relative"), written)
+		assert.Equal(t, want, settingIn(t, conf, "vm_memory_high_watermark.relative"), input)
 	}
 	assert.NotRegexp(t, erlangFloatPattern, strconv.FormatFloat(1, 'g', -1, 64),
 		"Go's default format is not a valid Erlang float")
@@ -48,12 +48,12 @@ func TestEveryAcceptedWatermarkIsAFloatForErlang(t *testing.T) {
 		number := numbers.Draw(t, "number")
 		format := rapid.SampledFrom([]byte{'f', 'e', 'g', 'E', 'x'}).Draw(t, "format")
 		precision := rapid.IntRange(-1, 17).Draw(t, "precision")
-		written := strconv.FormatFloat(number, format, precision, 64)
-		parsed, err := strconv.ParseFloat(written, 64)
+		input := strconv.FormatFloat(number, format, precision, 64)
+		parsed, err := strconv.ParseFloat(input, 64)
 		require.NoError(t, err)
 
-		cluster, err := Parse("dev", rawSettings{"memoryLimit": "100GiB", "memoryHighWatermark": written})
-		require.Equal(t, parsed >= 0.01 && parsed <= 1, err == nil, "%s: %v", written, err)
+		cluster, err := Parse("dev", rawSettings{"memoryLimit": "100GiB", "memoryHighWatermark": input})
+		require.Equal(t, parsed >= 0.01 && parsed <= 1, err == nil, "%s: %v", input, err)
 		if err != nil {
 			return
 		}
@@ -130,10 +130,10 @@ func TestParseSize(t *testing.T) {
 // silently falls back to 50 MB when it does not recognise a unit.
 func TestEveryAcceptedDiskFreeLimitIsRenderedInBytes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		written := rapid.StringMatching(`[0-9]{1,4}(\.[0-9]{1,3})?([kKMGT](i?[bB])?)?`).Draw(t, "written")
-		cluster, err := Parse("dev", map[string]string{"diskFreeLimit": written})
+		input := rapid.StringMatching(`[0-9]{1,4}(\.[0-9]{1,3})?([kKMGT](i?[bB])?)?`).Draw(t, "written")
+		cluster, err := Parse("dev", map[string]string{"diskFreeLimit": input})
 		if err != nil {
-			require.ErrorContains(t, err, "warren:diskFreeLimit is "+strconv.Quote(written))
+			require.ErrorContains(t, err, "warren:diskFreeLimit is "+strconv.Quote(input))
 			return
 		}
 		rendered := settingIn(t, render.RabbitMQConf(cluster, cluster.Nodes[0]), "disk_free_limit.absolute")

@@ -95,9 +95,9 @@ const nameRemedy = "use lower-case letters, digits and '-', starting with a lett
 
 // checkNodeName validates a node's name, which is used as a host name and as part of other names.
 func checkNodeName(c checker, n topology.Node) {
-	isName := "is " + quoted(n.Name)
+	prefix := "is " + quoted(n.Name)
 	if !nodePattern.MatchString(n.Name) {
-		c.add(isName+", which is not a valid host name", nameRemedy)
+		c.add(prefix+", which is not a valid host name", nameRemedy)
 		return
 	}
 	if host := topology.JoinJobHost(n); len(host) > maxHostName {
@@ -105,20 +105,20 @@ func checkNodeName(c checker, n topology.Node) {
 			len(host)),
 			fmt.Sprintf("use at most %d characters", maxHostName-len(host)+len(n.Name)))
 	}
-	if owner, reserved := reservedNames[n.Name]; reserved {
-		c.add(isName+", the name of "+owner, "use another name")
+	if usedBy, reserved := reservedNames[n.Name]; reserved {
+		c.add(prefix+", the name of "+usedBy, "use another name")
 	}
 	for _, h := range c.Hosts {
 		if b := (topology.Balancer{Host: h.Name}); n.Name == b.Name() || n.Name == b.KeepalivedName() {
-			c.add(isName+", the name of the load balancer on "+h.Name, "use another name")
+			c.add(prefix+", the name of the load balancer on "+h.Name, "use another name")
 		}
 		if program, onHost := strings.CutSuffix(n.Name, "-"+h.Name); onHost && isMonitoringProgram(program) {
-			c.add(isName+", the name of "+reservedNames[program]+" on "+h.Name, "use another name")
+			c.add(prefix+", the name of "+reservedNames[program]+" on "+h.Name, "use another name")
 		}
 	}
 	for _, suffix := range derivedSuffixes {
 		if strings.HasSuffix(n.Name, suffix.text) {
-			c.add(isName+", but the suffix "+suffix.text+" is reserved for "+suffix.usedFor, "use another suffix")
+			c.add(prefix+", but the suffix "+suffix.text+" is reserved for "+suffix.usedFor, "use another suffix")
 		}
 	}
 }

@@ -39,7 +39,7 @@ func TestAcceptedNamesNeverCollide(t *testing.T) {
 			containers = append(containers, c.ContainerName(n), c.JoinJobName(n))
 			volumes = append(volumes, c.VolumeName(n))
 		}
-		for _, names := range [][]string{hosts, containers, volumes, serversOf(c)} {
+		for _, names := range [][]string{hosts, containers, volumes, haproxyServerNames(c)} {
 			seen := map[string]bool{}
 			for _, n := range names {
 				require.False(t, seen[n], "%s appears twice in %q", n, names)
@@ -52,8 +52,8 @@ func TestAcceptedNamesNeverCollide(t *testing.T) {
 	})
 }
 
-// serversOf returns the names of the servers in haproxy.cfg's section for AMQP.
-func serversOf(c *topology.Cluster) []string {
+// haproxyServerNames returns the names of the servers in haproxy.cfg's section for AMQP.
+func haproxyServerNames(c *topology.Cluster) []string {
 	section := regexp.MustCompile(`(?s)listen amqp\n.*?\nbackend `).FindString(
 		render.HAProxyConf(c.Balancers()[0], sampleSecrets))
 	var names []string

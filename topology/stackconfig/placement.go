@@ -94,12 +94,12 @@ func criticalZones(c *topology.Cluster) []string {
 	if !c.HasHosts() || c.Hosts[0].Zone == "" {
 		return nil
 	}
-	return criticalAmong(c.Hosts, hostsOf(c.Nodes))
+	return criticalZonesAmong(c.Hosts, hostsOf(c.Nodes))
 }
 
-// criticalAmong returns the zones whose loss would leave a group without a majority. The assignments
+// criticalZonesAmong returns the zones whose loss would leave a group without a majority. The assignments
 // argument names the host of each member.
-func criticalAmong(hosts []topology.Host, assignments []string) []string {
+func criticalZonesAmong(hosts []topology.Host, assignments []string) []string {
 	var critical []string
 	for _, zone := range zonesOf(hosts) {
 		lost := 0

@@ -44,13 +44,13 @@ func TestSpread(t *testing.T) {
 }
 
 func TestCriticalZones(t *testing.T) {
-	three := hostsInZones("a", "b", "c")
-	assert.Empty(t, criticalAmong(three, []string{"h1", "h2", "h3"}))
-	two := hostsInZones("a", "a", "b")
-	assert.Equal(t, []string{"a"}, criticalAmong(two, []string{"h1", "h2", "h3"}))
-	assert.Equal(t, []string{"a", "b"}, criticalAmong(hostsInZones("a", "b"), []string{"h1", "h2"}),
+	threeZones := hostsInZones("a", "b", "c")
+	assert.Empty(t, criticalZonesAmong(threeZones, []string{"h1", "h2", "h3"}))
+	twoZones := hostsInZones("a", "a", "b")
+	assert.Equal(t, []string{"a"}, criticalZonesAmong(twoZones, []string{"h1", "h2", "h3"}))
+	assert.Equal(t, []string{"a", "b"}, criticalZonesAmong(hostsInZones("a", "b"), []string{"h1", "h2"}),
 		"half of the members is not a majority")
-	assert.Equal(t, []string{""}, criticalAmong(hostsInZones("", ""), []string{"h1", "h2"}))
+	assert.Equal(t, []string{""}, criticalZonesAmong(hostsInZones("", ""), []string{"h1", "h2"}))
 }
 
 // Each member must get its own host, and no zone may have two more members than a zone that still has a
@@ -61,11 +61,11 @@ func TestSpreadProperties(t *testing.T) {
 		assignments := spread(hosts, make([]string, rapid.IntRange(1, len(hosts)).Draw(t, "members")))
 		members := map[string]int{}
 		seen := map[string]bool{}
-		for _, place := range assignments {
-			i := slices.IndexFunc(hosts, func(h topology.Host) bool { return h.Name == place })
+		for _, hostName := range assignments {
+			i := slices.IndexFunc(hosts, func(h topology.Host) bool { return h.Name == hostName })
 			assert.GreaterOrEqual(t, i, 0)
-			assert.False(t, seen[place], "two members are on %s", place)
-			seen[place] = true
+			assert.False(t, seen[hostName], "two members are on %s", hostName)
+			seen[hostName] = true
 			members[hosts[i].Zone]++
 		}
 		for _, h := range hosts {
@@ -79,15 +79,15 @@ func TestSpreadProperties(t *testing.T) {
 		}
 
 		// Replace one host with a host named "new" in the same zone.
-		lost := rapid.IntRange(0, len(hosts)-1).Draw(t, "lost")
-		after := slices.Clone(hosts)
-		after[lost].Name = "new"
-		for i, place := range spread(after, make([]string, len(assignments))) {
+		replacedIndex := rapid.IntRange(0, len(hosts)-1).Draw(t, "lost")
+		newHosts := slices.Clone(hosts)
+		newHosts[replacedIndex].Name = "new"
+		for i, hostName := range spread(newHosts, make([]string, len(assignments))) {
 			want := assignments[i]
-			if want == hosts[lost].Name {
+			if want == hosts[replacedIndex].Name {
 				want = "new"
 			}
-			assert.Equal(t, want, place)
+			assert.Equal(t, want, hostName)
 		}
 	})
 }

@@ -16,7 +16,7 @@ import (
 // drawConfig generates a raw configuration that mixes valid, borderline and invalid values.
 func drawConfig(t *rapid.T) rawSettings {
 	config := rawSettings{}
-	maybe := func(key string, value *rapid.Generator[string]) {
+	maybeSet := func(key string, value *rapid.Generator[string]) {
 		if rapid.Bool().Draw(t, key+" is set") {
 			config[key] = value.Draw(t, key)
 		}
@@ -25,28 +25,28 @@ func drawConfig(t *rapid.T) rawSettings {
 		return rapid.Map(rapid.IntRange(low, high), strconv.Itoa)
 	}
 	size := rapid.StringMatching(`[1-9][0-9]{0,3}(\.[0-9])?(MB|MiB|GB|GiB|G|T|TiB)`)
-	maybe("nodes", rapid.OneOf(number(3, 9), number(1, 16), rapid.SampledFrom([]string{
+	maybeSet("nodes", rapid.OneOf(number(3, 9), number(1, 16), rapid.SampledFrom([]string{
 		`[{"name":"a"},{"name":"b","amqpPort":7000},{"name":"c"}]`,
 		`[{"name":"x"},{"name":"x-minority"},{"name":"haproxy"}]`,
 	})))
-	maybe("image", rapid.SampledFrom([]string{
+	maybeSet("image", rapid.SampledFrom([]string{
 		"warren/rabbitmq:3.10", "rabbitmq:3.13-management", "warren/rabbitmq:4.0", "rabbitmq:4.3",
 	}))
-	maybe("partitionHandling", rapid.SampledFrom([]string{"ignore", "pause_minority", "autoheal"}))
-	maybe("failureDetection", rapid.SampledFrom([]string{"fast", "relaxed", "stock"}))
-	maybe("logLevel", rapid.SampledFrom([]string{"debug", "warning", "none"}))
-	maybe("memoryLimit", rapid.OneOf(size, rapid.Just("none")))
-	share := func(f float64) string { return strconv.FormatFloat(f, 'g', -1, 64) }
-	maybe("memoryHighWatermark", rapid.OneOf(
-		rapid.Map(rapid.Float64Range(0.001, 1), share),
+	maybeSet("partitionHandling", rapid.SampledFrom([]string{"ignore", "pause_minority", "autoheal"}))
+	maybeSet("failureDetection", rapid.SampledFrom([]string{"fast", "relaxed", "stock"}))
+	maybeSet("logLevel", rapid.SampledFrom([]string{"debug", "warning", "none"}))
+	maybeSet("memoryLimit", rapid.OneOf(size, rapid.Just("none")))
+	formatFloat := func(f float64) string { return strconv.FormatFloat(f, 'g', -1, 64) }
+	maybeSet("memoryHighWatermark", rapid.OneOf(
+		rapid.Map(rapid.Float64Range(0.001, 1), formatFloat),
 		rapid.SampledFrom([]string{"1", "1e-1", "0.4", "0.05"}),
 	))
-	maybe("diskFreeLimit", size)
-	maybe("heartbeatSeconds", number(1, 600))
-	maybe("connectionMax", rapid.OneOf(number(1, 20_000), number(500_000, 530_000)))
-	maybe("plugins", rapid.SampledFrom([]string{`["rabbitmq_shovel"]`, `["rabbitmq_stream","rabbitmq_top"]`}))
-	maybe("username", rapid.SampledFrom([]string{"operator", "admin", "ops@example.com", "warren-agent"}))
-	maybe("rabbitmqConf", rapid.SampledFrom([]string{
+	maybeSet("diskFreeLimit", size)
+	maybeSet("heartbeatSeconds", number(1, 600))
+	maybeSet("connectionMax", rapid.OneOf(number(1, 20_000), number(500_000, 530_000)))
+	maybeSet("plugins", rapid.SampledFrom([]string{`["rabbitmq_shovel"]`, `["rabbitmq_stream","rabbitmq_top"]`}))
+	maybeSet("username", rapid.SampledFrom([]string{"operator", "admin", "ops@example.com", "warren-agent"}))
+	maybeSet("rabbitmqConf", rapid.SampledFrom([]string{
 		"channel_max = 100", "# nothing", "queue_leader_locator = client-local", "heartbeat = 1",
 		"mqtt.listeners.tcp.1 = 1883",
 	}))
@@ -89,13 +89,13 @@ func TestAcceptedConfigurationsRenderUsableFiles(t *testing.T) {
 			return
 		}
 		accepted++
-		files := filesFor(t, c)
+		files := renderFiles(t, c)
 		reparsed, err := Parse("dev", config)
 		require.NoError(t, err)
-		require.Equal(t, files, filesFor(t, reparsed))
-		written, err := Parse("dev", explicitConfig(t, c))
+		require.Equal(t, files, renderFiles(t, reparsed))
+		explicit, err := Parse("dev", explicitConfig(t, c))
 		require.NoError(t, err)
-		require.Equal(t, files, filesFor(t, written))
+		require.Equal(t, files, renderFiles(t, explicit))
 
 		for name, text := range files {
 			require.NotContains(t, text, "<no value>", name)
@@ -118,7 +118,7 @@ func TestAcceptedConfigurationsRenderUsableFiles(t *testing.T) {
 		require.True(t, memory >= 192<<20 || c.MemoryLimit.Bytes() == 0 && share <= 0.75)
 		require.LessOrEqual(t, c.OpenFiles(), 1<<20)
 		// Each node appears in haproxy.cfg under two distinct names, as a regular server and as a backup server.
-		servers := serversOf(c)
+		servers := haproxyServerNames(c)
 		require.Len(t, slices.Compact(slices.Sorted(slices.Values(servers))), 2*len(c.Nodes))
 	})
 	t.Logf("%d configurations were accepted", accepted)
@@ -138,8 +138,8 @@ func countOverrides(c *topology.Cluster) int {
 	return n
 }
 
-// filesFor renders all files of a cluster.
-func filesFor(t *rapid.T, c *topology.Cluster) map[string]string {
+// renderFiles renders all files of a cluster.
+func renderFiles(t *rapid.T, c *topology.Cluster) map[string]string {
 	definitions, err := render.Administrator(c, sampleSecrets)
 	require.NoError(t, err)
 	files := map[string]string{

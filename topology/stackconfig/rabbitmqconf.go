@@ -30,17 +30,17 @@ func confProblems(lines string, rendered map[string]string, ports map[int]string
 			problems.Add("rabbitmqConf", fmt.Sprintf("sets %s on line %d%s", s.Key, s.Line, reason), remedy)
 		}
 		value, isRendered := rendered[s.Canonical]
-		changes := !isRendered || value != s.Value
+		changesValue := !isRendered || value != s.Value
 		r, reserved := reservedKey(s.Canonical)
-		use, taken := ports[listenerPort(s)]
+		portPurpose, taken := ports[listenerPort(s)]
 		first, isDuplicate := firstLine[s.Canonical]
 		switch {
-		case changes && reserved:
+		case changesValue && reserved:
 			refuse(", which "+r.effect, r.advice())
-		case changes && isRendered && !slices.Contains(OverridableKeys, s.Canonical):
+		case changesValue && isRendered && !slices.Contains(OverridableKeys, s.Canonical):
 			refuse(", which Warren sets itself", "remove it")
-		case changes && taken:
-			refuse(", which conflicts with the port of "+use, "use another port")
+		case changesValue && taken:
+			refuse(", which conflicts with the port of "+portPurpose, "use another port")
 		case isDuplicate:
 			refuse(fmt.Sprintf(" and also on line %d", first), "remove one of the lines")
 		default:
@@ -51,14 +51,14 @@ func confProblems(lines string, rendered map[string]string, ports map[int]string
 }
 
 var (
-	listenerKey = regexp.MustCompile(`(^|\.)(listeners\.|(tcp|ssl)\.port$)`)
-	endingPort  = regexp.MustCompile(`(^|:)([0-9]+)$`)
+	listenerKeyPattern  = regexp.MustCompile(`(^|\.)(listeners\.|(tcp|ssl)\.port$)`)
+	trailingPortPattern = regexp.MustCompile(`(^|:)([0-9]+)$`)
 )
 
 // listenerPort returns the port of a listener setting, or 0 if the setting does not configure a listener.
 func listenerPort(s confSetting) int {
-	m := endingPort.FindStringSubmatch(s.Value)
-	if m == nil || !listenerKey.MatchString(s.Canonical) {
+	m := trailingPortPattern.FindStringSubmatch(s.Value)
+	if m == nil || !listenerKeyPattern.MatchString(s.Canonical) {
 		return 0
 	}
 	port, _ := strconv.Atoi(m[2]) // An out-of-range number cannot match a port in use.
@@ -141,10 +141,10 @@ type confSetting struct {
 // settingLine splits a line into its key and its value in the same way as RabbitMQ's parser (conf_parse.peg
 // in cuttlefish). The words of a key may contain letters, digits, '-', '_' and escaped dots. Only spaces
 // and tabs count as white space.
-var settingLine = regexp.MustCompile(`^[ \t]*(` + word + `(?:\.` + word + `)*)[ \t]*=[ \t]*(.*)$`)
+var settingLine = regexp.MustCompile(`^[ \t]*(` + keyWordPattern + `(?:\.` + keyWordPattern + `)*)[ \t]*=[ \t]*(.*)$`)
 
 // keyWordPattern matches one of the dot-separated words of a key.
-const word = `(?:\\\.|[A-Za-z0-9_-])+`
+const keyWordPattern = `(?:\\\.|[A-Za-z0-9_-])+`
 
 // includeLine matches a directive that includes another file.
 var includeLine = regexp.MustCompile(`^[ \t]*include[ \t]`)

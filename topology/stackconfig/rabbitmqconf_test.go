@@ -23,7 +23,7 @@ func TestExtraLinesAreChecked(t *testing.T) {
 		_, err := Parse("dev", rawSettings{"image": image, "rabbitmqConf": lines})
 		for _, want := range []string{
 			"sets heartbeat on line 1", "conflicts with the port of the metrics",
-			"has an error on line 3, which is not a setting",
+			"has an error on line 3: the line is not a setting",
 		} {
 			assert.ErrorContains(t, err, want, image)
 		}
@@ -74,17 +74,17 @@ func TestReservedKeysCannotBeDisguised(t *testing.T) {
 // parseLikeRabbitMQ returns the keys in a rabbitmq.conf, following the grammar of RabbitMQ's parser. It has
 // one regular expression for each grammar rule, and tries them in the same order: setting, include,
 // comment, blank line. It returns false for input that RabbitMQ cannot parse.
-func parseLikeRabbitMQ(text string, quotes bool) (keys []string, ok bool) {
+func parseLikeRabbitMQ(text string, allowQuotes bool) (keys []string, ok bool) {
 	const (
-		word   = `(?:\\\.|[A-Za-z0-9_-])+`
-		end    = `[ \t]*(?:#[^\n]*?)?(?:\r?\n|$)`
-		setkey = `^[ \t]*(` + word + `(?:\.` + word + `)*)[ \t]*=[ \t]*`
+		word         = `(?:\\\.|[A-Za-z0-9_-])+`
+		end          = `[ \t]*(?:#[^\n]*?)?(?:\r?\n|$)`
+		keyAndEquals = `^[ \t]*(` + word + `(?:\.` + word + `)*)[ \t]*=[ \t]*`
 	)
-	settings := []*regexp.Regexp{regexp.MustCompile(setkey + `(?:[^#\n]+?)` + end)}
-	if quotes {
+	settings := []*regexp.Regexp{regexp.MustCompile(keyAndEquals + `(?:[^#\n]+?)` + end)}
+	if allowQuotes {
 		settings = slices.Insert(settings, 0,
-			regexp.MustCompile(`(?s)`+setkey+`'''(?:.*?)'''`+end),
-			regexp.MustCompile(setkey+`'[^']*'`+end))
+			regexp.MustCompile(`(?s)`+keyAndEquals+`'''(?:.*?)'''`+end),
+			regexp.MustCompile(keyAndEquals+`'[^']*'`+end))
 	}
 	others := []*regexp.Regexp{
 		regexp.MustCompile(`^[ \t]*include[ \t]+[A-Za-z0-9_.*/-]+` + end),
@@ -151,16 +151,16 @@ func TestManagedUsersCannotBeRestrictedToLoopback(t *testing.T) {
 
 // sampleRenderedValues stands in for the rabbitmq.conf settings that Warren renders. The made-up key
 // brand.new represents a rendered key that has no entry in reservations.
-var renderedKeys = map[string]string{
+var sampleRenderedValues = map[string]string{
 	"heartbeat": "60", "log.console": "true", "queue_leader_locator": "balanced", "brand.new": "0",
 }
 
 // samplePortsInUse stands in for the ports that are in use inside a node's container.
-var takenPorts = map[int]string{4369: "epmd", 5672: "AMQP", 15672: "the management interface"}
+var samplePortsInUse = map[int]string{4369: "epmd", 5672: "AMQP", 15672: "the management interface"}
 
 // confProblemsText returns all problems with the given lines as one string.
 func confProblemsText(lines string) string {
-	return fmt.Sprint(confProblems(lines, renderedKeys, takenPorts))
+	return fmt.Sprint(confProblems(lines, sampleRenderedValues, samplePortsInUse))
 }
 
 // refusedLines lists invalid values of rabbitmqConf, each with a part of the expected message.
@@ -250,17 +250,17 @@ func TestRenderedKeysAreRefused(t *testing.T) {
 		{Key: "rabbitmqConf", Description: "sets brand.new on line 1, which Warren sets itself",
 			Remedy: "remove it"},
 	}
-	assert.Equal(t, want, confProblems("brand.new = 1", renderedKeys, takenPorts))
-	assert.Empty(t, confProblems("brand.newer = 1", renderedKeys, takenPorts))
+	assert.Equal(t, want, confProblems("brand.new = 1", sampleRenderedValues, samplePortsInUse))
+	assert.Empty(t, confProblems("brand.newer = 1", sampleRenderedValues, samplePortsInUse))
 }
 
 // Errors must not quote values, because a line may contain a password and errors end up in logs.
 func TestRefusalsShowNoValue(t *testing.T) {
 	for lines, want := range map[string]string{
-		"auth_ldap.password = 's3cret": "on line 1 for auth_ldap.password, which has a quoted value",
-		"ssl_options.password s3cret":  "on line 1, which is not a setting",
+		"auth_ldap.password = 's3cret": "on line 1 for auth_ldap.password: the line has a quoted value",
+		"ssl_options.password s3cret":  "on line 1: the line is not a setting",
 		"default_pass = s3cret":        "sets default_pass on line 1",
-		"password = s3cret\vs3cret":    "on line 1 for password, which contains",
+		"password = s3cret\vs3cret":    "on line 1 for password: the line contains",
 	} {
 		assert.Contains(t, confProblemsText(lines), want)
 		assert.NotContains(t, confProblemsText(lines), "s3cret")
@@ -291,10 +291,10 @@ loopback_users.guest = false
 management.tcp.idle_timeout = 120000
 auth_backends.1 = ldap
 `
-	assert.Empty(t, confProblems(lines, renderedKeys, takenPorts))
+	assert.Empty(t, confProblems(lines, sampleRenderedValues, samplePortsInUse))
 
-	settings, mistakes := parseConf(lines)
-	assert.Empty(t, mistakes)
+	settings, problems := parseConf(lines)
+	assert.Empty(t, problems)
 	assert.Contains(t, settings, confSetting{5, "default_queue_type", "default_queue_type", "quorum"})
 	assert.Contains(t, settings, confSetting{15, `default_policies.operator.all\.queues.queue_pattern`,
 		"default_policies.operator.all.queues.queue_pattern", "^a#b$"})

@@ -241,15 +241,15 @@ const maxPort = 65535
 func checkPorts(c checker, ports topology.PortsConfig) {
 	var reserved []int // The ports that the nodes use in a multi-host stack.
 	remedy := "change one of the base ports (node i, counting from 0, uses the base port + i)"
-	users := map[int][]string{}
-	publish := func(port int, user string) {
+	purposesByPort := map[int][]string{}
+	publish := func(port int, purpose string) {
 		switch {
 		case port < 1 || port > maxPort:
-			c.add(fmt.Sprintf("assigns %s port %d", user, port), fmt.Sprintf("use ports from 1 to %d", maxPort))
+			c.add(fmt.Sprintf("assigns %s port %d", purpose, port), fmt.Sprintf("use ports from 1 to %d", maxPort))
 		case slices.Contains(reserved, port):
-			c.add(fmt.Sprintf("assigns %s port %d, which the nodes use", user, port), "use another port")
+			c.add(fmt.Sprintf("assigns %s port %d, which the nodes use", purpose, port), "use another port")
 		default:
-			users[port] = append(users[port], user)
+			purposesByPort[port] = append(purposesByPort[port], purpose)
 		}
 	}
 
@@ -284,9 +284,9 @@ func checkPorts(c checker, ports topology.PortsConfig) {
 		publish(ports.Grafana, "Grafana")
 	}
 
-	for _, port := range slices.Sorted(maps.Keys(users)) {
-		if len(users[port]) > 1 {
-			c.add(fmt.Sprintf("assigns port %d to %s", port, strings.Join(users[port], " and to ")), remedy)
+	for _, port := range slices.Sorted(maps.Keys(purposesByPort)) {
+		if len(purposesByPort[port]) > 1 {
+			c.add(fmt.Sprintf("assigns port %d to %s", port, strings.Join(purposesByPort[port], " and to ")), remedy)
 		}
 	}
 }

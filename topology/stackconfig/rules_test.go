@@ -314,21 +314,21 @@ var invalidConfigs = map[string]struct {
 	"user name with a colon": {rawSettings{"username": "a:b"}, "username", "use letters"},
 	"extra line without a value": {
 		rawSettings{"rabbitmqConf": "# fine\nheartbeat"}, "rabbitmqConf",
-		"on line 2, which is not a setting",
+		"on line 2: the line is not a setting",
 	},
 	"unknown key":                      {rawSettings{"imgae": "rabbitmq:4.3"}, "imgae", `did you mean "image"?`},
 	"unknown key without a suggestion": {rawSettings{"frobnicate": "1"}, "frobnicate", "unknown key: remove it"},
 }
 
 func TestInvalidConfigsAreReported(t *testing.T) {
-	for name, m := range invalidConfigs {
+	for name, test := range invalidConfigs {
 		t.Run(name, func(t *testing.T) {
-			_, err := Parse("dev", m.raw)
+			_, err := Parse("dev", test.raw)
 			var problems topology.Problems
 			require.ErrorAs(t, err, &problems)
-			index := slices.IndexFunc(problems, func(p topology.Problem) bool { return p.Key == m.key })
+			index := slices.IndexFunc(problems, func(p topology.Problem) bool { return p.Key == test.key })
 			require.GreaterOrEqual(t, index, 0, "%v", err)
-			assert.Contains(t, problems[index].String(), m.want)
+			assert.Contains(t, problems[index].String(), test.want)
 			assert.NotEmpty(t, problems[index].Remedy)
 			assert.Len(t, problems, 1, "one mistake must be reported as one problem: %v", err)
 		})

@@ -12,7 +12,7 @@ import (
 func FileSchema() *topology.Schema {
 	encrypted := &topology.Schema{Type: "object", Required: []string{"secure"}}
 	// Pulumi writes booleans and numbers to the file as quoted strings.
-	quoted := &topology.Schema{Type: "string", Pattern: `^(true|false|[0-9.]+)$`}
+	quotedScalar := &topology.Schema{Type: "string", Pattern: `^(true|false|[0-9.]+)$`}
 	config := &topology.Schema{
 		Type: "object", Properties: map[string]*topology.Schema{}, AdditionalProperties: false,
 		PatternProperties: map[string]*topology.Schema{"^(docker|pulumi):": {}},
@@ -20,7 +20,7 @@ func FileSchema() *topology.Schema {
 	for key, s := range SettingsSchema().Properties {
 		// Any setting may be encrypted, because it may contain a password.
 		config.Properties[Namespace+key] = &topology.Schema{
-			Description: s.Description, AnyOf: []*topology.Schema{s, encrypted, quoted},
+			Description: s.Description, AnyOf: []*topology.Schema{s, encrypted, quotedScalar},
 		}
 	}
 	return &topology.Schema{
@@ -52,14 +52,14 @@ func SettingsSchema() *topology.Schema {
 			}
 			all.Properties[outer] = schema
 		}
-		schema.Description = markup.ReplaceAllString(s.description, "$1")
+		schema.Description = markupPattern.ReplaceAllString(s.description, "$1")
 	}
 	return all
 }
 
 // markupPattern matches the backticks and links in a Markdown description. Replacing the matches with "$1"
 // removes the markup and keeps the text of the links.
-var markup = regexp.MustCompile("`|" + `\[([^]]+)\]\([^)]+\)`)
+var markupPattern = regexp.MustCompile("`|" + `\[([^]]+)\]\([^)]+\)`)
 
 // schemaOf returns the schema of the values that [Decode] accepts for a type.
 func schemaOf(t reflect.Type) *topology.Schema {

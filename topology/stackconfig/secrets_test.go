@@ -22,8 +22,8 @@ func TestSecretsAreValidated(t *testing.T) {
 	assert.ErrorContains(t, err, "warren:statsPassword is empty")
 	assert.ErrorContains(t, err, "warren:erlangCookie is 256 bytes long")
 
-	spaced := topology.Secrets{AdminPassword: "a", StatsPassword: "b", ErlangCookie: "c d"}
-	assert.ErrorContains(t, ValidateSecrets(spaced), "warren:erlangCookie")
+	cookieWithSpace := topology.Secrets{AdminPassword: "a", StatsPassword: "b", ErlangCookie: "c d"}
+	assert.ErrorContains(t, ValidateSecrets(cookieWithSpace), "warren:erlangCookie")
 }
 
 func TestReceivers(t *testing.T) {

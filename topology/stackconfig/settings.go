@@ -24,11 +24,11 @@ func settings(c *topology.Config) []section {
 		define("series", &c.Series, "",
 			"The RabbitMQ series, such as `\"4.3\"`. Set it if the image's tag does not include the series.",
 			checkSeries,
-		).byDefault("from the image's tag"),
+		).withDefaultText("from the image's tag"),
 		define("nodeTypes", &c.NodeTypes, nil,
 			"The type of each node by name, such as `{rabbit2: ram}`. RAM nodes require a series before 4.2. A "+
 				"node keeps the type that it had when it joined the cluster.", checkNodeTypes,
-		).byDefault("all `disc`"),
+		).withDefaultText("all `disc`"),
 		define("plugins", &c.Plugins, nil,
 			"RabbitMQ plugins to enable. The management and Prometheus plugins are always enabled.", checkPlugins),
 		define("pluginFiles", &c.PluginFiles, nil,
@@ -46,7 +46,7 @@ func settings(c *topology.Config) []section {
 			"The ports that are published on the host. On one machine, the second node uses the first node's ports "+
 				"plus one, and so on.",
 			checkPorts,
-		).byDefault("as below"),
+		).withDefaultText("as below"),
 		define("ports.amqp", &ports.AMQP, 5672, "The AMQP port of the first node.",
 			standardPortOnHosts(topology.AMQPPort)),
 		define("ports.management", &ports.Management, 15672,
@@ -55,9 +55,10 @@ func settings(c *topology.Config) []section {
 		define("ports.loadBalancerManagement", &ports.LoadBalancerManagement, 15671,
 			"The management port of the load balancer."),
 		define("ports.loadBalancerAmqpTls", &ports.LoadBalancerAMQPTLS, 0,
-			"The load balancer's port for AMQP over [TLS](tls.md).").byDefault("the plain-text port plus `tlsOffset`"),
+			"The load balancer's port for AMQP over [TLS](tls.md).").withDefaultText("the plain-text port plus " +
+			"`tlsOffset`"),
 		define("ports.loadBalancerManagementTls", &ports.LoadBalancerManagementTLS, 0,
-			"The load balancer's port for the management UI over TLS.").byDefault("the plain-text port plus " +
+			"The load balancer's port for the management UI over TLS.").withDefaultText("the plain-text port plus " +
 			"`tlsOffset`"),
 		define("ports.mqtt", &ports.MQTT, 1883,
 			"The load balancer's MQTT port, if the [plugin](#other-protocols) is enabled. The nodes use the next "+
@@ -79,7 +80,7 @@ func settings(c *topology.Config) []section {
 			"`address`, `zone`, `certPath`, `sshOptions` and `dataDirectory`.", checkHosts, checkPlacement),
 		define("loadBalancers", &c.LoadBalancers, 0,
 			"The number of hosts that run a load balancer.", checkLoadBalancers,
-		).byDefault("`2`"),
+		).withDefaultText("`2`"),
 		define("virtualAddress", &c.VirtualAddress, "",
 			"A [virtual IP address](hosts.md#virtual-ip-address) for the load balancers. It moves to another host "+
 				"when its current host fails.",
@@ -117,11 +118,11 @@ func settings(c *topology.Config) []section {
 		define("diskFreeLimit", &c.DiskFreeLimit, "",
 			"The amount of free disk space below which a node raises a disk alarm, such as `1.5GB` or `512MiB`.",
 			checkDiskFreeLimit,
-		).byDefault("1.5 times `memoryLimit` or `2GB`, whichever is larger"),
+		).withDefaultText("1.5 times `memoryLimit` or `2GB`, whichever is larger"),
 		define("dataDirectory", &c.DataDirectory, "",
 			"A directory on each host in which the nodes [store their data](storage.md#put-the-data-on-another-disk).",
 			checkDataDirectory,
-		).byDefault("a Docker volume"),
+		).withDefaultText("a Docker volume"),
 		define("connectionMax", &c.ConnectionMax, topology.DefaultConnectionMax,
 			"The maximum number of AMQP connections per node (not enforced on RabbitMQ 3.10). A higher limit "+
 				"requires [more open files](production.md#open-files).",
@@ -135,7 +136,7 @@ func settings(c *topology.Config) []section {
 			"How nodes handle a network partition before RabbitMQ 4.3. One of `autoheal`, `ignore` and "+
 				"`pause_minority`.",
 			oneOf(topology.PartitionIgnore, topology.PartitionPauseMinority, topology.PartitionAutoheal),
-		).byDefault("`autoheal`"),
+		).withDefaultText("`autoheal`"),
 		define("heartbeatSeconds", &c.HeartbeatSeconds, 60,
 			"The AMQP heartbeat timeout that nodes propose to clients, in seconds.",
 			between(1, 65535, "seconds")), // AMQP 0-9-1 encodes it as an unsigned short.
@@ -149,7 +150,7 @@ func settings(c *topology.Config) []section {
 			"The Docker log driver for all containers, such as `local`, `journald` or `fluentd`.", checkLogDriver),
 		define("logOptions", &c.LogOptions, nil,
 			"Options for the log driver. The default options apply only to the default driver.",
-		).byDefault("`max-size: 10m`, `max-file: 3`"),
+		).withDefaultText("`max-size: 10m`, `max-file: 3`"),
 		define("rabbitmqConf", &c.RabbitMQConf, "",
 			"Lines to append to `rabbitmq.conf`. If they contain a password, set them with `warren pulumi config "+
 				"set --secret`.",
@@ -222,8 +223,8 @@ type setting struct {
 	key string
 	// field is the Config field that stores the setting's value, and defaultValue is its default. For a
 	// secret, both are the zero reflect.Value.
-	field, fallback reflect.Value
-	check           func(checker)
+	field, defaultValue reflect.Value
+	check               func(checker)
 	// description and defaultText are Markdown. defaultText describes a default that is not a fixed value.
 	description, defaultText string
 }
@@ -233,9 +234,9 @@ type rule[T any] = func(c checker, value T)
 
 // define returns a setting that is stored in the given field, has the given default value, and is validated
 // by the rules.
-func define[T any](key string, field *T, fallback T, description string, rules ...rule[T]) setting {
+func define[T any](key string, field *T, defaultValue T, description string, rules ...rule[T]) setting {
 	return setting{
-		key: key, field: reflect.ValueOf(field).Elem(), fallback: reflect.ValueOf(fallback),
+		key: key, field: reflect.ValueOf(field).Elem(), defaultValue: reflect.ValueOf(defaultValue),
 		description: description,
 		check: func(c checker) {
 			for _, rule := range rules {
@@ -253,7 +254,7 @@ func secret(key, defaultText, description string) setting {
 
 // withDefaultText returns the setting with a description of its default for the documentation. It is used
 // for defaults that depend on other settings, whose values the function derive fills in.
-func (s setting) byDefault(text string) setting {
+func (s setting) withDefaultText(text string) setting {
 	s.defaultText = text
 	return s
 }

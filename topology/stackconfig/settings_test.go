@@ -36,14 +36,14 @@ func TestSettingsAreDocumented(t *testing.T) {
 	for _, section := range settings(new(topology.Config)) {
 		fmt.Fprintf(&b, "\n| %s | default | |\n|---|---|---|\n", section.title)
 		for _, s := range section.settings {
-			shown := s.defaultText
-			if shown == "" {
-				shown = fmt.Sprintf("`%v`", writtenDefault(s))
+			defaultText := s.defaultText
+			if defaultText == "" {
+				defaultText = fmt.Sprintf("`%v`", defaultAsWritten(s))
 			}
-			if slices.Contains([]string{"``", "`[]`", "`map[]`"}, shown) {
-				shown = "none"
+			if slices.Contains([]string{"``", "`[]`", "`map[]`"}, defaultText) {
+				defaultText = "none"
 			}
-			fmt.Fprintf(&b, "| `%s` | %s | %s |\n", s.key, shown, s.description)
+			fmt.Fprintf(&b, "| `%s` | %s | %s |\n", s.key, defaultText, s.description)
 		}
 	}
 	checkGenerated(t, "../../docs/configuration.md",
@@ -56,7 +56,7 @@ func TestSettingsAreDeclaredToPulumi(t *testing.T) {
 	for _, s := range allSettings(new(topology.Config)) {
 		// Skip nested settings and secrets. Also skip integer settings whose default is 0, because Pulumi
 		// requires a default for every declared setting, and Warren rejects an explicit 0.
-		if s.key != rootKey(s.key) || !s.field.IsValid() || s.fallback.CanInt() && s.fallback.IsZero() {
+		if s.key != rootKey(s.key) || !s.field.IsValid() || s.defaultValue.CanInt() && s.defaultValue.IsZero() {
 			continue
 		}
 		fmt.Fprintf(&b, "  %s:\n", s.key)
@@ -66,21 +66,21 @@ func TestSettingsAreDeclaredToPulumi(t *testing.T) {
 				fmt.Fprintf(&b, "    items: {type: %s}\n", pulumiType(s.field.Type().Elem()))
 			}
 		}
-		description := markup.ReplaceAllString(s.description, "$1")
+		description := markupPattern.ReplaceAllString(s.description, "$1")
 		if len(description) > 90 || strings.Contains(description, ": ") {
 			description = ">-" + wrappedLine.ReplaceAllString(description, "\n      $1")
 		}
 		fmt.Fprintf(&b, "    description: %s\n", description)
 		if s.key != "ports" {
-			value, err := json.Marshal(writtenDefault(s))
+			value, err := json.Marshal(defaultAsWritten(s))
 			require.NoError(t, err)
 			fmt.Fprintf(&b, "    default: %s\n", value)
 			continue
 		}
 		b.WriteString("    default:\n")
 		for _, port := range allSettings(new(topology.Config)) {
-			if name, found := strings.CutPrefix(port.key, "ports."); found && !port.fallback.IsZero() {
-				fmt.Fprintf(&b, "      %s: %v\n", name, port.fallback)
+			if name, found := strings.CutPrefix(port.key, "ports."); found && !port.defaultValue.IsZero() {
+				fmt.Fprintf(&b, "      %s: %v\n", name, port.defaultValue)
 			}
 		}
 	}
@@ -90,9 +90,9 @@ func TestSettingsAreDeclaredToPulumi(t *testing.T) {
 // wrappedLine matches as many words as fit on one line of Pulumi.yaml.
 var wrappedLine = regexp.MustCompile(`(.{1,100})(?: |$)`)
 
-// writtenDefault returns the default of a setting as an operator would write it.
-func writtenDefault(s setting) any {
-	switch value := s.fallback.Interface().(type) {
+// defaultAsWritten returns the default of a setting as an operator would write it.
+func defaultAsWritten(s setting) any {
+	switch value := s.defaultValue.Interface().(type) {
 	case topology.NodesConfig:
 		return value.Count
 	case topology.MonitoringConfig:
@@ -103,10 +103,10 @@ func writtenDefault(s setting) any {
 		return *value
 	}
 	empty := map[reflect.Kind]any{reflect.Map: map[string]any{}, reflect.Slice: []any{}}
-	if value, found := empty[s.fallback.Kind()]; found && s.fallback.IsNil() {
+	if value, found := empty[s.defaultValue.Kind()]; found && s.defaultValue.IsNil() {
 		return value
 	}
-	return s.fallback.Interface()
+	return s.defaultValue.Interface()
 }
 
 // pulumiType returns Pulumi's name for a type. It returns an empty string for floats and for settings that

@@ -22,8 +22,8 @@ func New(stack string, config topology.Config, problems ...topology.Problem) (*t
 	for _, p := range problems {
 		undecodable[rootKey(p.Key)] = true
 	}
-	cluster, semantic := build(stack, config)
-	for _, p := range semantic {
+	cluster, validationProblems := build(stack, config)
+	for _, p := range validationProblems {
 		// A setting that could not be decoded was left at its default. Problems with that default would only
 		// confuse the operator.
 		if !undecodable[rootKey(p.Key)] {
@@ -84,7 +84,7 @@ func build(stack string, config topology.Config) (*topology.Cluster, topology.Pr
 	all := slices.DeleteFunc(allSettings(&cluster.Config), func(s setting) bool { return !s.field.IsValid() })
 	for _, s := range all {
 		if s.field.IsZero() {
-			s.field.Set(s.fallback)
+			s.field.Set(s.defaultValue)
 		}
 	}
 	derive(cluster)

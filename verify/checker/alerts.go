@@ -182,7 +182,7 @@ func CheckAlerts(
 		firstFired := firstFiringTimes(fired, history.Span{From: since, To: until})
 		expectation := expected[f.Fault].ScaledTo(h.Speed)
 		allowed := slices.Concat(expectation.May, workload.ExplainedAlerts, environmentAlerts)
-		counted := map[string]bool{}
+		alreadyReported := map[string]bool{}
 
 		for _, must := range expectation.Must {
 			allowed = append(allowed, must.names()...)
@@ -190,10 +190,10 @@ func CheckAlerts(
 				continue
 			}
 			alert, didFire := must.earliest(firstFired)
-			if counted[alert] {
+			if alreadyReported[alert] {
 				continue // One alert can satisfy several requirements.
 			}
-			counted[alert] = didFire
+			alreadyReported[alert] = didFire
 			after := max(0, firstFired[alert]-f.Injected)
 			outcomes = append(outcomes, AlertOutcome{f.Fault, alert, after, didFire, must.Within})
 			switch {
@@ -206,7 +206,7 @@ func CheckAlerts(
 			}
 		}
 
-		maps.DeleteFunc(firstFired, func(alert string, _ time.Duration) bool { return counted[alert] })
+		maps.DeleteFunc(firstFired, func(alert string, _ time.Duration) bool { return alreadyReported[alert] })
 		for _, alert := range sortedByTime(firstFired) {
 			outcomes = append(outcomes, AlertOutcome{f.Fault, alert, max(0, firstFired[alert]-f.Injected), true, 0})
 			if !slices.Contains(allowed, alert) {

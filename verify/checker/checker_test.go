@@ -326,12 +326,12 @@ func TestFaultShorterThanTheGracePeriodIsInconclusive(t *testing.T) {
 func TestOutageBeyondTheBoundIsAViolation(t *testing.T) {
 	h := withOutage(withFault(healthyHistory(), "leader killed"), history.LoadBalancer,
 		history.Span{From: 4 * time.Second, To: 5 * time.Second})
-	bound := func(d time.Duration) map[string]Expectation {
+	withLimit := func(d time.Duration) map[string]Expectation {
 		return map[string]Expectation{"leader killed": {MaxOutage: map[string]time.Duration{history.LoadBalancer: d,
 			"": 200 * ms}}}
 	}
-	assert.Empty(t, Check(h, bound(1200*ms)).Violations)
-	result := Check(h, bound(time.Second))
+	assert.Empty(t, Check(h, withLimit(1200*ms)).Violations)
+	result := Check(h, withLimit(time.Second))
 	require.Equal(t, []Kind{OutageTooLong}, kinds(result))
 	assert.Contains(t, result.Violations[0].Text, "load balancer for 1.1s; the limit is 1s")
 }

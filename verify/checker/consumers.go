@@ -17,7 +17,7 @@ const handoverGrace = time.Second
 // checkSingleActiveConsumer finds deliveries to a second consumer while the active consumer was still
 // connected and no fault was in effect.
 func checkSingleActiveConsumer(h history.History) []Violation {
-	var shared Messages
+	var misdelivered Messages
 	var active string
 	var lastDelivery time.Duration
 	var lastFailover time.Duration // when the active consumer last changed for a legitimate reason
@@ -31,16 +31,17 @@ func checkSingleActiveConsumer(h history.History) []Violation {
 		case active == "", wasDisrupted(h, active, sinceLastDelivery):
 			lastFailover = d.At
 		case d.At-lastFailover > handoverGrace:
-			shared.add(d.ID)
+			misdelivered.add(d.ID)
 		}
 		active = d.Consumer
 		lastDelivery = d.At
 	}
-	if shared.Count == 0 {
+	if misdelivered.Count == 0 {
 		return nil
 	}
-	return []Violation{{Kind: TwoActiveConsumers, Messages: shared, Text: fmt.Sprintf(
-		"%d messages went to a second consumer while the active consumer was still connected.", shared.Count)}}
+	return []Violation{{Kind: TwoActiveConsumers, Messages: misdelivered, Text: fmt.Sprintf(
+		"%d messages went to a second consumer while the active consumer was still connected.",
+		misdelivered.Count)}}
 }
 
 // wasDisrupted reports whether a consumer's connection changed, or a fault was in effect, within a span.
@@ -87,7 +88,7 @@ func checkPrioritiesFirst(h history.History) []Violation {
 			"a priority, so priorities could not be checked."}}
 	}
 
-	var late Messages
+	var tooEarly Messages
 	var priorityDelivered, normalDelivered int
 	for _, p := range order {
 		if priorityRemaining == 0 {
@@ -100,14 +101,15 @@ func checkPrioritiesFirst(h history.History) []Violation {
 		}
 		normalDelivered++
 		if normalDelivered > priorityDelivered {
-			late.add(p.ID)
+			tooEarly.add(p.ID)
 		}
 	}
-	if late.Count == 0 {
+	if tooEarly.Count == 0 {
 		return nil
 	}
-	return []Violation{{Kind: OutOfOrder, Messages: late, Text: fmt.Sprintf(
-		"%d messages without a priority were delivered before waiting messages that had a priority.", late.Count)}}
+	return []Violation{{Kind: OutOfOrder, Messages: tooEarly, Text: fmt.Sprintf(
+		"%d messages without a priority were delivered before waiting messages that had a priority.",
+		tooEarly.Count)}}
 }
 
 // checkRetries finds messages that were redelivered less than minDelay after a failed delivery attempt.
@@ -174,26 +176,26 @@ const maxRepeatsPerReconnect = 32
 // count as repeats.
 func checkOffsets(h history.History) []Violation {
 	deliveryCounts := map[receipt]int{}
-	consumers := map[string]int{} // the number of connection changes, by consumer
+	connectionChanges := map[string]int{} // the number of connection changes, by consumer
 	for _, d := range h.Deliveries {
 		if d.Path != history.Stored {
 			deliveryCounts[receipt{d.ID, d.Consumer}]++
-			consumers[d.Consumer] = 0
+			connectionChanges[d.Consumer] = 0
 		}
 	}
 	for _, e := range h.Events {
-		if _, isConsumer := consumers[e.Subject]; isConsumer && e.Kind == history.Client {
-			consumers[e.Subject]++
+		if _, isConsumer := connectionChanges[e.Subject]; isConsumer && e.Kind == history.Client {
+			connectionChanges[e.Subject]++
 		}
 	}
 
 	repeats := map[string]Messages{}
 	for _, p := range h.Publishes {
 		fewest := math.MaxInt
-		for consumer := range consumers {
+		for consumer := range connectionChanges {
 			fewest = min(fewest, max(1, deliveryCounts[receipt{p.ID, consumer}]))
 		}
-		for consumer := range consumers {
+		for consumer := range connectionChanges {
 			if deliveryCounts[receipt{p.ID, consumer}] > fewest {
 				messages := repeats[consumer]
 				messages.add(p.ID)
@@ -204,7 +206,7 @@ func checkOffsets(h history.History) []Violation {
 
 	var violations []Violation
 	for _, consumer := range slices.Sorted(maps.Keys(repeats)) {
-		if messages := repeats[consumer]; messages.Count > maxRepeatsPerReconnect*consumers[consumer] {
+		if messages := repeats[consumer]; messages.Count > maxRepeatsPerReconnect*connectionChanges[consumer] {
 			violations = append(violations, Violation{Kind: OffsetLost, Messages: messages, Text: fmt.Sprintf(
 				"The %s received %d messages that it had already handled, so it did not resume at its offset.", consumer,
 				messages.Count)})

@@ -229,10 +229,10 @@ func checkFanOut(h history.History, lossyFaults []lossyFault) []Violation {
 	for _, path := range h.Paths {
 		// readUpTo records, for each producer, the publish time of the latest message that the consumer
 		// received before the first lossy fault.
-		passedUntil := map[string]time.Duration{}
+		readUpTo := map[string]time.Duration{}
 		for _, p := range h.Publishes {
 			if firstReceipt, ok := receivedAt[receipt{p.ID, path}]; ok && firstReceipt < firstLossyFault {
-				passedUntil[p.Producer] = p.At
+				readUpTo[p.Producer] = p.At
 			}
 		}
 
@@ -240,7 +240,7 @@ func checkFanOut(h history.History, lossyFaults []lossyFault) []Violation {
 		for _, p := range h.Publishes {
 			_, received := receivedAt[receipt{p.ID, path}]
 			expected := p.Outcome == history.Confirmed && p.Path != history.Stored && delivered[p.ID]
-			excused := len(lossyFaults) > 0 && p.At >= passedUntil[p.Producer]
+			excused := len(lossyFaults) > 0 && p.At >= readUpTo[p.Producer]
 			if expected && !received && !excused {
 				missed.add(p.ID)
 			}

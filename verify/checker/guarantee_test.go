@@ -62,10 +62,10 @@ func workloadHistory(workload string) history.History {
 }
 
 // declaration returns a call on an exchange that starts at the given second and takes one second.
-func declaration(client string, call history.Call, kind string, second int, answer history.Answer,
+func declaration(client string, call history.Call, exchangeType string, second int, answer history.Answer,
 ) history.Declaration {
 	began := time.Duration(second) * time.Second
-	return history.Declaration{Client: client, Name: "x", Call: call, Type: kind, At: began,
+	return history.Declaration{Client: client, Name: "x", Call: call, Type: exchangeType, At: began,
 		Done: began + time.Second, Answer: answer}
 }
 
@@ -225,16 +225,16 @@ func TestStreamMayLoseUnsyncedMessages(t *testing.T) {
 	expectations := map[string]Expectation{"all-power-lost": {UnsyncedLost: true}}
 	// checkWithLosses removes all deliveries between 3 s and 8 s, around the fault. The consumer on the
 	// AnyNode path also misses all later messages.
-	lose := func(workload, fault string) []Kind {
+	checkWithLosses := func(workload, fault string) []Kind {
 		h := withFault(workloadHistory(workload), fault)
 		h.Deliveries = slices.DeleteFunc(h.Deliveries, func(d history.Delivery) bool {
 			return d.At > 3*time.Second && (d.At < 8*time.Second || d.Path == history.AnyNode)
 		})
 		return kinds(Check(h, expectations))
 	}
-	assert.Empty(t, lose("stream", "all-power-lost"))
-	assert.Contains(t, lose("stream", "leader-killed"), Lost)
-	assert.Contains(t, lose("quorum", "all-power-lost"), Lost)
+	assert.Empty(t, checkWithLosses("stream", "all-power-lost"))
+	assert.Contains(t, checkWithLosses("stream", "leader-killed"), Lost)
+	assert.Contains(t, checkWithLosses("quorum", "all-power-lost"), Lost)
 
 	// The last stored message may be lost too, but only if it was published before the fault was healed.
 	h := addBacklog(withFault(workloadHistory("stream"), "all-power-lost"), false)
@@ -300,10 +300,10 @@ func TestClassicQueueKeepsMessagesWhileItsNodeIsSpared(t *testing.T) {
 
 // A fault that does nothing to the cluster does not explain any loss.
 func TestClassicQueueLosesNothingWithoutAFault(t *testing.T) {
-	for _, window := range []string{"nothing", "no-fault"} {
-		h := withFault(workloadHistory("classic"), window)
+	for _, faultName := range []string{"nothing", "no-fault"} {
+		h := withFault(workloadHistory("classic"), faultName)
 		h.Deliveries = h.Deliveries[50:]
-		assert.Equal(t, []Kind{Lost}, kinds(Check(h, nil)), window)
+		assert.Equal(t, []Kind{Lost}, kinds(Check(h, nil)), faultName)
 	}
 }
 
@@ -312,11 +312,11 @@ func TestDuplicatesAreRetriedIndependently(t *testing.T) {
 	h := workloadHistory("delayed-retry")
 	// A second copy of the first message fails 400 ms after the first copy. The retry of the first copy comes
 	// too soon after that failure, but must be measured from the first copy's own failure.
-	second := h.Deliveries[0]
-	second.At += 400 * ms
+	secondCopy := h.Deliveries[0]
+	secondCopy.At += 400 * ms
 	n := len(h.Publishes) // The retry of the first message is delivery number n.
-	require.Equal(t, second.ID, h.Deliveries[n].ID)
-	h.Deliveries = slices.Insert(h.Deliveries, n, second)
+	require.Equal(t, secondCopy.ID, h.Deliveries[n].ID)
+	h.Deliveries = slices.Insert(h.Deliveries, n, secondCopy)
 	assert.Empty(t, Check(h, nil).Violations)
 	h.Deliveries[n+1].At -= ms
 	assert.Equal(t, []Kind{RetriedTooSoon}, kinds(Check(h, nil)))
@@ -360,9 +360,9 @@ func TestActiveConsumerIsReplaced(t *testing.T) {
 // A stream consumer may receive some messages again after it reconnects. All consumers receive both copies
 // of a message that was published twice.
 func TestStreamConsumersMayRepeatSomeMessages(t *testing.T) {
-	twice := workloadHistory("stream")
-	twice.Deliveries = append(twice.Deliveries, twice.Deliveries...)
-	assert.Empty(t, Check(twice, nil).Violations)
+	allPublishedTwice := workloadHistory("stream")
+	allPublishedTwice.Deliveries = append(allPublishedTwice.Deliveries, allPublishedTwice.Deliveries...)
+	assert.Empty(t, Check(allPublishedTwice, nil).Violations)
 
 	h := workloadHistory("stream")
 	h.Deliveries = append(h.Deliveries, h.Deliveries[0], h.Deliveries[2])

@@ -29,14 +29,14 @@ type receipt struct{ id, consumer string }
 // duplicated, recovered and reordered messages.
 func countDeliveries(result *Result, h history.History, g Guarantee) {
 	result.Deliveries = len(h.Deliveries)
-	sequence := make(map[string]int, len(h.Publishes)) // the index of each message in h.Publishes
+	publishIndex := make(map[string]int, len(h.Publishes)) // the index of each message in h.Publishes
 	for i, p := range h.Publishes {
-		sequence[p.ID] = i
+		publishIndex[p.ID] = i
 	}
 
 	type flow struct{ producer, consumer string }
 	// newestIndex contains, for each producer and consumer, the highest publish index delivered so far.
-	newest := map[flow]int{}
+	newestIndex := map[flow]int{}
 	deliveryCounts := make(map[receipt]int, len(h.Publishes))
 	for _, d := range h.Deliveries {
 		if d.Unfinished {
@@ -54,22 +54,22 @@ func countDeliveries(result *Result, h history.History, g Guarantee) {
 			continue
 		}
 
-		i, attempted := sequence[d.ID]
+		i, attempted := publishIndex[d.ID]
 		if !attempted {
 			result.Unexpected.add(d.ID)
 			continue
 		}
-		s := flow{h.Publishes[i].Producer, d.Consumer}
+		key := flow{h.Publishes[i].Producer, d.Consumer}
 		if g.SingleActiveConsumer { // The order must also hold when another consumer takes over.
-			s.consumer = ""
+			key.consumer = ""
 		}
-		if last, seen := newest[s]; seen && i < last {
+		if last, seen := newestIndex[key]; seen && i < last {
 			if !d.Redelivered {
 				result.Reordered.add(d.ID)
 			}
 			continue
 		}
-		newest[s] = i
+		newestIndex[key] = i
 	}
 
 	received := finishedMessages(h)

@@ -12,7 +12,7 @@ import (
 
 // manyQueuesHistory returns a one-minute history of ten queues that each receive a message every second,
 // with a fault from 15 s to 20 s. The confirms function determines which messages are confirmed.
-func manyQueues(confirms func(queue, second int) bool) history.History {
+func manyQueuesHistory(confirms func(queue, second int) bool) history.History {
 	h := history.History{
 		Workload: "many-queues", Paths: []string{history.LoadBalancer}, Drained: true,
 		Traffic: history.Span{To: time.Minute},
@@ -51,14 +51,14 @@ func TestOutageLimitAppliesToEachQueue(t *testing.T) {
 		"all queues stay slow": {func(_, s int) bool { return s < 16 || s%2 == 1 }, 1005 * ms,
 			[]Kind{NotRecovered}},
 	} {
-		result := Check(manyQueues(test.confirms), expectations)
+		result := Check(manyQueuesHistory(test.confirms), expectations)
 		assert.Equal(t, test.want, kinds(result), name)
 		assert.Equal(t, test.pause, result.Faults[0].QueuePause, name)
 	}
 }
 
 func TestCatchUpBurstDoesNotRaiseTheBaselineRate(t *testing.T) {
-	h := manyQueues(func(int, int) bool { return true })
+	h := manyQueuesHistory(func(int, int) bool { return true })
 	// Delay the confirms of the first five seconds, so that they all arrive in a burst at 6 s.
 	for i := range h.Publishes[:50] {
 		h.Publishes[i].Done = 6 * time.Second

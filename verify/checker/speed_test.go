@@ -29,7 +29,7 @@ func TestLimitsScaleWithMachineSpeed(t *testing.T) {
 // A slow machine gets longer limits, but never unlimited time.
 func TestOutageCanBeTooLongOnAnyMachine(t *testing.T) {
 	expectations := map[string]Expectation{"leader killed": {MaxOutage: map[string]time.Duration{"": 300 * ms}}}
-	outage := func(length time.Duration, speed history.Speed) []Kind {
+	checkOutage := func(length time.Duration, speed history.Speed) []Kind {
 		h := withOutage(withFault(healthyHistory(), "leader killed"), "",
 			history.Span{From: 4 * time.Second, To: 4*time.Second + length})
 		h.Speed = speed
@@ -37,10 +37,10 @@ func TestOutageCanBeTooLongOnAnyMachine(t *testing.T) {
 	}
 	slow := history.Speed{Restart: time.Minute}
 	verySlow := history.Speed{Restart: time.Hour, Gap: time.Hour}
-	assert.Equal(t, []Kind{OutageTooLong}, outage(time.Second, history.Speed{}))
-	assert.Empty(t, outage(time.Second, slow))
-	assert.Equal(t, []Kind{OutageTooLong}, outage(4*time.Second, slow))
-	assert.Equal(t, []Kind{OutageTooLong}, outage(4*time.Second, verySlow))
+	assert.Equal(t, []Kind{OutageTooLong}, checkOutage(time.Second, history.Speed{}))
+	assert.Empty(t, checkOutage(time.Second, slow))
+	assert.Equal(t, []Kind{OutageTooLong}, checkOutage(4*time.Second, slow))
+	assert.Equal(t, []Kind{OutageTooLong}, checkOutage(4*time.Second, verySlow))
 	assert.Equal(t, 300*ms, expectations["leader killed"].MaxOutage[""],
 		"the original expectation must not be modified")
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // haproxyContainer returns the name of the load balancer's container.
-func haproxy(c *cluster.Cluster) string { return c.Outputs().LoadBalancer.Container }
+func haproxyContainer(c *cluster.Cluster) string { return c.Outputs().LoadBalancer.Container }
 
 // reloadInterval is the time between two reloads.
 const reloadInterval = 2 * time.Second
@@ -50,7 +50,7 @@ func reloadLoadBalancer(ctx context.Context, c *cluster.Cluster, _ Target) (*Inj
 				reloadErr = nil // Report the error only once.
 				return err
 			}
-			return startAll(ctx, c, haproxy(c))
+			return startAll(ctx, c, haproxyContainer(c))
 		})
 }
 
@@ -74,7 +74,7 @@ func reloadHAProxy(ctx context.Context, c *cluster.Cluster) error {
 		return err
 	}
 	err = await(ctx, effectTimeout, func(ctx context.Context) error { // HAProxy may still be starting.
-		_, err := c.Run(ctx, haproxy(c), "sh", "-c", reloadScript)
+		_, err := c.Run(ctx, haproxyContainer(c), "sh", "-c", reloadScript)
 		return err
 	})
 	if err != nil {
@@ -96,7 +96,7 @@ func reloadHAProxy(ctx context.Context, c *cluster.Cluster) error {
 // haproxyProcesses returns the IDs of HAProxy's processes. It ignores the other processes in the container,
 // which come and go all the time.
 func haproxyProcesses(ctx context.Context, c *cluster.Cluster) ([]string, error) {
-	top, err := c.DockerOf(haproxy(c)).ContainerTop(ctx, haproxy(c),
+	top, err := c.DockerOf(haproxyContainer(c)).ContainerTop(ctx, haproxyContainer(c),
 		client.ContainerTopOptions{Arguments: []string{"-eo", "pid,comm"}})
 	if err != nil {
 		return nil, fmt.Errorf("listing the processes of the load balancer: %w", err)

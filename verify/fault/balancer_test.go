@@ -19,7 +19,7 @@ import (
 // that a reload has happened.
 func TestReloadIsDetectedByNewHAProxyProcess(t *testing.T) {
 	var listCalls, workers atomic.Int64
-	reloads := true
+	reloadWorks := true
 	engine := enginetest.Fake{
 		Handlers: map[string]http.HandlerFunc{
 			"GET /containers/{name}/top": func(w http.ResponseWriter, r *http.Request) {
@@ -30,7 +30,7 @@ func TestReloadIsDetectedByNewHAProxyProcess(t *testing.T) {
 		},
 		Run: func(command []string) (string, int) {
 			assert.Equal(t, []string{"sh", "-c", reloadScript}, command)
-			if reloads {
+			if reloadWorks {
 				workers.Add(1)
 			}
 			return "", 0
@@ -40,10 +40,10 @@ func TestReloadIsDetectedByNewHAProxyProcess(t *testing.T) {
 	c := enginetest.Open(t, topology.Config{})
 	require.NoError(t, reloadHAProxy(t.Context(), c))
 
-	reloads = false
+	reloadWorks = false
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	require.ErrorContains(t, reloadHAProxy(ctx, c), "HAProxy has no new process (7, 1001)")
-	assert.NotContains(t, engine.Requests(), "POST /containers/"+haproxy(c)+"/kill",
+	assert.NotContains(t, engine.Requests(), "POST /containers/"+haproxyContainer(c)+"/kill",
 		"after a signal through Docker, the engine would no longer restart the container")
 }

@@ -92,8 +92,8 @@ func setClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 	if err := copyLibrary(ctx, c, node); err != nil {
 		return fmt.Errorf("copying libfaketime to %s: %w", node.Name, err)
 	}
-	const prepare = `echo "+0" >"$0"; printf '\n%s\n' "$1" >>"$2"`
-	_, err := c.Run(ctx, node.Container, "bash", "-euc", prepare, clockSetting, clockPreload, rabbitmqEnv)
+	const prepareScript = `echo "+0" >"$0"; printf '\n%s\n' "$1" >>"$2"`
+	_, err := c.Run(ctx, node.Container, "bash", "-euc", prepareScript, clockSetting, clockPreload, rabbitmqEnv)
 	if err != nil {
 		return err
 	}

@@ -36,11 +36,11 @@ var cookieChanged = nodeChange{
 // changeCookie gives a node a different Erlang cookie, both in the cookie file and in the running node. It
 // waits until the node's peers no longer see it running.
 func changeCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	const prepare = `
+	const prepareScript = `
 cp --preserve=ownership "$0" "$1.tmp" && chmod 0400 "$1.tmp" && mv "$1.tmp" "$1"
 (umask 077; head -c 16 /dev/urandom | od -A n -t x1 | tr -d ' \n' >"$2")
 chown --reference="$0" "$2" && chmod 0400 "$2"`
-	if _, err := c.Run(ctx, node.Container, "bash", "-euc", prepare, cookieFile, savedCookieFile,
+	if _, err := c.Run(ctx, node.Container, "bash", "-euc", prepareScript, cookieFile, savedCookieFile,
 		newCookieFile); err != nil {
 		return err
 	}

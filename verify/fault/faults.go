@@ -16,9 +16,9 @@ import (
 //
 // The limits assume that nodes detect each other's failure quickly, as they do by default, and include a
 // margin. They are extended on a slow machine. See checker.ScaleLimit.
-func expectWithin(anyPath, balanced time.Duration) checker.Expectation {
+func expectWithin(anyPathLimit, failoverLimit time.Duration) checker.Expectation {
 	return checker.Expectation{MaxOutage: map[string]time.Duration{
-		"": anyPath, history.AnyNode: balanced, history.LoadBalancer: balanced,
+		"": anyPathLimit, history.AnyNode: failoverLimit, history.LoadBalancer: failoverLimit,
 	}}
 }
 

@@ -20,16 +20,16 @@ import (
 // faultChain is the iptables chain, for both IPv4 and IPv6, that contains all rules that faults add to a
 // node's network. A single chain lets any process find and remove the rules. The chain comes before every
 // other rule, and also applies to established connections.
-const chain = "WARREN-FAULT"
+const faultChain = "WARREN-FAULT"
 
 // clearScript removes the chain and the rules that jump to it, and verifies that they are gone.
 const clearScript = `
 for iptables in iptables ip6tables; do
   for hook in INPUT OUTPUT; do
-    while $iptables -w 5 -D "$hook" -j ` + chain + ` 2>/dev/null; do :; done
+    while $iptables -w 5 -D "$hook" -j ` + faultChain + ` 2>/dev/null; do :; done
   done
-  $iptables -w 5 -F ` + chain + ` 2>/dev/null || continue
-  $iptables -w 5 -X ` + chain + `
+  $iptables -w 5 -F ` + faultChain + ` 2>/dev/null || continue
+  $iptables -w 5 -X ` + faultChain + `
 done
 ` + findScript + `
 [[ -z $found ]] || { echo "some rules were not removed: $found"; exit 1; }
@@ -37,17 +37,17 @@ done
 
 // findScript sets $found to the rules that mention faultChain. It tolerates a kernel without IPv6.
 const findScript = `
-found=$( { iptables -w 5 -S; ip6tables -w 5 -S 2>/dev/null || true; } | grep -e ` + chain + ` || true)
+found=$( { iptables -w 5 -S; ip6tables -w 5 -S 2>/dev/null || true; } | grep -e ` + faultChain + ` || true)
 `
 
 // applyScript installs the IPv4 rules in $1 and the optional IPv6 rules in $2. Both are in the format of
 // iptables-restore.
 const applyScript = clearScript + `
 iptables-restore -w 5 --noflush <<<"$1"
-for hook in INPUT OUTPUT; do iptables -w 5 -I "$hook" -j ` + chain + `; done
+for hook in INPUT OUTPUT; do iptables -w 5 -I "$hook" -j ` + faultChain + `; done
 [[ -n $2 ]] || exit 0
 ip6tables-restore -w 5 --noflush <<<"$2"
-for hook in INPUT OUTPUT; do ip6tables -w 5 -I "$hook" -j ` + chain + `; done
+for hook in INPUT OUTPUT; do ip6tables -w 5 -I "$hook" -j ` + faultChain + `; done
 `
 
 // probeScript connects to address $1 on port $2, with a timeout of $3 seconds. It prints the response time
@@ -70,8 +70,8 @@ fi
 // it is killed. The rules must be installed when it starts.
 const flapScript = `
 while sleep "$3"; do
-  iptables -w 5 -F ` + chain + `
-  [[ -z $2 ]] || ip6tables -w 5 -F ` + chain + `
+  iptables -w 5 -F ` + faultChain + `
+  [[ -z $2 ]] || ip6tables -w 5 -F ` + faultChain + `
   sleep "$4"
   iptables-restore -w 5 --noflush <<<"$1"
   [[ -z $2 ]] || ip6tables-restore -w 5 --noflush <<<"$2"
@@ -144,7 +144,7 @@ func rulesFor(rule filterRule, peers []endpoint) (ipv4, ipv6 string) {
 				family = 1
 			}
 			for _, options := range rule(address) {
-				lines[family] = append(lines[family], "-A "+chain+" "+options)
+				lines[family] = append(lines[family], "-A "+faultChain+" "+options)
 			}
 		}
 	}
@@ -153,7 +153,7 @@ func rulesFor(rule filterRule, peers []endpoint) (ipv4, ipv6 string) {
 			return ""
 		}
 		// Declaring the chain creates it, or flushes it if it exists.
-		return "*filter\n:" + chain + " - [0:0]\n" + strings.Join(lines, "\n") + "\nCOMMIT"
+		return "*filter\n:" + faultChain + " - [0:0]\n" + strings.Join(lines, "\n") + "\nCOMMIT"
 	}
 	return render(lines[0]), render(lines[1])
 }
@@ -298,7 +298,7 @@ func (s *sidecar) AwaitReachable(ctx context.Context, from string, peers []endpo
 //
 //nolint:lll // a script
 const countScript = `
-{ iptables -w 5 -vS ` + chain + `; ip6tables -w 5 -vS ` + chain + ` 2>/dev/null || true; } |
+{ iptables -w 5 -vS ` + faultChain + `; ip6tables -w 5 -vS ` + faultChain + ` 2>/dev/null || true; } |
   awk -v want=" $1 " '/^-A/ && index($0 " ", want) { for (i = 1; i < NF; i++) if ($i == "-c") n += $(i + 1) } END { print n + 0 }'
 `
 

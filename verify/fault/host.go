@@ -84,7 +84,7 @@ func leaderHost(ctx context.Context, c *cluster.Cluster, target Target) (topolog
 }
 
 // describeServices lists the nodes and load balancers on a host, for use in a message.
-func describeResidents(c *cluster.Cluster, host string) string {
+func describeServices(c *cluster.Cluster, host string) string {
 	var parts []string
 	for _, n := range c.Nodes() {
 		if n.Host == host {

@@ -120,7 +120,7 @@ func startFakeNodes(t *testing.T, c *cluster.Cluster) {
 
 // awaitFakeNode waits until the fake node on a host is listening. A host responds before its containers
 // have started.
-func awaitContainer(t *testing.T, h hosts.Host) {
+func awaitFakeNode(t *testing.T, h hosts.Host) {
 	t.Helper()
 	require.NoError(t, await(t.Context(), effectTimeout, func(ctx context.Context) error {
 		return h.Dial(ctx, topology.AgentPort)
@@ -134,7 +134,7 @@ func TestHostPowerFaults(t *testing.T) {
 	startFakeNodes(t, c)
 	hosts := c.Outputs().Hosts
 	for _, h := range l.Hosts {
-		awaitContainer(t, h)
+		awaitFakeNode(t, h)
 	}
 
 	powerOff, err := takeHostOffline(t.Context(), hosts[0], "off", "powered off host h1")
@@ -147,7 +147,7 @@ func TestHostPowerFaults(t *testing.T) {
 	require.Error(t, err, "the host was already powered off")
 	require.NoError(t, powerOff.Heal(t.Context()),
 		"healing succeeds even though the failed injection already healed the host")
-	awaitContainer(t, l.Hosts[0])
+	awaitFakeNode(t, l.Hosts[0])
 
 	cut, err := takeHostOffline(t.Context(), hosts[1], "unplug", "unplugged host h2")
 	require.NoError(t, err)
@@ -166,6 +166,6 @@ func TestHostPowerFaults(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, healHosts(t.Context(), c))
 	for _, h := range l.Hosts {
-		awaitContainer(t, h)
+		awaitFakeNode(t, h)
 	}
 }

@@ -56,7 +56,7 @@ func isolateHost(ctx context.Context, c *cluster.Cluster, target Target) (*Injec
 	}
 	description := fmt.Sprintf("partitioned host %s (running %s), which had the leader of %s, from all other "+
 		"hosts", host.Name,
-		describeResidents(c, host.Name), target.Queue)
+		describeServices(c, host.Name), target.Queue)
 	return isolateHosts(ctx, c, description, func(h topology.Host) bool { return h.Name == host.Name })
 }
 

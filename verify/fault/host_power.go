@@ -94,20 +94,20 @@ func powerOffLeaderHost(ctx context.Context, c *cluster.Cluster, target Target) 
 	}
 	return takeHostOffline(ctx, host, "off",
 		fmt.Sprintf("powered off host %s (running %s), which had the leader of %s",
-			host.Name, describeResidents(c, host.Name), target.Queue))
+			host.Name, describeServices(c, host.Name), target.Queue))
 }
 
 // powerOffVirtualAddressHost powers off the host that has the virtual address.
 func powerOffVirtualAddressHost(ctx context.Context, c *cluster.Cluster, _ Target) (*Injection, error) {
 	outputs := c.Outputs()
-	owner, err := findLabHost(ctx, outputs.VirtualAddress)
+	holder, err := findLabHost(ctx, outputs.VirtualAddress)
 	if err != nil {
 		return nil, err
 	}
 	for _, host := range outputs.Hosts {
-		if host.Address == owner.address {
+		if host.Address == holder.address {
 			return takeHostOffline(ctx, host, "off", fmt.Sprintf("powered off host %s (running %s), which had the "+
-				"address %s", host.Name, describeResidents(c, host.Name), outputs.VirtualAddress))
+				"address %s", host.Name, describeServices(c, host.Name), outputs.VirtualAddress))
 		}
 	}
 	return nil, fmt.Errorf("no host of the stack has the address %s", outputs.VirtualAddress)
@@ -120,7 +120,7 @@ func unplugHost(ctx context.Context, c *cluster.Cluster, target Target) (*Inject
 		return nil, err
 	}
 	return takeHostOffline(ctx, host, "unplug", fmt.Sprintf("unplugged host %s (running %s), which had the "+
-		"leader of %s", host.Name, describeResidents(c, host.Name), target.Queue))
+		"leader of %s", host.Name, describeServices(c, host.Name), target.Queue))
 }
 
 // takeHostOffline runs a warren-lab command that makes a host unreachable, and waits until it no longer
@@ -155,7 +155,7 @@ func restartEngine(ctx context.Context, c *cluster.Cluster, target Target) (*Inj
 		return nil, err
 	}
 	description := fmt.Sprintf("restarted the Docker engine on host %s (running %s), which had the leader of %s",
-		host.Name, describeResidents(c, host.Name), target.Queue)
+		host.Name, describeServices(c, host.Name), target.Queue)
 	return restartEngineOf(ctx, c, host, description)
 }
 

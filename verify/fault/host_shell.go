@@ -72,7 +72,7 @@ func (s hostShell) containers(ctx context.Context) ([]container.Summary, error) 
 }
 
 // runRulesScript runs a script that prints the packet filters that faults have left on the host.
-func (s hostShell) rules(ctx context.Context, script string) (string, error) {
+func (s hostShell) runRulesScript(ctx context.Context, script string) (string, error) {
 	if err := checkImage(ctx, s.docker, topology.NetworkToolsImage); errors.Is(err, errNoImage) {
 		return "", nil // Without the image, no fault can have added filters.
 	}
@@ -92,7 +92,7 @@ func (s hostShell) clear(ctx context.Context) error {
 		}
 	}
 
-	remaining, err := s.rules(ctx, hostClearScript)
+	remaining, err := s.runRulesScript(ctx, hostClearScript)
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (s hostShell) leftovers(ctx context.Context) ([]string, error) {
 	for _, summary := range containers {
 		leftovers = append(leftovers, fmt.Sprintf("a container %.12s that injects a fault", summary.ID))
 	}
-	rules, err := s.rules(ctx, hostFindScript)
+	rules, err := s.runRulesScript(ctx, hostFindScript)
 	if err != nil {
 		return leftovers, err
 	}

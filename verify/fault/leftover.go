@@ -91,14 +91,14 @@ func leftoversInNode(ctx context.Context, c *cluster.Cluster, node topology.Node
 	var leftovers []string
 	filtered, filterErr := isFiltered(ctx, c, node)
 	if filtered {
-		leftovers = append(leftovers, "packet filters in the chain "+chain)
+		leftovers = append(leftovers, "packet filters in the chain "+faultChain)
 	}
-	markers, marksErr := listMarkers(ctx, c, node)
+	markers, markersErr := listMarkers(ctx, c, node)
 	for _, marker := range markers {
 		leftovers = append(leftovers,
 			fmt.Sprintf("the fault marker %s/%s inside the node", markerDirectory, marker))
 	}
-	checkErr := errors.Join(filterErr, marksErr)
+	checkErr := errors.Join(filterErr, markersErr)
 	if checkErr == nil {
 		return leftovers, nil
 	}

@@ -61,15 +61,15 @@ func emptyVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 	}) {
 		return fmt.Errorf("container %s has no volume at %s", node.Container, topology.DataPath)
 	}
-	cleaner, err := openVolume(ctx, c, node)
+	volumeSidecar, err := openVolume(ctx, c, node)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, cleaner.Close(context.WithoutCancel(ctx))) }()
+	defer func() { err = errors.Join(err, volumeSidecar.Close(context.WithoutCancel(ctx))) }()
 	// Keep the files that identify a data directory. Without them, the node would wait for its disk to be
 	// mounted.
 	const find = `find "$1" -mindepth 1 ! -name ` + topology.OwnerFile + ` ! -name ` + topology.TokenFile
-	remaining, err := cleaner.Run(ctx, find+" -delete; "+find, topology.DataPath)
+	remaining, err := volumeSidecar.Run(ctx, find+" -delete; "+find, topology.DataPath)
 	if err != nil {
 		return err
 	}

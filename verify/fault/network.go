@@ -114,7 +114,7 @@ func awaitReconnected(ctx context.Context, c *cluster.Cluster, f filter) error {
 
 	var peers []endpoint
 	for _, peer := range f.Peers {
-		containerName := haproxy(c)
+		containerName := haproxyContainer(c)
 		if node, err := c.Node(peer.Name); err == nil {
 			containerName = node.Container
 		}
@@ -230,7 +230,7 @@ func dropOutgoing(ctx context.Context, c *cluster.Cluster, v victims) (*Injectio
 // partitionFromLoadBalancer partitions a node from the load balancer. Its peers and other clients can still
 // reach it.
 func partitionFromLoadBalancer(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
-	balancer, err := locate(ctx, c, "the load balancer", haproxy(c), topology.AMQPPort)
+	balancer, err := locate(ctx, c, "the load balancer", haproxyContainer(c), topology.AMQPPort)
 	if err != nil {
 		return nil, err
 	}

@@ -20,18 +20,18 @@ import (
 // are being removed. The fake engine refuses to start any sidecar. The first refusal fails the injection.
 // The second happens during healing, and the engine then reports the node as exited.
 func TestNodeThatExitsDuringHealingIsHealed(t *testing.T) {
-	var tries atomic.Int64
+	var sidecarStarts atomic.Int64
 	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"GET /images/":            enginetest.RespondJSON("{}"),
 		"POST /containers/create": enginetest.RespondJSON(`{"Id": "sidecar"}`),
 		"POST /containers/{name}/start": func(w http.ResponseWriter, _ *http.Request) {
-			tries.Add(1)
+			sidecarStarts.Add(1)
 			w.WriteHeader(http.StatusConflict)
 			fmt.Fprint(w, `{"message": "cannot join network of a non running container"}`)
 		},
 		"GET /containers/{name}/json": func(w http.ResponseWriter, _ *http.Request) {
 			state := "running"
-			if tries.Load() > 1 {
+			if sidecarStarts.Load() > 1 {
 				state = "exited"
 			}
 			fmt.Fprintf(w, `{"State": {"Status": %q}}`, state)
@@ -67,7 +67,7 @@ func TestFaultEndedByNodeRestartIsReported(t *testing.T) {
 			// The script lists the filters.
 			case strings.HasSuffix(script, `echo "$found"`):
 				if filtered.Load() {
-					return "-N " + chain, 0
+					return "-N " + faultChain, 0
 				}
 			default: // The script installs or removes the filters.
 				filtered.Store(strings.Contains(script, "iptables-restore"))

@@ -101,14 +101,14 @@ func originalLimit(ctx context.Context, c *cluster.Cluster, name string) (contai
 // unthrottle restores a container's original CPU limit, which may be no limit. It does nothing if the
 // container is not throttled.
 func unthrottle(ctx context.Context, c *cluster.Cluster, name string) error {
-	before, limited, err := originalLimit(ctx, c, name)
+	original, limited, err := originalLimit(ctx, c, name)
 	if err != nil {
 		return err
 	}
 	if !limited {
 		return nil
 	}
-	if err := limitCPU(ctx, c, name, before); err != nil {
+	if err := limitCPU(ctx, c, name, original); err != nil {
 		return err
 	}
 	limited, err = isThrottled(ctx, c, name)
@@ -163,8 +163,8 @@ const (
 // throttledLimit returns the limit that gives a container a share of one CPU, or its original limit if that
 // is lower. The result encodes the original limit.
 func throttledLimit(current container.Resources, share float64) container.Resources {
-	if before, limited := decodeOriginalLimit(current); limited {
-		current = before
+	if original, limited := decodeOriginalLimit(current); limited {
+		current = original
 	}
 	if current.NanoCPUs > 0 {
 		originalHundredths := clampHundredths(hundredths(current))
@@ -204,7 +204,7 @@ func clampHundredths(value float64) int64 {
 
 // decodeOriginalLimit returns the original limit that is encoded in a fault's limit. It returns false if
 // the limit was not set by a fault.
-func decodeOriginalLimit(current container.Resources) (before container.Resources, limited bool) {
+func decodeOriginalLimit(current container.Resources) (original container.Resources, limited bool) {
 	encoded := current.NanoCPUs % hundredth
 	if encoded > 0 && encoded <= maxHundredths {
 		return container.Resources{NanoCPUs: encoded * hundredth}, true
@@ -212,12 +212,12 @@ func decodeOriginalLimit(current container.Resources) (before container.Resource
 	if current.CPUPeriod%10 != 1 {
 		return container.Resources{}, false
 	}
-	before = container.Resources{CPUPeriod: defaultPeriod, CPUQuota: -1} // no limit
+	original = container.Resources{CPUPeriod: defaultPeriod, CPUQuota: -1} // no limit
 	encoded = (current.CPUPeriod - throttlePeriod) / 10
 	if encoded > 0 {
-		before.CPUQuota = encoded * defaultPeriod / 100
+		original.CPUQuota = encoded * defaultPeriod / 100
 	}
-	return before, true
+	return original, true
 }
 
 // oomTimeout is how long a node may take to use up its memory.

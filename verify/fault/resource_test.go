@@ -15,11 +15,11 @@ import (
 )
 
 func TestThrottledLimitEncodesOriginalLimit(t *testing.T) {
-	none := container.Resources{CPUPeriod: 100_000, CPUQuota: -1}
+	noLimit := container.Resources{CPUPeriod: 100_000, CPUQuota: -1}
 	for name, test := range map[string]struct{ original, throttled, restored container.Resources }{
-		"no limit": {container.Resources{}, container.Resources{CPUPeriod: 100_001, CPUQuota: 10_000}, none},
-		"a limit that was removed": {none,
-			container.Resources{CPUPeriod: 100_001, CPUQuota: 10_000}, none},
+		"no limit": {container.Resources{}, container.Resources{CPUPeriod: 100_001, CPUQuota: 10_000}, noLimit},
+		"a limit that was removed": {noLimit,
+			container.Resources{CPUPeriod: 100_001, CPUQuota: 10_000}, noLimit},
 		"--cpus 0.5": {container.Resources{NanoCPUs: 500_000_000}, container.Resources{NanoCPUs: 100_000_050},
 			container.Resources{NanoCPUs: 500_000_000}},
 		"--cpus 0.05 is less than a tenth": {container.Resources{NanoCPUs: 50_000_000},
@@ -34,10 +34,11 @@ func TestThrottledLimitEncodesOriginalLimit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			_, limited := decodeOriginalLimit(test.original)
 			assert.False(t, limited, "an operator's limit must not be mistaken for a fault")
-			now := throttledLimit(test.original, throttleShare)
-			assert.Equal(t, test.throttled, now)
-			assert.Equal(t, now, throttledLimit(now, throttleShare), "a second fault must preserve the original limit")
-			restored, limited := decodeOriginalLimit(now)
+			throttled := throttledLimit(test.original, throttleShare)
+			assert.Equal(t, test.throttled, throttled)
+			assert.Equal(t, throttled, throttledLimit(throttled, throttleShare),
+				"a second fault must preserve the original limit")
+			restored, limited := decodeOriginalLimit(throttled)
 			assert.True(t, limited)
 			assert.Equal(t, test.restored, restored)
 		})

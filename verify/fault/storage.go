@@ -272,14 +272,14 @@ func slowSyncs(delay time.Duration) diskFault {
 // awaitServingOrCrashLoop waits until a started node serves clients. It gives up early if the engine has
 // restarted the node repeatedly.
 func awaitServingOrCrashLoop(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	const tries = 2
+	const maxRestarts = 2
 	return await(ctx, bootTimeout, func(ctx context.Context) error {
 		inspected, err := c.Inspect(ctx, node.Container)
 		if err != nil {
 			return err
 		}
-		if inspected.RestartCount >= tries {
-			return wait.Abort(fmt.Errorf("the node failed to start %d times", tries))
+		if inspected.RestartCount >= maxRestarts {
+			return wait.Abort(fmt.Errorf("the node failed to start %d times", maxRestarts))
 		}
 		return checkServing(ctx, c, node)
 	})

@@ -69,9 +69,9 @@ func TestPowerIsCutAgainIfWALWasSynced(t *testing.T) {
 				Run: func(command []string) (string, int) {
 					sent := strings.Join(command, " ")
 					unsynced := "quorum/x/1.wal"
-					for _, do := range []string{"cut", "clear", "lose"} {
-						if strings.Contains(sent, `"do":"`+do+`"`) {
-							commands = append(commands, do)
+					for _, name := range []string{"cut", "clear", "lose"} {
+						if strings.Contains(sent, `"do":"`+name+`"`) {
+							commands = append(commands, name)
 						}
 					}
 					if strings.Contains(sent, `"do":"cut"`) && strings.Count(strings.Join(commands, " "), "cut") != test.inTime {

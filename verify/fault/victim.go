@@ -116,7 +116,7 @@ func plannedNode(_ context.Context, _ *cluster.Cluster, target Target) (victims,
 }
 
 func loadBalancer(_ context.Context, c *cluster.Cluster, _ Target) (victims, error) {
-	return victims{name: "the load balancer", containers: []string{haproxy(c)}}, nil
+	return victims{name: "the load balancer", containers: []string{haproxyContainer(c)}}, nil
 }
 
 // peersOf returns all nodes of the stack except the given node.

@@ -317,8 +317,8 @@ func UseFaultyDisks(ctx context.Context, c *cluster.Cluster) error {
 
 // checkMounted returns an error unless a node's data directory is on a faulty disk.
 func checkMounted(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
-	mounted := " " + topology.DataPath + " " + disk.MountType + " "
-	if _, err := c.Run(ctx, node.Container, "grep", "-q", mounted, "/proc/mounts"); err != nil {
+	mountEntry := " " + topology.DataPath + " " + disk.MountType + " "
+	if _, err := c.Run(ctx, node.Container, "grep", "-q", mountEntry, "/proc/mounts"); err != nil {
 		return fmt.Errorf("the data of %s is not on the faulty disk: %w", node.Name, err)
 	}
 	return nil

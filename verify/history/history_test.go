@@ -100,7 +100,7 @@ func TestTrafficStopsOnce(t *testing.T) {
 }
 
 func TestMissingDependsOnTheAudience(t *testing.T) {
-	for audience, missing := range map[Audience][]int{
+	for audience, wantCounts := range map[Audience][]int{
 		Anyone: {1, 0, 0}, Everyone: {1, 1, 0}, SingleActiveConsumer: {1, 0, 0},
 	} {
 		r := NewRecorder("test", "a", "b")
@@ -112,11 +112,11 @@ func TestMissingDependsOnTheAudience(t *testing.T) {
 		r.Received(Delivery{ID: "1", Path: "b", Unfinished: true})
 		// Record the number of missing messages after message 1 has been rejected on path b, finished on path a,
 		// and finished on path b.
-		seen := []int{r.Missing()}
+		missingCounts := []int{r.Missing()}
 		r.Received(Delivery{ID: "1", Path: "a"})
-		seen = append(seen, r.Missing())
+		missingCounts = append(missingCounts, r.Missing())
 		r.Received(Delivery{ID: "1", Path: "b"})
-		assert.Equal(t, missing, append(seen, r.Missing()), "%v", audience)
+		assert.Equal(t, wantCounts, append(missingCounts, r.Missing()), "%v", audience)
 
 		r.Attempt("p", Stored, "3").Done(Confirmed, nil)
 		assert.Equal(t, 1, r.Missing())
@@ -126,14 +126,14 @@ func TestMissingDependsOnTheAudience(t *testing.T) {
 }
 
 func TestSingleActiveConsumerIsEnough(t *testing.T) {
-	for audience, silent := range map[Audience][]string{Anyone: {"b"}, SingleActiveConsumer: nil} {
+	for audience, wantSilent := range map[Audience][]string{Anyone: {"b"}, SingleActiveConsumer: nil} {
 		r := NewRecorder("test", "a", "b")
 		r.SetWorkload("w", audience)
 		r.Attempt("p", "a", "1").Done(Confirmed, nil)
 		r.Attempt("p", "b", "2").Done(Confirmed, nil)
 		assert.Equal(t, []string{"a", "b"}, r.SilentPaths())
 		r.Received(Delivery{ID: "1", Consumer: "c", Path: "a"})
-		assert.Equal(t, silent, r.SilentPaths())
+		assert.Equal(t, wantSilent, r.SilentPaths())
 	}
 }
 
@@ -161,7 +161,7 @@ func TestFaultWindowStepsInOrder(t *testing.T) {
 }
 
 // sampleHistory returns a small history that contains every kind of record.
-func sample() History {
+func sampleHistory() History {
 	return History{
 		Scenario: "leader killed",
 		Started:  time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC),
@@ -188,26 +188,26 @@ func sample() History {
 func TestSavedHistoryLoadsUnchanged(t *testing.T) {
 	for _, name := range []string{"h.jsonl", "h.jsonl.gz", "new/directory/h.jsonl"} {
 		path := filepath.Join(t.TempDir(), name)
-		require.NoError(t, sample().Save(path))
+		require.NoError(t, sampleHistory().Save(path))
 		got, err := Load(path)
 		require.NoError(t, err)
-		assert.Equal(t, sample(), got)
+		assert.Equal(t, sampleHistory(), got)
 	}
 }
 
 func TestReadSortsByTime(t *testing.T) {
-	shuffled := sample()
+	shuffled := sampleHistory()
 	shuffled.Publishes[0], shuffled.Publishes[1] = shuffled.Publishes[1], shuffled.Publishes[0]
 	var b bytes.Buffer
 	require.NoError(t, shuffled.Write(&b))
 	got, err := read(&b)
 	require.NoError(t, err)
-	assert.Equal(t, sample(), got)
+	assert.Equal(t, sampleHistory(), got)
 }
 
 func TestReadRejectsATruncatedHistory(t *testing.T) {
 	var b bytes.Buffer
-	require.NoError(t, sample().Write(&b))
+	require.NoError(t, sampleHistory().Write(&b))
 	lines := strings.SplitAfter(strings.TrimSpace(b.String()), "\n")
 	for kept := 1; kept < len(lines); kept++ {
 		_, err := read(strings.NewReader(strings.Join(lines[:kept], "")))
@@ -238,8 +238,8 @@ func TestLoadNamesTheFile(t *testing.T) {
 }
 
 func TestEndIsTheLatestOffset(t *testing.T) {
-	assert.Equal(t, 9*time.Second, sample().End())
-	h := sample()
+	assert.Equal(t, 9*time.Second, sampleHistory().End())
+	h := sampleHistory()
 	h.Deliveries[0].At = time.Minute
 	assert.Equal(t, time.Minute, h.End())
 }

@@ -119,7 +119,7 @@ func (e *execution) runPlan(ctx context.Context) error {
 	case err != nil:
 	case interrupted(ctx): // The interrupt may have arrived during an injection.
 		err = context.Cause(ctx)
-	case p.effective == 0:
+	case p.injectedCount == 0:
 		err = errors.New("none of the faults took effect")
 	}
 	if err != nil { // It is unknown which faults are still in effect.
@@ -137,10 +137,10 @@ type planExecution struct {
 	began   time.Time
 	running sync.WaitGroup
 
-	mu        sync.Mutex
-	inUse     map[string]chan struct{} // a semaphore for each resource that faults reserve
-	failures  []error
-	effective int // how many faults took effect
+	mu            sync.Mutex
+	inUse         map[string]chan struct{} // a semaphore for each resource that faults reserve
+	failures      []error
+	injectedCount int // how many faults took effect
 }
 
 // runEntry injects, holds and heals one fault of the plan. A fault that does not take effect is recorded,
@@ -199,7 +199,7 @@ func (p *planExecution) runEntry(ctx context.Context, entry Entry) (err error) {
 	window.Injected()
 	p.record(name, injection.Description)
 	p.mu.Lock()
-	p.effective++
+	p.injectedCount++
 	p.mu.Unlock()
 
 	// The fault stays in effect for its planned duration, however long it took to inject.
@@ -244,7 +244,7 @@ func (p *planExecution) resourcesFor(entry Entry, f fault.Fault) []string {
 func (p *planExecution) awaitServing(ctx context.Context, node topology.NodeOutput) error {
 	const interval = 200 * time.Millisecond
 	err := wait.WhileProgressing(ctx, recoveryStallTimeout, interval, node.Name+" to accept clients",
-		func(ctx context.Context) error { return p.Cluster.Greet(ctx, node) })
+		func(ctx context.Context) error { return p.Cluster.CheckAMQP(ctx, node) })
 	if ctx.Err() != nil {
 		return nil //nolint:nilerr // runPlan reports why the plan was canceled.
 	}

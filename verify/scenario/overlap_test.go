@@ -51,8 +51,8 @@ func TestFaultsOverlap(t *testing.T) {
 		result, h := fastRunner(rig).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": injecting(first), "second": injecting(second)}))
 		require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
-		assert.Equal(t, 1, first.healed)
-		assert.Equal(t, 1, second.healed)
+		assert.Equal(t, 1, first.healCount)
+		assert.Equal(t, 1, second.healCount)
 		assert.True(t, h.Overlapping)
 		require.Len(t, h.Faults, 2)
 		assert.Less(t, h.Faults[1].Begun, h.Faults[0].Healing, "the second fault starts before the first ends")
@@ -84,7 +84,7 @@ func TestHealingNoteIsReported(t *testing.T) {
 	overlapping := twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first": func() (*fault.Injection, error) { return injection, nil }, "second": injecting(&fakeInjection{})})
 	for want, s := range map[string]Scenario{
-		"it ended before it was healed":        Single(single, hold),
+		"it ended before it was healed":        Single(single, shortHold),
 		"first: it ended before it was healed": overlapping,
 	} {
 		result, _ := fastRunner(&fakeRig{}).Run(t.Context(), s)
@@ -120,7 +120,7 @@ func TestOverlappingFaultWithoutEffectMustBeHealed(t *testing.T) {
 		}}))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "injecting second: rabbit2 is down")
-	assert.Equal(t, 1, rig.count("heal all"))
+	assert.Equal(t, 1, rig.callCount("heal all"))
 	require.Len(t, h.Faults, 2)
 	assert.Zero(t, h.Faults[1].Healed)
 }
@@ -128,11 +128,11 @@ func TestOverlappingFaultWithoutEffectMustBeHealed(t *testing.T) {
 func TestOverlappingFaultThatDoesNotHealHealsAll(t *testing.T) {
 	rig, first := &fakeRig{}, &fakeInjection{}
 	result, _ := fastRunner(rig).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
-		"first": injecting(first), "second": injecting(&fakeInjection{err: errors.New("stuck")})}))
+		"first": injecting(first), "second": injecting(&fakeInjection{healErr: errors.New("stuck")})}))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, `healing second: undoing "broke it": stuck`)
-	assert.Equal(t, 1, first.healed)
-	assert.Equal(t, 1, rig.count("heal all"))
+	assert.Equal(t, 1, first.healCount)
+	assert.Equal(t, 1, rig.callCount("heal all"))
 }
 
 // A fault whose injection was interrupted may still take effect after it was healed, so all faults are
@@ -148,8 +148,8 @@ func TestInterruptHealsOverlappingFaults(t *testing.T) {
 				return new(fakeInjection).injection(), injectErr
 			}}))
 		assert.Equal(t, "interrupted: context canceled", result.Error)
-		assert.Equal(t, 1, first.healed)
-		assert.Equal(t, 1, rig.count("heal all"))
+		assert.Equal(t, 1, first.healCount)
+		assert.Equal(t, 1, rig.callCount("heal all"))
 	}
 }
 
@@ -157,7 +157,7 @@ func TestInterruptHealsOverlappingFaults(t *testing.T) {
 func TestSuiteShrinksAPlanThatFails(t *testing.T) {
 	failing := twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first":  injecting(&fakeInjection{}),
-		"second": injecting(&fakeInjection{err: errors.New("stuck")}),
+		"second": injecting(&fakeInjection{healErr: errors.New("stuck")}),
 	})
 	for _, shrink := range []bool{false, true} {
 		suite := Suite{Runner: fastRunner(&fakeRig{}), Dir: t.TempDir(), Shrink: shrink}
@@ -178,7 +178,7 @@ func TestSuiteShrinksAPlanThatFails(t *testing.T) {
 func TestShrinkIgnoresDifferentFailures(t *testing.T) {
 	failing := twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first":  func() (*fault.Injection, error) { return nil, errors.New("rabbit2 is down") },
-		"second": injecting(&fakeInjection{err: errors.New("stuck")}),
+		"second": injecting(&fakeInjection{healErr: errors.New("stuck")}),
 	})
 	run, err := Suite{Runner: fastRunner(&fakeRig{}), Dir: t.TempDir(), Shrink: true}.RunAll(t.Context(),
 		slices.Values([]Scenario{failing}))
@@ -226,21 +226,21 @@ func TestReportIncludesReplayCommand(t *testing.T) {
 	engine.Start(t)
 	rig := ClusterRig{
 		Cluster: enginetest.Open(t, topology.Config{}), Traffic: traffic.Config{Rate: 50, Size: 1024}}
-	drawn, err := Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
+	generated, err := Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
 	require.NoError(t, err)
 	// Run fake faults instead of the generated plan, but keep that plan's replay command.
 	s := twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first": injecting(&fakeInjection{}), "second": injecting(&fakeInjection{})})
-	s.Plan.ReplayCommand = drawn.Plan.ReplayCommand
+	s.Plan.ReplayCommand = generated.Plan.ReplayCommand
 	result, _ := fastRunner(&fakeRig{}).Run(t.Context(), s)
 	assert.Contains(t, result.Description, "To repeat this plan, run "+
 		"`warren verify --stack test --overlap 2 --duration 5m0s --seed 9 --rate 50 --size 1024 "+
 		"--workload quorum`.")
 
 	rig.Queue.Count = 250
-	drawn, err = Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
+	generated, err = Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
 	require.NoError(t, err)
-	assert.Contains(t, drawn.Plan.ReplayCommand, "--queues 250")
+	assert.Contains(t, generated.Plan.ReplayCommand, "--queues 250")
 }
 
 // Faults in the same group never overlap, even if healing one of them takes longer than planned.
@@ -282,7 +282,7 @@ type fakeNode struct {
 	serves atomic.Bool
 }
 
-func startNode(t *testing.T, name string) *fakeNode {
+func startFakeNode(t *testing.T, name string) *fakeNode {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -312,7 +312,7 @@ func startNode(t *testing.T, name string) *fakeNode {
 // A node that takes longer to boot than the plan assumes still counts as impaired. With MaxImpaired 1, the
 // fault on rabbit2 must wait until rabbit1 serves clients again. With MaxImpaired 2, it must not wait.
 func TestNodeIsImpairedUntilItServes(t *testing.T) {
-	first, second := startNode(t, "rabbit1"), startNode(t, "rabbit2")
+	first, second := startFakeNode(t, "rabbit1"), startFakeNode(t, "rabbit2")
 	c, err := cluster.Open(topology.Outputs{ManagementURL: "http://127.0.0.1:15671",
 		Nodes: []topology.NodeOutput{first.NodeOutput, second.NodeOutput}})
 	require.NoError(t, err)

@@ -69,9 +69,9 @@ func TestQueuesOfAKilledRunAreDeleted(t *testing.T) {
 	c := livetest.Open(t)
 	deadLetters, err := traffic.FindWorkload("dead-letters")
 	require.NoError(t, err)
-	killed := RemoteRig{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Workload: deadLetters}
-	next := killed
-	next.Workload = traffic.DefaultWorkload()
+	killedRun := RemoteRig{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Workload: deadLetters}
+	nextRun := killedRun
+	nextRun.Workload = traffic.DefaultWorkload()
 	testQueues := func() (names []string) {
 		queues, err := c.Queues(t.Context(), c.Nodes()[0])
 		require.NoError(t, err)
@@ -82,12 +82,12 @@ func TestQueuesOfAKilledRunAreDeleted(t *testing.T) {
 		}
 		return names
 	}
-	_, err = killed.Prepare(t.Context(), "command")
+	_, err = killedRun.Prepare(t.Context(), "command")
 	require.NoError(t, err)
 	require.Len(t, testQueues(), 3)
-	target, err := next.Prepare(t.Context(), "no-fault")
+	target, err := nextRun.Prepare(t.Context(), "no-fault")
 	require.NoError(t, err)
 	assert.ElementsMatch(t, []string{remoteQueue, remoteQueue + "-stored"}, testQueues())
-	require.NoError(t, next.Clear(t.Context(), target))
+	require.NoError(t, nextRun.Clear(t.Context(), target))
 	assert.Empty(t, testQueues())
 }

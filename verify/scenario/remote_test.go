@@ -113,9 +113,9 @@ func TestDuplicateAddressIsRejected(t *testing.T) {
 }
 
 func TestPathsAreNamedWithoutCredentials(t *testing.T) {
-	c := RemoteRig{URIs: []string{"amqp://u:secret@a/", "amqps://u:secret@b:5678/"}}
-	assert.Equal(t, []string{"any node", "a:5672", "b:5678"}, c.Paths())
-	assert.NotContains(t, c.Run().Stack, "secret")
+	rig := RemoteRig{URIs: []string{"amqp://u:secret@a/", "amqps://u:secret@b:5678/"}}
+	assert.Equal(t, []string{"any node", "a:5672", "b:5678"}, rig.Paths())
+	assert.NotContains(t, rig.Run().Stack, "secret")
 }
 
 func TestPasswordsAreNotQuoted(t *testing.T) {

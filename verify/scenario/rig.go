@@ -69,10 +69,10 @@ func (r ClusterRig) WaitHealthy(ctx context.Context) error {
 // HealAll implements Rig.
 func (r ClusterRig) HealAll(ctx context.Context) error {
 	err := fault.HealAll(ctx, r.Cluster)
-	silentHosts := r.unreachableHosts(ctx)
-	if err != nil && len(silentHosts) > 0 {
+	unreachable := r.unreachableHosts(ctx)
+	if err != nil && len(unreachable) > 0 {
 		return fmt.Errorf("host %s is not responding, but faults can only be tested on a complete cluster: "+
-			"start it, then run this command again (%w)", strings.Join(silentHosts, " and host "), err)
+			"start it, then run this command again (%w)", strings.Join(unreachable, " and host "), err)
 	}
 	return err
 }
@@ -211,12 +211,12 @@ func shorten(text string, limit int) string {
 //
 // Only the timeout can cut an attempt short. Heal ignores interrupts, because nodes that are being taken
 // off faulty disks would otherwise stay down.
-func Heal(ctx context.Context, rig Rig, limit time.Duration) error {
+func Heal(ctx context.Context, rig Rig, timeout time.Duration) error {
 	const (
 		stallTimeout = time.Minute
 		interval     = time.Second
 	)
-	return wait.WithTimeout(context.WithoutCancel(ctx), limit, func(ctx context.Context) error {
+	return wait.WithTimeout(context.WithoutCancel(ctx), timeout, func(ctx context.Context) error {
 		heal := func(context.Context) error { return rig.HealAll(ctx) }
 		// The first attempt does not count towards the stall timeout, so that even a slow machine gets a second
 		// attempt.

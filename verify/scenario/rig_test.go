@@ -51,14 +51,14 @@ func TestUnreachableHostDoesNotPreventHealingOthers(t *testing.T) {
 // HealAll is canceled, it reports that the nodes were left down.
 type slowRig struct {
 	fakeRig
-	tries int // the number of attempts until healing succeeds
+	attemptsNeeded int // the number of attempts until healing succeeds
 }
 
 func (r *slowRig) HealAll(ctx context.Context) error {
 	if err := wait.Sleep(ctx, 3*time.Minute); err != nil {
 		return fmt.Errorf("all nodes are dead: %w", err)
 	}
-	if err := r.fakeRig.HealAll(ctx); err != nil || r.count("heal all") >= r.tries {
+	if err := r.fakeRig.HealAll(ctx); err != nil || r.callCount("heal all") >= r.attemptsNeeded {
 		return err
 	}
 	return errors.New("the engine does not respond")
@@ -67,16 +67,16 @@ func (r *slowRig) HealAll(ctx context.Context) error {
 // On a slow machine, it takes minutes to take nodes off their faulty disks and start them. The stall
 // timeout must not cancel an attempt to heal that is in progress.
 func TestHealingAllIsNotCutShort(t *testing.T) {
-	for tries, healed := range map[int]bool{1: true, 2: true, 10: false} {
+	for attemptsNeeded, wantHealed := range map[int]bool{1: true, 2: true, 10: false} {
 		synctest.Test(t, func(t *testing.T) {
-			rig := &slowRig{tries: tries}
+			rig := &slowRig{attemptsNeeded: attemptsNeeded}
 			err := fastRunner(rig).healAll(t.Context())
-			if healed {
+			if wantHealed {
 				assert.NoError(t, err)
 			} else {
 				assert.ErrorContains(t, err, "the engine does not respond")
 			}
-			assert.Equal(t, min(tries, 2), rig.count("heal all"),
+			assert.Equal(t, min(attemptsNeeded, 2), rig.callCount("heal all"),
 				"healing gives up when the same error persists for a minute")
 		})
 	}
@@ -86,7 +86,7 @@ func TestHealingAllIsNotCutShort(t *testing.T) {
 // that was killed. The suite must retry, rather than refuse to start.
 func TestASuiteStartsIfHealingFailsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		suite := Suite{Runner: fastRunner(&slowRig{tries: 2}), Dir: t.TempDir()}
+		suite := Suite{Runner: fastRunner(&slowRig{attemptsNeeded: 2}), Dir: t.TempDir()}
 		_, err := suite.RunAll(t.Context(), slices.Values([]Scenario{}))
 		assert.NoError(t, err)
 	})
@@ -95,12 +95,12 @@ func TestASuiteStartsIfHealingFailsOnce(t *testing.T) {
 // interruptedRig triggers an interrupt during the nth call to HealAll.
 type interruptedRig struct {
 	fakeRig
-	n         int
-	interrupt context.CancelFunc
+	interruptAtCall int
+	interrupt       context.CancelFunc
 }
 
 func (r *interruptedRig) HealAll(ctx context.Context) error {
-	if r.count("heal all")+1 == r.n {
+	if r.callCount("heal all")+1 == r.interruptAtCall {
 		r.interrupt()
 	}
 	return r.fakeRig.HealAll(ctx)
@@ -109,8 +109,8 @@ func (r *interruptedRig) HealAll(ctx context.Context) error {
 // Healing the faults of an earlier run or scenario may kill and restart all nodes, so it must not be
 // interrupted.
 func TestInterruptDoesNotCancelHealing(t *testing.T) {
-	broken := Single(fakeFault("broken", nil, errors.New("no effect")), hold)
-	next := Single(fakeFault("next", &fakeInjection{}, nil), hold)
+	broken := Single(fakeFault("broken", nil, errors.New("no effect")), shortHold)
+	next := Single(fakeFault("next", &fakeInjection{}, nil), shortHold)
 	// The key is the call to HealAll during which the interrupt arrives. Call 1 is at the start of the run,
 	// call 2 is within the failed scenario, call 3 is before the next scenario, and call 4 is at the end of
 	// the run.
@@ -123,7 +123,7 @@ func TestInterruptDoesNotCancelHealing(t *testing.T) {
 		3: {"", 1, 4},
 	} {
 		ctx, interrupt := context.WithCancel(t.Context())
-		rig := &interruptedRig{n: n, interrupt: interrupt}
+		rig := &interruptedRig{interruptAtCall: n, interrupt: interrupt}
 		run, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.RunAll(ctx,
 			slices.Values([]Scenario{broken, next}))
 		if test.wantErr == "" {
@@ -132,7 +132,7 @@ func TestInterruptDoesNotCancelHealing(t *testing.T) {
 			assert.EqualError(t, err, test.wantErr)
 		}
 		assert.Len(t, run.Scenarios, test.scenariosRun)
-		assert.Equal(t, test.healCalls, rig.count("heal all"))
+		assert.Equal(t, test.healCalls, rig.callCount("heal all"))
 	}
 }
 
@@ -142,7 +142,7 @@ func TestLossUnderAFaultWithoutEffectIsFound(t *testing.T) {
 	for _, healthErr := range []error{nil, errors.New("rabbit2 is not running")} {
 		rig := &fakeRig{healthErr: healthErr, dropsFirst: true}
 		result, _ := fastRunner(rig).Run(t.Context(),
-			Single(fakeFault("bit-flipped", nil, errors.New("the bit was not read")), hold))
+			Single(fakeFault("bit-flipped", nil, errors.New("the bit was not read")), shortHold))
 		assert.Contains(t, result.Error, "injecting bit-flipped: the bit was not read")
 		if healthErr == nil {
 			assert.Equal(t, 1, result.Verdict.Lost.Count)

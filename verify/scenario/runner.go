@@ -288,11 +288,11 @@ var errNotRecovered = errors.New("the cluster did not recover")
 
 // awaitRecovery waits until the cluster has recovered after healing. If it does not, the error matches
 // errNotRecovered.
-func (e *execution) awaitRecovery(ctx context.Context, from string) error {
+func (e *execution) awaitRecovery(ctx context.Context, cause string) error {
 	e.startPhase("recover")
 	healed := time.Now()
 	if err := e.waitHealthy(ctx); err != nil {
-		return fmt.Errorf("%w from %s: %w", errNotRecovered, from, err)
+		return fmt.Errorf("%w from %s: %w", errNotRecovered, cause, err)
 	}
 	e.result.Recovery = max(e.result.Recovery, time.Since(healed))
 	return nil

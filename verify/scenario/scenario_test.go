@@ -41,14 +41,14 @@ type fakeRig struct {
 }
 
 // recordCall records a call to the rig under the given name.
-func (r *fakeRig) call(name string) {
+func (r *fakeRig) recordCall(name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.calls = append(r.calls, name)
 }
 
 // callCount returns the number of calls that were recorded under the given name.
-func (r *fakeRig) count(name string) int {
+func (r *fakeRig) callCount(name string) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := 0
@@ -61,30 +61,30 @@ func (r *fakeRig) count(name string) int {
 }
 
 func (r *fakeRig) WaitHealthy(context.Context) error {
-	r.call("healthy")
-	if r.count("healthy") > 1 {
+	r.recordCall("healthy")
+	if r.callCount("healthy") > 1 {
 		return r.healthErr
 	}
 	return nil
 }
 
 func (r *fakeRig) Prepare(_ context.Context, name string) (fault.Target, error) {
-	r.call("prepare")
+	r.recordCall("prepare")
 	return fault.Target{VHost: "/", Queue: name}, r.prepareErr
 }
 
 func (r *fakeRig) Clear(context.Context, fault.Target) error {
-	r.call("clear")
+	r.recordCall("clear")
 	return nil
 }
 
 func (r *fakeRig) UseFaultyDisks(context.Context) error {
-	r.call("faulty disks")
+	r.recordCall("faulty disks")
 	return nil
 }
 
 func (r *fakeRig) HealAll(ctx context.Context) error {
-	r.call("heal all")
+	r.recordCall("heal all")
 	return errors.Join(r.healErr, ctx.Err())
 }
 
@@ -144,14 +144,14 @@ func (f *fakeTraffic) Close(ctx context.Context) error { return f.StopProducers(
 // fakeInjection is an injected fault that counts how often it was healed. Each attempt to heal it returns
 // healErr.
 type fakeInjection struct {
-	healed int
-	err    error
+	healCount int
+	healErr   error
 }
 
 func (i *fakeInjection) injection() *fault.Injection {
 	return &fault.Injection{Description: "broke it", Undo: func(context.Context) error {
-		i.healed++
-		return i.err
+		i.healCount++
+		return i.healErr
 	}}
 }
 
@@ -159,11 +159,11 @@ func alwaysAvailable(*cluster.Cluster) error { return nil }
 
 // fakeFault returns a fault whose injection fails with injectErr, or returns the given injection if
 // injectErr is nil.
-func fakeFault(name string, injection *fakeInjection, err error) fault.Fault {
+func fakeFault(name string, injection *fakeInjection, injectErr error) fault.Fault {
 	return fault.Fault{Name: name, Description: "Breaks it.", Requires: alwaysAvailable,
 		Inject: func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error) {
-			if err != nil {
-				return nil, err
+			if injectErr != nil {
+				return nil, injectErr
 			}
 			return injection.injection(), nil
 		}}
@@ -177,7 +177,7 @@ func fastRunner(rig Rig) Runner {
 }
 
 // shortHold is how long the faults in these tests stay in effect.
-const hold = 30 * time.Millisecond
+const shortHold = 30 * time.Millisecond
 
 func phasesOf(events []history.Event) []string {
 	var names []string
@@ -191,16 +191,16 @@ func phasesOf(events []history.Event) []string {
 
 func TestScenarioRunsThroughItsPhases(t *testing.T) {
 	rig, injection := &fakeRig{}, &fakeInjection{}
-	result, h := fastRunner(rig).Run(t.Context(), Single(fakeFault("broken", injection, nil), hold))
+	result, h := fastRunner(rig).Run(t.Context(), Single(fakeFault("broken", injection, nil), shortHold))
 
 	assert.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Equal(t, []string{"check", "connect", "warm-up", "inject", "hold", "heal", "recover", "cool-down",
 		"drain", "end"}, phasesOf(result.Events))
 	assert.Equal(t, []string{"broke it"}, result.Injected)
-	assert.Equal(t, 1, injection.healed)
+	assert.Equal(t, 1, injection.healCount)
 	assert.Equal(t, []string{"healthy", "prepare", "healthy", "clear"}, rig.calls)
 	require.Len(t, h.Faults, 1)
-	assert.GreaterOrEqual(t, h.Faults[0].Healing-h.Faults[0].Injected, hold)
+	assert.GreaterOrEqual(t, h.Faults[0].Healing-h.Faults[0].Injected, shortHold)
 	assert.True(t, h.Drained)
 	assert.NotNil(t, result.Chart)
 	assert.NotEmpty(t, result.Logs)
@@ -209,7 +209,7 @@ func TestScenarioRunsThroughItsPhases(t *testing.T) {
 
 func TestQueuesAreDeletedIfOnlySomeWereDeclared(t *testing.T) {
 	rig := &fakeRig{prepareErr: context.Canceled}
-	result, _ := fastRunner(rig).Run(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), hold))
+	result, _ := fastRunner(rig).Run(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), shortHold))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Equal(t, []string{"healthy", "prepare", "clear"}, rig.calls)
 }
@@ -217,18 +217,18 @@ func TestQueuesAreDeletedIfOnlySomeWereDeclared(t *testing.T) {
 func TestFaultThatDoesNotTakeEffectFailsTheScenario(t *testing.T) {
 	rig := &fakeRig{}
 	result, _ := fastRunner(rig).Run(t.Context(),
-		Single(fakeFault("pair-cut", nil, errors.New("rabbit1 still reaches rabbit2")), hold))
+		Single(fakeFault("pair-cut", nil, errors.New("rabbit1 still reaches rabbit2")), shortHold))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "injecting pair-cut: rabbit1 still reaches rabbit2")
-	assert.Equal(t, 1, rig.count("heal all"), "a failed injection may have left something behind")
-	assert.Equal(t, 1, rig.count("clear"))
+	assert.Equal(t, 1, rig.callCount("heal all"), "a failed injection may have left something behind")
+	assert.Equal(t, 1, rig.callCount("clear"))
 }
 
 func TestFaultThatDoesNotHealFailsTheScenario(t *testing.T) {
 	runner := fastRunner(&fakeRig{healErr: errors.New("still there")})
 	runner.Limits.Heal = 10 * time.Millisecond
 	result, h := runner.Run(t.Context(),
-		Single(fakeFault("broken", &fakeInjection{err: errors.New("cannot")}, nil), hold))
+		Single(fakeFault("broken", &fakeInjection{healErr: errors.New("cannot")}, nil), shortHold))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, `healing broken: undoing "broke it": cannot`)
 	assert.Contains(t, result.Error, "still there")
@@ -239,7 +239,7 @@ func TestFaultThatDoesNotHealFailsTheScenario(t *testing.T) {
 type busyRig struct{ fakeRig }
 
 func (r *busyRig) HealAll(ctx context.Context) error {
-	if err := r.fakeRig.HealAll(ctx); err != nil || r.count("heal all") > 1 {
+	if err := r.fakeRig.HealAll(ctx); err != nil || r.callCount("heal all") > 1 {
 		return err
 	}
 	return errors.New("the engine does not respond")
@@ -248,9 +248,9 @@ func (r *busyRig) HealAll(ctx context.Context) error {
 // If HealAll fails, the scenario must retry it. The scenario may be the last of its run, and cannot rely on
 // a later scenario to heal its faults.
 func TestHealingAllIsRetried(t *testing.T) {
-	stuck := &fakeInjection{err: errors.New("cannot")}
+	stuck := &fakeInjection{healErr: errors.New("cannot")}
 	for _, s := range []Scenario{
-		Single(fakeFault("broken", stuck, nil), hold),
+		Single(fakeFault("broken", stuck, nil), shortHold),
 		twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": injecting(&fakeInjection{}), "second": injecting(stuck)}),
 	} {
@@ -259,7 +259,7 @@ func TestHealingAllIsRetried(t *testing.T) {
 			result, _ := fastRunner(rig).Run(t.Context(), s)
 			assert.Contains(t, result.Error, "cannot")
 			assert.NotContains(t, result.Error, "the engine does not respond")
-			assert.Equal(t, 2, rig.count("heal all"))
+			assert.Equal(t, 2, rig.callCount("heal all"))
 		})
 	}
 }
@@ -275,15 +275,15 @@ func TestHealingThatTimesOutLeavesTimeToHealAll(t *testing.T) {
 	}
 	runner := fastRunner(rig)
 	runner.Limits.Heal = time.Second
-	result, _ := runner.Run(t.Context(), Single(f, hold))
-	assert.Equal(t, 1, rig.count("heal all"))
+	result, _ := runner.Run(t.Context(), Single(f, shortHold))
+	assert.Equal(t, 1, rig.callCount("heal all"))
 	assert.Contains(t, result.Error, `healing broken: undoing "broke it": stuck`)
 	assert.NotContains(t, result.Error, context.DeadlineExceeded.Error())
 }
 
 func TestClusterThatDoesNotRecoverFailsTheScenario(t *testing.T) {
 	rig := &fakeRig{healthErr: errors.New("rabbit2 is not running")}
-	result, h := fastRunner(rig).Run(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), hold))
+	result, h := fastRunner(rig).Run(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), shortHold))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "did not recover from broken: rabbit2 is not running")
 	assert.True(t, h.Drained, "the messages are still checked")
@@ -294,7 +294,7 @@ func TestClusterThatDoesNotRecoverFailsTheScenario(t *testing.T) {
 func TestNothingIsLostInAClusterThatDoesNotRecover(t *testing.T) {
 	for _, healthErr := range []error{errors.New("rabbit2 is not running"), nil} {
 		rig := &fakeRig{healthErr: healthErr, dropsFirst: true}
-		result, h := fastRunner(rig).Run(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), hold))
+		result, h := fastRunner(rig).Run(t.Context(), Single(fakeFault("broken", &fakeInjection{}, nil), shortHold))
 		recovered := healthErr == nil
 		assert.Equal(t, recovered, h.Drained)
 		assert.Equal(t, recovered, result.Verdict.Lost.Count == 1)
@@ -307,7 +307,7 @@ func TestCoolDownIsExtendedToCatchLateAlerts(t *testing.T) {
 	coolDownFor := func(name string) time.Duration {
 		f, err := fault.Find(name)
 		require.NoError(t, err)
-		return runner.coolDown(Single(f, hold))
+		return runner.coolDown(Single(f, shortHold))
 	}
 	assert.Equal(t, runner.Limits.CoolDown, coolDownFor("rolling-restart"), "alerts are not required")
 	runner.RequireAlerts = true
@@ -327,8 +327,8 @@ func TestInterruptHealsFirst(t *testing.T) {
 	start := time.Now()
 	result, h := fastRunner(rig).Run(ctx, Single(f, time.Hour))
 	assert.Less(t, time.Since(start), 10*time.Second)
-	assert.Equal(t, 1, injection.healed)
-	assert.Equal(t, 1, rig.count("clear"))
+	assert.Equal(t, 1, injection.healCount)
+	assert.Equal(t, 1, rig.callCount("clear"))
 	assert.Equal(t, report.Failed, result.Status())
 	assert.Contains(t, result.Error, "interrupted")
 	assert.False(t, h.Drained)
@@ -343,16 +343,16 @@ func TestPanicHealsFirst(t *testing.T) {
 			panic("a bug")
 		}
 	}
-	assert.Panics(t, func() { runner.Run(t.Context(), Single(fakeFault("broken", injection, nil), hold)) })
-	assert.Equal(t, 1, injection.healed)
-	assert.Equal(t, 1, rig.count("clear"))
+	assert.Panics(t, func() { runner.Run(t.Context(), Single(fakeFault("broken", injection, nil), shortHold)) })
+	assert.Equal(t, 1, injection.healCount)
+	assert.Equal(t, 1, rig.callCount("clear"))
 }
 
 func TestUnavailableFaultIsSkipped(t *testing.T) {
 	f := fakeFault("ram", &fakeInjection{}, nil)
 	f.Requires = func(*cluster.Cluster) error { return errors.New("series 4.3 has no RAM nodes") }
 	rig := &fakeRig{}
-	result, _ := fastRunner(rig).Run(t.Context(), Single(f, hold))
+	result, _ := fastRunner(rig).Run(t.Context(), Single(f, shortHold))
 	assert.Equal(t, report.Skipped, result.Status())
 	assert.Equal(t, "series 4.3 has no RAM nodes", result.Skipped)
 	assert.Empty(t, rig.calls)
@@ -361,7 +361,7 @@ func TestUnavailableFaultIsSkipped(t *testing.T) {
 func TestViolationFailsTheScenario(t *testing.T) {
 	f := fakeFault("quorum-lost", &fakeInjection{}, nil)
 	f.Expect = checker.Expectation{NoConfirms: true, Grace: time.Millisecond}
-	result, _ := fastRunner(&fakeRig{}).Run(t.Context(), Single(f, hold))
+	result, _ := fastRunner(&fakeRig{}).Run(t.Context(), Single(f, shortHold))
 	require.Equal(t, report.Failed, result.Status())
 	assert.Equal(t, checker.ConfirmedWithoutQuorum, result.Verdict.Violations[0].Kind)
 }
@@ -369,13 +369,13 @@ func TestViolationFailsTheScenario(t *testing.T) {
 func TestScheduleInjectsEveryStep(t *testing.T) {
 	first, second := &fakeInjection{}, &fakeInjection{}
 	s := Scenario{Name: "two", Steps: []Step{
-		{Fault: fakeFault("first", first, nil), Hold: hold},
-		{Fault: fakeFault("second", second, nil), Hold: hold, Pause: hold}}}
+		{Fault: fakeFault("first", first, nil), Hold: shortHold},
+		{Fault: fakeFault("second", second, nil), Hold: shortHold, Pause: shortHold}}}
 	rig := &fakeRig{}
 	result, h := fastRunner(rig).Run(t.Context(), s)
 	assert.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Len(t, h.Faults, 2)
-	assert.Equal(t, 3, rig.count("healthy"), "once at the start, and once after each fault")
+	assert.Equal(t, 3, rig.callCount("healthy"), "once at the start, and once after each fault")
 }
 
 func faultNames(s Scenario) []string {
@@ -398,9 +398,9 @@ func TestSuiteKeepsAReportAndHistories(t *testing.T) {
 	suite := Suite{Runner: fastRunner(rig), Dir: dir, Run: report.Run{Stack: "dev", Started: time.Now()},
 		Done: func(s report.Scenario) { done = append(done, s.Name) }}
 	run, err := suite.RunAll(t.Context(), slices.Values([]Scenario{
-		Single(fakeFault("one", &fakeInjection{}, nil), hold),
-		Single(unavailable, hold),
-		Single(fakeFault("two", nil, errors.New("no effect")), hold),
+		Single(fakeFault("one", &fakeInjection{}, nil), shortHold),
+		Single(unavailable, shortHold),
+		Single(fakeFault("two", nil, errors.New("no effect")), shortHold),
 	}))
 	require.NoError(t, err)
 	assert.Equal(t, []string{"one", "ram", "two"}, done)
@@ -452,8 +452,8 @@ func TestInterruptedSuiteReturnsAnError(t *testing.T) {
 		}
 		return Suite{Runner: runner, Dir: t.TempDir()}.RunAll(ctx, slices.Values(scenarios))
 	}
-	one := Single(fakeFault("one", &fakeInjection{}, nil), hold)
-	two := Single(fakeFault("two", &fakeInjection{}, nil), hold)
+	one := Single(fakeFault("one", &fakeInjection{}, nil), shortHold)
+	two := Single(fakeFault("two", &fakeInjection{}, nil), shortHold)
 	run, err := runSuite(one, two)
 	require.ErrorContains(t, err, "the run ended before two: the user pressed Ctrl-C")
 	require.Len(t, run.Scenarios, 1)
@@ -466,24 +466,25 @@ func TestInterruptedSuiteReturnsAnError(t *testing.T) {
 // A failed scenario may have left faults behind, so the suite heals the cluster before the next scenario.
 func TestSuiteHealsAfterAScenarioThatFailed(t *testing.T) {
 	rig := &fakeRig{}
-	good := Single(fakeFault("good", &fakeInjection{}, nil), hold)
-	stuck := Single(fakeFault("stuck", &fakeInjection{err: errors.New("no effect")}, nil), hold)
+	good := Single(fakeFault("good", &fakeInjection{}, nil), shortHold)
+	stuck := Single(fakeFault("stuck", &fakeInjection{healErr: errors.New("no effect")}, nil), shortHold)
 	_, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.RunAll(t.Context(),
 		slices.Values([]Scenario{good, good}))
 	require.NoError(t, err)
-	assert.Equal(t, 2, rig.count("heal all"), "before the first scenario, and after the last")
+	assert.Equal(t, 2, rig.callCount("heal all"), "before the first scenario, and after the last")
 
 	rig = &fakeRig{}
 	_, err = Suite{Runner: fastRunner(rig), Dir: t.TempDir()}.RunAll(t.Context(),
 		slices.Values([]Scenario{stuck, good}))
 	require.NoError(t, err)
-	assert.Equal(t, 4, rig.count("heal all"), "also within the failed scenario, and before the next scenario")
+	assert.Equal(t, 4, rig.callCount("heal all"),
+		"also within the failed scenario, and before the next scenario")
 }
 
 // Nodes stay on faulty disks between consecutive scenarios that need them, but no longer.
 func TestSuitePutsNodesOnFaultyDisksAndTakesThemOff(t *testing.T) {
-	standard := Single(fakeFault("standard", &fakeInjection{}, nil), hold)
-	faulty := Single(fakeFault("faulty", &fakeInjection{}, nil), hold)
+	standard := Single(fakeFault("standard", &fakeInjection{}, nil), shortHold)
+	faulty := Single(fakeFault("faulty", &fakeInjection{}, nil), shortHold)
 	faulty.Steps[0].Fault.FaultyDisks = true
 	for want, scenarios := range map[string][]Scenario{
 		"heal all, heal all":                                       {standard},
@@ -548,9 +549,9 @@ func TestHoldTimeDefaults(t *testing.T) {
 
 func TestRepeatedFaultsAreNumbered(t *testing.T) {
 	f := fakeFault("a", nil, nil)
-	table := OnePerFault([]fault.Fault{f, f, fakeFault("b", nil, nil), f}, 0)
+	scenarios := OnePerFault([]fault.Fault{f, f, fakeFault("b", nil, nil), f}, 0)
 	assert.Equal(t, []string{"a", "a-2", "b", "a-3"},
-		[]string{table[0].Name, table[1].Name, table[2].Name, table[3].Name})
+		[]string{scenarios[0].Name, scenarios[1].Name, scenarios[2].Name, scenarios[3].Name})
 }
 
 func TestSelectNamesEveryUnknownFault(t *testing.T) {

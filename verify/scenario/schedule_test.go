@@ -44,22 +44,22 @@ func genScheduleArgs(t *rapid.T) scheduleArgs {
 
 func TestSameSeedSamePlan(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		d := genScheduleArgs(t)
-		assert.Equal(t, randomSchedule(testFaults, d.nodes, d.maxImpaired, d.length, d.seed),
-			randomSchedule(testFaults, d.nodes, d.maxImpaired, d.length, d.seed))
+		args := genScheduleArgs(t)
+		assert.Equal(t, randomSchedule(testFaults, args.nodes, args.maxImpaired, args.length, args.seed),
+			randomSchedule(testFaults, args.nodes, args.maxImpaired, args.length, args.seed))
 	})
 }
 
 func TestPlansKeepTheirBounds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		d := genScheduleArgs(t)
-		plan := randomSchedule(testFaults, d.nodes, d.maxImpaired, d.length, d.seed)
-		assert.Empty(t, violatedBounds(plan, d))
+		args := genScheduleArgs(t)
+		plan := randomSchedule(testFaults, args.nodes, args.maxImpaired, args.length, args.seed)
+		assert.Empty(t, violatedBounds(plan, args))
 	})
 }
 
 // violatedBounds returns a description of each bound that a schedule violates.
-func violatedBounds(plan Schedule, d scheduleArgs) []string {
+func violatedBounds(plan Schedule, args scheduleArgs) []string {
 	overlaps := map[string]fault.Overlap{}
 	for _, f := range testFaults {
 		overlaps[f.Name] = f.Overlap
@@ -71,11 +71,11 @@ func violatedBounds(plan Schedule, d scheduleArgs) []string {
 		}
 	}
 	for i, e := range plan {
-		kind := overlaps[e.Fault]
-		add(e.To-e.From < kind.Shortest || e.To-e.From > kind.Longest, "a fault is too short or too long")
-		add(e.To > d.length, "a fault ends after the plan")
+		overlap := overlaps[e.Fault]
+		add(e.To-e.From < overlap.Shortest || e.To-e.From > overlap.Longest, "a fault is too short or too long")
+		add(e.To > args.length, "a fault ends after the plan")
 		add(i > 0 && e.From < plan[i-1].From, "the faults are not ordered by start time")
-		add(kind.OnNode != (e.Node != ""), "a fault's node does not match OnNode")
+		add(overlap.OnNode != (e.Node != ""), "a fault's node does not match OnNode")
 		impaired := map[string]bool{}
 		for j, o := range plan {
 			if o.Node != "" && o.From <= e.From && e.From < o.To+recoveryTime {
@@ -83,16 +83,16 @@ func violatedBounds(plan Schedule, d scheduleArgs) []string {
 				impaired[o.Node] = true
 			}
 			other := overlaps[o.Fault]
-			add(j != i && kind.Group != "" && kind.Group == other.Group && o.From <= e.From && e.From < o.To,
+			add(j != i && overlap.Group != "" && overlap.Group == other.Group && o.From <= e.From && e.From < o.To,
 				"two faults of a group at once")
 		}
-		add(len(impaired) > d.maxImpaired, "too many nodes are impaired at once")
+		add(len(impaired) > args.maxImpaired, "too many nodes are impaired at once")
 	}
 	return problems
 }
 
 func TestViolatedBoundsAreFound(t *testing.T) {
-	d := scheduleArgs{maxImpaired: 1, length: time.Minute}
+	args := scheduleArgs{maxImpaired: 1, length: time.Minute}
 	entry := func(fault, node string, from, to int) Entry {
 		return Entry{Fault: fault, Node: node, From: time.Duration(from) * time.Second,
 			To: time.Duration(to) * time.Second}
@@ -110,7 +110,7 @@ func TestViolatedBoundsAreFound(t *testing.T) {
 			entry("node-killed", "rabbit2", 5, 9)},
 		"a fault's node does not match OnNode": {entry("packet-loss", "rabbit1", 1, 9)},
 	} {
-		assert.Equal(t, []string{want}, violatedBounds(plan, d), "%s", plan)
+		assert.Equal(t, []string{want}, violatedBounds(plan, args), "%s", plan)
 	}
 }
 
@@ -131,23 +131,23 @@ func TestPlansOverlap(t *testing.T) {
 // If a failure needs a particular set of faults, the schedule is shrunk to exactly that set.
 func TestShrinkFindsTheCause(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		d := genScheduleArgs(t)
-		d.maxImpaired, d.length = 2, max(d.length, 2*time.Minute)
-		plan := randomSchedule(testFaults, d.nodes, d.maxImpaired, d.length, d.seed)
+		args := genScheduleArgs(t)
+		args.maxImpaired, args.length = 2, max(args.length, 2*time.Minute)
+		plan := randomSchedule(testFaults, args.nodes, args.maxImpaired, args.length, args.seed)
 		if len(plan) == 0 {
 			return
 		}
 		// Choose about one in ten faults as causes. A schedule fails if it contains all of them.
-		var cause []Entry
+		var causes []Entry
 		for _, e := range plan {
 			if rapid.IntRange(0, 9).Draw(t, "a cause") == 0 {
-				cause = append(cause, Entry{Fault: e.Fault, Node: e.Node})
+				causes = append(causes, Entry{Fault: e.Fault, Node: e.Node})
 			}
 		}
 		tries := 0
 		fails := func(p Schedule) (bool, error) {
 			tries++
-			missingCauses := slices.Clone(cause)
+			missingCauses := slices.Clone(causes)
 			for _, e := range p {
 				if i := slices.Index(missingCauses, Entry{Fault: e.Fault, Node: e.Node}); i >= 0 {
 					missingCauses = slices.Delete(missingCauses, i, i+1)
@@ -157,7 +157,7 @@ func TestShrinkFindsTheCause(t *testing.T) {
 		}
 		smallest, err := shrinkSchedule(plan, fails)
 		require.NoError(t, err)
-		assert.Len(t, smallest, max(len(cause), 1), "%s", smallest)
+		assert.Len(t, smallest, max(len(causes), 1), "%s", smallest)
 		failed, _ := fails(smallest)
 		assert.True(t, failed)
 		// Either the schedule starts at 0, or no fault was removed from it.

@@ -60,7 +60,7 @@ func Soak(ctx context.Context, cfg SoakConfig) (report.Run, error) {
 
 	var began time.Time // the start of the first round
 	var planErr error
-	draw := func(seed uint64) (Scenario, bool) {
+	generate := func(seed uint64) (Scenario, bool) {
 		plan, err := Overlapping(ctx, cfg.Rig, cfg.MaxImpaired, cfg.Round, seed)
 		planErr = err
 		return cfg.round(plan, seed, time.Since(began)), err == nil
@@ -68,7 +68,7 @@ func Soak(ctx context.Context, cfg SoakConfig) (report.Run, error) {
 	run, err := suite.RunAll(ctx, func(yield func(Scenario) bool) {
 		if yield(calibrationScenario()) {
 			began = time.Now()
-			rounds(began.Add(cfg.Duration), cfg.Seed, draw)(yield)
+			rounds(began.Add(cfg.Duration), cfg.Seed, generate)(yield)
 		}
 	})
 	if planErr != nil {
@@ -111,11 +111,11 @@ func dropDetails(rounds []report.Scenario) {
 // rounds yields scenarios with consecutive seeds until the end time has passed or generate returns false.
 // It generates the first scenario even if the end time has already passed.
 func rounds(
-	end time.Time, seed uint64, draw func(uint64) (Scenario, bool),
+	end time.Time, seed uint64, generate func(uint64) (Scenario, bool),
 ) iter.Seq[Scenario] {
 	return func(yield func(Scenario) bool) {
 		for n := uint64(0); n == 0 || time.Now().Before(end); n++ {
-			s, ok := draw(seed + n)
+			s, ok := generate(seed + n)
 			if !ok || !yield(s) {
 				return
 			}

@@ -27,7 +27,7 @@ import (
 func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 	c := livetest.Open(t)
 	victim, other := c.Nodes()[1], c.Nodes()[2]
-	plan := func(trigger string) Schedule {
+	scheduleWith := func(trigger string) Schedule {
 		const s = time.Second
 		return Schedule{
 			{Fault: trigger, Node: victim.Name, From: 0, To: 3 * s},
@@ -58,7 +58,7 @@ func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 			require.NoError(t, rig.Sweep(t.Context()))
 			limits := DefaultLimits()
 			limits.WarmUp, limits.CoolDown, limits.Drain = time.Second, time.Second, 5*time.Second
-			planned := FromSchedule("seeded", plan(bug.trigger))
+			planned := FromSchedule("seeded", scheduleWith(bug.trigger))
 			planned.Plan.Find = findWithVolumeSwap
 			dir := t.TempDir()
 			if reports := os.Getenv("WARREN_TEST_REPORT"); reports != "" {

@@ -28,9 +28,9 @@ type memoryWatch struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	mu      sync.Mutex
-	series  []report.Memory
-	started []string // the last start time of each container, as reported by Docker
+	mu         sync.Mutex
+	series     []report.Memory
+	startTimes []string // the last start time of each container, as reported by Docker
 }
 
 func watchMemory(ctx context.Context, c *cluster.Cluster) *memoryWatch {
@@ -40,7 +40,7 @@ func watchMemory(ctx context.Context, c *cluster.Cluster) *memoryWatch {
 		w.series = append(w.series, report.Memory{Name: node.Name})
 	}
 	w.series = append(w.series, report.Memory{Name: "load balancer"}, report.Memory{Name: harnessName})
-	w.started = make([]string, len(w.series))
+	w.startTimes = make([]string, len(w.series))
 	w.running.Go(func() {
 		for {
 			w.sample(ctx)
@@ -86,18 +86,18 @@ func (w *memoryWatch) sample(ctx context.Context) {
 
 // add appends a sample to the ith series. It counts a restart if the container's start time has changed
 // since the previous sample.
-func (w *memoryWatch) add(i int, started string, bytes uint64) {
+func (w *memoryWatch) add(i int, startTime string, bytes uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	now := report.MemoryUsage{At: time.Since(w.began), Bytes: bytes}
+	sample := report.MemoryUsage{At: time.Since(w.began), Bytes: bytes}
 	if n := len(w.series[i].Samples); n > 0 {
-		now.Restarts = w.series[i].Samples[n-1].Restarts
-		if started != w.started[i] {
-			now.Restarts++
+		sample.Restarts = w.series[i].Samples[n-1].Restarts
+		if startTime != w.startTimes[i] {
+			sample.Restarts++
 		}
 	}
-	w.started[i] = started
-	w.series[i].Samples = append(w.series[i].Samples, now)
+	w.startTimes[i] = startTime
+	w.series[i].Samples = append(w.series[i].Samples, sample)
 }
 
 // usage returns a copy of the samples taken so far.

@@ -99,17 +99,17 @@ func TestMissingMemoryStatsAreOnlyANote(t *testing.T) {
 }
 
 func TestLongSoaksEndWithCalmRounds(t *testing.T) {
-	for length, from := range map[time.Duration]time.Duration{
+	for length, calmFrom := range map[time.Duration]time.Duration{
 		30 * time.Minute: 15 * time.Minute, time.Hour: 45 * time.Minute, 8 * time.Hour: 6 * time.Hour,
 	} {
 		cfg := SoakConfig{Duration: length, Workloads: traffic.Workloads()[:1]}
-		name := func(after time.Duration) string {
+		roundNameAt := func(after time.Duration) string {
 			killing := Schedule{{Fault: "node-killed", Node: "rabbit1"}}
 			return cfg.round(FromSchedule("overlap-0", killing), 0, after).Name
 		}
-		assert.Equal(t, "overlap-0-quorum", name(from-time.Second), length)
-		assert.Equal(t, "calm-0-quorum", name(from), length)
-		assert.Equal(t, "calm-0-quorum", name(length), length)
+		assert.Equal(t, "overlap-0-quorum", roundNameAt(calmFrom-time.Second), length)
+		assert.Equal(t, "calm-0-quorum", roundNameAt(calmFrom), length)
+		assert.Equal(t, "calm-0-quorum", roundNameAt(length), length)
 	}
 	assert.False(t, SoakConfig{Duration: 29 * time.Minute}.isCalm(29*time.Minute))
 }
@@ -159,15 +159,15 @@ func TestCalmRoundsRestartNothing(t *testing.T) {
 }
 
 func TestRestartsAreCounted(t *testing.T) {
-	w := memoryWatch{series: make([]report.Memory, 1), started: make([]string, 1)}
+	w := memoryWatch{series: make([]report.Memory, 1), startTimes: make([]string, 1)}
 	for _, started := range []string{"12:00", "12:00", "12:07", "12:07", "12:09"} {
 		w.add(0, started, 1)
 	}
-	var starts []int
+	var restarts []int
 	for _, s := range w.usage()[0].Samples {
-		starts = append(starts, s.Restarts)
+		restarts = append(restarts, s.Restarts)
 	}
-	assert.Equal(t, []int{0, 0, 1, 1, 2}, starts)
+	assert.Equal(t, []int{0, 0, 1, 1, 2}, restarts)
 }
 
 func TestMemoryOfThisProcess(t *testing.T) {
@@ -179,16 +179,16 @@ func TestMemoryOfThisProcess(t *testing.T) {
 
 func TestRoundsEndAtTheDeadline(t *testing.T) {
 	var seeds []uint64
-	draw := func(seed uint64) (Scenario, bool) {
+	generate := func(seed uint64) (Scenario, bool) {
 		seeds = append(seeds, seed)
 		return Scenario{}, true
 	}
-	for range rounds(time.Now().Add(-time.Hour), 7, draw) {
+	for range rounds(time.Now().Add(-time.Hour), 7, generate) {
 	}
 	assert.Equal(t, []uint64{7}, seeds, "the first round always runs")
 	seeds = nil
 	n := 0
-	for range rounds(time.Now().Add(time.Hour), 7, draw) {
+	for range rounds(time.Now().Add(time.Hour), 7, generate) {
 		n++
 		if n == 3 {
 			break

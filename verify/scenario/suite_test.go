@@ -52,11 +52,11 @@ func TestFaultSeedsAreDerivedFromTheRunSeed(t *testing.T) {
 func scenarioWithOutageLimit() Scenario {
 	f := fakeFault("limited", &fakeInjection{}, nil)
 	f.Expect = checker.Expectation{MaxOutage: map[string]time.Duration{"": 5 * time.Second}}
-	return Single(f, hold)
+	return Single(f, shortHold)
 }
 
 func TestMachineIsMeasuredBeforeTheFirstLimit(t *testing.T) {
-	free := Single(fakeFault("free", &fakeInjection{}, nil), hold)
+	withoutLimits := Single(fakeFault("free", &fakeInjection{}, nil), shortHold)
 	names := func(workload string, scenarios ...Scenario) (names []string) {
 		for _, s := range WithCalibration(scenarios, workload) {
 			names = append(names, s.Name)
@@ -64,9 +64,9 @@ func TestMachineIsMeasuredBeforeTheFirstLimit(t *testing.T) {
 		return names
 	}
 	assert.Equal(t, []string{"free", "node-restarted", "limited", "limited"},
-		names("quorum", free, scenarioWithOutageLimit(), scenarioWithOutageLimit()))
+		names("quorum", withoutLimits, scenarioWithOutageLimit(), scenarioWithOutageLimit()))
 	assert.Equal(t, []string{"node-restarted", "plan"}, names("quorum", FromSchedule("plan", nil)))
-	assert.Equal(t, []string{"free"}, names("quorum", free), "no scenario depends on the speed")
+	assert.Equal(t, []string{"free"}, names("quorum", withoutLimits), "no scenario depends on the speed")
 	assert.Equal(t, []string{"limited"}, names("classic", scenarioWithOutageLimit()),
 		"a classic queue has no limits")
 }

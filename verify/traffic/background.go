@@ -26,33 +26,33 @@ type Background struct {
 // Do runs operation while messages are flowing. It returns the history of the traffic, and the number of
 // confirmed messages that were not delivered. The error includes the error from operation and any errors
 // from the clients.
-func (a Background) Do(
+func (b Background) Do(
 	ctx context.Context, operation func() error,
 ) (h history.History, missing int, err error) {
-	recorder := history.NewRecorder(a.Name, PathNames(a.Paths)...)
-	flow, err := Start(a.Config, recorder)
+	recorder := history.NewRecorder(b.Name, PathNames(b.Paths)...)
+	flow, err := Start(b.Config, recorder)
 	if err != nil {
 		return h, 0, err
 	}
 	defer func() { err = errors.Join(err, flow.Close(context.WithoutCancel(ctx))) }()
-	if err := wait.WithTimeout(ctx, a.Timeout, flow.Ready); err != nil {
+	if err := wait.WithTimeout(ctx, b.Timeout, flow.Ready); err != nil {
 		return h, 0, err
 	}
 	recorder.TrafficStarts()
-	if err := wait.Sleep(ctx, a.Before); err != nil {
+	if err := wait.Sleep(ctx, b.Before); err != nil {
 		return h, 0, err
 	}
 	if err := operation(); err != nil {
 		return h, 0, err
 	}
-	if err := wait.Sleep(ctx, a.After); err != nil {
+	if err := wait.Sleep(ctx, b.After); err != nil {
 		return h, 0, err
 	}
 	recorder.TrafficStops()
-	if err := wait.WithTimeout(ctx, a.Timeout, flow.StopProducers); err != nil {
+	if err := wait.WithTimeout(ctx, b.Timeout, flow.StopProducers); err != nil {
 		return h, 0, err
 	}
-	if missing, err = flow.Drain(ctx, a.Drain); err != nil {
+	if missing, err = flow.Drain(ctx, b.Drain); err != nil {
 		return h, missing, err
 	}
 	recorder.Drained()

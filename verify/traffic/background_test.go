@@ -10,13 +10,13 @@ import (
 // Do must not run the operation unless traffic is flowing. Without traffic, the operation's effect on
 // messages could not be observed.
 func TestOperationDoesNotRunWithoutTraffic(t *testing.T) {
-	around := Background{
+	background := Background{
 		Config: Config{
 			Queue: "q", Paths: []Path{{Name: "nowhere", Endpoints: []string{"amqp://127.0.0.1:1/"}}}, Rate: 1,
 		},
 		Timeout: 50 * time.Millisecond,
 	}
-	_, _, err := around.Do(t.Context(), func() error {
+	_, _, err := background.Do(t.Context(), func() error {
 		t.Error("the operation ran without traffic")
 		return nil
 	})

@@ -24,11 +24,11 @@ func (t *Traffic) startConsumer(path Path, queue string) error {
 	if !t.config.Workload.Queue.DeadLetters || path.Name == history.Stored {
 		return t.consume(name, path, queue, t.newHandler(name, path))
 	}
-	refuse := func(_ context.Context, d clients.Delivery) error {
+	reject := func(_ context.Context, d clients.Delivery) error {
 		t.recordDelivery("refusing "+name, path, d, true)
 		return clients.ErrDeadLetter
 	}
-	if err := t.consume("refusing "+name, path, queue, refuse); err != nil {
+	if err := t.consume("refusing "+name, path, queue, reject); err != nil {
 		return err
 	}
 	return t.consume(name, path, queue+deadSuffix, t.newHandler(name, path))
@@ -148,11 +148,11 @@ func (t *Traffic) startHangingConsumer(producerCtx context.Context, path Path, q
 		if err := conn.Qos(hangingPrefetch, 0, false); err != nil {
 			return err
 		}
-		taken := 0
+		received := 0
 		err := conn.consumeEach(queue, false, func(d amqp.Delivery) bool {
 			t.recordDelivery(name, path, toDelivery(d), true)
-			taken++
-			return taken < hangingPrefetch
+			received++
+			return received < hangingPrefetch
 		})
 		if err != nil {
 			return err

@@ -154,7 +154,7 @@ func (l *fakeLoadBalancer) serve(connection net.Conn, node int) {
 		if header[0] != 1 { // a heartbeat
 			continue
 		}
-		answer := ""
+		responseArguments := ""
 		method := binary.BigEndian.Uint32(body)
 		switch method {
 		case connectionStartOk:
@@ -164,13 +164,13 @@ func (l *fakeLoadBalancer) serve(connection net.Conn, node int) {
 		case connectionTuneOk:
 			continue
 		case connectionOpen:
-			answer = "\x00"
+			responseArguments = "\x00"
 		case channelOpen:
-			answer = "\x00\x00\x00\x00"
+			responseArguments = "\x00\x00\x00\x00"
 		case queueDeclare:
-			answer = "\x00" + "\x00\x00\x00\x00" + "\x00\x00\x00\x00"
+			responseArguments = "\x00" + "\x00\x00\x00\x00" + "\x00\x00\x00\x00"
 		case queueDelete:
-			answer = "\x00\x00\x00\x00"
+			responseArguments = "\x00\x00\x00\x00"
 		}
 		if slices.Contains([]uint32{exchangeDeclare, exchangeDelete, queueDeclare, queueDelete}, method) {
 			calls++
@@ -182,7 +182,7 @@ func (l *fakeLoadBalancer) serve(connection net.Conn, node int) {
 			l.nodes[name][node] = true
 			l.mu.Unlock()
 		}
-		send(header[1:3], method+1, answer)
+		send(header[1:3], method+1, responseArguments)
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 
 // maxManyQueuesConnections is the maximum number of producers, and of consumers, that the queues are
 // divided among.
-const manyConnections = 20
+const maxManyQueuesConnections = 20
 
 // ManyQueues returns the workload that spreads the message rate of one path over n quorum queues.
 func ManyQueues(n int) Workload {
@@ -45,10 +45,10 @@ func (t *Traffic) startMany(producerCtx context.Context, path Path) {
 		due := time.Now().Add(interval * time.Duration(i) / time.Duration(len(queues)))
 		all = append(all, &pacedQueue{queue: q.Name, due: due, interval: interval})
 	}
-	for share := range slices.Chunk(all, (len(all)+manyConnections-1)/manyConnections) {
-		consumer := "consumer " + share[0].queue
+	for group := range slices.Chunk(all, (len(all)+maxManyQueuesConnections-1)/maxManyQueuesConnections) {
+		consumer := "consumer " + group[0].queue
 		consume := func(conn *plainConn) error {
-			return runForEachQueue(t.consumerCtx, conn, share, func(_ context.Context, q *pacedQueue) error {
+			return runForEachQueue(t.consumerCtx, conn, group, func(_ context.Context, q *pacedQueue) error {
 				return conn.consumeEach(q.queue, false, func(d amqp.Delivery) bool {
 					t.recordDelivery(consumer, path, toDelivery(d), false)
 					return d.Ack(false) == nil
@@ -56,17 +56,17 @@ func (t *Traffic) startMany(producerCtx context.Context, path Path) {
 			})
 		}
 		t.consumers.Go(func() {
-			if share[0] != all[0] {
+			if group[0] != all[0] {
 				<-producerCtx.Done()
 			}
 			t.runWithReconnect(t.consumerCtx, &t.consumers, consumer, path, consume)
 		})
-		t.runWithReconnect(producerCtx, &t.producers, "producer "+share[0].queue, path,
+		t.runWithReconnect(producerCtx, &t.producers, "producer "+group[0].queue, path,
 			func(conn *plainConn) error {
 				if err := conn.Confirm(false); err != nil {
 					return fmt.Errorf("enabling publisher confirms: %w", err)
 				}
-				return runForEachQueue(producerCtx, conn, share, func(ctx context.Context, q *pacedQueue) error {
+				return runForEachQueue(producerCtx, conn, group, func(ctx context.Context, q *pacedQueue) error {
 					return t.publishPaced(ctx, conn, path, q)
 				})
 			})

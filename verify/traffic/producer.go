@@ -157,7 +157,7 @@ type unconfirmedPublisher struct {
 
 	next        int // the index of the next endpoint
 	nextAttempt time.Time
-	channel     *plainConn // nil while not connected
+	conn        *plainConn // nil while not connected
 }
 
 func newUnconfirmedPublisher(
@@ -178,13 +178,13 @@ func (u *unconfirmedPublisher) publish(
 		done(history.Unsent, err)
 		return
 	}
-	err := u.channel.PublishWithContext(ctx, "", m.RoutingKey, false, false, amqp.Publishing{
+	err := u.conn.PublishWithContext(ctx, "", m.RoutingKey, false, false, amqp.Publishing{
 		MessageId: m.ID, ContentType: m.ContentType, DeliveryMode: amqp.Persistent, Priority: m.Priority,
 		Body: m.Body})
 	if err != nil {
 		u.recordState("disconnected", err)
-		u.channel.close() // the connection is already broken
-		u.channel = nil
+		u.conn.close() // the connection is already broken
+		u.conn = nil
 		done(history.Unknown, err)
 		return
 	}
@@ -193,7 +193,7 @@ func (u *unconfirmedPublisher) publish(
 
 // connect connects to the next endpoint, unless the publisher is already connected.
 func (u *unconfirmedPublisher) connect() error {
-	if u.channel != nil && !u.channel.IsClosed() {
+	if u.conn != nil && !u.conn.IsClosed() {
 		return nil
 	}
 	if time.Now().Before(u.nextAttempt) {
@@ -202,11 +202,11 @@ func (u *unconfirmedPublisher) connect() error {
 	u.nextAttempt = time.Now().Add(retryInterval)
 	endpoint := u.path.Endpoints[u.next%len(u.path.Endpoints)]
 	u.next++
-	channel, err := dialPlain(u.path, endpoint, u.tls)
+	conn, err := dialPlain(u.path, endpoint, u.tls)
 	if err != nil {
 		return err
 	}
-	u.channel = channel
+	u.conn = conn
 	u.recordState("connected", nil)
 	return nil
 }
@@ -214,8 +214,8 @@ func (u *unconfirmedPublisher) connect() error {
 // close closes the connection. Without confirms, the publisher cannot know whether the broker received the
 // last messages.
 func (u *unconfirmedPublisher) close(context.Context) error {
-	if u.channel != nil && !u.channel.IsClosed() {
-		u.channel.close()
+	if u.conn != nil && !u.conn.IsClosed() {
+		u.conn.close()
 	}
 	return nil
 }

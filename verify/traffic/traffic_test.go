@@ -100,7 +100,7 @@ func TestWorkloadsNeedTheirSeries(t *testing.T) {
 
 // RabbitMQ can take six minutes to retry a dead-lettered message.
 func TestDrainWaitsLongerForDeadLettering(t *testing.T) {
-	for name, least := range map[string]time.Duration{"quorum": time.Minute, "dead-letters": 6 * time.Minute} {
+	for name, minWait := range map[string]time.Duration{"quorum": time.Minute, "dead-letters": 6 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			workload, err := FindWorkload(name)
 			require.NoError(t, err)
@@ -111,8 +111,8 @@ func TestDrainWaitsLongerForDeadLettering(t *testing.T) {
 			missing, err := flow.Drain(t.Context(), time.Minute)
 			require.NoError(t, err)
 			assert.Equal(t, 1, missing)
-			assert.GreaterOrEqual(t, time.Since(began), least, name)
-			assert.Less(t, time.Since(began), least+2*time.Minute, name)
+			assert.GreaterOrEqual(t, time.Since(began), minWait, name)
+			assert.Less(t, time.Since(began), minWait+2*time.Minute, name)
 		})
 	}
 }

@@ -91,9 +91,9 @@ func Workloads() []Workload {
 		{
 			Name: "flood",
 			Description: fmt.Sprintf("Producers publish at %d times the normal rate, in bursts, to a queue that "+
-				"holds %d messages and rejects any more.", floodFactor, floodedLength),
+				"holds %d messages and rejects any more.", floodFactor, floodMaxLength),
 			Queue: Queue{Type: topology.QuorumQueue, Arguments: map[string]any{
-				"x-max-length": floodedLength, "x-overflow": "reject-publish"}},
+				"x-max-length": floodMaxLength, "x-overflow": "reject-publish"}},
 			Flood: true,
 		},
 		{
@@ -124,7 +124,7 @@ func WorkloadNames() []string {
 }
 
 // floodMaxLength is the length limit of the queue in the flood workload.
-const floodedLength = 100
+const floodMaxLength = 100
 
 // FindWorkload returns the workload with the given name.
 func FindWorkload(name string) (Workload, error) {

@@ -44,7 +44,7 @@ func (c *Conn) Open(ctx context.Context, silenceTimeout time.Duration) (*Channel
 		}
 		removeUser()
 	})
-	giveUp := func(cause error) bool { return c.giveUp(cause, silenceTimeout) }
+	giveUp := func(cause error) bool { return c.abortIfUnresponsive(cause, silenceTimeout) }
 	opened, err := await(ctx, "open a channel", giveUp, func() (*amqp.Channel, error) {
 		opened, err := c.amqp.Channel()
 		if err == nil && ctx.Err() != nil { // the caller has already given up
@@ -120,7 +120,7 @@ func (ch *Channel) Abandon(err error) {
 func Await[T any](ctx context.Context, ch *Channel, operation string, call func() (T, error)) (T, error) {
 	giveUp := func(cause error) bool {
 		ch.Fail(cause)
-		return ch.Conn.giveUp(cause, ch.silenceTimeout)
+		return ch.Conn.abortIfUnresponsive(cause, ch.silenceTimeout)
 	}
 	return await(ctx, operation, giveUp, call)
 }

@@ -176,7 +176,7 @@ func (c *Conn) ReportSilence(cause error, silence time.Duration) (aborted bool) 
 // connection is kept if it has other users and the call was ended by the caller's context rather than by a
 // Timeout. A shared connection is also kept if its only user was cancelled, because the next user will need
 // it. In all other cases, ReportSilence decides.
-func (c *Conn) giveUp(cause error, silence time.Duration) (aborted bool) {
+func (c *Conn) abortIfUnresponsive(cause error, silence time.Duration) (aborted bool) {
 	timedOut := errors.As(cause, new(Timeout))
 	hasOtherUsers := c.users.Load() > 1
 	cancelled := errors.Is(cause, context.Canceled)

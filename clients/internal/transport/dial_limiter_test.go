@@ -45,7 +45,7 @@ func TestDialLimiterBoundsAttempts(t *testing.T) {
 func TestDialLimiterWithADeadEndpoint(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var limiter DialLimiter
-		var refused atomic.Int32
+		var timedOut atomic.Int32
 		began := time.Now()
 		var wg sync.WaitGroup
 		for range 500 {
@@ -53,7 +53,7 @@ func TestDialLimiterWithADeadEndpoint(t *testing.T) {
 				release, err := limiter.acquire(t.Context(), "broker", time.Second)
 				if err != nil {
 					require.ErrorIs(t, err, Timeout(time.Second))
-					refused.Add(1)
+					timedOut.Add(1)
 					return
 				}
 				time.Sleep(time.Second)
@@ -61,7 +61,7 @@ func TestDialLimiterWithADeadEndpoint(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		require.Greater(t, refused.Load(), int32(400))
+		require.Greater(t, timedOut.Load(), int32(400))
 		require.LessOrEqual(t, time.Since(began), 2*time.Second)
 		require.Empty(t, limiter.queues)
 	})
@@ -102,16 +102,16 @@ func TestBusyEndpoint(t *testing.T) {
 		var limiter DialLimiter
 		began := time.Now()
 		require.False(t, limiter.isBusy("broker", began))
-		first, err := limiter.acquire(t.Context(), "broker", time.Hour)
+		releaseFirst, err := limiter.acquire(t.Context(), "broker", time.Hour)
 		require.NoError(t, err)
-		second, err := limiter.acquire(t.Context(), "broker", time.Hour)
+		releaseSecond, err := limiter.acquire(t.Context(), "broker", time.Hour)
 		require.NoError(t, err)
 		require.False(t, limiter.isBusy("broker", began))
 		time.Sleep(time.Millisecond)
-		first(true)
+		releaseFirst(true)
 		require.True(t, limiter.isBusy("broker", began))
 		require.False(t, limiter.isBusy("broker", time.Now()))
-		second(false)
+		releaseSecond(false)
 	})
 }
 

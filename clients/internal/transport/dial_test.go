@@ -22,21 +22,21 @@ type stallingProxy struct {
 
 // startStallingProxy starts a proxy that never responds on its first stallCount connections, and forwards
 // all later connections to the address broker.
-func startStallingProxy(t *testing.T, broker string, stalled int32) *stallingProxy {
+func startStallingProxy(t *testing.T, broker string, stallCount int32) *stallingProxy {
 	t.Helper()
-	r := &stallingProxy{listener: listen(t)}
+	proxy := &stallingProxy{listener: listen(t)}
 	var serving sync.WaitGroup
 	serving.Go(func() {
 		for {
-			client, err := r.listener.Accept()
+			client, err := proxy.listener.Accept()
 			if err != nil {
 				return
 			}
-			if r.accepted.Add(1) <= stalled {
+			if proxy.accepted.Add(1) <= stallCount {
 				serving.Go(func() {
 					defer client.Close()
 					_, _ = io.Copy(io.Discard, client)
-					r.abandoned.Add(1)
+					proxy.abandoned.Add(1)
 				})
 				continue
 			}
@@ -54,18 +54,18 @@ func startStallingProxy(t *testing.T, broker string, stalled int32) *stallingPro
 		}
 	})
 	t.Cleanup(func() {
-		_ = r.listener.Close()
+		_ = proxy.listener.Close()
 		serving.Wait()
 	})
-	return r
+	return proxy
 }
 
 // dial connects to the proxy with the given hedge delay.
-func (r *stallingProxy) dial(ctx context.Context, t *testing.T, hedgeDelay time.Duration) (
+func (proxy *stallingProxy) dial(ctx context.Context, t *testing.T, hedgeDelay time.Duration) (
 	c *Conn, hedged, hedgeWon bool, err error,
 ) {
 	t.Helper()
-	endpoints, err := ParseEndpoints([]string{"amqp://user:password@" + r.listener.Addr().String() + "/"})
+	endpoints, err := ParseEndpoints([]string{"amqp://user:password@" + proxy.listener.Addr().String() + "/"})
 	require.NoError(t, err)
 	return Dial(ctx, endpoints[0], Config{
 		Name: "test", Heartbeat: time.Minute, Timeout: time.Second, HedgeDelay: hedgeDelay,

@@ -88,7 +88,7 @@ func (s *socket) flushLocked() error {
 func (s *socket) write(p []byte) (int, error) {
 	s.mu.Lock()
 	if now := time.Now(); !s.blocked && now.Sub(s.deadlineSetAt) > time.Second {
-		s.armLocked(now)
+		s.setWriteDeadlineLocked(now)
 	}
 	s.mu.Unlock()
 	return s.Conn.Write(p)
@@ -102,9 +102,9 @@ func (s *socket) SetDeadline(t time.Time) error {
 	return s.Conn.SetDeadline(t)
 }
 
-// armLocked sets the write deadline. That fails only on a closed socket, in which case the write also
-// fails.
-func (s *socket) armLocked(now time.Time) {
+// setWriteDeadlineLocked sets the write deadline. That fails only on a closed socket, in which case the
+// write also fails.
+func (s *socket) setWriteDeadlineLocked(now time.Time) {
 	s.deadlineSetAt = now
 	_ = s.SetWriteDeadline(now.Add(writeTimeout))
 }
@@ -117,6 +117,6 @@ func (s *socket) setBlocked(blocked bool) {
 	if blocked {
 		_ = s.SetWriteDeadline(time.Time{}) // fails only on a closed socket
 	} else {
-		s.armLocked(time.Now())
+		s.setWriteDeadlineLocked(time.Now())
 	}
 }

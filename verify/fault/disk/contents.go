@@ -119,7 +119,7 @@ func (h *Handle) WriteAt(p []byte, offset int64, cancel <-chan struct{}) (int, e
 
 func (h *Handle) write(p []byte, offset int64) error {
 	d := h.disk
-	if err := d.useSpace(offset + int64(len(p)) - d.length(h.inode)); err != nil {
+	if err := d.useSpace(offset + int64(len(p)) - d.fileSize(h.inode)); err != nil {
 		return err
 	}
 	if err := h.saveBlocks(offset, offset+int64(len(p))); err != nil {
@@ -155,26 +155,26 @@ func (h *Handle) tear(p []byte, offset int64, cancel <-chan struct{}) error {
 // saveBlocks saves the synced contents of a byte range before the range is changed.
 func (h *Handle) saveBlocks(from, to int64) error {
 	d := h.disk
-	c := h.inode.undo
+	undo := h.inode.undo
 	if !d.dirtyFiles[h.inode] {
-		*c = undoLog{size: d.length(h.inode), blocks: map[int64][]byte{}}
+		*undo = undoLog{size: d.fileSize(h.inode), blocks: map[int64][]byte{}}
 		d.dirtyFiles[h.inode] = true
 	}
-	for block := from / blockSize; block*blockSize < min(to, c.size); block++ {
-		if c.blocks[block] != nil {
+	for block := from / blockSize; block*blockSize < min(to, undo.size); block++ {
+		if undo.blocks[block] != nil {
 			continue
 		}
-		previous := make([]byte, min(blockSize, c.size-block*blockSize))
+		previous := make([]byte, min(blockSize, undo.size-block*blockSize))
 		if _, err := h.file.ReadAt(previous, block*blockSize); err != nil {
 			return err
 		}
-		c.blocks[block] = previous
+		undo.blocks[block] = previous
 	}
 	return nil
 }
 
 // fileSize returns a file's current size, or 0 if the size cannot be read.
-func (d *Disk) length(n *Inode) int64 {
+func (d *Disk) fileSize(n *Inode) int64 {
 	info, err := os.Lstat(d.path(n))
 	if err != nil {
 		return 0
@@ -196,7 +196,7 @@ func (d *Disk) Truncate(n *Inode, size int64) error {
 
 func (h *Handle) truncate(size int64) error {
 	d := h.disk
-	current := d.length(h.inode)
+	current := d.fileSize(h.inode)
 	if err := d.useSpace(size - current); err != nil {
 		return err
 	}
@@ -216,7 +216,7 @@ func (h *Handle) Allocate(mode uint32, offset, length int64) error {
 	if mode != 0 && mode != unix.FALLOC_FL_KEEP_SIZE {
 		return syscall.EOPNOTSUPP
 	}
-	if err := d.useSpace(offset + length - d.length(h.inode)); err != nil {
+	if err := d.useSpace(offset + length - d.fileSize(h.inode)); err != nil {
 		return err
 	}
 	if mode == unix.FALLOC_FL_KEEP_SIZE {

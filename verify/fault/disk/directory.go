@@ -156,7 +156,7 @@ func (d *Disk) Unlink(dir *Inode, entry string) error {
 	}
 	size := int64(0)
 	if n.undo != nil && len(n.names) == 1 {
-		size = d.length(n)
+		size = d.fileSize(n)
 	}
 	if err := d.remove(dir, entry); err != nil {
 		return err

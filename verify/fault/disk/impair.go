@@ -249,7 +249,7 @@ func (d *Disk) flip(files *regexp.Regexp, seed uint64) error {
 	}
 	for range flipTries {
 		n := candidates[random.IntN(len(candidates))]
-		offset := random.Int64N(d.length(n))
+		offset := random.Int64N(d.fileSize(n))
 		flipped, err := d.flipAt(n, offset, byte(1)<<random.IntN(8))
 		if err != nil {
 			return err
@@ -311,7 +311,7 @@ func (d *Disk) collect(dir *Inode, files *regexp.Regexp, matches map[*Inode]bool
 		switch {
 		case n.dir != nil:
 			d.collect(n, files, matches)
-		case n.undo != nil && files.MatchString(d.relativePath(n)) && d.length(n) > 0:
+		case n.undo != nil && files.MatchString(d.relativePath(n)) && d.fileSize(n) > 0:
 			matches[n] = true
 		}
 	}

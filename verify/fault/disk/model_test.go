@@ -41,7 +41,7 @@ func newDirectory() *modelInode {
 }
 
 // commitEntries makes directory entries durable after a sync of the given file or directory.
-func (m *model) syncNames(synced *modelInode) {
+func (m *model) commitEntries(synced *modelInode) {
 	switch {
 	case m.durability == Journaled:
 		// This skips directories that no longer have a name.
@@ -90,7 +90,7 @@ func tiedDirectories(from *modelInode) map[*modelInode]bool {
 }
 
 // losePower reverts the model to its durable state.
-func (m *model) lose() {
+func (m *model) losePower() {
 	seen := map[*modelInode]bool{}
 	var revert func(*modelInode)
 	revert = func(t *modelInode) {
@@ -251,13 +251,13 @@ func (r *stateMachine) syncFile(t *rapid.T) {
 	require.NoError(t, h.Sync(nil))
 	require.NoError(t, h.Close())
 	file.synced = slices.Clone(file.current)
-	r.model.syncNames(file)
+	r.model.commitEntries(file)
 }
 
 func (r *stateMachine) syncDir(t *rapid.T) {
 	dir := r.choose(t, true, "directory")
 	require.NoError(t, r.disk.SyncDir(r.inodes[dir], nil))
-	r.model.syncNames(dir)
+	r.model.commitEntries(dir)
 }
 
 func (r *stateMachine) unlink(t *rapid.T) {
@@ -348,14 +348,14 @@ func (r *stateMachine) rename(t *rapid.T) {
 }
 
 // enableStrictMode sends the Strict command, which applies until the next power failure.
-func (r *stateMachine) beStrict(t *rapid.T) {
+func (r *stateMachine) enableStrictMode(t *rapid.T) {
 	require.Empty(t, r.disk.Execute(Command{Do: Strict}).Error)
 	r.model.durability = PosixOnly
 }
 
-func (r *stateMachine) lose(t *rapid.T) {
+func (r *stateMachine) losePower(t *rapid.T) {
 	require.Empty(t, r.disk.Execute(Command{Do: Lose}).Error)
-	r.model.lose()
+	r.model.losePower()
 	r.model.durability = r.disk.durability
 }
 
@@ -377,11 +377,11 @@ func TestDiskMatchesModel(t *testing.T) {
 				t.Repeat(map[string]func(*rapid.T){
 					"create": r.create, "mkdir": r.mkdir, "write": r.write, "truncate": r.truncate,
 					"sync a file": r.syncFile, "sync a directory": r.syncDir, "unlink": r.unlink, "rmdir": r.rmdir,
-					"link": r.link, "rename": r.rename, "lose": r.lose, "be strict": r.beStrict,
+					"link": r.link, "rename": r.rename, "lose": r.losePower, "be strict": r.enableStrictMode,
 					// rapid runs the action with the empty name after every step, as an invariant.
 					"": func(t *rapid.T) { require.Equal(t, r.model.tree(), readTree(t, backing)) },
 				})
-				r.lose(t)
+				r.losePower(t)
 				require.Equal(t, r.model.tree(), readTree(t, backing))
 				remaining, err := os.ReadDir(filepath.Join(backing, Graveyard))
 				require.NoError(t, err)

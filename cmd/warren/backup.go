@@ -68,7 +68,8 @@ func confirm(cmd *cobra.Command, yes bool, text string) error {
 		return nil
 	}
 	if !terminal.Is(cmd.InOrStdin()) {
-		return errors.New("nothing was changed: run this in a terminal, or confirm with --yes")
+		return errors.New("this step needs confirmation and was not started: run the command in a terminal, or " +
+			"confirm with --yes")
 	}
 	cmd.PrintErr("Continue? [y/N] ")
 	answer := make(chan string, 1)

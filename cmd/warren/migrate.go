@@ -412,10 +412,11 @@ func printMigrationStatus(w io.Writer, status migrate.Status) error {
 	if err := printMigrationQueues(w, slices.Concat(pending, moved)); err != nil {
 		return err
 	}
-	fmt.Fprintf(w, "\nQueues that are empty and unused in the old cluster: %d of %d. It holds %s", len(moved),
+	fmt.Fprintf(w, "\nQueues that are empty and unused in the old cluster: %d of %d. The old cluster still "+
+		"contains %s", len(moved),
 		len(status.Queues), english.Plural(status.Messages, "message"))
 	if status.Rate >= 1 && status.Messages > 0 {
-		fmt.Fprintf(w, ", decreasing by %.0f per second (about %s remaining)", status.Rate,
+		fmt.Fprintf(w, ", decreasing by %.0f per second (about %s remaining at this rate)", status.Rate,
 			time.Duration(float64(status.Messages)/status.Rate+1)*time.Second)
 	}
 	fmt.Fprintln(w, ".")

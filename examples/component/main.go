@@ -17,7 +17,7 @@ import (
 // ordersScript is the Erlang script that the shop's service runs.
 //
 //go:embed orders.escript
-var orders string
+var ordersScript string
 
 // These are the paths of files in the service's container.
 const (
@@ -52,7 +52,7 @@ func shop(ctx *pulumi.Context) error {
 	if err != nil {
 		return err
 	}
-	service, err := newOrders(ctx, cluster, cmp.Or(settings.Image, topology.OfficialImage))
+	service, err := newOrdersService(ctx, cluster, cmp.Or(settings.Image, topology.OfficialImage))
 	if err != nil {
 		return err
 	}
@@ -65,7 +65,9 @@ func shop(ctx *pulumi.Context) error {
 // newOrdersService declares the service that publishes orders. The service's container is attached to the
 // cluster's network. Because the container uses the cluster's URL, it only starts once the cluster is
 // ready. `pulumi up` succeeds when the cluster has confirmed the first order.
-func newOrders(ctx *pulumi.Context, cluster *component.Cluster, reference string) (*docker.Container, error) {
+func newOrdersService(
+	ctx *pulumi.Context, cluster *component.Cluster, reference string,
+) (*docker.Container, error) {
 	// The RabbitMQ image includes Erlang and RabbitMQ's Erlang client. The first path is the location of the
 	// client in the official image, and the second is its location in Debian's package.
 	const libraries = "ERL_LIBS=/opt/rabbitmq/plugins:$(echo /usr/lib/rabbitmq/lib/rabbitmq_server-*/plugins)"
@@ -83,7 +85,7 @@ func newOrders(ctx *pulumi.Context, cluster *component.Cluster, reference string
 			"sh", "-c", libraries + " exec escript " + ordersPath + " " + urlPath + " " + confirmedPath,
 		}),
 		Uploads: docker.ContainerUploadArray{
-			docker.ContainerUploadArgs{File: pulumi.String(ordersPath), Content: pulumi.String(orders)},
+			docker.ContainerUploadArgs{File: pulumi.String(ordersPath), Content: pulumi.String(ordersScript)},
 			// Pass secrets in files, because `docker inspect` shows a container's environment.
 			docker.ContainerUploadArgs{
 				File:        pulumi.String(urlPath),

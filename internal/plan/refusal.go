@@ -157,8 +157,9 @@ var refusalTexts = map[RefusalKind]func(Refusal) string{
 				joinWithAnd(r.Nodes[1:]))
 		}
 		return fmt.Sprintf("%s has lost its data and cannot rejoin the cluster: it is a voter in %s, which "+
-			"currently has no majority. %s permanently lost, %s",
-			r.firstNode(), queueList(r.Queues), advice, r.salvageAdvice())
+			"currently has no majority. If half of the nodes or more have lost their data, run `warren recover "+
+			"--stack %s` and ignore the rest of this message.\n%s permanently lost, %s",
+			r.firstNode(), queueList(r.Queues), r.Stack, advice, r.salvageAdvice())
 	},
 	HalfDeletedOnRemoval: func(r Refusal) string {
 		return fmt.Sprintf("%s cannot leave the cluster: %s %s half deleted and %s no leader. If you meant to "+

@@ -101,7 +101,8 @@ func (r *survivors) saveAndRestore(ctx context.Context, target Target, o Recover
 	// Step 3: show what may be lost, and ask for confirmation.
 	o.Restore.Progress.Printf("The surviving data is saved in %s.", o.ArchivePath)
 	o.Restore.Printer.PrintManifest(archive.Manifest)
-	question := fmt.Sprintf("These nodes are considered lost, and must never run again: %s.\n"+
+	question := fmt.Sprintf("These nodes are considered lost, and their old containers must never run again: "+
+		"%s.\n"+
 		"Next, the stack's containers and volumes will be replaced with the contents of the archive.\n"+
 		"If that is interrupted, continue with `%s`.", strings.Join(r.lost, ", "), o.restoreCommand())
 	if err := o.Save.Confirm(question); err != nil {

@@ -48,9 +48,9 @@ func (f statusFixture) observedStatus() Status {
 	return s
 }
 
-func (f statusFixture) Problems() []Problem { return f.observedStatus().Problems() }
-func (f statusFixture) Healthy() bool       { return f.observedStatus().Healthy() }
-func (f statusFixture) Serves() bool        { return f.observedStatus().ClusterHealthy() }
+func (f statusFixture) Problems() []Problem  { return f.observedStatus().Problems() }
+func (f statusFixture) Healthy() bool        { return f.observedStatus().Healthy() }
+func (f statusFixture) ClusterHealthy() bool { return f.observedStatus().ClusterHealthy() }
 
 // examinationFixture describes an Examination for a test.
 type examinationFixture struct {

@@ -375,9 +375,9 @@ func TestHealthWithoutSidecars(t *testing.T) {
 	status := healthyStatus()
 	status.Sidecars[0].State = cluster.StateMissing
 	assert.False(t, status.Healthy())
-	assert.True(t, status.Serves())
+	assert.True(t, status.ClusterHealthy())
 	status.Nodes[0].AMQP = false
-	assert.False(t, status.Serves())
+	assert.False(t, status.ClusterHealthy())
 }
 
 func TestSidecarsComeFromTheStackOutputs(t *testing.T) {

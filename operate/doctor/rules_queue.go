@@ -41,7 +41,9 @@ var classicRules = []rule[*plan.Queue]{
 				"is lost if the node's disk fails. A quorum queue (x-queue-type=quorum) is replicated. The type of an " +
 				"existing queue cannot be changed."
 			return means, []string{
-				"# Stop the queue's clients, then delete it with its bindings. This fails if it has messages or " +
+				"# To keep the messages, move them to a new quorum queue: see `warren move-queue --help`.",
+				"# Otherwise, stop the queue's clients, then delete it with its bindings. This fails if it has " +
+					"messages or " +
 					"consumers:",
 				queueCommand(e.anyNode(), q.QueueID, "rabbitmqctl", "delete_queue",
 					[]string{"--if-empty", "--if-unused"}),

@@ -53,7 +53,8 @@ func decide(s situation) decision {
 	to := s.to
 	consumedInStack := to.consumers > 0 || to.wasPolled()
 	approved := s.linked || s.requested
-	moveHint := ", or link it with `warren migrate start " + terminal.ShellJoin("--move", from.Name) + "`"
+	moveHint := ", or link it by adding `" + terminal.ShellJoin("--move", from.Name) +
+		"` to `warren migrate start`"
 
 	switch {
 	case from.immovableReason() != "":

@@ -303,7 +303,8 @@ func (r *moveRun) transfer(ctx context.Context, from messages.Queue) error {
 func (m Move) nextSteps(inFiles bool) []string {
 	var steps []string
 	if inFiles {
-		steps = append(steps, fmt.Sprintf("Replace %s with %s in the definitions files, including the bindings. "+
+		steps = append(steps, fmt.Sprintf("If you have not done so yet, replace %s with %s in the definitions "+
+			"files, including the bindings. "+
 			"Otherwise `warren up` binds the old queue again.", m.From, m.To))
 	}
 	steps = append(steps,

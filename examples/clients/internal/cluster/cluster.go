@@ -28,13 +28,13 @@ func Endpoints() ([]string, error) {
 // count, so with a limit they would be deleted as soon as a consumer requeued them. Disabling the limit
 // requires RabbitMQ 4.0 or later.
 func DeclareOrders(ctx context.Context, client *clients.Client, queue string) error {
-	dead := queue + "-dead"
+	deadLetterQueue := queue + "-dead"
 	noLimit := map[string]any{"x-delivery-limit": -1}
-	if _, err := client.DeclareQueue(ctx, clients.Queue{Name: dead, Arguments: noLimit}); err != nil {
+	if _, err := client.DeclareQueue(ctx, clients.Queue{Name: deadLetterQueue, Arguments: noLimit}); err != nil {
 		return err
 	}
 	_, err := client.DeclareQueue(ctx, clients.Queue{Name: queue, Arguments: map[string]any{
-		"x-dead-letter-exchange": "", "x-dead-letter-routing-key": dead,
+		"x-dead-letter-exchange": "", "x-dead-letter-routing-key": deadLetterQueue,
 		"x-dead-letter-strategy": "at-least-once", "x-overflow": "reject-publish",
 	}})
 	return err

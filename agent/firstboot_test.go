@@ -21,6 +21,8 @@ func TestInterruptedFirstBoot(t *testing.T) {
 	for _, image := range images {
 		t.Run(image, func(t *testing.T) {
 			cluster := testcluster.New(t, image, 3)
+			// Each leftover is appended to the path of the node's data directory. The feature flags file is next to
+			// that directory rather than inside it, so its entry has no leading slash.
 			for name, leftover := range map[string]string{
 				"rabbit1": "/quorum/rabbit@rabbit1/names.dets", // Erlang first creates this as an empty file.
 				"rabbit2": "/coordination/rabbit@rabbit2/config",

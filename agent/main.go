@@ -139,7 +139,8 @@ func printState(ctx context.Context) error {
 	return json.NewEncoder(os.Stdout).Encode(observer.ObserveAfterElections(ctx))
 }
 
-// trial boots a trial node and checks that it works.
+// trial boots a trial node and checks that it works. A trial node is a short-lived, isolated node that
+// validates new settings before they are applied to the cluster.
 func trial(ctx context.Context) error {
 	d, cookie, err := prepare()
 	if err != nil {

@@ -15,9 +15,9 @@ import (
 	"warren/topology"
 )
 
-// TestANodeThatWasResetWaitsForItsCluster resets the first seed manually, simulates a power failure, and
-// starts that seed before the other nodes. The seed must wait for them and rejoin the original cluster,
-// instead of forming a new one.
+// TestANodeThatWasResetWaitsForItsCluster resets rabbit1 manually, simulates a power failure, and starts
+// rabbit1 before the other nodes. As the first seed, rabbit1 is allowed to form a new cluster. It must
+// instead wait for the other nodes and rejoin the original cluster.
 func TestANodeThatWasResetWaitsForItsCluster(t *testing.T) {
 	for _, image := range images {
 		t.Run(image, func(t *testing.T) {

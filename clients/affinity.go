@@ -31,8 +31,9 @@ const (
 	locateTimeout = 5 * time.Second
 )
 
-// startNodeSearch starts a goroutine that tries to open a session on the preferred node, to replace s. The
-// returned function stops the goroutine and waits for it to exit.
+// startNodeSearch starts a goroutine that tries to replace the session s (the producer's current channel)
+// with a session on the preferred node, which is the node that the Locator returns. The returned function
+// stops the goroutine and waits for it to exit.
 func (p *Producer) startNodeSearch(s *session, delay time.Duration) (stop func()) {
 	if p.cfg.locate == nil {
 		return func() {}
@@ -211,6 +212,8 @@ func (c *connector) endpointOrder(node string) []transport.Endpoint {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	order := slices.Concat(c.endpoints[c.next:], c.endpoints[:c.next])
+	// Try the endpoints that led to the node first, then unknown endpoints, then those that led to other
+	// nodes.
 	rank := func(e transport.Endpoint) int {
 		switch c.nodes[e.String()] {
 		case node:

@@ -66,6 +66,7 @@ func TestAffinityMovesToTheNode(t *testing.T) {
 		require.Contains(t, []int{1, 3}, m.conn, "messages must use only the connections to a and c")
 		got = append(got, m.id)
 	}
+	// The search must not disturb the messages, and must end on the third connection.
 	require.Equal(t, ids, got, "each message must arrive once and in order")
 	require.Equal(t, 3, b.received()[len(got)-1].conn)
 	require.Equal(t, 3, b.connections(), "a producer on the preferred node must not reconnect")

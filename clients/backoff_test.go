@@ -13,6 +13,8 @@ func TestBackoff(t *testing.T) {
 		require.Equal(t, bound*time.Millisecond, b.bound(attempt))
 	}
 	require.Equal(t, time.Second, b.bound(1_000_000), "the bound must not overflow")
+	// The bound for attempt 2 is 80 ms. Of 1,000 random delays, some must fall into the lowest tenth of that
+	// range, and some into the highest tenth.
 	shortest := time.Hour
 	var longest time.Duration
 	for range 1000 {

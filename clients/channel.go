@@ -14,12 +14,12 @@ const stableAfter = 5 * time.Second
 // closeTimeout is the combined timeout for closing a channel and its connection.
 const closeTimeout = 3 * time.Second
 
-// channelOpener opens and reopens the channel of one producer, consumer or requester, and tracks its
-// connection state.
+// channelOpener opens and reopens the channel of one user of a connection (a producer, consumer or
+// requester), and tracks that user's connection state.
 type channelOpener struct {
 	connector      *connector
 	state          *stateTracker
-	silenceTimeout time.Duration     // how long to wait for a response before the connection is suspect
+	silenceTimeout time.Duration     // how long the broker can be silent before the connection may be closed
 	backoff        backoff           // the delay after the broker refuses or closes a channel
 	isFatal        func(error) bool  // reports whether an error should stop the retries
 	classify       func(error) error // wraps broker exceptions in this package's errors
@@ -67,7 +67,8 @@ func (o *channelOpener) connect(
 			}
 		}
 		o.state.set(Connecting, conn.Endpoint.String(), nil)
-		if blocking, _ := conn.Blocking(); blocking.Active { // another user may have published
+		// The broker blocks only connections that publish, but another user of this connection may have done so.
+		if blocking, _ := conn.Blocking(); blocking.Active {
 			o.markBlocked(conn, blocking)
 		}
 		connEnded := conn.IsDone()

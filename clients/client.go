@@ -15,8 +15,9 @@ import (
 // with [NewProducer]. RabbitMQ handles each connection in a single process, which can use at most one CPU
 // core.
 //
-// If the broker stops responding to one user of the connection, the connection stays open as long as other
-// users still receive responses, or while the broker has blocked it. Otherwise it is closed for all users.
+// If the broker stops responding to one producer, consumer or requester, the connection stays open as long
+// as the others still receive responses, or while the broker has blocked it. Otherwise it is closed for all
+// of them.
 //
 // The Client's own methods, such as [Client.DeclareQueue], retry until their context is done, so pass a
 // context with a deadline.

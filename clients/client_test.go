@@ -171,13 +171,15 @@ func TestPublishHook(t *testing.T) {
 			require.NoError(t, err)
 		}
 		require.ErrorIs(t, p.Publish(context.Background(), Message{ID: "bad", Expiration: "x"}), ErrInvalidMessage)
+		// The window holds three messages and each call of the hook takes a second, so the twelfth message has to
+		// wait for nine calls.
 		require.GreaterOrEqual(t, time.Since(began), 9*time.Second, "the hook must slow down publishing")
 		require.NoError(t, p.Close(context.Background()))
 		synctest.Wait()
 		time.Sleep(2 * time.Second)
 		mu.Lock()
 		defer mu.Unlock()
-		require.Len(t, outcomes, 13)
+		require.Len(t, outcomes, 13, "the hook must see the twelve valid messages and the invalid message")
 		require.ErrorIs(t, outcomes["5"], ErrUnroutable)
 		require.ErrorIs(t, outcomes["bad"], ErrInvalidMessage)
 		require.NoError(t, outcomes["4"])
@@ -277,6 +279,7 @@ func TestInvalidDeclarations(t *testing.T) {
 	} {
 		require.Error(t, err, name)
 		require.NotErrorIs(t, err, context.DeadlineExceeded, name)
+		// The declaration must have failed during validation, without an attempt to connect.
 		require.NotContains(t, err.Error(), "connect", name)
 	}
 }
@@ -381,6 +384,7 @@ func TestMoreUsersThanChannels(t *testing.T) {
 	}
 	awaitWorkingProducers(channelLimit)
 	connections := b.connections()
+	// Each waiting user can make the broker close the connection once, until the client has learned the limit.
 	require.LessOrEqual(t, connections, users-channelLimit+1)
 	// Close the producers that have a channel. The producers that were waiting must then get those channels.
 	for range users / channelLimit {
@@ -396,8 +400,9 @@ func TestMoreUsersThanChannels(t *testing.T) {
 	require.Equal(t, connections, b.connections(), "waiting users must not cause a reconnect")
 }
 
-// A consumer's probe makes the broker close the shared connection while a producer's message is
-// unconfirmed. The producer must republish the message rather than blame it for the exception.
+// An idle consumer checks its queue with basic.get (a probe). Here the probe makes the broker close the
+// shared connection while a producer's message is unconfirmed. The producer must republish the message
+// rather than blame it for the exception.
 func TestConnectionExceptionCausedByAnotherUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
@@ -447,6 +452,7 @@ func TestCancelledOpenKeepsTheConnectionForAnotherUser(t *testing.T) {
 		defer cancelShort()
 		_, err = c.InspectQueue(shortCtx, "q")
 		require.ErrorIs(t, err, context.DeadlineExceeded)
+		// Wait until the handler, which takes 10 s, has finished.
 		time.Sleep(5*time.Second + 100*time.Millisecond)
 		require.Equal(t, []string{"1: ack 1"}, b.settlements())
 		require.Equal(t, 1, b.connections())
@@ -461,7 +467,7 @@ func TestCancelledOpenKeepsTheConnectionForAnotherUser(t *testing.T) {
 func TestOnlyUserGivesUp(t *testing.T) {
 	for name, test := range map[string]struct {
 		giveUp      func(*testing.T, *Client)
-		connections int
+		connections int // the expected number of connections
 	}{
 		"closed": {func(t *testing.T, c *Client) {
 			r := c.NewRequester()

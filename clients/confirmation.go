@@ -57,13 +57,14 @@ func (c *Confirmation) Latency() time.Duration {
 	}
 }
 
-// pendingMessage is a message that the producer has accepted. The producer sets the fields up to and
-// including done before it passes the message to the tracker.
+// pendingMessage is a message that the producer has accepted, and the state of the attempts to publish it.
 type pendingMessage struct {
+	// The producer sets the fields in this first group, and creates the channel done, before it passes the
+	// message to the confirmTracker.
 	outgoing
-	size       int // the size of the properties, in bytes
-	acceptedAt time.Time
-	deadline   time.Time
+	size       int             // the size of the properties, in bytes
+	acceptedAt time.Time       // when the application called Publish or PublishAsync
+	deadline   time.Time       // when the publish timeout expires
 	ctx        context.Context // the producer gives up on the message when ctx is done
 	hook       func(error)     // called with the outcome; may be nil
 	awaited    bool            // whether the caller is waiting in Publish
@@ -74,19 +75,22 @@ type pendingMessage struct {
 	err     error
 	latency time.Duration
 
-	attempts int  // the number of times the message was sent
-	unknown  bool // whether any attempt was neither acked nor nacked
+	attempts int // the number of times that the message was sent
+	// maybeStored is true if any attempt was neither acked nor nacked, so the message may be in the queue.
+	unknown bool
 
 	// confirm is amqp091-go's confirmation for the latest attempt. It is nil until the message has been
 	// written. If the producer gives up on a message in flight, the message stays in the tracker until this
 	// confirmation completes.
 	confirm *amqp.DeferredConfirmation
 
-	phase   phase
-	links   [listKinds]listLinks // the message's positions in the tracker's lists
-	nacks   int                  // the number of times the message was nacked
-	suspect bool                 // whether the message was in flight during a channel exception
-	timer   *time.Timer          // triggers the retry in phaseDelayed
+	phase phase
+	links [listKinds]listLinks // the message's positions in the tracker's lists
+	nacks int                  // the number of times the message was nacked
+	// suspect is true if the message was in flight when the broker raised a channel exception, and may
+	// therefore have caused that exception.
+	suspect bool
+	timer   *time.Timer // triggers the retry in phaseDelayed
 
 	// These fields describe the latest attempt.
 	sentAt        time.Time     // when the write finished, or when it started if confirm is nil
@@ -108,7 +112,7 @@ type phase int
 
 const (
 	phaseQueued  phase = iota // waiting to be sent
-	phaseHeld                 // waiting for the first confirm from its destination (see probation)
+	phaseHeld                 // held back after a reconnect until its destination has sent a first confirm
 	phaseSent                 // being written, or written and waiting for a confirm
 	phaseDelayed              // nacked, and waiting to be retried
 	phaseSettled              // the outcome is known

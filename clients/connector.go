@@ -32,7 +32,7 @@ type connector struct {
 	refusals        int               // consecutive refused logins
 	refusalErr      error             // the latest refusal; nil once a login has succeeded
 	lastErr         error             // the error from the latest attempt, or nil
-	futileHedges    int               // consecutive attempts in which a second dial did not help
+	futileHedges    int               // consecutive attempts in which a parallel dial (a hedge) did not help
 	lastRelogin     time.Time         // when a connection was last closed to renew credentials
 	credentialsCall *credentialsCall  // the call in progress, or nil
 	nodes           map[string]string // the node that each endpoint most recently led to
@@ -43,8 +43,8 @@ type connector struct {
 type dialAttempt struct {
 	endpoint transport.Endpoint
 	cancel   context.CancelFunc
-	waiters  int
-	done     chan struct{}
+	waiters  int           // the number of users that are waiting for this attempt
+	done     chan struct{} // closed when the attempt has finished
 
 	// These fields may be read after done is closed.
 	conn    *transport.Conn
@@ -166,7 +166,9 @@ func (c *connector) dialLocked() {
 	})
 }
 
-// dial makes a single attempt to connect to e.
+// dial makes a single attempt to connect to e. If e is silent for hedgeDelay, dial starts a second,
+// parallel dial (a hedge). hedged reports whether it did, and hedgeWon whether the hedge was the one to
+// connect.
 func (c *connector) dial(ctx context.Context, e transport.Endpoint, timeout, hedgeDelay time.Duration) (
 	conn *transport.Conn, hedged, hedgeWon bool, err error,
 ) {
@@ -190,11 +192,11 @@ func (c *connector) dial(ctx context.Context, e transport.Endpoint, timeout, hed
 
 // finishLocked records the outcome of an attempt for the users that are waiting for it.
 //
-// It marks the attempt as refused if every endpoint in turn has refused the user or the virtual host, and
-// no login has ever succeeded, because that indicates a configuration error. Retries continue if only some
-// endpoints refuse the login, since those may be nodes with an empty database. They also continue if a
-// login has succeeded before. Until the first successful login, other connection errors include the latest
-// refusal, so that they do not hide it.
+// It marks the attempt as a permanent failure if every endpoint in turn has refused the user or the virtual
+// host, and no login has ever succeeded, because that indicates a configuration error. Retries continue if
+// only some endpoints refuse the login, since those may be nodes with an empty database. They also continue
+// if a login has succeeded before. Until the first successful login, other connection errors include the
+// latest refusal, so that they do not hide it.
 func (c *connector) finishLocked(attempt *dialAttempt, conn *transport.Conn, err error) {
 	c.dialing = nil
 	c.failures++ // reset once the connection has proved healthy

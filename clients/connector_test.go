@@ -67,6 +67,7 @@ func TestRefusalIsRemembered(t *testing.T) {
 	require.False(t, d.refused)
 }
 
+// A stateTracker reports every change of state in order, and remembers the last error while reconnecting.
 func TestStates(t *testing.T) {
 	reported := make(chan StateChange, 10)
 	s := stateTracker{log: slog.New(slog.DiscardHandler), notify: func(c StateChange) { reported <- c }}

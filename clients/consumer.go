@@ -41,14 +41,16 @@ type Consumer struct {
 	handle Handler
 
 	opener   *channelOpener
-	dedup    *dedup // nil if deduplication is disabled
-	failures *failureCounts
+	dedup    *dedup         // nil if deduplication is disabled
+	failures *failureCounts // handler failures by message ID
 	offsets  *streamOffsets // nil unless the queue is a stream
 	counters consumerCounters
-	running  atomic.Bool
+	running  atomic.Bool  // whether Run is running
 	acksLost atomic.Int64 // handled messages that could not be acknowledged
 
-	probeRefused     atomic.Bool  // the queue does not support basic.get
+	// An idle consumer sends basic.get (a probe) to check that its queue is still available. See probe.go.
+	// probeRefused is true if the queue does not support basic.get.
+	probeRefused     atomic.Bool
 	passiveRefused   atomic.Bool  // the user may not declare the queue, even passively
 	streamStalls     atomic.Int32 // consecutive subscriptions to a growing stream without a delivery
 	probeTimeouts    atomic.Int32 // consecutive probes that timed out

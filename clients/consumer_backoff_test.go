@@ -19,6 +19,8 @@ func TestConsumersBackOffFromAQueueWithoutAMajority(t *testing.T) {
 		return false
 	}
 	hang := func(*fakeChannel) bool { return false }
+	// In each case, one callback makes the broker misbehave on basic.consume, or on the basic.get with which
+	// an idle consumer checks its queue (the probe).
 	for name, callbacks := range map[string]struct{ subscribe, get func(*fakeChannel) bool }{
 		"consume hangs":                   {subscribe: hang},
 		"consume closes the connection":   {subscribe: fail},

@@ -58,6 +58,8 @@ func TestSettlements(t *testing.T) {
 	}, WithRetryByQueue())
 	eventually(t, func() bool { return len(b.settlements()) == 4 })
 	require.NoError(t, stop())
+	// Each entry has the form "connection: action delivery-tag". "reject" means that the message is
+	// dead-lettered.
 	require.Equal(t, []string{"1: ack 1", "1: requeue 2", "1: requeue 3", "1: reject 4"}, b.settlements())
 	require.Equal(t, ConsumerStats{Delivered: 4, Handled: 1, Failed: 2, DeadLettered: 1}, c.Stats())
 }
@@ -164,8 +166,8 @@ func TestSlowHandlerIsCancelled(t *testing.T) {
 	require.Equal(t, 2, b.connections())
 }
 
-// An idle consumer probes its queue, and moves to the next endpoint if the probe gets no response although
-// the connection looks healthy.
+// An idle consumer checks its queue with basic.get (a probe). If the probe gets no response although the
+// connection looks healthy, the consumer moves to the next endpoint.
 func TestSilentQueue(t *testing.T) {
 	partitioned := startFakeBroker(t, nil)
 	good := startFakeBroker(t, nil)

@@ -45,7 +45,7 @@ func TestDeclarationOnABlockedConnection(t *testing.T) {
 		synctest.Wait()
 		_, err = c.DeclareQueue(testContext(t, 5*time.Minute), Queue{Name: "q"})
 		require.NoError(t, err)
-		require.EqualValues(t, 2, channels.Load())
+		require.EqualValues(t, 2, channels.Load(), "only the producer and one declaration may open a channel")
 		require.Equal(t, 1, b.connections())
 	})
 }

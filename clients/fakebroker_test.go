@@ -79,13 +79,13 @@ type fakeBroker struct {
 	nodeName       func(connection int) string                     // the node name to report; optional
 	version        string                                          // the RabbitMQ version to report; optional
 	password       string                                          // if empty, any password is accepted
-	serving        sync.WaitGroup
-	closedConns    atomic.Int32 // the number of connections that have ended
+	serving        sync.WaitGroup                                  // the broker's goroutines
+	closedConns    atomic.Int32                                    // the number of connections that have ended
 
 	mu               sync.Mutex
 	conns            []*fakeConn
 	receivedMessages []published
-	settlementLog    []string
+	settlementLog    []string // see settlements
 }
 
 // published is a message that the fake broker received.
@@ -221,8 +221,8 @@ func (b *fakeBroker) accept() {
 	}
 }
 
-// sendHeartbeats sends a heartbeat every two seconds, unless mute is true. It returns when the channel
-// closed is closed.
+// sendHeartbeats sends a heartbeat frame (type 8) every two seconds, unless mute is true. It returns when
+// the connection ends, which is signalled through closed.
 func (c *fakeConn) sendHeartbeats(closed <-chan struct{}, mute *atomic.Bool) {
 	ticker := time.NewTicker(2 * time.Second)
 	defer ticker.Stop()
@@ -291,6 +291,7 @@ func (b *fakeBroker) serve(c *fakeConn) error {
 				delete(channels, id)
 			}
 		case 2: // content header
+			// The payload contains the class and weight (4 bytes), the body size (8 bytes) and the properties.
 			ch.bodySize = int(binary.BigEndian.Uint64(payload[4:]))
 			ch.message.id = messageID(payload[12:])
 			ch.rawProperties = payload[12:]
@@ -314,6 +315,7 @@ func (b *fakeBroker) handleMethod(ch *fakeChannel, method uint32, args []byte) e
 			ch.closeConnection(403, "ACCESS_REFUSED - Login was refused using authentication mechanism PLAIN")
 			return nil
 		}
+		// Offer 2,047 channels, frames of 128 KiB and a heartbeat interval of 60 s.
 		tune := binary.BigEndian.AppendUint16(nil, 2047)
 		tune = binary.BigEndian.AppendUint32(tune, 131072)
 		ch.sendMethod(connectionTune, binary.BigEndian.AppendUint16(tune, 60))
@@ -338,6 +340,7 @@ func (b *fakeBroker) handleMethod(ch *fakeChannel, method uint32, args []byte) e
 		ch.sendMethod(confirmSelectOk, nil)
 	case basicPublish:
 		ch.message = published{}
+		// The first two bytes of the arguments are reserved.
 		ch.message.exchange, args = takeShort(args[2:])
 		ch.message.routingKey, args = takeShort(args)
 		ch.publishFlags = args[0]
@@ -375,6 +378,7 @@ func (b *fakeBroker) handleMethod(ch *fakeChannel, method uint32, args []byte) e
 	case basicAck:
 		b.recordSettlement(ch, "ack", args)
 	case basicReject:
+		// The requeue flag follows the eight-byte delivery tag.
 		b.recordSettlement(ch, map[byte]string{0: "reject", 1: "requeue"}[args[8]], args)
 	case basicNack:
 		b.recordSettlement(ch, "nack", args)
@@ -499,6 +503,7 @@ func (c *fakeChannel) cancelConsumer() {
 func (c *fakeChannel) closeChannel(code uint16, text string) {
 	c.closed.Store(true) // drop any messages that are still in flight
 	args := appendShort(binary.BigEndian.AppendUint16(nil, code), text)
+	// The last four bytes name basic.publish (class 60, method 40) as the method that failed.
 	c.sendMethod(channelClose, append(args, 0, 60, 0, 40))
 }
 
@@ -519,7 +524,8 @@ func (c *fakeConn) send(channel uint16, id uint32, args []byte) {
 	c.writeFrame(1, channel, append(binary.BigEndian.AppendUint32(nil, id), args...))
 }
 
-// writeFrame writes a frame. It ignores errors, because the reader detects a closed connection.
+// writeFrame writes a frame of the given kind: 1 for a method, 2 for a content header, 3 for a body, or 8
+// for a heartbeat. It ignores errors, because the reader detects a closed connection.
 func (c *fakeConn) writeFrame(kind byte, channel uint16, payload []byte) {
 	frame := binary.BigEndian.AppendUint16([]byte{kind}, channel)
 	frame = binary.BigEndian.AppendUint32(frame, uint32(len(payload)))

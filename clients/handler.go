@@ -195,7 +195,9 @@ func (c *Consumer) finish(sub *subscription, d *amqp.Delivery, err error) {
 		c.offsets.end(headerInt(d.Headers[streamOffsetKey]))
 	}
 	if c.countLostAck(sub, err) {
-		sub.acksLost.Add(1) // before the total, so that stopHandlers cannot miss this ack
+		// Increment the subscription's count before the consumer's total, so that stopHandlers cannot miss this
+		// lost ack.
+		sub.acksLost.Add(1)
 		c.acksLost.Add(1)
 	}
 }

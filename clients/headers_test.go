@@ -108,7 +108,8 @@ func drawMessage(headers *rapid.Generator[map[string]any]) *rapid.Generator[Mess
 	return rapid.Custom(func(t *rapid.T) Message {
 		shortString := func(label string) string { return rapid.StringN(0, 60, 255).Draw(t, label) }
 		m := Message{
-			Body:            rapid.SliceOf(rapid.Byte()).Draw(t, "body"),
+			Body: rapid.SliceOf(rapid.Byte()).Draw(t, "body"),
+			// The prefixes keep ID and ContentType from being empty, in which case the producer would set defaults.
 			ID:              "id" + rapid.StringN(0, 60, 253).Draw(t, "id"),
 			ContentType:     "type" + rapid.StringN(0, 60, 251).Draw(t, "content type"),
 			ContentEncoding: shortString("content encoding"),
@@ -140,6 +141,7 @@ func requireSameMessage(t require.TestingT, sent, got Message) {
 	require.Equal(t, string(sent.Body), string(got.Body))
 	require.Equal(t, map[string]any(expectedTable(sent.Headers)), got.Headers)
 	require.True(t, sent.Timestamp.Equal(got.Timestamp))
+	// Clear the fields that were compared above or are ignored, and compare all the others at once.
 	sent.Body = nil
 	sent.Headers = nil
 	sent.Timestamp = time.Time{}
@@ -247,6 +249,7 @@ func TestHeadersAreCopied(t *testing.T) {
 		require.NoError(t, err)
 		confirmations = append(confirmations, c)
 	}
+	// Neither an invalid new header nor a modified value may affect the pending messages.
 	headers["b"] = func() {}
 	value[0] = 'X'
 	close(release)

@@ -59,9 +59,9 @@ func TestExpiredToken(t *testing.T) {
 		}, ErrAccessRefused},
 	}
 	cases := map[string]struct {
-		text        string
-		permanent   bool // whether every connection is refused, rather than only the first
-		connections int  // the expected number of connections
+		text        string // the broker's reply text
+		permanent   bool   // whether every connection is refused, rather than only the first
+		connections int    // the expected number of connections
 	}{
 		"expired":                {expiredReply, false, 2},
 		"new token also expired": {expiredReply, true, 2},
@@ -82,6 +82,7 @@ func TestExpiredToken(t *testing.T) {
 					onPublish := func(c *fakeChannel, tag uint64, _ published) {
 						if checkAccess(c) {
 							c.ack(tag)
+							// Only a requester both publishes and consumes on one channel. Send it a reply.
 							if c.consumerTag != "" {
 								echoRequest(c, published{})
 							}
@@ -112,7 +113,7 @@ func TestExpiredToken(t *testing.T) {
 	}
 }
 
-// An idle consumer detects an expired token through its probe.
+// An idle consumer detects an expired token through the basic.get with which it checks its queue.
 func TestTokenExpiresWhileAConsumerIsIdle(t *testing.T) {
 	b, stats := runConsumerFor(t, time.Hour, func(b *fakeBroker) {
 		b.afterSubscribe = func(*fakeChannel) {}
@@ -141,7 +142,7 @@ func TestRefusedLoginBacksOff(t *testing.T) {
 			})
 			b.password = "right"
 			var calls atomic.Int32
-			var earlyCalls int32
+			var earlyCalls int32 // attempts to log in during the first 45 s
 			p := newTestProducer(t, []string{"amqp://broker:5672/"}, withNetwork(network),
 				WithCredentials(func(context.Context) (username, password string, err error) {
 					if calls.Add(1) <= successfulLogins {

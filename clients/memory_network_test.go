@@ -17,8 +17,8 @@ type memoryNetwork struct {
 	dialLimiter    transport.DialLimiter
 	mu             sync.Mutex
 	listeners      map[string]*memoryListener
-	refuseDials    bool
-	bytesPerSecond int // bytes per second from each client; 0 for no limit
+	refuseDials    bool // whether attempts to connect fail
+	bytesPerSecond int  // bytes per second from each client; 0 for no limit
 }
 
 func newMemoryNetwork() *memoryNetwork {
@@ -88,6 +88,7 @@ type memoryAddr string
 func (memoryAddr) Network() string  { return "memory" }
 func (a memoryAddr) String() string { return string(a) }
 
+// memoryListener is a net.Listener on a memoryNetwork.
 type memoryListener struct {
 	address memoryAddr
 	conns   chan net.Conn
@@ -117,7 +118,7 @@ type pipeBuffer struct {
 	data     []byte
 	closed   bool
 	deadline time.Time
-	changed  chan struct{}
+	changed  chan struct{} // wakes the reader
 }
 
 // update calls f with the lock held, and then wakes the reader.

@@ -27,31 +27,33 @@ const schedulesEnvVar = "WARREN_SCHEDULES"
 type step int
 
 const (
-	stepAck             step = iota
-	stepNack                 // nack the message, as a full queue does
-	stepAckLate              // ack the message after a delay
-	stepAckMultiple          // after a delay, ack the message and all earlier unconfirmed messages
-	stepReturn               // return the message as unroutable, then ack it
-	stepDropBeforeStore      // drop the connection before storing the message
-	stepDropAfterStore       // drop the connection after storing the message
-	stepCloseChannel         // raise a channel exception
-	stepCloseConnection      // close the connection, as a node does when it shuts down
-	stepBlock                // ack the message, and block the connection temporarily
-	stepStopConfirming       // never confirm this or any later message on the channel
-	stepNackMultiple         // nack the message and all earlier unconfirmed messages
-	stepReturnLate           // return the message immediately, and ack it after a delay
-	stepRefuseDials          // drop the connection, and temporarily refuse new connections
-	stepCount
+	stepAck             step = iota // store the message and ack it
+	stepNack                        // nack the message, as a full queue does
+	stepAckLate                     // ack the message after a delay
+	stepAckMultiple                 // after a delay, ack the message and all earlier unconfirmed messages
+	stepReturn                      // return the message as unroutable, then ack it
+	stepDropBeforeStore             // drop the connection before storing the message
+	stepDropAfterStore              // drop the connection after storing the message
+	stepCloseChannel                // raise a channel exception
+	stepCloseConnection             // close the connection, as a node does when it shuts down
+	stepBlock                       // ack the message, and block the connection temporarily
+	stepStopConfirming              // never confirm this or any later message on the channel
+	stepNackMultiple                // nack the message and all earlier unconfirmed messages
+	stepReturnLate                  // return the message immediately, and ack it after a delay
+	// stepRefuseDials drops the connection, and temporarily refuses new connections.
+	stepRefuseDials
+	stepCount // the number of steps; not a step itself
 )
 
 // schedule describes one test run.
 type schedule struct {
-	Window   int
-	Brokers  int
+	Window   int // the producer's maximum number of unconfirmed messages
+	Brokers  int // the number of fake brokers, each of which is an endpoint
 	Messages []plannedMessage
 	Steps    []plannedStep // one step for each received message; any further messages are acked
 }
 
+// plannedMessage describes how the test publishes one message.
 type plannedMessage struct {
 	Pause   time.Duration // the delay before publishing
 	Timeout time.Duration // the timeout of the context, or 0
@@ -59,6 +61,7 @@ type plannedMessage struct {
 	Queue   int           // the number of the destination queue
 }
 
+// plannedStep is a step together with its delay.
 type plannedStep struct {
 	Step  step
 	Delay time.Duration // the delay, for steps that have one
@@ -96,11 +99,11 @@ type ledger struct {
 	nextStepIndex   int             // the index of the next step
 	received        map[string]int  // how often the message reached a broker
 	stored          map[string]int  // how often the message was added to a queue
-	acked           map[string]bool // confirmed, and not returned
-	nacked          map[string]bool
-	returned        map[string]bool
+	acked           map[string]bool // a broker acked the message, possibly after returning it
+	nacked          map[string]bool // a broker nacked the message
+	returned        map[string]bool // a broker returned the message as unroutable
 	causedException map[string]bool // the broker closed the channel because of the message
-	problems        []string
+	problems        []string        // the violations found so far
 }
 
 func (l *ledger) addProblem(format string, args ...any) {
@@ -113,7 +116,7 @@ func (l *ledger) addProblem(format string, args ...any) {
 type modelChannel struct {
 	unconfirmed  map[uint64]string // the IDs of the unconfirmed messages, by delivery tag
 	unresponsive bool              // whether the channel has stopped confirming
-	waiting      map[uint64]bool   // tags to include in the next ack
+	waiting      map[uint64]bool   // unused
 }
 
 // modelBroker is a fake broker that follows a schedule.
@@ -126,6 +129,8 @@ type modelBroker struct {
 	channels map[*fakeChannel]*modelChannel
 }
 
+// nextStep consumes the next step of the schedule, which all brokers share. When no steps are left, it
+// returns stepAck.
 func (b *modelBroker) nextStep() plannedStep {
 	b.ledger.mu.Lock()
 	defer b.ledger.mu.Unlock()
@@ -467,12 +472,15 @@ func TestSchedules(t *testing.T) {
 // the broker then takes latency to confirm each copy. The producer sends another copy whenever its
 // first-confirm timeout expires, and increases that timeout each time, until it exceeds the latency.
 func maxCopies(latency time.Duration) int {
-	copies := 1 // the copy on the lost connection
-	stalls := 0
-	attempts := 0
+	copies := 1   // the copy on the lost connection
+	stalls := 0   // attempts that waited for the full confirm timeout
+	attempts := 0 // attempts that have timed out since the reconnect
 	for {
 		copies++
-		limit := defaultConfirmTimeout * []time.Duration{1, 2, 5}[min(stalls/3, 2)] // for up to three endpoints
+		// Mirror connector.scaleTimeout for up to three endpoints: the confirm timeout is doubled after three
+		// stalls, and multiplied by five after six.
+		limit := defaultConfirmTimeout * []time.Duration{1, 2, 5}[min(stalls/3, 2)]
+		// The timeout for the first confirm grows with each attempt, up to the confirm timeout.
 		grown := float64(minFirstConfirmTimeout) * math.Pow(firstConfirmGrowth, float64(attempts))
 		wait := time.Duration(min(grown, float64(limit)))
 		if wait >= latency {
@@ -488,8 +496,8 @@ func maxCopies(latency time.Duration) int {
 // If a broker is slow but healthy after a failure, it receives a bounded number of copies of each message,
 // and every message is confirmed.
 func TestSlowBroker(t *testing.T) {
-	require.LessOrEqual(t, maxCopies(2*time.Second), 13, "the limit documented for WithConfirmTimeout")
-	require.LessOrEqual(t, maxCopies(11*time.Second), 20, "the limit documented for WithConfirmTimeout")
+	require.LessOrEqual(t, maxCopies(2*time.Second), 13, "WithConfirmTimeout documents this limit")
+	require.LessOrEqual(t, maxCopies(11*time.Second), 20, "WithConfirmTimeout documents this limit")
 	setRapidChecks(t, scheduleCount(t, 100))
 	rapid.Check(t, func(rt *rapid.T) {
 		latency := time.Duration(rapid.IntRange(0, 10_000).Draw(rt, "latency")) * time.Millisecond
@@ -497,11 +505,12 @@ func TestSlowBroker(t *testing.T) {
 		queues := rapid.IntRange(1, 3).Draw(rt, "queues")
 		received, err := publishToSlowBroker(t, latency, messages, queues)
 		if err != nil {
-			rt.Fatalf("confirms after %v: %v", latency, err)
+			rt.Fatalf("publishing failed with a confirm latency of %v: %v", latency, err)
 		}
 		for id, times := range received {
 			if limit := maxCopies(latency); times > limit {
-				rt.Fatalf("confirms after %v: %s was received %d times, more than %d", latency, id, times, limit)
+				rt.Fatalf("with a confirm latency of %v, message %s was received %d times, but the limit is %d",
+					latency, id, times, limit)
 			}
 		}
 	})
@@ -526,6 +535,7 @@ func publishToSlowBroker(t *testing.T, latency time.Duration, messages, queues i
 		p, newErr := NewProducer([]string{"amqp://user:password@broker:5672/"}, withNetwork(network),
 			WithPublishTimeout(5*time.Minute))
 		require.NoError(t, newErr)
+		// Only a producer that has received a confirm uses the short first-confirm timeout after a reconnect.
 		require.NoError(t, p.Publish(t.Context(), Message{ID: "before"}))
 		var confirmations []*Confirmation
 		for i := range messages {

@@ -14,6 +14,7 @@ import (
 // mutant is a deliberate bug in the producer, expressed as a text replacement in a source file.
 type mutant struct{ file, old, new string }
 
+// mutants maps a description of each bug to the replacement that introduces it.
 var mutants = map[string]mutant{
 	"confirms on a nack": {"tracker.go",
 		"case acked:\n\t\tt.settle(m, nil, nil)\n",
@@ -28,7 +29,7 @@ var mutants = map[string]mutant{
 		"if m.phase != phaseDelayed {\n\t\t\tm.leaveStage()",
 		"if m.phase != phaseDelayed && m.attempts == 0 {\n\t\t\tm.leaveStage()"},
 	"forgets that an outcome is unknown": {"tracker.go",
-		"\t\t\tm.unknown = true\n\t\t\tif messageAtFault",
+		"\t\t\tm.maybeStored = true\n\t\t\tif messageAtFault",
 		"\t\t\tif messageAtFault"},
 	"treats a returned message as confirmed": {"tracker.go",
 		"case acked && returnErr != nil:",

@@ -68,7 +68,7 @@ type connectionConfig struct {
 	heartbeat      time.Duration
 	connectTimeout time.Duration
 	hedgeDelay     time.Duration // see transport.Dial
-	reconnect      backoff
+	reconnect      backoff       // the delay between attempts to connect
 
 	// These fields are set only in tests.
 	network     func(ctx context.Context, network, address string) (net.Conn, error)

@@ -14,18 +14,18 @@ type consumerConfig struct {
 	connectionConfig
 	prefetch        int
 	concurrency     int
-	dedupWindow     int
+	dedupWindow     int // the number of handled message IDs to remember; 0 disables deduplication
 	shutdownTimeout time.Duration
-	requireQueue    bool
-	probeIdle       time.Duration
-	retry           backoff
-	retryByQueue    bool
-	handleHook      HandleHook // may be nil
+	requireQueue    bool          // whether Run fails if the queue is missing or forbidden
+	probeIdle       time.Duration // the idle time before the queue is checked; see WithProbe
+	retry           backoff       // the delay before a failed message is requeued
+	retryByQueue    bool          // whether the queue delays failed messages instead of the consumer
+	handleHook      HandleHook    // may be nil
 
 	tag       string // if empty, a tag is generated for each subscription
 	exclusive bool
-	stream    bool // whether a stream offset was given
-	arguments map[string]any
+	stream    bool           // whether a stream offset was given
+	arguments map[string]any // the arguments for basic.consume
 }
 
 func newConsumerConfig(connection connectionConfig, opts []ConsumerOption) (consumerConfig, error) {

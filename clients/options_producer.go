@@ -9,10 +9,10 @@ import (
 // producerConfig contains the settings of a producer.
 type producerConfig struct {
 	connectionConfig
-	window         int
+	window         int // the maximum number of unconfirmed messages
 	confirmTimeout time.Duration
 	publishTimeout time.Duration
-	nackBackoff    backoff
+	nackBackoff    backoff     // the delay before a nacked message is republished
 	publishHook    PublishHook // may be nil
 
 	locate           Locator       // may be nil

@@ -10,7 +10,8 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// maxProbeDoublings is the maximum number of times that the interval between probes doubles.
+// maxProbeDoublings is the maximum number of times that the interval between probes doubles. A probe is a
+// basic.get that checks whether the queue is still available.
 const maxProbeDoublings = 4
 
 // probe sends basic.get to the queue whenever the consumer has been idle for the configured time, and ends
@@ -113,6 +114,7 @@ func (c *Consumer) handleProbeFailure(sub *subscription, err error) {
 	}
 }
 
+// probeTimeout returns the timeout for a probe after the given number of consecutive timeouts.
 func (c *Consumer) probeTimeout(timeouts int) time.Duration {
 	return c.opener.connector.scaleTimeout(c.opener.silenceTimeout, timeouts)
 }

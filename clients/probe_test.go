@@ -16,7 +16,7 @@ import (
 // the connection, because the broker does not requeue that message while the channel is open.
 func TestLateProbeHoldsNoMessage(t *testing.T) {
 	for name, test := range map[string]struct {
-		late, cancelled bool
+		late, cancelled bool // why the consumer stops waiting for the response
 	}{
 		"response after the timeout":                {late: true},
 		"response after the consumer was cancelled": {cancelled: true},
@@ -100,6 +100,7 @@ func TestConsumerResubscribesToAStalledStream(t *testing.T) {
 		"grows":              {func(since time.Duration) uint32 { return 10 + uint32(since/time.Second) }, 4, 1},
 		"is quiet":           {func(time.Duration) uint32 { return 10 }, 1, 1},
 		"drops old messages": {func(since time.Duration) uint32 { return 1000 - uint32(since/time.Second) }, 1, 1},
+		// The count is 0 from 15 s on, which is what a node reports if it cannot reach the leader.
 		"leader is unreachable": {func(since time.Duration) uint32 {
 			return 10 * uint32(max(0, 15-since/time.Second))
 		}, 2, 2},
@@ -207,6 +208,7 @@ func TestSilenceAfterASteadyFlow(t *testing.T) {
 				healthy := func() bool { return b.connections() > 1 || time.Since(began) >= test.leaderReachableAt }
 				b.afterSubscribe = func(c *fakeChannel) {
 					reconnectedAfter = time.Since(began)
+					// Only the first subscription, which starts at time zero, gets the steady flow of deliveries.
 					if reconnectedAfter == 0 {
 						c.deliver(1, "a")
 						c.deliver(2, "b")
@@ -260,6 +262,8 @@ func TestShortNodePauseCausesNoReconnect(t *testing.T) {
 					c.deliver(2, "b")
 				}
 				b.consumerCount = func() uint32 {
+					// If the consumer's own node is frozen, it responds after the pause. Otherwise it waits 250 ms for the
+					// leader and then reports zero consumers.
 					if ownNode && awaitPauseEnd(pause) || awaitPauseEnd(250*time.Millisecond) {
 						return 1
 					}

@@ -32,8 +32,9 @@ type Producer struct {
 	stopped chan struct{} // closed when run has returned
 	closing chan struct{} // closed when the producer stops accepting messages
 	work    chan struct{} // wakes the sender
-	hooks   callbackQueue
-	// Each message holds a permit of window until its outcome is known and its hook has run.
+	hooks   callbackQueue // runs the functions that the publish hook has returned
+	// window limits the number of pending messages. Each message holds one of its permits until the outcome is
+	// known and the hook has run.
 	window semaphore
 
 	mu        sync.Mutex // guards the fields below; never held while blocking
@@ -41,7 +42,7 @@ type Producer struct {
 	closeCtx  context.Context // limits how long closing the connection can take
 	current   *session        // nil while disconnected
 	successor *session        // replaces current once no confirms are outstanding; may be nil
-	reaper    *time.Timer     // calls reap periodically while messages are pending
+	reaper    *time.Timer     // periodically checks pending messages for timeouts; see reap
 	// failures and firstFailure summarize the PublishAsync failures that have not been logged yet.
 	failures     int
 	firstFailure error

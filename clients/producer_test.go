@@ -107,7 +107,7 @@ func TestReturned(t *testing.T) {
 			require.NoError(t, err)
 		}
 	}
-	require.EqualValues(t, 167, p.Stats().Returned)
+	require.EqualValues(t, 167, p.Stats().Returned, "every third message must be returned")
 }
 
 // Messages that are in flight when the connection is lost are republished in order, with the same IDs.
@@ -237,9 +237,9 @@ func publishAcrossReconnect(t *testing.T, messages []Message, onPublish func(c *
 	return b, confirmations
 }
 
-// After a reconnect, the producer reopens its channel until it gets a first confirm (see probation). Each
-// queue elects its own leader, so a confirm from the queue "soon" must not stop these attempts for the
-// queue "late".
+// After a reconnect, the producer reopens its channel until it gets a first confirm. This phase is called
+// probation. Each queue elects its own leader, so a confirm from the queue "soon" must not stop these
+// attempts for the queue "late".
 func TestEveryDestinationNeedsAFirstConfirm(t *testing.T) {
 	var lateAttempts atomic.Int64
 	_, confirmations := publishAcrossReconnect(t, []Message{{RoutingKey: "soon"}, {RoutingKey: "late"}},
@@ -415,6 +415,7 @@ func TestBlocked(t *testing.T) {
 		WithStateChange(func(c StateChange) { states <- c }))
 	first, err := p.PublishAsync(context.Background(), Message{})
 	require.NoError(t, err)
+	// Wait until the producer has noticed that the connection is blocked.
 	for (<-states).To != Blocked {
 	}
 	err = p.Publish(testContext(t, 500*time.Millisecond), Message{}) // longer than the confirm timeout

@@ -43,6 +43,7 @@ func serveBenchmarkConn(conn net.Conn) {
 	defer conn.Close()
 	c := &fakeConn{Conn: conn}
 	r := bufio.NewReaderSize(conn, 1<<16)
+	// Skip the protocol header.
 	if _, err := r.Discard(8); err != nil {
 		return
 	}

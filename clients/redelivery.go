@@ -11,8 +11,8 @@ import (
 type dedup struct {
 	mu   sync.Mutex
 	busy map[string]chan struct{} // each channel is closed when its handler returns
-	done map[string]struct{}
-	ring []string // a ring buffer of the keys of done; the oldest is at index next
+	done map[string]struct{}      // the IDs whose handlers have succeeded recently
+	ring []string                 // a ring buffer of the keys of handled; the oldest is at index next
 	next int
 }
 

@@ -23,7 +23,7 @@ func TestDedup(t *testing.T) {
 	require.True(t, handle("a"))
 	require.False(t, handle("a"))
 	require.True(t, handle("b"))
-	require.True(t, handle("c"), "c evicts a")
+	require.True(t, handle("c"), "c is new, so it must be handled")
 	require.False(t, handle("b"))
 	require.True(t, handle("a"), "a must have been evicted")
 
@@ -72,7 +72,7 @@ func TestStreamResumeOffset(t *testing.T) {
 	}
 	o.end(10)
 	o.end(12)
-	require.EqualValues(t, 11, o.next(), "11 was not handled")
+	require.EqualValues(t, 11, o.next(), "the consumer must resume at 11, the oldest unhandled offset")
 	o.begin(11)
 	o.end(11)
 	require.EqualValues(t, 12, o.next())

@@ -41,9 +41,9 @@ type Requester struct {
 
 	mu         sync.Mutex // guards the fields below; never held while blocking
 	current    *requestChannel
-	changed    chan struct{} // closed when current changes
-	requests   map[string]*request
-	refusalErr error // if not nil, requests fail with this error instead of waiting for a channel
+	changed    chan struct{}       // closed when current changes
+	requests   map[string]*request // pending requests by correlation ID
+	refusalErr error               // if not nil, requests fail with this error instead of waiting for a channel
 }
 
 // requestChannel is a channel for requests and their replies.
@@ -62,6 +62,7 @@ type request struct {
 	confirmed bool       // whether the request was acked or nacked; guarded by Requester.mu
 }
 
+// reply is the outcome of a request: either the reply message or an error.
 type reply struct {
 	delivery Delivery
 	err      error

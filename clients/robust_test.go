@@ -62,6 +62,7 @@ func TestCallsReturnWhileAWriteIsStuck(t *testing.T) {
 		_, err := p.PublishAsync(context.Background(), Message{Body: body})
 		require.NoError(t, err)
 	}
+	// Wait until the producer has noticed that the connection is blocked.
 	for (<-states).To != Blocked {
 	}
 	began := time.Now()
@@ -246,14 +247,15 @@ func TestQueueThatIsNotAvailableYet(t *testing.T) {
 			require.Equal(t, 1, b.connections())
 			require.Zero(t, stats.Reconnects)
 			require.EqualValues(t, 1, handled.Load())
-			require.Greater(t, calls.Load(), int64(10))
-			require.Less(t, calls.Load(), int64(100))
+			require.Greater(t, calls.Load(), int64(10), "the consumer must keep trying to subscribe")
+			require.Less(t, calls.Load(), int64(100), "the consumer must back off between attempts")
 			require.True(t, reasonReported.Load())
 		})
 	}
 }
 
-// If the user is limited to one channel, the consumer stops probing and keeps its connection.
+// An idle consumer checks its queue with basic.get (a probe) on a second channel. If the RabbitMQ user is
+// limited to one channel, the consumer stops probing after the first attempt and keeps its new connection.
 func TestOneChannelAllowed(t *testing.T) {
 	b, stats := runConsumerFor(t, time.Hour, func(b *fakeBroker) {
 		b.limitChannels(1)
@@ -314,7 +316,8 @@ func TestDownstreamOutage(t *testing.T) {
 			}, WithPrefetch(messages))
 			require.EqualValues(t, messages, handled.Load())
 			require.Zero(t, deadLettered.Load())
-			require.Less(t, handlerCalls.Load(), int64(messages*14))
+			require.Less(t, handlerCalls.Load(), int64(messages*14),
+				"the retry backoff must limit the attempts per message")
 		})
 	}
 }

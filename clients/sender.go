@@ -7,8 +7,9 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// send writes messages until the session ends, the session is ready to be replaced, or the producer is
-// closed. While more messages are ready to be sent, the socket is corked so that writes are batched.
+// send is the producer's sender. It writes messages until the session (the current channel) ends, the
+// session is ready to be replaced, or the producer is closed. While more messages are ready to be sent, the
+// socket is corked, which means that it buffers writes and sends them in batches.
 func (p *Producer) send(s *session) {
 	corked := false
 	defer func() {
@@ -111,9 +112,9 @@ func (p *Producer) noteBlockingLocked(s *session) {
 	}
 }
 
-// scanInterval is how often the collector checks for out-of-order confirms while it waits for the oldest
-// confirm. Each queue confirms in order, but one queue may be electing a leader while others continue to
-// confirm.
+// scanInterval is how often the collector (see collect) checks for out-of-order confirms while it waits for
+// the oldest confirm. Each queue confirms in order, but one queue may be electing a leader while others
+// continue to confirm.
 const scanInterval = 5 * time.Millisecond
 
 // collect processes the confirms of a session until the sender has stopped and no confirms are outstanding.

@@ -13,7 +13,8 @@ import (
 )
 
 // session is a producer's channel in confirm mode, together with the messages that the broker has returned
-// on it. The messages in flight are kept in the confirmTracker.
+// on it. Two goroutines serve a session: the sender writes messages, and the collector processes confirms.
+// The messages in flight are kept in the confirmTracker.
 type session struct {
 	*transport.Channel
 	connectedAt  time.Time        // when the producer started using the connection
@@ -219,7 +220,8 @@ const (
 	// reapInterval is how often pending messages are checked for expired deadlines, cancelled contexts and
 	// overdue confirms.
 	reapInterval = 25 * time.Millisecond
-	// probationReapInterval replaces reapInterval while a session is on probation.
+	// probationReapInterval replaces reapInterval while a session is on probation, that is, while it waits for
+	// the first confirms after a reconnect.
 	probationReapInterval = 5 * time.Millisecond
 )
 

@@ -63,7 +63,8 @@ func runWithLostConnections(t *testing.T, connections int, duration time.Duratio
 	return err
 }
 
-// Shutdown does not wait for the response to a probe.
+// Shutdown does not wait for the response to a probe, the basic.get with which an idle consumer checks its
+// queue.
 func TestStopDuringAProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()

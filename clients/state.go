@@ -51,7 +51,7 @@ type StateChange struct {
 	Endpoint string
 	// Err is the reason for the change if To is Disconnected or Blocked.
 	Err error
-	At  time.Time
+	At  time.Time // when the state changed
 }
 
 // maxPendingChanges is the maximum number of state changes that are queued for a slow callback.

@@ -8,7 +8,8 @@ import (
 // ProducerStats contains the counters of a producer. Accepted is the sum of Confirmed, Returned, Nacked,
 // ChannelExceptions, Unconfirmed and InFlight.
 type ProducerStats struct {
-	// Accepted is the number of messages that were accepted into the window.
+	// Accepted is the number of messages that the producer has accepted into its window of unconfirmed
+	// messages.
 	Accepted int64 `json:"accepted" help:"Messages accepted into the window."`
 	// Confirmed is the number of distinct messages that the broker has confirmed.
 	Confirmed int64 `json:"confirmed" help:"Messages that the broker has confirmed."`

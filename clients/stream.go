@@ -76,7 +76,7 @@ type streamOffsets struct {
 	start      any                // where to resume if no message was received; nil until the first subscription
 	inProgress map[int64]struct{} // the offsets of the messages that are being handled
 	nextOffset int64              // the highest offset seen, plus 1
-	received   bool
+	received   bool               // whether any message has been received
 }
 
 func newStreamOffsets() *streamOffsets { return &streamOffsets{inProgress: make(map[int64]struct{})} }

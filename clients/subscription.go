@@ -11,17 +11,18 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// subscription is a channel with an active basic.consume.
+// subscription is a channel with an active basic.consume. While it is idle, the consumer checks that the
+// queue is still available by sending basic.get, which is called a probe.
 type subscription struct {
 	*transport.Channel
-	tag          string
+	tag          string               // the consumer tag
 	deliveries   <-chan amqp.Delivery // closed when the channel closes or the broker cancels the consumer
 	prefetched   *amqp.Delivery       // a message that was fetched by a probe before subscribing, or nil
 	runCtx       context.Context      // the context of Consumer.Run
 	healthy      atomic.Bool          // whether a message has arrived or a probe has succeeded
-	prober       sync.WaitGroup
-	probeChannel *transport.Channel // the channel for probes, or nil
-	probePending bool               // whether the subscription ended during a probe
+	prober       sync.WaitGroup       // the goroutine that sends the probes
+	probeChannel *transport.Channel   // the channel for probes, or nil
+	probePending bool                 // whether the subscription ended during a probe
 
 	unsettled    atomic.Int64        // deliveries that have not been acknowledged or rejected yet
 	lastActivity transport.Timestamp // the time of the last activity
@@ -34,7 +35,7 @@ type subscription struct {
 	flushed bool                   // whether flushRetries has been called
 }
 
-// touch records activity on the subscription.
+// markActive records activity on the subscription.
 func (sub *subscription) touch() { sub.lastActivity.Touch() }
 
 // steadyFlowInterval is the maximum time between two deliveries that still counts as a steady flow.

@@ -39,24 +39,26 @@ type confirmTracker struct {
 	window   messageList // all messages without an outcome, in the order of acceptance
 	queue    messageList // messages that are waiting to be sent, in order
 	sent     messageList // messages in flight on the current session, oldest first
-	suspects int         // the number of messages that may have caused a channel exception
+	suspects int         // the number of suspects: messages that may have caused a channel exception
 
-	// These fields describe the current session.
-	open         bool
+	// These fields describe the current session, which is the channel that the producer publishes on.
+	open         bool          // whether there is a current session
 	connectedAt  time.Time     // when the producer started using the connection
 	openDuration time.Duration // how long it took to open the channel
 	gotConfirm   bool          // whether any ack or nack has arrived
 	lost         int           // messages that were in flight when the channel closed
 	blocked      bool          // whether the broker has blocked the connection
 	moving       bool          // whether sending has stopped so that the producer can switch nodes
-	probation    *probation    // nil unless the session is on probation
+	// probation is nil unless the session is on probation, which means that it has replaced a lost session and
+	// must quickly receive a first confirm from each destination.
+	probation *probation
 
 	lastProgress    time.Time           // when the confirm timeout last restarted
 	stalls          int                 // consecutive sessions that ended with overdue confirms
 	smoothedLatency time.Duration       // the moving average of the confirm latency; initially 0
 	peakLatency     time.Duration       // the decaying maximum of the confirm latency
 	firstAttempts   map[destination]int // attempts to get a first confirm, by destination
-	nacks           nackStreaks
+	nacks           nackStreaks         // decides when repeated nacks require a new session
 }
 
 // newConfirmTracker returns an empty tracker.

@@ -2,17 +2,18 @@ package clients
 
 import "iter"
 
-// A message can be on two lists at once, and has separate links for each kind of list. Every message
-// without an outcome is on the window list. It is usually also on one stage list (queued, held or sent).
+// These are the kinds of list. A message can be on one list of each kind at once, and has separate links
+// for each. Every message without an outcome is on the window list. It is usually also on the list for its
+// current stage: waiting to be sent, held back after a reconnect, or sent.
 const (
 	inWindow = iota
 	inStage
-	listKinds
+	listKinds // the number of kinds
 )
 
 // messageList is an intrusive doubly linked list of messages. It is not safe for concurrent use.
 type messageList struct {
-	kind        int
+	kind        int // inWindow or inStage
 	front, back *pendingMessage
 	length      int
 }

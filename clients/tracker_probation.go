@@ -31,10 +31,10 @@ const (
 	reopenFactor = 8
 )
 
-// probation is the initial phase of a session that replaces a lost session. Each queue elects its own
-// leader, so the producer needs a first confirm from every destination. Until that confirm arrives, only
-// one message at a time is sent to the destination, to limit duplicates. Other destinations are not
-// affected.
+// probation is the initial phase of a session (the producer's channel) that replaces a lost session. Each
+// queue elects its own leader, so the producer needs a first confirm from every destination, that is, from
+// every pair of exchange and routing key. Until that confirm arrives, only one message at a time is sent to
+// the destination, to limit duplicates. Other destinations are not affected.
 type probation struct {
 	// until is the end of the probation. If an election takes longer, the channels that exist at this time are
 	// notified of the new leader, so they do not need to be reopened.

@@ -2,7 +2,7 @@ package clients
 
 import "time"
 
-// recovery is the action to take when a session stops receiving acks.
+// recovery is the action to take when a session (the producer's current channel) stops receiving acks.
 type recovery int
 
 const (
@@ -38,6 +38,8 @@ func (t *confirmTracker) checkOverdue(now time.Time) (step recovery, waited time
 		}
 	}
 	sinceProgress := now.Sub(t.lastProgress)
+	// The broker is silent if no confirm at all has arrived within the timeout. While other confirms keep
+	// arriving, the oldest message is allowed four times as long.
 	silent := sinceProgress > timeout
 	overdue := now.Sub(oldest.sentAt) > 4*timeout && sinceProgress < timeout
 	if silent || overdue {

@@ -34,8 +34,8 @@ func (events *eventLog) retryAfter(m *pendingMessage, pause time.Duration) *time
 
 const testConfirmTimeout = 3 * time.Second
 
-// newTestTracker returns a tracker with a window of inFlight messages, and the log of its events. Its
-// confirm timeout doubles after each of the first two stalls.
+// newTestTracker returns a tracker that allows window messages in flight, and the log of its events. Its
+// confirm timeout doubles after each of the first two sessions that time out.
 func newTestTracker(inFlight int) (*confirmTracker, *eventLog) {
 	events := &eventLog{settled: make(map[string][]error)}
 	cfg := &producerConfig{
@@ -106,8 +106,8 @@ func TestListKeepsOrder(t *testing.T) {
 	require.Zero(t, l.length)
 }
 
-// Messages that were lost with their session are resent in order, before newer messages. If they later
-// fail, their outcome is unknown.
+// Messages that were lost with their session (the producer's channel) are resent in order, before newer
+// messages. If they later fail, their outcome is unknown.
 func TestRequeuedInOrder(t *testing.T) {
 	tr, events := newTestTracker(3)
 	acceptMessages(tr, "0", "1", "2", "3")
@@ -119,7 +119,7 @@ func TestRequeuedInOrder(t *testing.T) {
 	tr.requeue(errors.New("lost"))
 	tr.beginSession(epoch, 0, epoch)
 	require.Equal(t, []string{"0"}, messageIDs(sendAll(tr, epoch)),
-		"only one message may be in flight during probation")
+		"only one message may be in flight until the first confirm after a reconnect")
 	tr.confirm(tr.sent.front, true, nil, epoch)
 	require.Equal(t, []string{"2", "3", "4"}, messageIDs(sendAll(tr, epoch)))
 	tr.requeue(errors.New("lost"))
@@ -394,9 +394,9 @@ func TestRefusedByAnExchange(t *testing.T) {
 	require.LessOrEqual(t, attempts, 8)
 }
 
-// Moving to another node with no messages in flight does not start a probation, so later messages are sent
-// in order. If a message is still in flight, the new session is on probation and sends only one message per
-// routing key.
+// After a move to another node with no messages in flight, later messages are sent in order. If a message
+// is still in flight, the new session is on probation, which means that it sends only one message per
+// routing key until the first confirm arrives.
 func TestMoveKeepsTheOrder(t *testing.T) {
 	for inFlight, want := range map[int][]string{0: {"1", "2", "3"}, 1: {"0", "3"}} {
 		tr, _ := newTestTracker(10)

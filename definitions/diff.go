@@ -43,7 +43,7 @@ const (
 // passwordProperty is the Property of a Difference that reports a different password.
 const passwordProperty = "password"
 
-// HasPassword reports whether a user's password is among the differences.
+// IncludesPassword reports whether a user's password is among the differences.
 func HasPassword(differences []Difference) bool {
 	return slices.ContainsFunc(differences, func(d Difference) bool { return d.Property == passwordProperty })
 }
@@ -51,9 +51,11 @@ func HasPassword(differences []Difference) bool {
 // Difference describes a property whose actual value differs from the desired value. Both values are
 // formatted as JSON, and "-" means that the property is not set.
 type Difference struct {
+	// Property is the name of the property, such as "type" or "x-max-length".
 	Property string `json:"property"`
-	Want     string `json:"want"`
-	Found    string `json:"found"`
+	// Want is the value in the definitions files, and Found is the value in the cluster.
+	Want  string `json:"want"`
+	Found string `json:"found"`
 }
 
 // Plan lists the changes that bring a cluster in line with the definitions files.
@@ -71,7 +73,7 @@ func (p Plan) WithVerb(verbs ...Verb) []Change {
 	})
 }
 
-// Wanted returns the items that are to be created or updated.
+// ItemsToDeclare returns the items that are to be created or updated.
 func (p Plan) Wanted() (items []Item) {
 	for _, change := range p.WithVerb(Create, Update) {
 		items = append(items, change.Want)
@@ -244,7 +246,8 @@ type Owned map[ID]string
 // IDs returns the owned definitions in declaration order.
 func (o Owned) IDs() []ID { return slices.SortedFunc(maps.Keys(o), compareIDs) }
 
-// ownedEntry is the serialized form of one entry of Owned, as stored in the global parameter.
+// ownedEntry is the serialized form of one entry of Owned, as stored in the global parameter
+// [OwnersParameter].
 type ownedEntry struct {
 	ID
 	Fingerprint string `json:"fingerprint,omitempty"`

@@ -92,6 +92,7 @@ func TestDiffOfIdenticalDefinitionsIsEmpty(t *testing.T) {
 	assert.Empty(t, plan.Changes)
 	assert.Len(t, plan.Present, len(app.Items))
 	assert.Equal(t, "nothing to do", plan.Summary())
+	// The file has 15 entries, and the limits of the virtual host and of the user count as separate items.
 	assert.Len(t, app.Items, 17)
 }
 
@@ -151,6 +152,7 @@ func TestDifferencesHidePasswords(t *testing.T) {
 	plan := definitions.Diff(withPassword("one"), withPassword("two"), nil, nil)
 	require.Len(t, plan.WithVerb(definitions.Update), 1)
 	assert.Equal(t, []definitions.Difference{
+		// Want and Found look the same, because both passwords are hidden.
 		{Property: "uri", Want: `"amqp://u:${PASSWORD}@h"`, Found: `"amqp://u:${PASSWORD}@h"`},
 	}, plan.Changes[0].Differences)
 }
@@ -277,6 +279,7 @@ func TestExportsAreRead(t *testing.T) {
 	for _, series := range []string{"3.10", "4.3"} {
 		t.Run(series, func(t *testing.T) {
 			actual := loadExport(t, series)
+			// "t" and "guest" are treated as reserved users, and are left out.
 			text, err := definitions.Render(actual.Portable([]string{"t", "guest"}, topology.ManagedTag))
 			require.NoError(t, err)
 			assert.NotContains(t, string(text), "password_hash")

@@ -67,7 +67,8 @@ func (s section) knownProperties(properties map[string]any) map[string]any {
 	return result
 }
 
-// OwnedInExport extracts the record of earlier declarations from a cluster's export.
+// OwnedInExport extracts from a cluster's export the record of which definitions Warren has declared from
+// files.
 func OwnedInExport(definitions []byte) (Owned, error) {
 	var export struct {
 		Parameters []struct {
@@ -98,7 +99,7 @@ var predeclared = []string{
 	"amq.rabbitmq.event",
 }
 
-// Predeclared reports whether RabbitMQ creates the exchange itself.
+// IsPredeclared reports whether RabbitMQ creates the exchange itself.
 func Predeclared(exchange string) bool { return slices.Contains(predeclared, exchange) }
 
 // federationPrefix is the name prefix of the internal queues and exchanges of the federation plugin.
@@ -112,8 +113,8 @@ func isGeneratedName(name string) bool {
 // Portable returns the definitions that can be declared on another cluster. It omits:
 //
 //   - password hashes, except for empty hashes, which mean that a user has no password
-//   - users that are in reserved or have the tag ownTag, with their permissions and limits
-//   - the definitions that a migration created for itself
+//   - users that are in reserved or have the tag internalUserTag, with their permissions and limits
+//   - the definitions that `warren migrate` created for its own use
 //   - queues and exchanges whose names RabbitMQ generated
 //   - bindings whose source or destination is missing, such as the bindings of exclusive queues, which
 //     newer release series export without the queues

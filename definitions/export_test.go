@@ -50,6 +50,8 @@ func TestExportKeepsUsersPasswordless(t *testing.T) {
 	app, err := definitions.Parse(target, definitions.Source{Name: "app.yaml", Text: []byte(file)})
 	require.NoError(t, err)
 	assert.Empty(t, app.UsersWithoutHash())
+	// User a keeps its empty hash, and the real hash of user b is left out. No user has the internal tag
+	// "own".
 	text, err := definitions.Render(app.Portable(nil, "own"))
 	require.NoError(t, err)
 	assert.Equal(t, "users:\n  - name: a\n    password_hash: \"\"\n  - name: b\n", string(text))

@@ -96,9 +96,12 @@ func Import(old *Application, target Target, existing *Application) Imported {
 // importer holds the state of an import.
 type importer struct {
 	Imported
+	// old contains the definitions to import, and existing contains the definitions that the target already
+	// has.
 	old, existing *Application
 	target        Target
-	kept          map[ID]Item
+	// kept contains the converted items that will be imported.
+	kept map[ID]Item
 	// newUserNames maps each old user name to its new name, or to "" if the user is not imported.
 	newUserNames map[string]string
 	// policies and operatorPolicies are the policies of the old cluster. newPolicies are the policies that
@@ -349,6 +352,8 @@ func (m *importer) convertQueue(queue Item) {
 // true if applications get a quorum queue when they declare the queue without a type.
 func (m *importer) chooseQueueType(queue, policy Item, defaultsToQuorum bool) (queueType string) {
 	mirrored := func(policy Item) bool { return policy.Object(keyDefinition)["ha-mode"] != nil }
+	// reason is why the queue should become a quorum queue, obstacle is why it cannot, and advice is what the
+	// operator must do if it cannot.
 	var reason, obstacle, advice string
 	operatorPolicy := m.operatorPolicies.match(queue.ID, topology.ClassicQueue)
 	switch {

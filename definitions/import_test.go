@@ -146,6 +146,8 @@ func TestUnsupportedDependsOnTheReleaseSeries(t *testing.T) {
 	app := parse(t, `
 policies: [{name: p, pattern: a, definition: {ha-mode: all, queue-version: 2}}]
 queues: [{name: q, arguments: {x-queue-master-locator: random, x-ha-policy: all}}]`)
+	// RabbitMQ 3.13 accepts all of these settings. 4.2 rejects ha-mode, and 4.3 also rejects
+	// x-queue-master-locator.
 	assert.Empty(t, app.Unsupported(targetOfSeries(3, 13).Series))
 	assert.Len(t, app.Unsupported(targetOfSeries(4, 2).Series), 1)
 	assert.Equal(t, 2,

@@ -31,8 +31,8 @@ type Target struct {
 	Series topology.Series
 	// Plugins lists the enabled plugins.
 	Plugins []string
-	// Reserved lists the user names that an application must not declare, which are those of the administrator
-	// and of Warren's internal users.
+	// ReservedUsers lists the user names that an application must not declare, which are those of the
+	// administrator and of Warren's internal users.
 	Reserved []string
 }
 
@@ -92,8 +92,10 @@ func (e entry) positionOf(key string) Position {
 type parser struct {
 	target   Target
 	problems topology.Problems
-	entries  []entry
-	seen     map[ID]Item
+	// entries lists the accepted entries in the order in which they were parsed.
+	entries []entry
+	// seen contains every item that has been defined so far, to detect duplicates and resolve references.
+	seen map[ID]Item
 	// internalUsers lists Warren's internal users that appear in an export. Their permissions and limits are
 	// not part of the application.
 	internalUsers []string

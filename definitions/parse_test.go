@@ -110,6 +110,8 @@ func TestProblemsAreReportedWithLineNumbers(t *testing.T) {
 	}
 }
 
+// The file has features of JSON that a YAML parser may reject or misread: a byte order mark, tabs, a
+// surrogate pair, an escaped slash, the largest int64, and an exponent.
 func TestJSONIsReadAsJSON(t *testing.T) {
 	app := parse(t, "\ufeff{\n\t\"queues\": [\n\t\t"+
 		`{"name": "\ud83d\udc07", "vhost": "\/", "arguments": {"x-max-length": 9223372036854775807, "a": 1e3, "b": null}}]}`)

@@ -41,8 +41,9 @@ type field struct {
 // section describes a top-level list of entries of one kind.
 type section struct {
 	// Key is the key of the section in a file.
-	Key    string
-	Kind   Kind
+	Key  string
+	Kind Kind
+	// Fields describes the keys that an entry may have.
 	Fields map[string]field
 	// name returns the name that distinguishes an entry from others of its kind in its virtual host.
 	name func(properties map[string]any) string
@@ -257,8 +258,8 @@ const (
 // files. See [Owned].
 const OwnersParameter = "warren_application"
 
-// MigrationName is the prefix of the names of everything that a migration creates for itself, and
-// MigrationPattern matches these names.
+// MigrationName is the prefix of the names of everything that `warren migrate` creates for its own use
+// while it moves another cluster to a stack. MigrationPattern matches these names.
 const (
 	MigrationName    = "warren-migration"
 	MigrationPattern = "^" + MigrationName + "(-back|-unrouted)?( |$)"
@@ -279,7 +280,7 @@ func (i Item) BelongsToMigration() bool {
 	return false
 }
 
-// Internal reports whether the item belongs to RabbitMQ or Warren, and therefore cannot be declared by an
+// IsInternal reports whether the item belongs to RabbitMQ or Warren, and therefore cannot be declared by an
 // application.
 func (i Item) Internal() bool {
 	switch i.Kind {

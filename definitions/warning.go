@@ -56,12 +56,14 @@ func IsForOtherQueueTypes(queueType, argument string) bool {
 // policies is a list of policies of one kind with their compiled patterns, sorted by descending priority.
 type policies []policy
 
+// policy is a policy or an operator policy with its compiled pattern.
 type policy struct {
 	Item
 	// Policy patterns often use lookahead, which Go's regexp package does not support.
 	pattern *regexp2.Regexp
 }
 
+// compilePolicies compiles the patterns of policies. It skips any policy whose pattern is invalid.
 func compilePolicies(items []Item) (all policies) {
 	for _, item := range items {
 		if pattern, err := regexp2.Compile(item.Text("pattern"), regexp2.RE2); err == nil {

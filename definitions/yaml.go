@@ -13,9 +13,10 @@ import (
 // elements with their own positions.
 type value struct {
 	position Position
-	data     any
-	object   map[string]member
-	list     []value
+	// data is the plain Go value, without positions.
+	data   any
+	object map[string]member
+	list   []value
 }
 
 // member is a value in a map, with the position of its key.
@@ -103,6 +104,7 @@ func (r yamlReader) readMembers(object map[string]member, node *yaml.Node, depth
 	}
 	for _, content := range merged {
 		v := r.readValue(content, depth+1)
+		// The value of a merge key is either one map or a list of maps.
 		for _, source := range append(v.list, v) {
 			for key, m := range source.object {
 				if _, exists := object[key]; !exists {

@@ -195,6 +195,7 @@ func requireServersUp(t *testing.T, out topology.Outputs) {
 		}
 		servers := 0
 		for _, row := range rows {
+			// Column 17 of HAProxy's statistics is the status.
 			proxy, server, state := row[0], row[1], row[17]
 			if server == "FRONTEND" || server == "BACKEND" || strings.HasPrefix(proxy, "#") {
 				continue
@@ -226,6 +227,7 @@ func requireAMQP(t *testing.T, url string) {
 func requireNoSecrets(t *testing.T, s *livestack.Stack, secrets ...string) {
 	t.Helper()
 	containers, _, _ := s.Leftovers(t.Context())
+	// The stack has at least three nodes, three join jobs, HAProxy, its config job and the reconcile job.
 	require.GreaterOrEqual(t, len(containers), 9)
 	for _, name := range containers {
 		inspected, err := s.Docker.ContainerInspect(t.Context(), name,

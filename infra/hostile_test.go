@@ -49,6 +49,7 @@ func TestHostileCallersAndNames(t *testing.T) {
 	peak, err := strconv.Atoi(strings.Fields(docker("exec", node, "grep", "VmHWM", "/proc/1/status"))[1])
 	require.NoError(t, err)
 	t.Logf("the agent used at most %d KiB of memory", peak)
+	// The agent must stay below 64 MiB.
 	assert.Less(t, peak, 64<<10)
 	assert.Equal(t, before, countDownEvents(), "HAProxy must not mark a server as down during the flood")
 
@@ -68,6 +69,7 @@ func TestHostileCallersAndNames(t *testing.T) {
 		channel, err := conn.Channel()
 		require.NoError(t, err)
 		for i, name := range names {
+			// Every fourth name is a stream, and the others are quorum queues.
 			kind := []string{"stream", "quorum", "quorum", "quorum"}[i%4]
 			_, err := channel.QueueDeclare(name, true, false, false, false, amqp.Table{"x-queue-type": kind})
 			require.NoError(t, err)
@@ -89,6 +91,7 @@ func TestHostileCallersAndNames(t *testing.T) {
 		}
 		replicated := 0
 		for _, q := range listed {
+			// The integer division counts a queue only if it has all three replicas.
 			replicated += len(q.Members) / 3
 		}
 		if replicated != queues {

@@ -252,6 +252,7 @@ var metricsWithoutData = map[string]string{
 // prometheusClient queries a Prometheus server.
 type prometheusClient struct {
 	t   *testing.T
+	// out provides the credentials, and url is the address of the server.
 	out topology.Outputs
 	url string
 }
@@ -292,7 +293,8 @@ func (client prometheusClient) query(expr string) string {
 	return fmt.Sprint(data.Result[0].Value[1])
 }
 
-// alerts returns the names of the alerts that are in one of the given states, except for the watchdog.
+// alerts returns the names of the alerts that are in one of the given states. It omits the watchdog alert,
+// which always fires.
 func (client prometheusClient) alerts(states ...string) []string {
 	client.t.Helper()
 	var data struct {

@@ -38,6 +38,7 @@ const (
 	// next.
 	backlog = 100
 
+	// upCommand deploys the stack, and checkCommand fails if the cluster differs from the definitions files.
 	upCommand    = "warren up"
 	checkCommand = "warren declare --check"
 )
@@ -336,9 +337,9 @@ func importState(r *operator) {
 	r.UpExpectingNoChanges()
 }
 
-// moveAndRebuild migrates the messages to a new stack, as an operator would after losing the state, and
-// then removes the old cluster with Docker commands. The old stack's state still exists, and its whole
-// cluster is now lost. The step uses that situation to test rebuilding a stack with --lost.
+// moveAndRebuild tests two runbooks. First it migrates the messages to a new stack, as an operator would
+// after losing the Pulumi state, and removes the old cluster with Docker commands. That leaves the old
+// stack with a state but without a cluster, so the step then rebuilds that stack with --lost.
 func moveAndRebuild(r *operator) {
 	t := r.t
 	old := r.Outputs()

@@ -23,8 +23,8 @@ import (
 // benchFlags contains the flags of `warren-lab bench`.
 type benchFlags struct {
 	bench.Options
-	stack, outputs     string
-	comparisons, sides []string
+	stack, outputs     string   // where to get the stack outputs: --stack and --outputs
+	comparisons, sides []string // what to measure: --only and --side (a side is a variant in a comparison)
 	list, json         bool
 }
 

@@ -13,13 +13,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// withoutDownloads makes every download fail immediately.
+// withoutDownloads makes every download fail immediately, with curl's exit status for an unknown host.
 func (p *project) withoutDownloads() {
 	p.fakeProgram("curl", "exit 6")
 }
 
-// withGo puts a fake go command on PATH. It handles `go env` itself, and runs the script for all other
-// commands.
+// withGo puts a fake go command on PATH. The fake handles `go env` itself, and runs the script for all
+// other commands. withGo also adds a fake df that reports ample free space.
 func (p *project) withGo(script string) {
 	p.fakeProgram("go", `case "$1 $2" in
 		"env GOVERSION") echo go1.20 ;;
@@ -30,7 +30,8 @@ func (p *project) withGo(script string) {
 	p.fakeProgram("df", "echo; echo x x x 99999999")
 }
 
-// fakeBuild is a script for withGo that simulates a successful build.
+// fakeBuild is a script for withGo that simulates a successful build. It writes a trivial executable to the
+// path that follows -o.
 const fakeBuild = `while [ $# -gt 0 ]; do [ "$1" != -o ] || { echo 'true' >"$2"; chmod +x "$2"; }; shift; done`
 
 func TestInstallUsesARecentInstalledPulumi(t *testing.T) {
@@ -150,6 +151,7 @@ func TestInstallNeedsSpace(t *testing.T) {
 	p := newProject(t)
 	p.withoutDownloads()
 	p.withGo(fakeBuild)
+	// The fourth column is the free space in KiB, here 1 GiB.
 	p.fakeProgram("df", "echo; echo x x x 1048576")
 	output, err := p.install()
 	require.Error(t, err)
@@ -160,6 +162,7 @@ func TestInstallNeedsSpace(t *testing.T) {
 func TestInterruptedInstallStopsItsBuild(t *testing.T) {
 	p := newProject(t)
 	p.withoutDownloads()
+	// The fake build writes its process ID to the file "building", and then hangs.
 	p.withGo(`[ "$1" = list ] || { echo $$ >'` + p.file("building") + `'; exec sleep 600; }`)
 	command := exec.Command(p.file("tools/install"), "lint")
 	command.Env = []string{"PATH=" + p.fakes + ":" + p.tools}
@@ -173,6 +176,7 @@ func TestInterruptedInstallStopsItsBuild(t *testing.T) {
 	}, time.Minute, 10*time.Millisecond, "the build must start")
 	require.NoError(t, command.Process.Signal(syscall.SIGTERM))
 	require.Error(t, command.Wait())
+	// 143 is 128 plus the number of SIGTERM.
 	assert.Equal(t, 143, command.ProcessState.ExitCode())
 	assert.Eventually(t, func() bool {
 		return syscall.Kill(pid, 0) != nil

@@ -50,7 +50,8 @@ func TestBrokenLinksAreFound(t *testing.T) {
 	}, files.brokenLinks())
 }
 
-// readRepository reads all files that git does not ignore, except for the original tutorial.
+// readRepository reads all files that git does not ignore, except for the directory seed, which contains
+// the tutorial that Warren started from.
 func readRepository(t *testing.T) repository {
 	t.Helper()
 	list := exec.CommandContext(t.Context(), "git", "ls-files", "-z", "--cached", "--others",

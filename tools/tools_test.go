@@ -22,7 +22,8 @@ type project struct {
 	// to the system's real tools. They are separate so that writing a fake can never follow a link and
 	// overwrite a real tool.
 	fakes, tools string
-	env          []string
+	// env contains additional environment variables for tools/install.
+	env []string
 }
 
 // newProject creates a project in which the scripts can find only standard Unix tools.
@@ -50,6 +51,7 @@ func newProject(t *testing.T) *project {
 	return p
 }
 
+// copy copies a file from the repository to the same path in the project.
 func (p *project) copy(name string) {
 	p.t.Helper()
 	content, err := os.ReadFile(filepath.Join("..", name))
@@ -84,6 +86,7 @@ func (p *project) fakeProgram(name, script string) {
 	require.NoError(p.t, os.WriteFile(file, []byte(script), 0o755))
 }
 
+// calls returns the command lines with which the fake programs have been called, one per line.
 func (p *project) calls() string {
 	content, _ := os.ReadFile(p.file("calls"))
 	return string(content)

@@ -56,7 +56,8 @@ func requirements(t *testing.T, file string) map[string]string {
 	return versions
 }
 
-// differences returns a message for each module that two files require in different versions.
+// differences returns a message for each module that two files require in different versions. required maps
+// each go.mod file to its modules and their versions.
 func differences(required map[string]map[string]string) []string {
 	var messages []string
 	files := slices.Sorted(maps.Keys(required))

@@ -79,6 +79,7 @@ func (b Balancer) PublishAddress() string {
 // BalancerPort is a load balancer port that is published on an address of its host.
 type BalancerPort struct {
 	PublishedPort
+	// Address is the IP address of the host on which the port is published.
 	Address string
 	// UsedByOtherHosts reports whether other hosts of the stack connect to the port.
 	UsedByOtherHosts bool
@@ -109,9 +110,9 @@ func (b Balancer) Ports() []BalancerPort {
 	return ports
 }
 
-// KeepalivedAddress returns the address at which keepalived checks the HAProxy on its own host, on
-// BalancerMetricsPort. This check does not support TLS, so a stack with TLS publishes the port on the
-// loopback address only.
+// KeepalivedAddress returns the IP address at which keepalived checks the health of the HAProxy on the same
+// host. The check connects to BalancerMetricsPort and does not support TLS, so a stack with TLS publishes
+// that port on the loopback address only.
 func (b Balancer) KeepalivedAddress() string {
 	if b.Cluster.HasTLS() {
 		return "127.0.0.1"

@@ -132,8 +132,8 @@ func (c *Cluster) Host(name string) Host {
 	return c.Hosts[i]
 }
 
-// ReconcileJobHostName returns the name of the host that runs the reconcile job, which is the host of the
-// first node.
+// ReconcileJobHostName returns the name of the host that runs the reconcile job, the container that brings
+// the running cluster in line with the configuration. It is the host of the first node.
 func (c *Cluster) ReconcileJobHostName() string { return c.Nodes[0].Host }
 
 // PublishAddress returns the address on which ports are published on the given host.

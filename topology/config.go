@@ -17,49 +17,93 @@ import (
 // Each field has an entry in stackconfig/settings.go that defines its key, default, description and
 // validation rules. The reference in docs/configuration.md is generated from these entries.
 type Config struct {
-	Nodes        NodesConfig
+	// Nodes is the number of nodes, or a list that describes each node.
+	Nodes NodesConfig
+	// Image and HAProxyImage are the container images of the nodes and of the load balancers.
 	Image        string
 	HAProxyImage string
-	Series       string
-	NodeTypes    map[string]NodeType
-	Plugins      []string
-	PluginFiles  []string
-	Files        map[string]string // Maps paths to contents, which may be secret.
-	Protect      *bool
+	// Series is the RabbitMQ release series in Image, such as "4.3". It is needed only if the image's tag does
+	// not include the series.
+	Series string
+	// NodeTypes maps node names to their types. The default type is [Disc].
+	NodeTypes map[string]NodeType
+	// Plugins names the RabbitMQ plugins to enable in addition to the management and Prometheus plugins.
+	Plugins []string
+	// PluginFiles lists the paths of .ez archives that contain third-party plugins.
+	PluginFiles []string
+	// Files contains additional files for the nodes. It maps each path in the container to the file's content,
+	// which may be secret.
+	Files map[string]string
+	// Protect prevents the stack from being destroyed, and faults from being injected into it. Nil means true.
+	Protect *bool
 
+	// BindAddress is the IP address on which a stack on a single machine publishes its ports.
 	BindAddress string
-	Ports       PortsConfig
+	// Ports contains the numbers of the published ports.
+	Ports PortsConfig
 
-	Hosts          []Host
-	LoadBalancers  int
+	// Hosts lists the machines that run the stack. If it is empty, the stack runs on a single Docker engine.
+	Hosts []Host
+	// LoadBalancers is the number of hosts that run a load balancer.
+	LoadBalancers int
+	// VirtualAddress is an IP address that the load balancers share. It moves to another host when its current
+	// host fails.
 	VirtualAddress string
 
-	TLS                TLS
-	TLSNames           []string
-	TLSRenew           string
-	TLSLifetime        Duration
-	TLSClientAuthority string // PEM
-	TLSInterNode       bool
+	// TLS determines whether clients may or must use TLS.
+	TLS TLS
+	// TLSNames lists the host names and IP addresses that clients use to reach the stack. They are included in
+	// the stack's certificates.
+	TLSNames []string
+	// TLSRenew is an arbitrary string, such as a date. Changing it makes the next deployment renew all
+	// certificates.
+	TLSRenew string
+	// TLSLifetime is the validity period of the certificates that the stack's own CA issues.
+	TLSLifetime Duration
+	// TLSClientAuthority is the PEM certificate of the CA that signs client certificates. Clients with such a
+	// certificate can log in without a password.
+	TLSClientAuthority string
+	// TLSInterNode makes the nodes use TLS to communicate with each other.
+	TLSInterNode bool
 
-	MemoryLimit         Size
+	// MemoryLimit is the memory limit of each node's container, or "none".
+	MemoryLimit Size
+	// MemoryHighWatermark is the fraction of its memory at which a node raises a memory alarm.
 	MemoryHighWatermark float64
-	DiskFreeLimit       Size
-	DataDirectory       string
-	ConnectionMax       int
+	// DiskFreeLimit is the amount of free disk space below which a node raises a disk alarm.
+	DiskFreeLimit Size
+	// DataDirectory is the directory on each host in which the nodes store their data. If it is empty, they
+	// use Docker volumes.
+	DataDirectory string
+	// ConnectionMax is the maximum number of AMQP connections per node.
+	ConnectionMax int
 
-	FailureDetection  FailureDetection
+	// FailureDetection selects the timeouts with which the nodes and HAProxy detect a failure.
+	FailureDetection FailureDetection
+	// PartitionHandling determines how nodes handle a network partition before RabbitMQ 4.3.
 	PartitionHandling PartitionHandling
-	HeartbeatSeconds  int
-	LogLevel          string
-	LogFormat         LogFormat
-	LogDriver         string
-	LogOptions        map[string]string
-	RabbitMQConf      string
-	AdvancedConfig    map[string]string // Maps Erlang applications to their terms.
+	// HeartbeatSeconds is the AMQP heartbeat timeout that nodes propose to clients.
+	HeartbeatSeconds int
+	// LogLevel is the log level of the nodes, such as "info".
+	LogLevel string
+	// LogFormat selects text or JSON logs.
+	LogFormat LogFormat
+	// LogDriver is the Docker log driver for all containers, and LogOptions contains the driver's options.
+	LogDriver  string
+	LogOptions map[string]string
+	// RabbitMQConf contains lines to append to each node's rabbitmq.conf.
+	RabbitMQConf string
+	// AdvancedConfig contains settings for each node's advanced.config. It maps the name of an Erlang
+	// application to comma-separated Erlang terms.
+	AdvancedConfig map[string]string
 
+	// Monitoring enables and configures Prometheus, Alertmanager and Grafana.
 	Monitoring MonitoringConfig
 
-	Username    string
+	// Username is the name of RabbitMQ's administrator.
+	Username string
+	// Application lists the paths of the definitions files, which declare the application's queues, exchanges
+	// and users.
 	Application FilesConfig
 }
 
@@ -71,54 +115,74 @@ type FilesConfig []string
 // to rabbit3. In a list, a port of 0 is derived from [PortsConfig] and the node's position, and nodes
 // without a host are spread across the zones.
 type NodesConfig struct {
+	// Count is the number of nodes. It is used only if List is empty.
 	Count int
 	List  []Node
 }
 
-// PortsConfig contains the ports that are published on the host. Node i, counting from 0, uses AMQP+i and
-// Management+i. The ports for plugin protocols (MQTT to WebSTOMP) belong to the load balancer, and the
-// nodes use the ports that follow them.
+// PortsConfig contains the ports that are published on the host.
 type PortsConfig struct {
-	AMQP                      int `json:"amqp,omitempty"`
-	Management                int `json:"management,omitempty"`
+	// AMQP and Management are the ports of the first node. On a single machine, node i, counting from 0, uses
+	// AMQP+i and Management+i.
+	AMQP       int `json:"amqp,omitempty"`
+	Management int `json:"management,omitempty"`
+	// These four are the load balancer's ports for AMQP and the management UI, without and with TLS.
 	LoadBalancerAMQP          int `json:"loadBalancerAmqp,omitempty"`
 	LoadBalancerManagement    int `json:"loadBalancerManagement,omitempty"`
 	LoadBalancerAMQPTLS       int `json:"loadBalancerAmqpTls,omitempty"`
 	LoadBalancerManagementTLS int `json:"loadBalancerManagementTls,omitempty"`
-	Stats                     int `json:"stats,omitempty"`
-	Prometheus                int `json:"prometheus,omitempty"`
-	Alertmanager              int `json:"alertmanager,omitempty"`
-	Grafana                   int `json:"grafana,omitempty"`
-	MQTT                      int `json:"mqtt,omitempty"`
-	STOMP                     int `json:"stomp,omitempty"`
-	Stream                    int `json:"stream,omitempty"`
-	WebMQTT                   int `json:"webMqtt,omitempty"`
-	WebSTOMP                  int `json:"webStomp,omitempty"`
-	TLSOffset                 int `json:"tlsOffset,omitempty"`
+	// Stats is the port of the load balancer's statistics page.
+	Stats int `json:"stats,omitempty"`
+	// Prometheus, Alertmanager and Grafana are the ports of these programs' web UIs.
+	Prometheus   int `json:"prometheus,omitempty"`
+	Alertmanager int `json:"alertmanager,omitempty"`
+	Grafana      int `json:"grafana,omitempty"`
+	// The next five fields are the load balancer's ports for the protocols that plugins provide. The nodes use
+	// the next higher numbers. For example, if MQTT is 1883, the first node serves MQTT on port 1884.
+	MQTT     int `json:"mqtt,omitempty"`
+	STOMP    int `json:"stomp,omitempty"`
+	Stream   int `json:"stream,omitempty"`
+	WebMQTT  int `json:"webMqtt,omitempty"`
+	WebSTOMP int `json:"webStomp,omitempty"`
+	// TLSOffset is the number that is added to a plain-text port to get the corresponding TLS port.
+	TLSOffset int `json:"tlsOffset,omitempty"`
 }
 
 // MonitoringConfig is a setting that accepts true, false, or a map of settings. A map enables monitoring.
 type MonitoringConfig struct {
-	Enabled           bool      `json:"-"`
-	Retention         string    `json:"retention"`
-	RetentionSize     Size      `json:"retentionSize"`
-	MemoryLimit       Size      `json:"memoryLimit"`
-	Queues            []string  `json:"queues"`
-	Backlogs          []Backlog `json:"backlogs"`
-	RuleFiles         []string  `json:"ruleFiles"`
-	Targets           []string  `json:"targets"`
-	Remote            string    `json:"remote"`
-	PrometheusImage   string    `json:"prometheusImage"`
-	AlertmanagerImage string    `json:"alertmanagerImage"`
-	GrafanaImage      string    `json:"grafanaImage"`
+	// Enabled reports whether the stack is monitored.
+	Enabled bool `json:"-"`
+	// Retention is how long Prometheus keeps its data, such as "15d".
+	Retention string `json:"retention"`
+	// RetentionSize is the maximum size of the Prometheus database.
+	RetentionSize Size `json:"retentionSize"`
+	// MemoryLimit is the memory limit of the Prometheus container.
+	MemoryLimit Size `json:"memoryLimit"`
+	// Queues contains regular expressions for the names of the queues to monitor individually.
+	Queues []string `json:"queues"`
+	// Backlogs defines alerts for queues that contain too many messages.
+	Backlogs []Backlog `json:"backlogs"`
+	// RuleFiles lists the paths of files that contain the operator's own Prometheus rules.
+	RuleFiles []string `json:"ruleFiles"`
+	// Targets lists the host:port addresses of applications for Prometheus to scrape.
+	Targets []string `json:"targets"`
+	// Remote is the URL of an existing Prometheus. If it is set, the stack does not run its own Prometheus.
+	Remote string `json:"remote"`
+	// PrometheusImage and AlertmanagerImage are the container images of these programs.
+	PrometheusImage   string `json:"prometheusImage"`
+	AlertmanagerImage string `json:"alertmanagerImage"`
+	// GrafanaImage is the container image of Grafana. If it is empty, the stack does not run Grafana.
+	GrafanaImage string `json:"grafanaImage"`
 }
 
 // Backlog defines an alert that fires when a queue contains more than a number of messages for some time.
 type Backlog struct {
 	// Queues is a regular expression that must match the whole queue name.
-	Queues   string   `json:"queues"`
-	Messages int      `json:"messages"`
-	For      Duration `json:"for"`
+	Queues string `json:"queues"`
+	// Messages is the number of messages that a queue must exceed.
+	Messages int `json:"messages"`
+	// For is how long the queue must stay above that number before the alert fires.
+	For Duration `json:"for"`
 }
 
 // Duration is a duration in Prometheus notation, such as "90s", "1h30m" or "397d".
@@ -182,8 +246,10 @@ type NodeType string
 
 // The two node types.
 const (
+	// Disc nodes store the metadata on disk.
 	Disc NodeType = "disc"
-	RAM  NodeType = "ram"
+	// RAM nodes keep the metadata only in memory, and load it from a disc node when they start.
+	RAM NodeType = "ram"
 )
 
 // PartitionHandling is the strategy that Mnesia uses to recover from a network partition, as described in
@@ -192,9 +258,12 @@ type PartitionHandling string
 
 // The partition handling strategies.
 const (
-	PartitionIgnore        PartitionHandling = "ignore"
+	// PartitionIgnore lets both sides of a partition keep running, and does not reconcile them afterwards.
+	PartitionIgnore PartitionHandling = "ignore"
+	// PartitionPauseMinority pauses the nodes that cannot reach a majority.
 	PartitionPauseMinority PartitionHandling = "pause_minority"
-	PartitionAutoheal      PartitionHandling = "autoheal"
+	// PartitionAutoheal picks one side when the partition ends, and restarts the nodes on the other side.
+	PartitionAutoheal PartitionHandling = "autoheal"
 )
 
 // LogFormat is the format of log lines.

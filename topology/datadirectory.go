@@ -14,8 +14,8 @@ const (
 	NodeVolumePath = "/var/lib/warren-volume"
 	// LocationFile is the file in a node's volume that contains its [DataLocation] as JSON.
 	LocationFile = "warren-location.json"
-	// OwnerFile is the first file that is written to a data directory. It contains the stack's [LabelOwner],
-	// and shows that Warren created the directory.
+	// OwnerFile is the first file that is written to a data directory, and shows that Warren created the
+	// directory. It contains the value of [LabelOwner], which identifies the stack's Pulumi state.
 	OwnerFile = "warren-owner"
 	// TokenFile is written to a data directory once the data is complete. It contains DataLocation.Token.
 	TokenFile = "warren-token"
@@ -31,8 +31,9 @@ type DataLocation struct {
 	// Token is a random string that identifies the data in the directory. It changes when Warren moves or
 	// restores the data.
 	Token string `json:"token,omitempty"`
-	// Leftover is set while a move is unfinished. It names the other location, which contains an incomplete or
-	// obsolete copy of the data. An empty string stands for the volume.
+	// Leftover is set while a move of the data between two locations is unfinished. It names the other
+	// directory, which contains an incomplete or obsolete copy of the data. An empty string stands for the
+	// volume.
 	Leftover *string `json:"leftover,omitempty"`
 }
 

@@ -15,7 +15,8 @@ const (
 	LabelCookie = "warren.cookie"
 	// LabelInputs contains a digest of each file and option that a container was created from.
 	LabelInputs = "warren.inputs"
-	// LabelNodeContainer is set on a join job, and contains the ID of the container of the node that joins.
+	// LabelNodeContainer is set on a join job, and contains the container ID of the node that the job adds to
+	// the cluster.
 	LabelNodeContainer = "warren.node-container"
 	// LabelGeneration distinguishes successive containers with the same purpose. A deployment increments it to
 	// replace a container whose inputs have not changed, such as a stopped container or a job that must run
@@ -26,8 +27,8 @@ const (
 	LabelOwner = "warren.owner"
 	// LabelArchive identifies the backup archive that a volume was restored from.
 	LabelArchive = "warren.archive"
-	// LabelOpenFiles is the open file limit of a node's container. It is 0 if the limit that the container was
-	// created with was only a guess.
+	// LabelOpenFiles is the open file limit of a node's container. It is 0 if Warren had to guess the limit
+	// when it created the container.
 	LabelOpenFiles = "warren.open-files"
 	// LabelDistribution records how a node communicates with other nodes. Its value is DistributionTLS or
 	// DistributionPlain.
@@ -47,15 +48,22 @@ const (
 
 // The values of LabelRole.
 const (
-	RoleNode               = "node"
-	RoleJoinJob            = "join"
-	RoleReconcileJob       = "reconcile"
-	RoleLoadBalancer       = "load-balancer"
+	// RoleNode marks the container of a RabbitMQ node.
+	RoleNode = "node"
+	// RoleJoinJob marks the container that makes one node a member of the cluster.
+	RoleJoinJob = "join"
+	// RoleReconcileJob marks the container that brings the running cluster in line with the configuration.
+	RoleReconcileJob = "reconcile"
+	// RoleLoadBalancer marks the container that runs HAProxy.
+	RoleLoadBalancer = "load-balancer"
+	// RoleLoadBalancerConfig marks the container that installs HAProxy's configuration.
 	RoleLoadBalancerConfig = "load-balancer-config"
-	RoleVirtualAddress     = "virtual-address"
-	RolePrometheus         = "prometheus"
-	RoleAlertmanager       = "alertmanager"
-	RoleGrafana            = "grafana"
+	// RoleVirtualAddress marks the container that runs keepalived, which manages the virtual IP address.
+	RoleVirtualAddress = "virtual-address"
+	// These three roles mark the monitoring containers.
+	RolePrometheus   = "prometheus"
+	RoleAlertmanager = "alertmanager"
+	RoleGrafana      = "grafana"
 	// RoleTrial marks the container of a trial node, which boots new settings before the real nodes receive
 	// them.
 	RoleTrial = "trial"

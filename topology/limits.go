@@ -26,7 +26,7 @@ const (
 	maxMetricsConnections    = 16
 	maxOtherConnections      = maxManagementConnections + maxStatsConnections + maxMetricsConnections
 
-	// oldWorkers is the number of HAProxy workers that may remain from earlier reloads. After a reload, the
+	// maxOldWorkers is the number of HAProxy workers that may remain from earlier reloads. After a reload, the
 	// previous worker keeps running until its last connection closes.
 	oldWorkers = 5
 
@@ -37,7 +37,8 @@ const (
 	connectionMemory = 10 << 10
 	// balancerMemory is the memory for HAProxy's processes: the master, the current worker, the old workers,
 	// and one more during a reload. Each uses 5 MiB on 2 cores and 13 MiB on 32 (measured with HAProxy 2.6).
-	balancerMemory    = (oldWorkers + 3) * (16 << 20)
+	balancerMemory = (oldWorkers + 3) * (16 << 20)
+	// minBalancerMemory is the lowest memory limit of HAProxy's container, in bytes.
 	minBalancerMemory = 256 << 20
 	// balancedNodes is the number of fully loaded nodes that HAProxy's memory limit is sized for. It is
 	// independent of the actual number of nodes, because adding a node must not change HAProxy's container.

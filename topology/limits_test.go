@@ -14,6 +14,7 @@ func TestWALSize(t *testing.T) {
 		want      int64
 	}{
 		{0, 0.6, 0}, // Without a memory limit, RabbitMQ's default is kept.
+		// The size is a fifth of the memory at the watermark, which is a tenth of the 1 GiB limit.
 		{1 << 30, 0.5, 1 << 30 / 10},
 		{8 << 30, 0.6, 0}, // RabbitMQ's default is small enough.
 	} {

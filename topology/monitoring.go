@@ -11,7 +11,8 @@ const AlertmanagerMemory = 128 << 20
 // GrafanaMemory is the memory limit of Grafana's container, in bytes.
 const GrafanaMemory = 384 << 20
 
-// WatchdogReceiver is the name of the Alertmanager receiver that gets the watchdog alert, and no other alert.
+// WatchdogReceiver is the name of the Alertmanager receiver for the watchdog alert, which always fires to
+// show that alerting works. The receiver gets no other alerts.
 const WatchdogReceiver = "watchdog"
 
 // HasPrometheus reports whether the stack has a Prometheus and an Alertmanager of its own.
@@ -125,7 +126,7 @@ type MonitoringOutput struct {
 	Remote string `json:"remoteUrl,omitempty"`
 	// Queues are regular expressions for the names of the queues that are monitored individually.
 	Queues []string `json:"queues,omitempty"`
-	// Backlogs are the backlog alerts.
+	// Backlogs defines alerts for queues that contain too many messages.
 	Backlogs []Backlog `json:"backlogs,omitempty"`
 	// Targets are the host:port addresses of applications that export their own metrics.
 	Targets []string `json:"targets,omitempty"`

@@ -35,21 +35,27 @@ func HostOfNode(nodeName string) string { return nodeName[strings.Index(nodeName
 
 // These suffixes are appended to the name of a node or load balancer to name the objects that belong to it.
 const (
+	// JoinJobSuffix marks the job that makes a node a member of the cluster.
 	JoinJobSuffix = "-join"
-	VolumeSuffix  = "-data"
+	// VolumeSuffix marks a data volume.
+	VolumeSuffix = "-data"
 	// MinoritySuffix marks the backup servers in haproxy.cfg, which are used while no node is part of a
 	// majority.
 	MinoritySuffix = "-minority"
-	ConfigSuffix   = "-config"
-	TLSSuffix      = "-tls"
+	// ConfigSuffix marks the job and the volume that deliver HAProxy's configuration.
+	ConfigSuffix = "-config"
+	// TLSSuffix marks the volume that contains a node's certificate.
+	TLSSuffix = "-tls"
 )
 
 // Ports inside the containers. The ports that are published on the host are in [Node] and [PortsConfig].
 const (
 	AMQPPort       = 5672
 	ManagementPort = 15672
+	// PrometheusPort serves a node's metrics.
 	PrometheusPort = 15692
-	StatsPort      = 8404
+	// StatsPort serves HAProxy's statistics page.
+	StatsPort = 8404
 	// BalancerMetricsPort serves HAProxy's metrics on the stack's network.
 	BalancerMetricsPort = 8405
 	// PrometheusWebPort and AlertmanagerWebPort serve the web UIs and APIs of Prometheus and Alertmanager.
@@ -77,7 +83,8 @@ const (
 	// process for each published port.
 	FirstStreamPort = 6000
 	LastStreamPort  = 6015
-	// AgentPort is where the agent of a node reports its state, within the stack's network.
+	// AgentPort is where the agent, Warren's helper process in a node's container, reports the node's state
+	// within the stack's network.
 	AgentPort = 15700
 )
 
@@ -201,9 +208,12 @@ type Task string
 
 // The tasks.
 const (
-	TaskBackup      Task = "backup"
+	// TaskBackup takes a backup.
+	TaskBackup Task = "backup"
+	// TaskBackupCheck checks a backup.
 	TaskBackupCheck Task = "backup-check"
-	TaskRenew       Task = "renew"
+	// TaskRenew renews the stack's certificates.
+	TaskRenew Task = "renew"
 )
 
 // TaskParameterPrefix is the prefix of the global parameters in which a cluster records its tasks.

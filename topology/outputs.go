@@ -40,7 +40,8 @@ type Outputs struct {
 	Network string `json:"network"`
 	// Nodes are the cluster's nodes.
 	Nodes []NodeOutput `json:"nodes"`
-	// ReconcileJob is the container name of the reconcile job.
+	// ReconcileJob is the name of the container that brings the running cluster in line with the
+	// configuration.
 	ReconcileJob string `json:"reconcileJob"`
 	// LoadBalancer is the first entry of LoadBalancers.
 	LoadBalancer LoadBalancerOutput `json:"loadBalancer"`
@@ -122,7 +123,7 @@ type NodeOutput struct {
 	NodeName string `json:"nodeName"`
 	// Container is the name of the Docker container.
 	Container string `json:"container"`
-	// JoinJob is the container name of the node's join job.
+	// JoinJob is the name of the container that makes the node a member of the cluster.
 	JoinJob string `json:"joinJob"`
 	// Type is "disc" or "ram".
 	Type NodeType `json:"type"`
@@ -133,7 +134,8 @@ type NodeOutput struct {
 	Host string `json:"host,omitempty"`
 	// DataDirectory is the node's data directory on its host. It is empty if the data is in the node's volume.
 	DataDirectory string `json:"dataDirectory,omitempty"`
-	// DataToken is the content of [TokenFile] in that directory. It is not a secret.
+	// DataToken is the random string that identifies the data in that directory, as stored in [TokenFile]. It
+	// is not a secret.
 	DataToken string `json:"dataToken,omitempty"`
 	// DataOnOwnDisk reports whether the directory is on a different file system from Docker's volumes.
 	DataOnOwnDisk bool `json:"dataOnOwnDisk,omitempty"`

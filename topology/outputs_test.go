@@ -52,6 +52,7 @@ func TestAMQPURLsEscapeCredentials(t *testing.T) {
 		require.NoError(t, err)
 		out := c.Outputs(topology.Secrets{AdminPassword: password})
 		require.Len(t, out.AMQPURLs, 3)
+		// urls maps each expected port to its URL: the load balancer, the first node and the third node.
 		urls := map[int]string{5671: out.AMQPURL, 5672: out.AMQPURLs[0], 5674: out.AMQPURLs[2]}
 		for port, text := range urls {
 			uri, err := amqp.ParseURI(text)

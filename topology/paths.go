@@ -21,14 +21,15 @@ const (
 
 	// UploadPath is the directory for files that only Warren's own programs read.
 	UploadPath = "/etc/warren"
-	// AgentPath is the agent's executable.
+	// AgentPath is the executable of the agent, Warren's helper program inside the containers.
 	AgentPath = UploadPath + "/agent"
 	// CookiePath is the uploaded copy of the Erlang cookie. Only root can read it.
 	CookiePath = UploadPath + "/erlang.cookie"
 	// UploadedDefinitionsPath is the uploaded copy of the boot definitions. Only root can read it.
 	UploadedDefinitionsPath = UploadPath + "/definitions.json"
 	// UploadedCertificatePath contains a node's certificate and key, and UploadedAuthorityPath contains the CA
-	// certificate. Both are uploaded to the join job.
+	// certificate. Both are uploaded to the node's join job, the container that makes the node a member of the
+	// cluster.
 	UploadedCertificatePath = UploadPath + "/certificate.pem"
 	UploadedAuthorityPath   = UploadPath + "/ca.pem"
 	// UploadedClientAuthorityPath is the certificate of the CA that signs client certificates.
@@ -47,9 +48,9 @@ const (
 	RunPath = "/run/warren"
 	// JobStatusPath is the file in which a job reports what it is waiting for and what it refuses to do.
 	JobStatusPath = RunPath + "/job.json"
-	// TrialRequestsPath contains the management API requests, if any, to send to a trial node.
-	// TrialAnswersPath is where the results are written: for each request, the reason why the node rejected
-	// it, or an empty string.
+	// TrialRequestsPath contains the management API requests, if any, to send to a trial node, which is a
+	// short-lived node that validates new settings and definitions. TrialAnswersPath is where the results are
+	// written: for each request, the reason why the node rejected it, or an empty string.
 	TrialRequestsPath = UploadPath + "/requests.json"
 	TrialAnswersPath  = RunPath + "/answers.json"
 	// PauseSocketPath is the socket through which a backup requests that the agent stop RabbitMQ temporarily.
@@ -80,7 +81,8 @@ const (
 	// HAProxyConfDir is the directory that contains HAProxy's configuration.
 	HAProxyConfDir = "/usr/local/etc/haproxy"
 
-	// LoadBalancerPath is the mount point of the volume that HAProxy shares with its config job.
+	// LoadBalancerPath is the mount point of the volume that HAProxy shares with the container that installs
+	// its configuration.
 	LoadBalancerPath = "/var/lib/warren"
 	// LoadBalancerCertificatePath contains the load balancer's certificate and key. LoadBalancerSocketPath is
 	// the admin socket through which the certificate is replaced while HAProxy is running.

@@ -25,9 +25,11 @@ func TestPluginsAreNamedAfterTheirFiles(t *testing.T) {
 func TestCheckPlugin(t *testing.T) {
 	now := time.Now()
 	for name, test := range map[string]struct {
+		// entries are the paths in the archive ours-1.ez, and modified is their modification time.
 		entries  []string
 		modified time.Time
-		want     string
+		// want is a substring of the expected error, or empty if the archive is valid.
+		want string
 	}{
 		"a plugin":       {[]string{"ours-1/", "ours-1/ebin/ours.beam", "ours-1/ebin/ours.app"}, now, ""},
 		"another plugin": {[]string{"theirs-1/ebin/theirs.app"}, now, "contains the plugin theirs, but is not"},

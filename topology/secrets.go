@@ -66,6 +66,7 @@ func (Secrets) LogValue() slog.Value { return slog.StringValue(redacted) }
 func (Secrets) MarshalJSON() ([]byte, error) { return []byte(`"` + redacted + `"`), nil }
 
 const (
+	// fingerprintBytes is the length of a cookie's fingerprint before hexadecimal encoding.
 	fingerprintBytes = 8
 	// fingerprintRounds slows down attempts to guess a hand-picked cookie from its fingerprint.
 	fingerprintRounds = 100_000

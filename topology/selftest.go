@@ -2,22 +2,35 @@ package topology
 
 import "fmt"
 
-// Feature is a part of Warren that depends on internal functions of RabbitMQ.
+// Feature is a part of Warren that depends on internal functions of RabbitMQ, which can change in any
+// release. Before Warren deploys a RabbitMQ image, it runs a self-test on a temporary node to find out
+// which features work with that image.
 type Feature string
 
 // The features. Warren rejects an image that does not support FeatureDeployment. The other features are
 // optional, and are disabled for an image that does not support them.
 const (
-	FeatureDeployment     Feature = "deployment"
-	FeatureMessages       Feature = "moving messages"
-	FeatureBackup         Feature = "backup"
-	FeaturePulse          Feature = "node pulse"
+	// FeatureDeployment covers the functions that Warren needs to deploy and operate a cluster.
+	FeatureDeployment Feature = "deployment"
+	// FeatureMessages moves messages between queues inside RabbitMQ.
+	FeatureMessages Feature = "moving messages"
+	// FeatureBackup backs up and restores the nodes' data.
+	FeatureBackup Feature = "backup"
+	// FeaturePulse makes each node send a health report, called a pulse, several times a second to Warren's
+	// agent in its container. The agent uses these reports to respond to HAProxy's health checks.
+	FeaturePulse Feature = "node pulse"
+	// FeaturePromptElection makes Raft groups elect a new leader as soon as their leader's node is down,
+	// without waiting for RabbitMQ's election timers.
 	FeaturePromptElection Feature = "prompt elections"
-	FeaturePeerAddresses  Feature = "peer address cache"
-	FeatureQuickShutdown  Feature = "quick shutdown"
-	FeatureFaults         Feature = "fault injection"
+	// FeaturePeerAddresses caches the IP addresses of the other nodes, so that a node does not wait for DNS.
+	FeaturePeerAddresses Feature = "peer address cache"
+	// FeatureQuickShutdown avoids a long wait when all nodes of a cluster are stopped together.
+	FeatureQuickShutdown Feature = "quick shutdown"
+	// FeatureFaults covers the faults that `warren verify` injects from inside a node.
+	FeatureFaults Feature = "fault injection"
 )
 
+// consequences describes what happens without each feature.
 var consequences = map[Feature]string{
 	FeatureDeployment: "Warren cannot deploy or operate a cluster",
 	FeatureMessages:   "`warren move-queue` and `warren dead-letters` are unavailable",
@@ -39,7 +52,7 @@ type SelfTest struct {
 	// Images are the fingerprints of the images that were tested, sorted. The hosts of a stack can have
 	// different images under the same name.
 	Images []string `json:"images,omitempty"`
-	// Version identifies the Erlang code that was tested.
+	// ModulesVersion identifies the version of Warren's Erlang modules that was tested.
 	Version string `json:"version"`
 	// RabbitMQ is the RabbitMQ version in the image, such as "4.3.6". OTP is the major version of its
 	// Erlang/OTP.
@@ -82,7 +95,7 @@ func (s SelfTest) Check(feature Feature) error {
 	return nil
 }
 
-// Reason reports whether a feature has failed the test, and why.
+// FailureReason reports whether a feature has failed the test, and why.
 func (s SelfTest) Reason(feature Feature) (reason string, failed bool) {
 	for _, failure := range s.Failures {
 		if failure.Feature == feature {
@@ -92,9 +105,9 @@ func (s SelfTest) Reason(feature Feature) (reason string, failed bool) {
 	return "", false
 }
 
-// CheckOTPForData returns an error if data that was written with one major version of Erlang/OTP cannot be
-// used with another. RabbitMQ does not support downgrades, and Khepri's log contains compiled functions
-// that an older Erlang cannot load. A version of 0 means unknown and is accepted.
+// CheckOTPForData returns an error if data that was written with the major Erlang/OTP version dataOTP
+// cannot be used with the version nextOTP. RabbitMQ does not support downgrades, and Khepri's log contains
+// compiled functions that an older Erlang cannot load. A version of 0 means unknown and is accepted.
 func CheckOTPForData(dataOTP, next int) error {
 	if next == 0 || next >= dataOTP {
 		return nil
@@ -104,7 +117,8 @@ func CheckOTPForData(dataOTP, next int) error {
 }
 
 // CheckOTPForRollingRestart is like [CheckOTPForData], but for a rolling restart of a cluster of the given
-// series, during which nodes with the running and the next Erlang/OTP version must work together.
+// series. During the restart, nodes that still use runningOTP must work together with nodes that already
+// use nextOTP.
 //
 // Erlang nodes can communicate across two major versions (https://www.erlang.org/doc/system/misc.html).
 // With Khepri, RabbitMQ 4.3 and older do not support a rolling upgrade from OTP 27 to a later version

@@ -26,6 +26,8 @@ func clusterWithTLS(t *testing.T, mode topology.TLS) *topology.Cluster {
 }
 
 func TestPortsWithTLS(t *testing.T) {
+	// hostPorts returns the published ports of the second node (AMQP and management), followed by those of the
+	// load balancer (AMQP, management and statistics). Each TLS port is the plain-text port plus 100.
 	hostPorts := func(c *topology.Cluster) (ports []int) {
 		for _, p := range append(c.ClientPorts(c.Nodes[1]), c.LoadBalancerPorts()...) {
 			ports = append(ports, p.HostPort)
@@ -114,7 +116,8 @@ func TestNamesOfCertificates(t *testing.T) {
 // HAProxy verifies a node on another host by host name, so a custom certificate must include that name.
 func TestNamesBetweenHosts(t *testing.T) {
 	for name, test := range map[string]struct {
-		mode  topology.TLS
+		mode topology.TLS
+		// names is the value of warren:tlsNames, and want is the expected result of ServerNames.
 		names []string
 		want  []string
 	}{

@@ -9,12 +9,14 @@ import (
 	"time"
 )
 
-// agentCheckHandler responds to HAProxy's agent checks, and records the last response sent to each load
-// balancer.
+// agentCheckHandler responds to HAProxy's agent checks, with which a load balancer polls whether to send
+// clients to this node. It records the last response sent to each load balancer.
 type agentCheckHandler struct {
+	// current returns the node's readiness at the time of the call.
 	current func() readiness
 
-	mu        sync.Mutex
+	mu sync.Mutex
+	// balancers maps the IP address of each load balancer to the last response that it was sent.
 	balancers map[string]lastResponse
 }
 
@@ -73,6 +75,8 @@ func (h *agentCheckHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.recordResponse(r.RemoteAddr, current.State, time.Now())
 }
 
+// recordResponse records the state that was sent to the load balancer at address. A new address is ignored
+// if maxBalancers recently seen addresses are already recorded.
 func (h *agentCheckHandler) recordResponse(address string, state readinessState, now time.Time) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {

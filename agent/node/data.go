@@ -41,7 +41,7 @@ func (d nodeData) exists() bool {
 // (see the boot step guid_generator in RabbitMQ's rabbit.erl).
 //
 // After a migration from Mnesia to Khepri, the serial file is missing until the next boot. Such a node has
-// been up before, so it has an identity file instead.
+// been up before, so the agent's identity file is accepted as evidence too.
 func (d nodeData) initialized() bool {
 	return d.exists() && (!isMissing(d.serialFile()) || !isMissing(d.identityFile()))
 }

@@ -15,6 +15,7 @@ import (
 
 var series43 = topology.Series{Major: 4, Minor: 3}
 
+// emptyVolume returns the data of a node whose volume is an empty temporary directory.
 func emptyVolume(t *testing.T) nodeData {
 	return nodeData{volumePath: t.TempDir(), node: "rabbit@rabbit1"}
 }
@@ -43,6 +44,8 @@ func TestUnreadableDirectoryCountsAsData(t *testing.T) {
 	assert.True(t, d.exists())
 }
 
+// The agent records the origin of a node's data, which is the cluster ID and the RabbitMQ version, in an
+// identity file on the volume.
 func TestOriginIsRecorded(t *testing.T) {
 	d := emptyVolume(t)
 	id := rabbitmq.Identity{ClusterID: "id-1", Version: "4.3.6"}
@@ -93,6 +96,8 @@ func TestFailedFirstBootIsDiscarded(t *testing.T) {
 	require.NoError(t, err)
 	assert.NoFileExists(t, flags, "a lone flags file, which 3.x writes first, must be moved too")
 
+	// RabbitMQ writes its serial file, rabbit_serial, after it has joined or formed a cluster. From then on,
+	// the data must be kept.
 	writeData(t, d)
 	require.NoError(t, os.WriteFile(filepath.Join(d.directory(), "rabbit_serial"), []byte("1.\n"), 0o600))
 	assert.True(t, d.initialized())
@@ -110,11 +115,15 @@ func TestFailedFirstBootIsDiscarded(t *testing.T) {
 	assert.True(t, d.initialized())
 }
 
+// Each case describes the files of a node. wasReset must recognize the files that `rabbitmqctl reset`
+// leaves behind, and no others.
 func TestResetIsDetected(t *testing.T) {
 	for name, test := range map[string]struct {
+		// version is the RabbitMQ version that the agent has recorded, or empty if the node was never up.
 		version string
-		files   []string
-		reset   bool
+		// files lists additional entries to create in the data directory.
+		files []string
+		reset bool
 	}{
 		"a first boot":                       {"", nil, false},
 		"a member":                           {"4.3.6", []string{"rabbit_serial", "msg_stores"}, false},

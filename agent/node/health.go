@@ -13,8 +13,9 @@ import (
 	"warren/topology"
 )
 
-// health protects the pulse tracker with a mutex. The agent answers the load balancers' checks from this
-// tracker. See readiness.go for what a pulse is.
+// health protects a pulseTracker with a mutex. A pulse is a short health report that the RabbitMQ node
+// sends to its agent over UDP several times a second. The agent uses the tracker to answer the load
+// balancers' checks.
 type health struct {
 	mu      sync.Mutex
 	tracker pulseTracker

@@ -17,7 +17,8 @@ import (
 	"warren/topology"
 )
 
-// sendPulse sends a pulse to the agent as a node does.
+// sendPulse sends a pulse to the agent as a node does. A pulse is a node's periodic health report, encoded
+// as JSON in a UDP datagram.
 func sendPulse(t *testing.T, pulse string) {
 	t.Helper()
 	conn, err := net.Dial("udp4", fmt.Sprintf("127.0.0.1:%d", topology.AgentPort))
@@ -40,6 +41,8 @@ func TestReadinessFollowsThePulses(t *testing.T) {
 			return a.readiness().State == want
 		}, 20*time.Second, 200*time.Millisecond)
 	}
+	// "present" is the number of members that the node is connected to, including itself, so 1 of 3 is a
+	// minority. "lost" lists the node's Raft systems that are no longer running.
 	awaitState(stateDown, `{"tickSeconds":60,"members":3,"present":1,"draining":false,"lost":[]}`)
 	awaitState(stateReady, `{"tickSeconds":60,"members":3,"present":2,"draining":false,"lost":[]}`)
 	awaitState(stateDrain, `{"tickSeconds":60,"members":3,"present":2,"draining":true,"lost":[]}`)

@@ -20,8 +20,8 @@ import (
 func CheckDataLocation() error { return checkDataLocation(topology.NodeVolumePath, topology.DataPath) }
 
 // checkDataLocation implements CheckDataLocation. If the node keeps its data in a host directory, that
-// directory is mounted at data and the node's volume is mounted at volume. Otherwise the volume is mounted
-// at data, and the path volume does not exist.
+// directory is mounted at dataPath and the node's volume is mounted at volumePath. Otherwise the volume is
+// mounted at dataPath, and volumePath does not exist.
 func checkDataLocation(volume, data string) error {
 	usesHostDirectory := !isMissing(volume)
 	if !usesHostDirectory {
@@ -44,6 +44,8 @@ func checkDataLocation(volume, data string) error {
 	if !usesHostDirectory {
 		return nil
 	}
+	// The token identifies the host directory: the directory and the record in the volume contain the same
+	// value.
 	token, err := os.ReadFile(filepath.Join(data, topology.TokenFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -12,6 +12,9 @@ import (
 	"warren/topology"
 )
 
+// checkDataLocation takes two paths. If a node keeps its data in a host directory, they are the mount
+// points of the node's Docker volume and of that directory. Otherwise the first path does not exist, and
+// the volume is mounted at the second.
 func TestCheckDataLocation(t *testing.T) {
 	volume, data := t.TempDir(), t.TempDir()
 	noVolume := filepath.Join(volume, "absent")

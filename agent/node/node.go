@@ -47,20 +47,29 @@ const (
 
 // Agent runs one node.
 type Agent struct {
+	// desired contains the name of this node and the list of seeds, which are the nodes that may form a new
+	// cluster.
 	desired plan.Desired
 	rabbit  *rabbitmq.Client
 	tools   rabbitmq.LocalTools
-	peers   *peer.Client
-	store   statusStore
-	data    nodeData
-	log     *slog.Logger
+	// peers is the client for the agents of other nodes.
+	peers *peer.Client
+	// store contains the agent's current phase and the metrics that it exports.
+	store statusStore
+	data  nodeData
+	log   *slog.Logger
 
-	reaper  reconcile.Reaper
-	server  *exec.Cmd
+	// reaper starts child processes and reaps orphaned ones.
+	reaper reconcile.Reaper
+	// server is the rabbitmq-server process. It is nil until RabbitMQ has been started.
+	server *exec.Cmd
+	// exited is closed when that process has exited. exitErr then contains the result of waiting for it.
 	exited  chan struct{}
 	exitErr error
 
-	health     health
+	// health tracks the node's periodic health reports, which are called pulses.
+	health health
+	// agentCheck responds to HAProxy's agent checks.
 	agentCheck *agentCheckHandler
 	// hasBooted is true once RabbitMQ has finished booting.
 	hasBooted atomic.Bool
@@ -363,6 +372,7 @@ func (a *Agent) stop(ctx context.Context) {
 	a.stopServer(ctx, start)
 }
 
+// errAllStopping is the reason for interrupting a drain when every other node is stopping too.
 var errAllStopping = errors.New("all nodes stopping together: skipping the drain")
 
 // drainAndStop runs the planner's actions until RabbitMQ has stopped. Its deadlines are measured from

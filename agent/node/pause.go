@@ -12,7 +12,8 @@ import (
 
 // A backup needs a node's files to stay unchanged while it copies them. It does not stop the container,
 // because the container would stay stopped if the backup were killed. Instead, it asks the agent for a
-// pause, which the agent ends by itself.
+// pause: the agent stops RabbitMQ, and keeps it stopped only for as long as the backup stays connected and
+// sends keepalives.
 
 // pauseTimeout ends a pause if the backup stops sending keepalives, for example because it has lost its
 // network connection or its output is blocked.

@@ -9,8 +9,9 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// In each case, a backup sends keepalives for an hour, and then something happens that must end the pause.
-// wantDelay is how much longer the pause lasts after the last keepalive.
+// During a pause, the agent keeps RabbitMQ stopped so that a backup can copy its files. In each case, a
+// backup sends keepalives for an hour, and then something happens that must end the pause. wantDelay is how
+// much longer the pause lasts after the last keepalive.
 func TestPauseEndsAutomatically(t *testing.T) {
 	for name, test := range map[string]struct {
 		afterKeepalives func(backup net.Conn, stop chan struct{})

@@ -19,8 +19,9 @@ import (
 const exporterCheckInterval = 5 * time.Second
 
 // exportClusterMetrics exports the metrics of the whole cluster whenever this agent's node is the first
-// seed that is up, until ctx is done. Only one agent exports them, because listing many queues is
-// expensive. During a partition, several agents may export them, so the alerts aggregate over all agents.
+// seed that is up, until ctx is done. The seeds are the first three nodes of the stack. Only one agent
+// exports the metrics, because listing many queues is expensive. During a partition, several agents may
+// export them, so the alerts aggregate over all agents.
 func (a *Agent) exportClusterMetrics(ctx context.Context) {
 	var watched []plan.NodeName
 	stop := func() {}
@@ -104,6 +105,7 @@ func (a *Agent) allStopping(ctx context.Context) bool {
 	listCtx, cancel := context.WithTimeout(ctx, membersTimeout)
 	defer cancel()
 	members, _ := a.members(listCtx)
+	// The configured nodes were informed above, so only the remaining members are informed here.
 	return len(members) > 1 && a.announceStop(ctx, slices.DeleteFunc(members, a.desired.Contains))
 }
 
@@ -119,7 +121,8 @@ func (a *Agent) announceStop(ctx context.Context, nodes []plan.NodeName) bool {
 				return
 			}
 			if status.Node != nil && status.Node.Booting && time.Since(status.Since) < StopTimeout {
-				// The flag is never cleared, because that node's replicas may still be catching up after it has booted.
+				// peerBooting is never cleared, because the other node's replicas may still be catching up after it has
+				// booted.
 				a.peerBooting.Store(true)
 			}
 			// If a node was stopping earlier and now reports another phase, it has restarted and no longer counts as

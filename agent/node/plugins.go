@@ -17,6 +17,7 @@ const shippedPlugins = "/usr/lib/rabbitmq/lib/rabbitmq_server-*/plugins"
 
 // pluginsEnvironment returns the environment variables that RabbitMQ needs to find plugins added by the
 // operator, or nil if it needs none. By default, Debian's package only finds the plugins that it ships.
+// root is the root of the file system, which is "/" except in tests.
 func pluginsEnvironment(root string) []string {
 	if os.Getenv(pluginsVariable) != "" {
 		return nil

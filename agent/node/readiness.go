@@ -42,7 +42,7 @@ type pulseReport struct {
 	Present int `json:"present"`
 	// Draining reports whether the node is in maintenance mode.
 	Draining bool `json:"draining"`
-	// Lost lists the Raft systems that RabbitMQ started and that are no longer running.
+	// StoppedRaftSystems lists the Raft systems that RabbitMQ started and that are no longer running.
 	Lost []string `json:"lost"`
 }
 
@@ -59,8 +59,8 @@ type healthState struct {
 	Silence time.Duration
 	// ProbeFailed is true if the node has also failed to respond to an AMQP probe since the last pulse.
 	ProbeFailed bool
-	// MinorityFor is how long consecutive pulses have reported that the node is in a minority. LostFor is how
-	// long they have reported that a Raft system is no longer running.
+	// MinorityFor is how long consecutive pulses have reported that the node is in a minority. RaftStoppedFor
+	// is how long they have reported that a Raft system is no longer running.
 	MinorityFor, LostFor time.Duration
 }
 
@@ -68,8 +68,9 @@ const (
 	// minorityThreshold is how long a node must be in a minority before it is marked as down. It requires two
 	// pulses, because a single pulse may have been sent while a connection was being replaced.
 	minorityThreshold = 150 * time.Millisecond
-	// lostThreshold is how long a Raft system must be gone before the node is marked as down. A supervisor
-	// restarts one within milliseconds, or within a few seconds if the write-ahead log is long.
+	// raftStoppedThreshold is how long a Raft system must be stopped before the node is marked as down. A
+	// supervisor restarts a Raft system within milliseconds, or within a few seconds if the write-ahead log is
+	// long.
 	lostThreshold = 3 * time.Second
 )
 
@@ -109,8 +110,11 @@ func readinessOf(s healthState) readiness {
 
 // pulseTracker derives a healthState from a node's pulses. The zero value is ready to use.
 type pulseTracker struct {
-	state                    healthState
-	lastPulse                time.Time
+	state healthState
+	// lastPulse is the time at which the most recent pulse arrived.
+	lastPulse time.Time
+	// minoritySince and raftStoppedSince are the times at which the pulses began to report a minority and a
+	// stopped Raft system. Each is zero if the last pulse did not report that problem.
 	minoritySince, lostSince time.Time
 }
 

@@ -9,7 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// healthy returns the health state of a node without problems.
+// healthy returns the health state of a node without problems. Its last pulse, which is the health report
+// that a node sends several times a second, arrived 100 ms ago. Its net_ticktime is 4 s, so its peers
+// tolerate at most 5 s of silence.
 func healthy() healthState {
 	return healthState{Pulse: &pulseReport{TickSeconds: 4, Members: 3, Present: 3},
 		Silence: 100 * time.Millisecond}
@@ -46,6 +48,7 @@ func TestReadinessOf(t *testing.T) {
 		{"the members are not known", func(s *healthState) { s.Pulse.Members, s.Pulse.Present = 0, 0 },
 			stateReady, ""},
 
+		// A Raft system must have been stopped for 3 s before the node is marked as down.
 		{"its queues have stopped", func(s *healthState) {
 			s.Pulse.Lost, s.LostFor = []string{"quorum_queues", "coordination"}, 3*time.Second
 		},
@@ -128,5 +131,6 @@ func TestPulseIsDecoded(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(
 		`{"tickSeconds":5,"members":3,"present":2,"draining":false,"lost":["coordination","quorum_queues"]}`), &p))
 	assert.Equal(t, pulseReport{5, 3, 2, false, []string{"coordination", "quorum_queues"}}, p)
+	// The timeout is 1.25 times the net_ticktime of 5 s.
 	assert.Equal(t, 6250*time.Millisecond, p.timeout())
 }

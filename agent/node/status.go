@@ -28,8 +28,8 @@ var (
 		nil)
 )
 
-// statusStore contains the agent's phase and the cluster's metrics, and exports both as a
-// [prometheus.Collector].
+// statusStore contains the agent's phase (preparing, running or stopping) and the cluster's metrics, and
+// exports both as a [prometheus.Collector].
 type statusStore struct {
 	mu      sync.Mutex
 	status  peer.Status
@@ -95,8 +95,8 @@ func (a *Agent) status() peer.Status {
 	return status
 }
 
-// localFirst returns the status of agents. It queries other agents over the network, and reads this agent's
-// own status directly.
+// statusReader returns the status of agents. It queries other agents over the network, and reads this
+// agent's own status directly.
 //
 // The local status differs in one way from the status that other agents get: the files of an interrupted
 // first boot count as data. Other nodes treat such a node as empty, so that they do not wait for it, but

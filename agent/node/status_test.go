@@ -16,7 +16,9 @@ import (
 	"warren/internal/plan"
 )
 
-// startAgents starts the HTTP servers of agents for the given seeds, and connects them to each other.
+// startAgents starts an agent's HTTP server for each of the given nodes, and connects the agents to each
+// other. All nodes are configured as seeds, which are the nodes that may form a new cluster. RabbitMQ is
+// not started.
 func startAgents(t *testing.T, names ...plan.NodeName) (testAgents []*Agent, servers []*httptest.Server) {
 	t.Helper()
 	var seeds []plan.DesiredNode
@@ -67,6 +69,8 @@ func TestMetricsIncludePhaseAndTime(t *testing.T) {
 
 func TestTheFirstSeedThatIsUpExportsTheMetricsOfTheCluster(t *testing.T) {
 	testAgents, servers := startAgents(t, "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3")
+	// exporters returns the host names of the agents that consider themselves responsible for the cluster's
+	// metrics.
 	exporters := func(agents []*Agent) (names []string) {
 		for _, a := range agents {
 			if a.isExporter(t.Context()) {

@@ -19,7 +19,8 @@ import (
 )
 
 const (
-	// trialTimeout limits a trial. A node without data boots in 5 to 50 s.
+	// trialTimeout limits a trial, which is a test boot that validates new settings before they are applied to
+	// the cluster. A node without data boots in 5 to 50 s.
 	trialTimeout = 5 * time.Minute
 	// missingPluginsPath is the file in which the node lists its missing plugins after it has booted.
 	missingPluginsPath = topology.RunPath + "/missing"

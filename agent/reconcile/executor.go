@@ -44,8 +44,9 @@ type Host interface {
 // call does not prove that the action took effect, so the caller must observe the cluster again.
 type Executor struct {
 	RabbitMQ RabbitMQ
-	Tools    rabbitmq.Tools
-	// Host is nil outside a node's container.
+	// Tools runs RabbitMQ's command-line tools, such as rabbitmqctl.
+	Tools rabbitmq.Tools
+	// Host starts and stops the local node. It is nil outside a node's container.
 	Host Host
 }
 
@@ -184,6 +185,7 @@ func (e *Executor) changeReplica(
 	}
 }
 
+// enableFlags enables every stable feature flag that is not enabled yet.
 func (e *Executor) enableFlags(ctx context.Context, state plan.State, member string) error {
 	for _, flag := range state.Flags {
 		if !flag.Stable || flag.Enabled {

@@ -76,7 +76,8 @@ func (c *callRecorder) Start(context.Context) error        { return c.record("st
 func (c *callRecorder) Stop(context.Context) error         { return c.record("stop") }
 func (c *callRecorder) SetDataAside(context.Context) error { return c.record("aside") }
 
-// twoNodeState returns a cluster of two serving nodes that run the given version.
+// twoNodeState returns a cluster of two serving nodes that run the given version. Of its three feature
+// flags, only "new" is both stable and disabled, and so needs to be enabled.
 func twoNodeState(version string) plan.State {
 	state := plan.State{ClusterID: "id", Flags: []plan.FeatureFlag{
 		{Name: "new", Stable: true}, {Name: "old", Stable: true, Enabled: true}, {Name: "experimental"},
@@ -169,5 +170,7 @@ func TestTransfersAreBatched(t *testing.T) {
 	c := &callRecorder{}
 	executor := &reconcile.Executor{RabbitMQ: c, Tools: c}
 	require.NoError(t, executor.Transfer(t.Context(), make([]plan.Action, 333)))
+	// There is one call for all 333 transfers. The two spaces surround the node's name, which is empty in
+	// these actions.
 	assert.Equal(t, []string{"transfer  333"}, c.calls)
 }

@@ -31,11 +31,13 @@ var (
 // deployment can read it even after the job has exited.
 type JobStatus struct {
 	// Waiting describes what the job is waiting for, if anything.
-	Waiting  string         `json:"waiting,omitempty"`
+	Waiting string `json:"waiting,omitempty"`
+	// Refusals contains the planner's reasons for not acting, if any.
 	Refusals []plan.Refusal `json:"refusals,omitempty"`
 }
 
-// job is one run of a join job or of the reconcile job.
+// job is one run of a join job, which brings one node into the cluster, or of the reconcile job, which
+// makes the cluster's members match the stack's nodes.
 type job struct {
 	desired  plan.Desired
 	rabbit   *rabbitmq.Client
@@ -115,8 +117,10 @@ func saveStatus(status JobStatus) error {
 
 // watchdog fires when a job has made no progress for stallTimeout.
 type watchdog struct {
-	timer      *time.Timer
-	seenSteps  map[string]bool
+	timer *time.Timer
+	// seenSteps contains the descriptions of the actions and waits that have already counted as progress.
+	seenSteps map[string]bool
+	// lastCopied is the last non-zero value that was passed to recordCopied.
 	lastCopied int64
 }
 

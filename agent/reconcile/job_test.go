@@ -36,7 +36,8 @@ func TestWatchdogFiresOnlyWithoutProgress(t *testing.T) {
 			w.recordStep("queue 39")
 			w.recordCopied(10)
 		}
-		// The watchdog must fire stallTimeout after the last of the 50 events that were progress.
+		// The 40 new steps and the 10 increases in copied data came stallTimeout/2 apart. The watchdog must fire
+		// stallTimeout after the last of those 50 events.
 		assert.Equal(t, 50*stallTimeout/2+stallTimeout, (<-stalled).Sub(start))
 	})
 }

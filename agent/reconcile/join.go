@@ -43,7 +43,8 @@ func (j *job) join(ctx context.Context) error {
 	return nil
 }
 
-// retry calls try until it succeeds or ctx is done. It only logs the first error.
+// retry calls try until it succeeds or ctx is done. It only logs the first error. goal describes the
+// awaited condition, for the log and the job's status.
 func (j *job) retry(ctx context.Context, goal string, try func(context.Context) error) error {
 	for first := true; ; first = false {
 		err := try(ctx)
@@ -130,9 +131,9 @@ func (j *job) checkCertificates(ctx context.Context) error {
 	return nil
 }
 
-// administratorImport returns a function that creates the stack's administrator, unless the cluster already
-// has it. Once an import has started, the function always repeats it, because a failed import may have been
-// applied in part.
+// newAdministratorImporter returns a function that creates the stack's administrator user, unless the
+// cluster already has that user. Once an import has been attempted, every later call imports again without
+// checking, because a failed import may have been applied in part.
 func (j *job) administratorImport() func(context.Context) error {
 	self := string(j.desired.Self)
 	started := false

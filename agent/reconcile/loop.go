@@ -21,7 +21,8 @@ const (
 	// at least the time waited so far divided by this number, up to longestPause. Otherwise, the observations
 	// of many agents that are waiting for the same node would slow that node down.
 	waitTimeDivisor = 20
-	longestPause    = 5 * time.Second
+	// longestPause is the maximum time to sleep between observations.
+	longestPause = 5 * time.Second
 )
 
 // nextPause returns the time to sleep before the next observation. observeTime is how long the last
@@ -32,14 +33,20 @@ func nextPause(observeTime, waitedSoFar time.Duration) time.Duration {
 
 // Observer reads the state of the cluster. observe.Observer implements it.
 type Observer interface {
+	// Observe reads the full state, including the queues.
 	Observe(ctx context.Context) plan.State
+	// ObserveNodes reads only the state of the nodes, which is much cheaper.
 	ObserveNodes(ctx context.Context) plan.State
+	// Refresh updates an earlier state, so that the preconditions of an action on the given queue can be
+	// checked.
 	Refresh(ctx context.Context, state plan.State, queue plan.QueueID) plan.State
 }
 
 // Actor carries out actions. [Executor] implements it.
 type Actor interface {
+	// Do carries out one action, whose preconditions were checked against state.
 	Do(ctx context.Context, action plan.Action, state plan.State) error
+	// Transfer carries out several leadership transfers from the same node in one call.
 	Transfer(ctx context.Context, actions []plan.Action) error
 }
 

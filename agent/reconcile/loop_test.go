@@ -196,6 +196,7 @@ func TestARefusalEndsTheLoop(t *testing.T) {
 	assert.Empty(t, w.attempted)
 }
 
+// A join job for a node that is already serving has nothing to do, so the loop must return at once.
 func TestDone(t *testing.T) {
 	w := servingCluster()
 	decision, err := w.loop(plan.Desired{Scope: plan.ScopeJoin, Self: r1}).Run(t.Context())

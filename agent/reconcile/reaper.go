@@ -13,7 +13,8 @@ import (
 // parents have exited, such as Erlang's port mapper. They would remain as zombies unless it waited for
 // them. Commands that are started through the Reaper are left for their callers to wait for.
 type Reaper struct {
-	mu      sync.RWMutex
+	mu sync.RWMutex
+	// started contains the process IDs of the commands that were started with Start and not yet waited for.
 	started map[int]bool
 }
 
@@ -72,6 +73,7 @@ const (
 // peekExitedChild returns the ID of a child process that has exited, without reaping it. It returns 0 if
 // there is none.
 func peekExitedChild() int {
+	// info has the layout of Linux's 128-byte siginfo_t, of which only pid is needed.
 	var info struct {
 		signo, errno, code int32
 		_                  int32

@@ -100,6 +100,7 @@ type statsCollector[S any] struct {
 	sources map[string][]func() S // keyed by label value
 }
 
+// statsField describes the metric for one field of a statistics struct.
 type statsField struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType

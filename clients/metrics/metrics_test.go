@@ -51,6 +51,8 @@ func TestEveryMetricHasHelp(t *testing.T) {
 	m.producers.add("p", func() clients.ProducerStats { return clients.ProducerStats{} })
 	m.consumers.add("not UTF-8: \xff", func() clients.ConsumerStats { return clients.ConsumerStats{} })
 	text := scrape(t, m)
+	// Match each HELP line that contains a full sentence, and capture its metric name and that of the TYPE
+	// line below it.
 	withHelp := regexp.MustCompile(`(?m)^# HELP (\w+) [A-Z].+\.\n# TYPE (\w+) `).FindAllStringSubmatch(text, -1)
 	assert.Len(t, withHelp, strings.Count(text, "# TYPE "))
 	for _, names := range withHelp {

@@ -16,6 +16,8 @@ func TestShortestPath(t *testing.T) {
 	assert.Equal(t, "files.go", shortestPath("files.go"))
 }
 
+// `warren declare --prune` removes the items that the given definitions files do not declare. It must
+// therefore be given all of the stack's files, in any order and by any path.
 func TestPruningNeedsAllFilesOfTheStack(t *testing.T) {
 	workingDir, err := os.Getwd()
 	require.NoError(t, err)

@@ -26,8 +26,12 @@ import (
 
 // archiveFlags contains the flags shared by the commands that write or read an archive.
 type archiveFlags struct {
-	key, image     string
-	recipients     []string
+	// keyPath is the file with the archive's private key (--key). image is the RabbitMQ image with which to
+	// open the archive's data (--image).
+	key, image string
+	// recipients contains the age public keys to encrypt to, instead of the key in the key file.
+	recipients []string
+	// yes skips confirmation prompts. changeKey allows the stack's backup key to be replaced.
 	yes, changeKey bool
 }
 
@@ -88,11 +92,16 @@ func confirm(cmd *cobra.Command, yes bool, text string) error {
 	}
 }
 
+// backupFlags contains the flags of `warren backup`.
 type backupFlags struct {
 	archiveFlags
+	// check tests an existing archive instead of writing one. partial accepts an archive that is missing
+	// durable queues.
 	check, partial bool
-	keep           int
-	alertAfter     time.Duration
+	// keep is the number of archives to keep in the directory, or 0 to keep all.
+	keep int
+	// alertAfter is the time after which an alert fires, unless a newer backup or check has succeeded.
+	alertAfter time.Duration
 }
 
 func newBackup(opts *options) *cobra.Command {
@@ -184,7 +193,8 @@ func (o *options) checkBackup(cmd *cobra.Command, name string, flags backupFlags
 	return c.RecordTask(cmd.Context(), topology.TaskBackupCheck, began, flags.alertAfter)
 }
 
-// checkArchive rehearses a restore. It fails for a partial backup unless --partial is given.
+// checkArchive performs a test restore of an archive. It fails for a partial backup unless --partial is
+// given.
 func (o *options) checkArchive(cmd *cobra.Command, a *backup.Archive, flags backupFlags) error {
 	describeArchive(cmd.ErrOrStderr(), a)
 	if err := o.rehearse(cmd, a, flags.image); err != nil {
@@ -210,6 +220,7 @@ func describeArchive(out io.Writer, a *backup.Archive) {
 	printField(out, "Plugins", a.Plugins()...)
 }
 
+// timeLayout is the format in which times are shown to the operator.
 const timeLayout = "2006-01-02 15:04:05 MST"
 
 // printField prints a labeled line with values from an archive, unless there are none.
@@ -224,6 +235,8 @@ func (o *options) archiveOptions(cmd *cobra.Command, yes bool) backup.Options {
 	return backup.Options{
 		Progress: progress.To(cmd.ErrOrStderr()),
 		Confirm:  func(text string) error { return confirm(cmd, yes, text) },
+		// The function returns the stack's files to include in the archive, and descriptions of anything that is
+		// omitted.
 		Stack: func(ctx context.Context) (map[string][]byte, []string, error) {
 			if root, _ := project.Find("."); o.outputs != "" || project.Read(root).HasCustomProgram() {
 				return nil, []string{"The stack's files and Pulumi's state. Only single queues can be restored."}, nil
@@ -285,6 +298,7 @@ func (o *options) writeBackup(cmd *cobra.Command, c *cluster.Cluster, name strin
 	return printErr
 }
 
+// printManifest prints a summary of what an archive contains and what it omits.
 func printManifest(out io.Writer, m backup.Manifest) {
 	fmt.Fprintf(out, "The archive contains %s in %s of stack %s, as of %s: %s from %s.\n",
 		english.Plural(m.Messages(), "message"), english.Plural(len(m.Queues), "queue"), m.Stack,

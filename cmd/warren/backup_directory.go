@@ -31,8 +31,9 @@ func isDirectory(name string) bool {
 }
 
 // claim records that the stack's archives in this directory belong to the cluster with the given owner ID.
-// It returns an error if they belong to another cluster of the same name, whose archives --keep would
-// otherwise delete. A restored cluster has the same owner ID as the cluster that was backed up.
+// The owner ID identifies the Pulumi state that manages a cluster, so it distinguishes clusters of the same
+// name. claim returns an error if the archives belong to another such cluster, because --keep would
+// otherwise delete them. A restored cluster has the same owner ID as the cluster that was backed up.
 func (d archiveDirectory) claim(owner string) error {
 	file := filepath.Join(d.path, "."+d.stack+".owner")
 	recorded, err := os.ReadFile(file)
@@ -102,6 +103,7 @@ func (d archiveDirectory) prune(written string, keep int, out io.Writer) error {
 	}
 	others := slices.DeleteFunc(archives, func(name string) bool { return name == written })
 	abandoned := slices.DeleteFunc(partial, func(name string) bool { return name > written })
+	// The new archive counts towards keep, so only the newest keep-1 of the others remain.
 	for _, name := range slices.Concat(others[:max(0, len(others)-(keep-1))], abandoned) {
 		if err := os.Remove(name); err != nil {
 			return err

@@ -14,11 +14,13 @@ import (
 
 func TestRetentionDeletesOnlyTheOldestArchivesOfTheStack(t *testing.T) {
 	d := archiveDirectory{t.TempDir(), "prod"}
+	// written is the archive that the current backup has just created.
 	const written = "prod-20260103T030000Z.warren"
 	kept := []string{
 		written,
 		"prod-20270101T030000Z.warren",         // This archive was written while the clock was ahead.
 		"prod-20260104T030000Z.warren.partial", // This newer file belongs to a backup that is still running.
+		// These names are not those of timestamped archives of the stack prod, so the files must be ignored.
 		"prod-eu-20250101T030000Z.warren", "prod-before-upgrade.warren", "prod.warren", "notes.txt",
 	}
 	deleted := []string{
@@ -27,6 +29,7 @@ func TestRetentionDeletesOnlyTheOldestArchivesOfTheStack(t *testing.T) {
 	for _, name := range slices.Concat(kept, deleted) {
 		require.NoError(t, os.WriteFile(filepath.Join(d.path, name), nil, 0o600))
 	}
+	// Keep two archives: the one that was just written, and the newest of the others.
 	require.NoError(t, d.prune(filepath.Join(d.path, written), 2, io.Discard))
 	remaining, err := fs.Glob(os.DirFS(d.path), "*")
 	require.NoError(t, err)
@@ -40,7 +43,8 @@ func TestADirectoryWithoutArchivesHasNothingToCheck(t *testing.T) {
 
 func TestClustersWithTheSameNameCannotShareADirectory(t *testing.T) {
 	d := archiveDirectory{t.TempDir(), "prod"}
-	// "first" and "second" are the owner IDs of two different clusters.
+	// The first cluster to back up to a directory claims it for its stack name, by recording its unique owner
+	// ID there. "first" and "second" are the owner IDs of two different clusters.
 	require.NoError(t, d.claim("first"))
 	require.NoError(t, d.claim("first"))
 	require.ErrorContains(t, d.claim("second"), "another cluster named prod")

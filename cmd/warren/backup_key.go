@@ -17,6 +17,7 @@ import (
 	"warren/operate/backup"
 )
 
+// keyFile returns the path of the key file: the value of --key, or else the default.
 func (f *archiveFlags) keyFile() string {
 	return cmp.Or(f.key, filepath.Join(project.Home(), "backup.key"))
 }
@@ -35,8 +36,9 @@ func (f *archiveFlags) identities() ([]age.Identity, error) {
 	return identities, nil
 }
 
-// givenKey returns the key from --recipient, or else the key in the key file. It is empty if there is
-// neither.
+// givenKey returns the key from --recipient, or else the key in the key file. The result is empty if there
+// is neither. A backup.Key maps each public key to a secret for signing archives. That secret is empty for
+// a key from --recipient, because only the public key is known.
 func (f *archiveFlags) givenKey() (backup.Key, error) {
 	if len(f.recipients) > 0 {
 		key := backup.Key{}
@@ -128,7 +130,7 @@ func isArchiveForOtherKey(name string, key backup.Key) bool {
 
 // recoveryKey returns the key for the archive that `warren recover` writes. That command has to decrypt the
 // archive again, so it needs a private key. If the key file is not on this machine, recoveryKey creates a
-// key for this archive only, and sets f.key to the new file. In either case, the stack's key can decrypt
+// key for this archive only, and sets f.keyPath to the new file. In either case, the stack's key can decrypt
 // the archive and remains the key for later backups.
 func (f *archiveFlags) recoveryKey(
 	out io.Writer, current backup.Key, archive string,

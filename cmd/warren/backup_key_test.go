@@ -45,7 +45,8 @@ func TestAStackKeepsItsBackupKey(t *testing.T) {
 		assert.Equal(t, other.PublicKeys(), key.PublicKeys())
 	}
 
-	// The stack has only stored the public key, and the matching key file is now available.
+	// A backup.Key maps each public key to a secret for signing archives. Here the stack has stored the public
+	// key without that secret, and the matching key file is now available.
 	key, err := (&archiveFlags{key: "first"}).backupKey(io.Discard, backup.Key{current.String(): ""}, "archive")
 	require.NoError(t, err)
 	assert.Equal(t, current, key, "a stack that only had the public key gains the signing secret")

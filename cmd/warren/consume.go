@@ -18,12 +18,15 @@ import (
 // consumeFlags contains the flags of `warren consume`.
 type consumeFlags struct {
 	*options
-	endpoints   endpointFlags
-	queue       string
+	endpoints endpointFlags
+	queue     string
+	// count is the number of messages after which to exit, or 0 for no limit.
 	count       int
 	prefetch    int
 	concurrency int
-	dedup       int
+	// dedupSize is the number of recent message IDs to remember in order to skip duplicates.
+	dedup int
+	// processingTime is how long the handler sleeps for each message, to simulate work.
 	work        time.Duration
 	printBodies bool
 }

@@ -28,10 +28,13 @@ import (
 
 // deadLetterFlags select the messages that a dead-letters subcommand works on.
 type deadLetterFlags struct {
-	queue                rabbitmq.QueueName
+	// queue is the dead-letter queue. Its name is empty if the queue is to be detected automatically.
+	queue rabbitmq.QueueName
+	// selection contains the filters other than age. buildSelection adds olderThan and newerThan to it.
 	selection            deadletters.Selection
 	olderThan, newerThan time.Duration
-	all                  bool
+	// all confirms that resend or drop should act on every message, without a filter.
+	all bool
 }
 
 // deadLetterFunc implements a dead-letters subcommand. queues contains exactly one queue, except for the
@@ -244,14 +247,16 @@ func (f deadLetterFlags) queueNames(
 // deadLetterGroup counts the messages in a dead-letter queue that have the same source queue and reason.
 type deadLetterGroup struct {
 	rabbitmq.QueueName
+	// From is the queue that dead-lettered the messages.
 	From     string `json:"from"`
 	Reason   string `json:"reason"`
 	Messages int    `json:"messages"`
 	// LastHour, LastDay and Older break the count down by age. They omit messages of unknown age.
-	LastHour int       `json:"lastHour"`
-	LastDay  int       `json:"lastDay"`
-	Older    int       `json:"older"`
-	Oldest   time.Time `json:"oldest,omitzero"`
+	LastHour int `json:"lastHour"`
+	LastDay  int `json:"lastDay"`
+	Older    int `json:"older"`
+	// Oldest is the earliest time at which one of the messages was dead-lettered.
+	Oldest time.Time `json:"oldest,omitzero"`
 }
 
 // deadLetterCounter groups messages by virtual host, dead-letter queue, source queue and reason.
@@ -405,7 +410,7 @@ func (o *options) resendDeadLetters(
 	return errors.Join(problems...)
 }
 
-// printTransfer prints the result of resending or dropping messages, such as "Resent 3 messages."
+// printMessageCount prints the result of resending or dropping messages, such as "Resent 3 messages."
 func (o *options) printTransfer(cmd *cobra.Command, result messages.Result, verb string, count int) error {
 	return o.print(cmd.OutOrStdout(), result, func() error {
 		_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s %s.\n", verb, english.Plural(count, "message"))

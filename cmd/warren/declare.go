@@ -19,7 +19,10 @@ import (
 var errDrift = errors.New("the cluster differs from the definitions files: run `warren declare` to apply " +
 	"them, adding --prune to remove items or --restore-users to undo manual changes to users")
 
+// declareFlags contains the flags of `warren declare`.
 type declareFlags struct {
+	// check only reports differences. prune removes items that are no longer in the files. restoreUsers undoes
+	// manual changes to users.
 	check, prune, restoreUsers bool
 }
 
@@ -125,9 +128,11 @@ func readDesiredDefinitions(state *live.State, files []string) (*definitions.App
 	return app.ExpandSecrets(os.LookupEnv)
 }
 
-// drift is one entry in the JSON output of --check.
+// drift describes an item that differs between the definitions files and the cluster. It is one entry in
+// the JSON output of --check.
 type drift struct {
 	definitions.ID
+	// Verb is the change that `warren declare` would make, such as "update".
 	Verb        definitions.Verb         `json:"verb"`
 	Differences []definitions.Difference `json:"differences,omitempty"`
 }

@@ -27,12 +27,14 @@ func TestMistakenStackSelectionIsRejected(t *testing.T) {
 			"-- --diff -s=prod":   "cannot be passed to Pulumi",
 			"--stack=":            "not a valid stack name",
 			"--outputs prod.json": "does not accept --outputs",
-			"-- --diff":           "no Pulumi.yaml",
+			// This command line is valid, so it only fails later, because the directory contains no project.
+			"-- --diff": "no Pulumi.yaml",
 		} {
 			assert.ErrorContains(t, run(command+" "+args), wantErr, command+" "+args)
 		}
 	}
 	t.Setenv("STACK", "prod")
 	assert.ErrorContains(t, run("down"), "STACK is set in the environment")
+	// An explicit --stack overrides the variable, so the command gets as far as looking for the project.
 	assert.ErrorContains(t, run("down --stack staging"), "no Pulumi.yaml")
 }

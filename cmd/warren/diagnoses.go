@@ -64,8 +64,8 @@ func groupDiagnoses(diagnoses []doctor.Diagnosis) (causes, consequences [][]doct
 	return causes, consequences
 }
 
-// writeDiagnosis writes a group of diagnoses as one entry, with their findings, their shared explanation
-// and the commands that fix them.
+// writeDiagnosis writes a group of diagnoses as one entry with three sections: what was observed ("Found"),
+// the shared explanation ("Means"), and the commands that fix the problem ("Fix").
 func writeDiagnosis(text *strings.Builder, group []doctor.Diagnosis) {
 	var findings, fix []string
 	omitted := 0

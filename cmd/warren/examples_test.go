@@ -96,8 +96,8 @@ func TestInvalidExamplesAreDetected(t *testing.T) {
 	}
 }
 
-// A code block must contain complete commands. A command in running text may omit its arguments and the
-// value of its last flag.
+// This test parses every warren command line in the Markdown pages. A code block must contain complete
+// commands. A command in running text may omit its arguments and the value of its last flag.
 func TestCommandsInTheDocumentationAreValid(t *testing.T) {
 	shellBlock := regexp.MustCompile("(?ms)^ *```sh\n(.*?)^ *```")
 	inlineCommand := regexp.MustCompile("`(warren [^`]+)`")

@@ -66,7 +66,9 @@ func registerCompletion(cmd *cobra.Command, flag string, suggestions cobra.Compl
 
 // endpointFlags select the addresses that a client connects to.
 type endpointFlags struct {
-	urls   []string
+	// urls contains the AMQP URLs to use instead of the stack's own.
+	urls []string
+	// direct connects to the nodes instead of the load balancers.
 	direct bool
 }
 

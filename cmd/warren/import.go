@@ -21,8 +21,11 @@ import (
 	"warren/topology"
 )
 
+// importFlags contains the flags of `warren import`.
 type importFlags struct {
 	oldClusterFlags
+	// vhost is the target virtual host for an export of a single virtual host. outputFile is the definitions
+	// file to write (--to).
 	vhost, to string
 }
 
@@ -131,6 +134,8 @@ func (o *options) importDefinitions(
 	if err != nil {
 		return fmt.Errorf(needsCorrections, flags.to, err)
 	}
+	// Only check the items that were just imported, and skip those that need a plugin that the stack does not
+	// have yet.
 	items := slices.DeleteFunc(slices.Clone(written.Items), func(item definitions.Item) bool {
 		_, isNew := imported.Find(item.ID)
 		return !isNew || item.MissingPlugin(target) != ""
@@ -193,7 +198,8 @@ func printNoteSection(w io.Writer, heading string, needsAction bool, notes []def
 	fmt.Fprintln(w)
 }
 
-// printImported summarizes the new definitions file and explains how to deploy it.
+// printImported summarizes the new definitions file and explains how to deploy it. variables lists the
+// environment variables that the file uses in place of passwords.
 func printImported(
 	w io.Writer, imported definitions.Imported, file string, variables []string, outputs topology.Outputs,
 ) error {

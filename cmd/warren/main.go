@@ -26,6 +26,8 @@ func main() {
 
 // run returns the exit status. It is separate from main because os.Exit does not run deferred calls.
 func run() int {
+	// When this binary is installed under the name of Warren's Pulumi provider plugin, it acts as that plugin
+	// instead of as the command-line tool.
 	if filepath.Base(os.Args[0]) == program.ProviderFile {
 		return exitStatus(context.Background(), program.ServeProvider())
 	}

@@ -30,13 +30,15 @@ import (
 	"warren/topology"
 )
 
-// passwordVariable is the environment variable for the password of the old cluster's administrator.
+// oldPasswordVariable is the environment variable for the password of the old cluster's administrator.
 const passwordVariable = "WARREN_FROM_PASSWORD"
 
 // oldClusterFlags identify the cluster to import or migrate from.
 type oldClusterFlags struct {
+	// managementURLs contains the URLs of the old cluster's management API (--from).
 	from []string
-	ca   string
+	// caFile is the path of the old cluster's CA certificate (--ca).
+	ca string
 }
 
 func (f *oldClusterFlags) register(flags *pflag.FlagSet) {
@@ -110,10 +112,14 @@ func readOldPassword(cmd *cobra.Command, from *url.URL) (string, error) {
 
 // migrateCommand holds the flags of `warren migrate` and its subcommands.
 type migrateCommand struct {
-	opts    *options
-	old     oldClusterFlags
-	amqp    []string
-	follow  bool
+	// opts contains the global flags.
+	opts *options
+	old  oldClusterFlags
+	// amqpURLs contains the URLs at which the stack's nodes can reach the old cluster (--amqp).
+	amqp []string
+	// follow keeps `warren migrate start` running until nothing is left to move.
+	follow bool
+	// options contains the flags that are passed on to the migration.
 	options migrate.Options
 }
 
@@ -312,6 +318,7 @@ func (c *migrateCommand) amqpAddresses() ([]*url.URL, error) {
 
 func (c *migrateCommand) plan(cmd *cobra.Command, m *migrate.Migration) error {
 	plan, err := m.Plan(cmd.Context())
+	// A plan without definitions could not be computed. Any other plan is printed, even after an error.
 	if plan.Application == nil {
 		return err
 	}
@@ -326,6 +333,7 @@ func (c *migrateCommand) plan(cmd *cobra.Command, m *migrate.Migration) error {
 
 func (c *migrateCommand) start(cmd *cobra.Command, m *migrate.Migration) error {
 	plan, err := m.Start(cmd.Context())
+	// A plan without definitions could not be computed. Any other plan is printed, even after an error.
 	if plan.Application == nil {
 		return err
 	}

@@ -18,10 +18,14 @@ import (
 	"warren/topology"
 )
 
+// moveFlags contains the flags of `warren move-queue`.
 type moveFlags struct {
 	vhost, queueType string
-	arguments        map[string]string
-	acceptChanges    bool
+	// arguments contains the queue arguments to set on the new queue. An empty value omits an argument of the
+	// old queue.
+	arguments map[string]string
+	// acceptChanges allows the move even if messages will expire, be dead-lettered or be routed differently.
+	acceptChanges bool
 }
 
 func newMoveQueue(opts *options) *cobra.Command {

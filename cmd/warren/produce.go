@@ -30,17 +30,24 @@ import (
 // produceFlags contains the flags of `warren produce`.
 type produceFlags struct {
 	*options
-	endpoints  endpointFlags
-	count      int
-	rate       float64
-	size       string
-	window     int
+	endpoints endpointFlags
+	// count is the number of messages to publish, or 0 for no limit.
+	count int
+	// rate is the number of messages per second, or 0 for no limit.
+	rate float64
+	// size is the size to pad each message to, such as "1KiB".
+	size string
+	// window is the maximum number of unconfirmed messages.
+	window int
+	// timeout is how long a message is retried before it is reported as unconfirmed.
 	timeout    time.Duration
 	exchange   string
 	routingKey string
 	queue      string
-	affinity   bool
-	metrics    string
+	// affinity makes the producer connect to the node that hosts the queue's leader.
+	affinity bool
+	// metricsAddress is the address on which to serve Prometheus metrics, or empty to serve none.
+	metrics string
 }
 
 func newProduce(opts *options) *cobra.Command { return (&produceFlags{options: opts}).command() }
@@ -213,8 +220,8 @@ func (p *produceFlags) targetQueue() string {
 	return ""
 }
 
-// sampleMessage returns the body of the nth message, padded to size bytes. It has the same format as the
-// messages of the tutorial's producer.
+// sampleMessage returns the JSON body of the nth message, padded to size bytes. The body has the same
+// format as the messages of the tutorial's producer.
 func sampleMessage(n, size int) []byte {
 	message := struct {
 		ID        int    `json:"id"`

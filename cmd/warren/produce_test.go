@@ -14,6 +14,8 @@ import (
 	"warren/verify/traffic"
 )
 
+// `warren produce` sends JSON messages in the same format as the tutorial's producer, padded to the
+// requested size.
 func TestTutorialMessage(t *testing.T) {
 	for _, size := range []int{0, 10, 150, 1024, 100_000} {
 		body := sampleMessage(7, size)
@@ -23,7 +25,7 @@ func TestTutorialMessage(t *testing.T) {
 		require.Equal(t, "Cluster message #7", message["text"])
 		require.Contains(t, message, "timestamp")
 		require.Contains(t, message, "priority")
-		// The smaller sizes are less than the length of the message without padding.
+		// The sizes 0 and 10 are smaller than the message without padding, so they cannot be matched exactly.
 		if size >= 150 {
 			require.Len(t, body, size)
 		}
@@ -65,6 +67,8 @@ func TestProduceReportsAllInvalidFlags(t *testing.T) {
 	require.EqualError(t, err, "--count -1: must be at least 0\n--timeout 0s: must be greater than 0")
 }
 
+// targetQueue must return the queue that receives all messages, or "" if the flags do not determine one.
+// Without flags, the messages go to Warren's default queue, ha_queue.
 func TestProduceTargetQueue(t *testing.T) {
 	for _, test := range []struct {
 		args []string

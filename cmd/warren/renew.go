@@ -21,12 +21,16 @@ import (
 	"warren/topology/certificate"
 )
 
-// lineageVariable is set by certbot for a deploy hook. It names the directory with the new certificate.
+// certbotDirectoryVariable is the environment variable that certbot sets for a deploy hook. It names the
+// directory with the new certificate.
 const lineageVariable = "RENEWED_LINEAGE"
 
+// renewFlags contains the flags of `warren renew`.
 type renewFlags struct {
+	// certificateFile and keyFile are the paths of a new certificate and its private key.
 	certificate, key string
-	alertAfter       time.Duration
+	// alertAfter is the time after which an alert fires, unless another renewal has succeeded.
+	alertAfter time.Duration
 }
 
 func newRenew(opts *options) *cobra.Command {
@@ -77,8 +81,8 @@ hook, it finds the certificate through the ` + lineageVariable + ` environment v
 	return cmd
 }
 
-// prepare loads the stack's CA and the user's own certificate. If a new certificate was passed, it
-// validates it and stores it in the stack's configuration.
+// prepare loads the stack's CA, and the certificate that the user supplies instead of one from that CA, if
+// any. If a new certificate was passed, prepare validates it and stores it in the stack's configuration.
 func (f renewFlags) prepare(
 	cmd *cobra.Command, stack string, outputs topology.Outputs,
 ) (renew.Renewal, error) {

@@ -21,11 +21,17 @@ import (
 	"warren/topology"
 )
 
+// restoreFlags contains the flags of `warren restore`.
 type restoreFlags struct {
 	archiveFlags
+	// hosts contains replacements for the archived stack's hosts, in order. queues names the queues to restore
+	// into the running cluster, instead of restoring the whole stack.
 	hosts, queues []string
-	vhost         string
-	lost, trust   bool
+	// vhost is the virtual host of those queues.
+	vhost string
+	// lost confirms that the cluster in Pulumi's state no longer exists. trust accepts the risks of an
+	// archive, such as a missing signature, without a prompt.
+	lost, trust bool
 }
 
 func newRestore(opts *options) *cobra.Command {
@@ -328,8 +334,8 @@ func (o *options) recoverStack(cmd *cobra.Command, args []string, flags *archive
 	})
 }
 
-// recoveryKeyFile implements [backup.KeyFile]. It reads the flags on each call, because recoveryKey may
-// point them at a new key file.
+// recoveryKeyFile implements [backup.KeyFile]. It reads the flags on each call, because
+// archiveFlags.recoveryKey may create a new key file and store its path in the flags.
 type recoveryKeyFile struct{ flags *archiveFlags }
 
 func (k recoveryKeyFile) Path() string { return k.flags.keyFile() }

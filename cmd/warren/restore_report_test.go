@@ -17,6 +17,8 @@ func TestAReportHasNoTableWithoutRows(t *testing.T) {
 	assert.Equal(t, "Saved without messages: 2 queues.\n", out.String())
 }
 
+// The table lists at most 50 of the 60 queues that were restored in full. A queue with a problem must be
+// listed even though the table is already full.
 func TestReportListsEveryQueueThatWasNotRestoredInFull(t *testing.T) {
 	var counts []backup.Count
 	for range 60 {
@@ -24,6 +26,7 @@ func TestReportListsEveryQueueThatWasNotRestoredInFull(t *testing.T) {
 	}
 	counts = append(counts, backup.Count{
 		Queue: backup.Queue{QueueID: plan.QueueID{VHost: "/", Name: "retry"}, Type: plan.Classic},
+		// Of the 10 saved messages, 1 was restored, 5 were dead-lettered and 3 were discarded, so 1 is missing.
 		Saved: 10, Restored: 1, DeadLettered: 5, DeadLetteredTo: map[string]int{"work": 5}, Discarded: 3,
 		Problems: []string{"1 is missing"},
 	})

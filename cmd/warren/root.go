@@ -18,10 +18,15 @@ import (
 
 // options contains the global flags.
 type options struct {
-	stack   string
+	// stack is the name of the Pulumi stack.
+	stack string
+	// cluster selects a cluster by name, if a custom Pulumi program deploys several in one stack.
 	cluster string
+	// outputsFile is a file from which to read the stack outputs instead of from Pulumi. "-" means standard
+	// input.
 	outputs string
-	json    bool
+	// json makes commands print JSON instead of text.
+	json bool
 }
 
 // newCommand builds a subcommand.

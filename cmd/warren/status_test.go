@@ -12,6 +12,8 @@ import (
 	"warren/topology"
 )
 
+// The JSON output must report the health and the problems of a cluster with one node down. It must not
+// include the digest of the Erlang cookie.
 func TestStatusAsJSON(t *testing.T) {
 	both := []string{"rabbit@rabbit1", "rabbit@rabbit2"}
 	degraded := doctor.Status{Nodes: []doctor.NodeStatus{

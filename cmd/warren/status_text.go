@@ -52,6 +52,8 @@ func printStatus(out io.Writer, status doctor.Status, all bool) error {
 	return err
 }
 
+// countRunningSidecars returns the number of sidecars that are working. Sidecars are the monitoring and
+// keepalived containers.
 func countRunningSidecars(sidecars []doctor.SidecarStatus) int {
 	n := 0
 	for _, sidecar := range sidecars {

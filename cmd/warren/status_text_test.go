@@ -66,6 +66,8 @@ func degradedStatus() doctor.Status {
 	}
 }
 
+// A node that has just started reports zero for its uptime, memory and free disk space. The status must
+// show dashes instead.
 func TestStatusOfANodeThatHasMeasuredNothingYet(t *testing.T) {
 	status := degradedStatus()
 	status.Nodes[0].Uptime = 0
@@ -79,6 +81,7 @@ func TestStatusOfANodeThatHasMeasuredNothingYet(t *testing.T) {
 // During an outage, a total of 0 would suggest that the messages are lost.
 func TestUnknownMessageCountsAreNotShownAsZero(t *testing.T) {
 	status := degradedStatus()
+	// The message counts of these two queues are unknown. The existing quorum queue contains 12 messages.
 	status.Queues = append(status.Queues, runningQueue("silent", plan.Quorum, "rabbit@rabbit2"),
 		runningQueue("log", plan.Stream, "rabbit@rabbit2"))
 	var out bytes.Buffer
@@ -151,8 +154,8 @@ func TestEmptyDiagnosesPrintNothingIsWrong(t *testing.T) {
 	assert.Equal(t, "Nothing is wrong.\n", out.String())
 }
 
-// statusWithManyQueues returns a status with 11,000 queues. Every tenth quorum queue is missing a replica
-// and has control characters in its name.
+// statusWithManyQueues returns the status of two running nodes with 1,000 quorum queues and 10,000 classic
+// queues. Every tenth quorum queue is missing a replica and has control characters in its name.
 func statusWithManyQueues() doctor.Status {
 	status := degradedStatus()
 	nodes := status.Nodes[0].Members
@@ -186,6 +189,7 @@ func TestStatusOfManyQueuesIsReadable(t *testing.T) {
 	assert.Less(t, strings.Count(text, "\n"), 60)
 	assert.Regexp(t, `(?m)^quorum +1000 +900 +1000 +0$`, text)
 	assert.Regexp(t, `(?m)^classic +10000 +10000 +- +0$`, text)
+	// Of the 100 queues that are missing a replica, 20 are listed. Only 5 problems of each kind are printed.
 	assert.Contains(t, text, "and 80 more (use --queues to list all)")
 	assert.Contains(t, text, "FAILURE  and 95 more of this kind (too-few-replicas)")
 	assert.Contains(t, text, "WARNING  and 9995 more of this kind (not-replicated)")
@@ -223,6 +227,7 @@ func TestDiagnosesOfManyQueuesAreReadable(t *testing.T) {
 		doctor.Diagnose(doctor.Examination{Status: statusWithManyQueues(), Stack: "test"})))
 	text := out.String()
 	assert.Less(t, strings.Count(text, "\n"), 50)
+	// Only 5 of the 100 queues that are missing a replica are described individually.
 	assert.Contains(t, text, "and 95 more")
 	assert.Contains(t, text, "# Run `warren doctor --json` to see the commands for the other 95.")
 }

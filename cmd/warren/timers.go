@@ -22,10 +22,16 @@ import (
 	"warren/topology"
 )
 
+// timerFlags contains the flags of `warren timers`.
 type timerFlags struct {
+	// unitDirectory is where the systemd units are written, and backupDirectory is where the scheduled backups
+	// go. keyFile is the path of the backup key.
 	directory, backups, key string
-	keep                    int
-	noCheck, remove         bool
+	// keep is the number of backup archives to keep.
+	keep int
+	// noCheck omits the weekly backup check. remove stops the alerts about the tasks, instead of writing
+	// units.
+	noCheck, remove bool
 }
 
 func newTimers(opts *options) *cobra.Command {

@@ -34,20 +34,38 @@ var errVerificationFailed = errors.New("verification failed")
 // verifyFlags contains the flags of `warren verify`. `warren soak` shares some of them.
 type verifyFlags struct {
 	*options
-	faults   []string
-	list     bool
+	// faults contains the names given with --fault.
+	faults []string
+	// list prints the faults and workloads instead of running anything.
+	list bool
+	// duration is the duration of each fault, or of the whole schedule with --random or --overlap. 0 selects
+	// the default.
 	duration time.Duration
-	random   int
-	storage  bool
-	alerts   bool
-	seed     uint64
-	rate     float64
-	size     int
-	report   string
-	overlap  int
-	shrink   bool
+	// randomFaultCount is the number of random faults to inject in a single scenario, or 0 for one scenario
+	// per fault.
+	random int
+	// storage selects the disk faults instead of the standard ones.
+	storage bool
+	// alerts also checks that the expected alerts fire, and that none fires without a fault.
+	alerts bool
+	// seed makes random choices reproducible. 0 selects a new seed.
+	seed uint64
+	// rate is the number of messages per second on each client path. A path is a way to connect: through the
+	// load balancer, to any node, or to one particular node.
+	rate float64
+	// size is the message size in bytes.
+	size int
+	// reportDir is the directory to write the report to.
+	report string
+	// overlap is the maximum number of nodes that overlapping faults may impair at a time, or -1 for no
+	// overlapping faults.
+	overlap int
+	// shrink repeats parts of a failed --overlap run, to find the fewest faults that cause the failure.
+	shrink bool
+	// workload is the name of the client workload.
 	workload string
-	queues   int
+	// queues is the number of queues in the many-queues workload, or 0 for the default.
+	queues int
 	remoteFlags
 }
 
@@ -154,8 +172,9 @@ func (v *verifyFlags) selectWorkload() (traffic.Workload, error) {
 	return traffic.ManyQueues(queues), nil
 }
 
-// defaultFaults returns the faults to inject or list if --fault is not given. A random schedule excludes
-// the harmless faults, because the longest of them lasts ten minutes regardless of --duration.
+// defaultFaults returns the faults to inject or list if --fault is not given. With --alerts, they include
+// the harmless faults, during which no alert may fire. A random schedule excludes the harmless faults,
+// because the longest of them lasts ten minutes regardless of --duration.
 func (v *verifyFlags) defaultFaults() []fault.Fault {
 	faults := fault.Standard()
 	switch {
@@ -286,7 +305,8 @@ func (v *verifyFlags) scenarios(
 // newSeed returns a random seed that is short enough to retype.
 func newSeed() uint64 { return rand.Uint64N(1_000_000) + 1 }
 
-// rig returns a rig that generates the traffic that the flags describe.
+// newRig returns the rig for a run. A rig is the test harness through which scenarios use the cluster, and
+// this one generates the traffic that the flags describe.
 func (v *verifyFlags) rig(c *cluster.Cluster, workload traffic.Workload) scenario.ClusterRig {
 	config := traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: v.rate, Size: v.size}
 	return scenario.ClusterRig{Cluster: c, Traffic: config}.WithWorkload(workload)
@@ -361,7 +381,8 @@ func (v *verifyFlags) printFaults(out io.Writer, faults []fault.Fault) error {
 type listEntry struct {
 	Name        string `json:"name"`
 	Description string `json:"description"`
-	Promise     string `json:"promise"`
+	// Promise describes the guarantee that is checked for the fault or workload.
+	Promise string `json:"promise"`
 	// Workload is true for a workload, and false for a fault.
 	Workload bool `json:"workload,omitempty"`
 }

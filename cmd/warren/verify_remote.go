@@ -21,9 +21,11 @@ import (
 // reach through its AMQP URLs. They specify those URLs, and the shell commands that inject and heal a
 // fault.
 type remoteFlags struct {
-	urls         []string
+	urls []string
+	// injectCommand is the shell command that causes the fault, and healCommand is the one that undoes it.
 	inject, heal string
-	noFaults     bool
+	// noFaults only checks the traffic, without injecting a fault.
+	noFaults bool
 }
 
 // isRemote reports whether the flags select a remote cluster.
@@ -46,6 +48,7 @@ func (f *remoteFlags) addRemoteFlags(cmd *cobra.Command) {
 // verifyRemote runs a single scenario, which is all that is possible on a cluster that Warren did not
 // deploy.
 func (v *verifyFlags) verifyRemote(ctx context.Context, out io.Writer, workload traffic.Workload) error {
+	// The rig is the test harness that sends traffic through the cluster during the scenario.
 	rig := scenario.RemoteRig{URIs: v.urls, Rate: v.rate, Size: v.size, Workload: workload}
 	if len(rig.URIs) == 0 {
 		var err error

@@ -78,7 +78,8 @@ func TestRateMustKeepEveryQueueActive(t *testing.T) {
 		_, err := execute(t, append([]string{"verify", "--list", "--workload", "many-queues"}, args...)...)
 		return err
 	}
-	assert.NoError(t, verify("--queues", "5000"), "the default rate grows")
+	// The minimum rate is a fifth of the number of queues, which is 100 by default.
+	assert.NoError(t, verify("--queues", "5000"), "without --rate, the rate must rise to the minimum")
 	assert.NoError(t, verify("--queues", "5000", "--rate", "1000"))
 	assert.ErrorContains(t, verify("--queues", "5000", "--rate", "100"), "at least --rate 1000")
 	assert.ErrorContains(t, verify("--rate", "1"), "at least --rate 20")
@@ -112,6 +113,7 @@ func TestRandomScheduleUsesOnlyAvailableFaults(t *testing.T) {
 	})
 	require.NoError(t, err)
 	defer c.Close()
+	// An overlap of -1 is the flag's default, and disables overlapping faults.
 	v := verifyFlags{random: 20, seed: 7, overlap: -1}
 	faults, err := scenario.Select(fault.All(), []string{"leader-killed", "majorities-ring", "minority-paused"})
 	require.NoError(t, err)
@@ -176,8 +178,9 @@ func TestEngineErrorDoesNotSkipFaults(t *testing.T) {
 	assert.ErrorIs(t, err, fault.ErrAvailabilityUnknown)
 }
 
-// saveHistory saves a history with one confirmed and delivered message, and returns its path. If lost is
-// true, the history also contains a confirmed message that was never delivered.
+// saveHistory saves a history, which is the record of the publishes and deliveries in one scenario, and
+// returns the file's path. The history contains one confirmed and delivered message. If lost is true, it
+// also contains a confirmed message with the ID "gone" that was never delivered.
 func saveHistory(t *testing.T, lost bool) string {
 	t.Helper()
 	h := history.History{
@@ -217,6 +220,9 @@ func TestJudgeChecksSavedHistories(t *testing.T) {
 	assert.ErrorContains(t, err, "load history")
 }
 
+// With --no-faults or --inject, `warren verify` accepts an outputs file that contains only AMQP URLs. The
+// URL here is rejected because of its virtual host. That error shows that the file was read, and must not
+// reveal the password.
 func TestVerifyTakesAddressesFromAFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "cluster.json")
 	require.NoError(t, os.WriteFile(file, []byte(`{"amqpUrls": ["amqp://a:secret@host/shop"]}`), 0o600))

@@ -53,8 +53,8 @@ func (s *State) Post(ctx context.Context, path string, body, into any) error {
 // resource does not exist.
 func (s *State) Delete(ctx context.Context, path string) error { return s.delete(ctx, path) }
 
-// Declare creates or changes items in a safe order. They do not become part of the application, so pruning
-// leaves them alone. It does not update Actual.
+// Declare creates or changes items in an order that loses no messages. The items are not recorded as coming
+// from the definitions files, so pruning leaves them alone. Declare does not update State.Actual.
 func (s *State) Declare(ctx context.Context, items []definitions.Item) error {
 	r := &applier{state: s, desired: &definitions.Application{}, hashes: map[string]string{}}
 	for _, group := range groupInSafeOrder(createChangesFor(items), desiredItem) {
@@ -90,8 +90,8 @@ func (s *State) removeChangesFor(ids []definitions.ID) []definitions.Change {
 	return changes
 }
 
-// GlobalPrefetch returns a line for each user that has channels with a global prefetch limit, which is
-// shared by all consumers on the channel.
+// DescribeGlobalPrefetchUsers returns a line for each user that has channels with a global prefetch limit,
+// which is shared by all consumers on the channel.
 func (s *State) GlobalPrefetch(ctx context.Context) (lines []string, err error) {
 	var channels []struct {
 		User, VHost string

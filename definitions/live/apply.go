@@ -30,7 +30,8 @@ type Options struct {
 	// RestoreUsers recreates users that were deleted outside Warren, and resets passwords that were changed
 	// outside Warren.
 	RestoreUsers bool
-	// Trial validates new and changed definitions before they are applied to the cluster.
+	// Trial validates new and changed definitions on a separate, short-lived node before they are applied to
+	// the cluster.
 	Trial Trial
 }
 
@@ -50,6 +51,7 @@ type Outcome string
 
 // These are the possible outcomes.
 const (
+	// Present means that the definition already matched the files.
 	Present Outcome = "present"
 	Created Outcome = "created"
 	Updated Outcome = "updated"
@@ -82,7 +84,7 @@ func CheckPasswords(results []Result, passwords map[string]string) error {
 // already contain the new ones.
 //
 // After an error, the results describe the changes that were applied before it, and the cluster records
-// those definitions as owned.
+// those definitions as owned, which means that they were declared from files and may be pruned later.
 func (s *State) Apply(
 	ctx context.Context, desired *definitions.Application, options Options,
 ) ([]Result, error) {
@@ -130,8 +132,7 @@ func (r *applier) apply(
 	for _, id := range plan.Present {
 		r.results = append(r.results, Result{ID: id, Outcome: Present})
 	}
-	for _,
-	group := range groupInSafeOrder(slices.DeleteFunc(slices.Clone(plan.Changes), isRemoval), desiredItem) {
+	for _, group := range groupInSafeOrder(slices.DeleteFunc(slices.Clone(plan.Changes), isRemoval), desiredItem) {
 		var batch []definitions.Change
 		for _, change := range group {
 			switch {

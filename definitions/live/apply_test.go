@@ -12,7 +12,8 @@ import (
 	"warren/definitions"
 )
 
-// saveOwnedRequest is the request that updates the record of owned definitions.
+// saveOwnedRequest is the request that updates the cluster's record of owned definitions, which are the
+// definitions that Warren has declared from files.
 const saveOwnedRequest = "PUT global-parameters/" + definitions.OwnersParameter
 
 // declare declares an application on an empty cluster.
@@ -73,6 +74,7 @@ func TestAppliedChangesAreRecordedAfterAFailure(t *testing.T) {
 			return http.StatusNoContent
 		}}
 		state := b.startCluster(t, &definitions.Application{})
+		// "abc" stands for the fingerprint of the old user's password hash.
 		state.Owned = definitions.Owned{previouslyOwned: "abc"}
 		results, err := state.Apply(ctx, parse(t, file), Options{})
 		require.Error(t, err)
@@ -195,6 +197,7 @@ func TestPasswordsChangeEvenIfOtherChangesAreRefused(t *testing.T) {
 	assert.Equal(t, Updated, results[0].Outcome)
 	assert.Equal(t, []string{"PUT users/app", saveOwnedRequest}, b.changes)
 
+	// The fake broker does not record request bodies, so compute the hash again to check it.
 	id := definitions.ID{Kind: definitions.User, Name: "app"}
 	want, _ := desired.Find(id)
 	hash, algorithm := (&applier{state: state, options: options, hashes: map[string]string{}}).passwordHash(

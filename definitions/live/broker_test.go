@@ -148,6 +148,8 @@ func handleAMQP(client net.Conn) {
 	defer client.Close()
 	in := bufio.NewReader(client)
 	send := func(channel []byte, method string) {
+		// A frame consists of its type (1 for a method), the channel, the size, the payload and the end marker
+		// 0xce.
 		frame := append([]byte{1}, channel...)
 		frame = binary.BigEndian.AppendUint32(frame, uint32(len(method)))
 		_, _ = client.Write(append(append(frame, method...), 0xce))
@@ -162,6 +164,7 @@ func handleAMQP(client net.Conn) {
 		if _, err := io.ReadFull(in, head); err != nil {
 			return
 		}
+		// Read one more byte for the end marker.
 		payload := make([]byte, binary.BigEndian.Uint32(head[3:])+1)
 		if _, err := io.ReadFull(in, payload); err != nil {
 			return

@@ -244,6 +244,7 @@ func testDrift(t *testing.T, c *cluster.Cluster, file string) {
 			rabbithole.UserSettings{Password: "by hand", Tags: rabbithole.UserTags{"monitoring"}})
 	})
 	callAPI(t, c, func(api *rabbithole.Client) (*http.Response, error) { return api.DeleteUser("u2") })
+	// Declare a queue that is not in the file. Later subtests check that pruning leaves it alone.
 	callAPI(t, c, func(api *rabbithole.Client) (*http.Response, error) {
 		return api.DeclareQueue("v0", "theirs", rabbithole.QueueSettings{Durable: true})
 	})

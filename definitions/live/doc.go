@@ -1,4 +1,4 @@
-// Package live works with the definitions of a running cluster. It reads and exports them, declares an
-// application after the trial node has validated it, and prunes definitions that are no longer in the
-// application's files. Package definitions computes the differences.
+// Package live works with the definitions of a running cluster. It reads and exports them, declares the
+// contents of definitions files after validating them on a separate, short-lived node, and prunes
+// definitions that are no longer in the files. Package definitions computes the differences.
 package live

@@ -31,6 +31,8 @@ func groupInSafeOrder(
 	groups := map[[2]int][]definitions.Change{}
 	for _, change := range changes {
 		i := item(change)
+		// A rank is the position of the item's kind, followed by the item's position within that kind. Changes
+		// with the same rank form a group.
 		rank := [2]int{slices.Index(definitions.Kinds, i.Kind)}
 		_, to := boundExchanges(i)
 		switch {

@@ -25,6 +25,7 @@ func removalsOf(app *definitions.Application) []definitions.Change {
 // the exception, because it has no leader that it could lose.
 func TestQueuesWithoutALeaderAreNotAssumedEmpty(t *testing.T) {
 	for name, test := range map[string]struct {
+		// queue is the JSON response, and empty is whether the queue must be treated as empty.
 		queue string
 		empty bool
 	}{

@@ -41,8 +41,9 @@ type Cluster interface {
 
 // State contains the definitions of a cluster, as read from one node.
 type State struct {
+	// Actual contains the definitions that existed in the cluster when it was last read.
 	Actual *definitions.Application
-	// Owned is the cluster's record of earlier declarations.
+	// Owned is the cluster's record of which definitions Warren has declared from files.
 	Owned definitions.Owned
 	// Plugins lists the plugins that are enabled on the node.
 	Plugins []string
@@ -164,12 +165,12 @@ func (s *State) Export() ([]byte, error) {
 	return definitions.Render(s.Actual.Portable(s.reservedUsers(), topology.ManagedTag))
 }
 
-// maxListed is the number of names that [State.Foreign] lists. Further names are only counted.
+// maxListed is the number of names that [State.ForeignDefinitions] lists. Further names are only counted.
 const maxListed = 5
 
-// Foreign lists the cluster's definitions that are missing from the given application or differ from it,
-// and that may therefore belong to another application. The result is empty for a new cluster, and for a
-// cluster that contains only a subset of the given application.
+// ForeignDefinitions lists the cluster's definitions that are missing from the given application or differ
+// from it, and that may therefore belong to another application. The result is empty for a new cluster, and
+// for a cluster that contains only a subset of the given application.
 func (s *State) Foreign(app *definitions.Application) []string {
 	matching := map[definitions.ID]bool{{Kind: definitions.VHost, Name: "/"}: true}
 	for _, id := range definitions.Diff(app, s.Actual, s.Owned, nil).Present {

@@ -44,8 +44,9 @@ func TestReadWaitsUntilTheNodeReportsItsPlugins(t *testing.T) {
 }
 
 // An export must be valid as a definitions file even if the cluster has unusual definitions: the guest
-// user, references to a missing exchange, and a queue named "..". The migration's user must be left out.
-// The topic permission and the queue can only be declared through the import endpoint (POST definitions).
+// user, references to a missing exchange, and a queue named "..". The user that `warren migrate` creates
+// for itself must be left out. The topic permission and the queue can only be declared through the import
+// endpoint (POST definitions).
 func TestExportCanBeDeclared(t *testing.T) {
 	actual := parse(t, `
 users: [{name: guest}, {name: warren-migration}]
@@ -60,6 +61,8 @@ queues: [{name: .., arguments: {x-ha-policy: all, x-dead-letter-exchange: gone}}
 	assert.Equal(t, []string{"PUT users/guest", "POST definitions", "POST definitions"}, b.changes[:3])
 }
 
+// A definition in the cluster is foreign if the given file does not contain it, or specifies it
+// differently.
 func TestPartiallyRestoredDefinitionsAreNotForeign(t *testing.T) {
 	s := (&fakeBroker{}).startCluster(t, parse(t, "{users: [{name: app}], queues: [{name: a}]}"))
 	assert.Empty(t, s.Foreign(parse(t, "{users: [{name: app}], queues: [{name: a}, {name: b}]}")))

@@ -9,10 +9,10 @@ import (
 	"warren/definitions"
 )
 
-// The trial must send only one of the two identical queues, must leave out the unused virtual host, and
-// must not send the password. The test then simulates the rejection of the exchange, the queue and the
-// binding. Both queues must be reported, but not the binding, which fails only because its exchange was
-// rejected.
+// New definitions are validated by sending requests, called probes, to a short-lived trial node. The probes
+// must include only one of the two identical queues, and must leave out the unused virtual host and the
+// password. The test then simulates the rejection of the exchange, the queue and the binding. Both queues
+// must be reported, but not the binding, which fails only because its exchange was rejected.
 func TestTrialSendsMinimalProbesAndReportsRootCauses(t *testing.T) {
 	app, err := parse(t, `
 vhosts: [{name: v}, {name: unused}]

@@ -21,8 +21,11 @@ var ordersScript string
 
 // These are the paths of files in the service's container.
 const (
-	ordersPath    = "/usr/local/bin/orders"
-	urlPath       = "/run/amqp-url"
+	// ordersPath is the location of ordersScript.
+	ordersPath = "/usr/local/bin/orders"
+	// urlPath contains the cluster's AMQP URL.
+	urlPath = "/run/amqp-url"
+	// confirmedPath is created when the cluster has confirmed the first order. The health check tests for it.
 	confirmedPath = "/run/confirmed"
 )
 
@@ -62,9 +65,10 @@ func shop(ctx *pulumi.Context) error {
 	return nil
 }
 
-// newOrdersService declares the service that publishes orders. The service's container is attached to the
-// cluster's network. Because the container uses the cluster's URL, it only starts once the cluster is
-// ready. `pulumi up` succeeds when the cluster has confirmed the first order.
+// newOrdersService declares the service that publishes orders. reference is the name of the RabbitMQ image
+// that the service runs in. The service's container is attached to the cluster's network. Because the
+// container uses the cluster's URL, it only starts once the cluster is ready. `pulumi up` succeeds when the
+// cluster has confirmed the first order.
 func newOrdersService(
 	ctx *pulumi.Context, cluster *component.Cluster, reference string,
 ) (*docker.Container, error) {

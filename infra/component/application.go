@@ -226,10 +226,11 @@ func describeChanges(changes []definitions.Change) (lines []string) {
 	return lines
 }
 
-// declareApplication declares a resource that represents the application's definitions, and is created
-// after the resource predecessor. The resource changes whenever the definitions change, and a hook applies
-// them to the cluster before Pulumi records the change. As a result, the next deployment retries after a
-// failure, and --target skips the definitions.
+// declareApplication declares a resource that represents the application's definitions, and that is created
+// after predecessor. The resource is a stash, which is a Pulumi resource that only stores a value in the
+// state. Its value changes whenever the definitions change, and a hook applies them to the cluster before
+// Pulumi records the change. As a result, the next deployment retries after a failure, and --target skips
+// the definitions.
 func (d *deployment) declareApplication(
 	ctx *pulumi.Context, predecessor pulumi.Resource,
 ) (*pulumi.Stash, error) {
@@ -285,7 +286,7 @@ func (d *deployment) applyApplication(ctx context.Context) error {
 	return live.CheckPasswords(results, options.Passwords)
 }
 
-// awaitLoadBalancers returns a dependency that resolves once the ready dependencies have resolved and AMQP
+// awaitLoadBalancers returns a dependency that resolves once everything in ready has resolved and AMQP
 // clients can connect through every load balancer. A load balancer takes a moment to notice that a node is
 // serving.
 func (d *deployment) awaitLoadBalancers(
@@ -345,9 +346,11 @@ func (d *deployment) dial(ctx context.Context, from topology.Node, host string, 
 // use published ports, because the deployment may run on another machine and may be changing those ports.
 type nodeClient struct {
 	*deployment
+	// user and password are the credentials with which the client logs in.
 	user, password string
 	// nodes lists the nodes to query.
 	nodes  []topology.NodeOutput
+	// client sends requests to the management API of those nodes.
 	client *rabbitmq.Client
 }
 

@@ -164,6 +164,7 @@ func TestChangesAreDescribedByName(t *testing.T) {
 	}
 	const policy = "\npolicies: [{name: p, pattern: a, definition: {max-length: %d}}]"
 	actual := read("queues: [{name: old}]" + fmt.Sprintf(policy, 1))
+	// Only objects that Warren owns are removed, so mark the queue "old" as owned.
 	owned := definitions.Owned{actual.OfKind(definitions.Queue)[0].ID: ""}
 	plan := definitions.Diff(read("queues: [{name: new}]"+fmt.Sprintf(policy, 2)), actual, owned, nil)
 	assert.Equal(t, []string{

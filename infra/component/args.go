@@ -38,9 +38,10 @@ type ClusterArgs struct {
 	// receivers and a route in Alertmanager's format.
 	AlertReceivers string
 
-	// Engine is the address of the Docker engine. Set it if you give the component a Docker provider for a
-	// different engine than docker:host or DOCKER_HOST selects. NewCluster inspects this engine, and fails if
-	// Pulumi turns out to use another.
+	// Engine is the address of the Docker engine that NewCluster inspects before it deploys. By default, the
+	// address comes from the docker:host setting or from DOCKER_HOST. If you pass the component your own
+	// Docker provider, and that provider uses a different engine, set Engine to the provider's address.
+	// NewCluster fails if Pulumi turns out to deploy to an engine other than the inspected one.
 	Engine string
 	// PlainNames names the component's child resources "rabbit1" instead of "<component>-rabbit1". Only use it
 	// in a program with a single cluster, because the names of two clusters would clash.
@@ -92,8 +93,8 @@ func ParseArgs(settings map[string]string, encrypted func(key string) bool) *Clu
 	return a
 }
 
-// resolve validates the arguments and returns the cluster that they describe. Certificates must be valid at
-// the time now. The error lists all problems at once.
+// resolve validates the arguments and returns the cluster that they describe. now is the time at which the
+// certificates must be valid. The error lists all problems at once.
 func (a *ClusterArgs) resolve(now time.Time) (*topology.Cluster, error) {
 	settings := a.Settings
 	if !a.Development {

@@ -26,16 +26,20 @@ func TestTwoClustersInOneProgram(t *testing.T) {
 	assert.ElementsMatch(t, []string{"orders-network", "payments-network"},
 		mapKeys(r.OfType(pulumitest.Network)))
 	containers := r.OfType(pulumitest.Container)
+	// Each cluster has ten containers: three nodes, their three join jobs, HAProxy, its config job, the
+	// reconcile job and the trial node.
 	assert.Len(t, containers, 2*10)
 	assert.Equal(t, "warren-warren-test-orders-rabbit1",
 		containers["orders-rabbit1"].Inputs["name"].StringValue())
 	assert.Equal(t, []string{"make-way-for-payments-rabbit1"}, containers["payments-rabbit1"].BeforeCreate)
 }
 
-// Renaming a deployed cluster is refused. The new name would create new volumes, and Pulumi would delete
+// Renaming a deployed cluster is refused. Under the new name, Pulumi would create new volumes and delete
 // the old volumes with all their messages.
 func TestClustersKeepTheirNames(t *testing.T) {
 	deploy := func(name string) error {
+		// The engine has the volumes of a cluster named "test". Their owner label matches the owner that is
+		// stored in the Pulumi state below, so they belong to the cluster that is being deployed.
 		docker := &enginetest.Fake{Volumes: 3, VolumeLabels: map[string]string{topology.LabelOwner: "this state"}}
 		return pulumi.RunErr(func(ctx *pulumi.Context) error {
 			_, err := newCluster(ctx, "orders", ClusterArgs{Name: name}, docker)
@@ -46,8 +50,8 @@ func TestClustersKeepTheirNames(t *testing.T) {
 	assert.ErrorContains(t, deploy("renamed"), "this cluster was deployed under the name test")
 }
 
-// Pulumi does not notice that a container was removed. The missing container must therefore get a new
-// generation label, which makes Pulumi recreate it.
+// Pulumi does not notice that a container was removed. The missing container must therefore get a new value
+// for its generation label, a label whose only purpose is to make Pulumi recreate the container.
 func TestAMissingContainerIsRecreated(t *testing.T) {
 	docker := deployedEngine()
 	// Remove the container of rabbit3.
@@ -87,6 +91,7 @@ func TestNothingIsDeclaredOnAnEngineThatWasNotInspected(t *testing.T) {
 	err := deploy(&enginetest.Fake{PulumiUsesOtherEngine: true})
 	require.ErrorContains(t, err, "the component's engine argument")
 	require.ErrorContains(t, err, "WARREN_LOST=1")
+	// The inspected engine has volumes that another Pulumi state owns.
 	leftovers := map[string]string{topology.LabelOwner: "4567"}
 	assert.ErrorContains(t,
 		deploy(&enginetest.Fake{PulumiUsesOtherEngine: true, Volumes: 3, VolumeLabels: leftovers}),

@@ -159,8 +159,9 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 		monitorDependencies = slices.Concat(monitorDependencies, m.ready)
 	}
 
-	// This resource depends on all the others. As long as it is protected, Pulumi therefore deletes nothing,
-	// and any resource that depends on the component waits until the cluster is ready.
+	// The protect resource is a stash, which only stores a value in the state, and it depends on all the other
+	// resources. As long as it is protected, Pulumi therefore deletes nothing. It also makes any resource that
+	// depends on the component wait until the cluster is ready.
 	protect, err := pulumi.NewStash(ctx, d.name(topology.ProtectResource),
 		&pulumi.StashArgs{Input: pulumi.Bool(true)},
 		pulumi.Parent(c), pulumi.Protect(d.Topology.Protected), after(ready...))

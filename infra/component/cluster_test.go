@@ -149,6 +149,8 @@ func TestStoppedContainersAreReplacedByTheProgramNotByTheProvider(t *testing.T) 
 
 // A node whose container is created while the stack already has data must never form a new cluster.
 func TestNodesAddedToAStackWithDataCannotFormANewCluster(t *testing.T) {
+	// possibleFounders returns the nodes that would be allowed to form a new cluster, in a stack of count
+	// nodes.
 	possibleFounders := func(docker *enginetest.Fake, count int) (founders []string) {
 		config := topology.Config{Nodes: topology.NodesConfig{Count: count}}
 		for name, c := range declare(t, docker, config).OfType(pulumitest.Container) {
@@ -189,8 +191,11 @@ func TestNoInputRevealsASecret(t *testing.T) {
 			assert.NotContainsf(t, fmt.Sprint(pulumitest.Plain(value)), "s3cret", "%s of %s", key, res.Name)
 		}
 	}
+	// The 17 files with secrets are the Erlang cookie on the three nodes and the trial node (4), on the join
+	// jobs (3) and on the reconcile job (1), haproxy.cfg (1), and two configuration files on each node and on
+	// the trial node (2*4).
 	assert.Equal(t, 4+3+1+1+2*4, uploaded,
-		"expected the cookies of nodes, trial node and jobs, haproxy.cfg, and the nodes' configuration files")
+		"wrong number of uploaded files that contain a secret")
 }
 
 func TestUploads(t *testing.T) {
@@ -225,7 +230,7 @@ func TestUploads(t *testing.T) {
 		for _, upload := range pulumitest.Array(r.OfType(pulumitest.Container)[name].Inputs["uploads"]) {
 			if u := upload.ObjectValue(); u["file"].StringValue() == topology.AgentPath {
 				assert.Equal(t, testAgent.Source, u["source"].StringValue())
-				assert.False(t, u["content"].HasValue(), "the binary would be in Pulumi's state")
+				assert.False(t, u["content"].HasValue(), "the agent binary must not be stored in Pulumi's state")
 			}
 		}
 	}

@@ -29,15 +29,18 @@ type deployment struct {
 	// component is the name of the Pulumi component, and cluster is the component itself.
 	component string
 	cluster   *Cluster
+	// args and opts are the arguments and resource options that were passed to NewCluster.
 	args      ClusterArgs
 	opts      []pulumi.ResourceOption
-	// connect, agent and testImage are engine.ConnectAll, agentbinary.Get and tempnode.SelfTest, except
-	// in tests.
+	// connect connects to the Docker engines, agent provides the agent binary, and testImage runs the
+	// self-test of the RabbitMQ image. They are engine.ConnectAll, agentbinary.Get and tempnode.SelfTest,
+	// except in tests.
 	connect   func(cluster *topology.Cluster, setting func(name string) string) (engine.Group, error)
 	agent     func(ctx context.Context, dir, machine string) (agentbinary.Binary, error)
 	testImage preflight.ImageTester
 
-	// Topology and app are parsed from the arguments.
+	// Topology describes the cluster, and app contains the application's definitions. Both are parsed from the
+	// arguments.
 	Topology *topology.Cluster
 	app      *definitions.Application
 	// ruleFiles contains the contents of the operator's Prometheus rule files.
@@ -57,10 +60,14 @@ type deployment struct {
 
 	// Owner identifies the Pulumi state. It is a label on all the cluster's Docker objects.
 	Owner   string
+	// Secrets contains the configured or generated passwords and the Erlang cookie.
 	Secrets topology.Secrets
+	// TLS contains the cluster's certificates and their keys.
 	TLS     certificates
-	// stashes lists the resources that store the owner, the secrets and the CA in the state.
+	// stashes lists the resources that store the owner, the secrets and the CA. A stash is a Pulumi resource
+	// that only stores a value in the state.
 	stashes []pulumi.Resource
+	// outputs contains the stack outputs that this deployment exports.
 	outputs topology.Outputs
 	// protectIdentity is a resource option that refuses to replace the owner, the secrets, or the component
 	// with its outputs.
@@ -68,13 +75,14 @@ type deployment struct {
 
 	// Agents maps the name of each host to the agent binary for its architecture.
 	Agents map[string]agentbinary.Binary
-	// These are the contents of files that are uploaded to containers.
+	// These are the contents of files that are uploaded to containers: the definitions that a node boots with,
+	// the definitions of the administrator user, and Alertmanager's configuration.
 	bootDefinitions, administratorDefinitions, alertmanagerConf string
 
 	// changes describes the changes to the application's definitions, in human-readable form.
 	changes []string
-	// trialItems lists the definitions that the trial node validates before any node is changed. They may refer
-	// to the definitions in trialContext.
+	// trialItems lists the definitions that are validated on a trial node, a short-lived node outside the
+	// cluster, before any real node is changed. They may refer to the definitions in trialContext.
 	trialItems   []definitions.Item
 	trialContext []*definitions.Application
 	// prune is true if the deployment removes definitions that are no longer in the files.
@@ -82,7 +90,7 @@ type deployment struct {
 	// reconciled resolves when the cluster has exactly the desired nodes and is serving clients.
 	reconciled pulumi.IDOutput
 
-	// waitCtx is canceled when the deployment fails.
+	// waitCtx is the context of all waits for containers. cancelWaits cancels it when the deployment fails.
 	waitCtx     context.Context
 	cancelWaits context.CancelFunc
 	// trialOnce runs the trial node at most once per deployment, and trialErr is the result.

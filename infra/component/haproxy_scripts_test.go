@@ -82,7 +82,8 @@ func (s sandbox) start(script string) *exec.Cmd {
 	return cmd
 }
 
-// runConfigJob runs the config job with a configuration, and returns the job's error.
+// runConfigJob runs the config job, which passes the configuration conf to HAProxy through the shared
+// volume. It returns the job's error.
 func (s sandbox) runConfigJob(conf string) error {
 	s.t.Helper()
 	require.NoError(s.t, os.WriteFile(filepath.Join(s.dir, "etc/haproxy.cfg"), []byte(conf), 0o600))

@@ -22,13 +22,15 @@ type dockerHost struct {
 	// resourceOpts and componentOpts are the options for the host's resources and components. While the host
 	// is unreachable, they make Pulumi leave the resources unchanged.
 	resourceOpts, componentOpts []pulumi.ResourceOption
+	// network is the stack's Docker network on this host.
 	network                     *docker.Network
 	// host is the name of the host, and engine is its client. unreachable is true if the engine does not
 	// respond.
 	host        string
 	engine      *engine.Client
 	unreachable bool
-	// trial is the container of the trial node. It is nil if the host has no node.
+	// trial is the container of the trial node, which boots new settings before the real nodes get them. It is
+	// nil if the host has no node.
 	trial *docker.Container
 	// image is the ID of the RabbitMQ image.
 	image pulumi.StringInput
@@ -160,12 +162,12 @@ func (h *dockerHost) newNetwork(ctx *pulumi.Context, name string) (*docker.Netwo
 	if err != nil {
 		return nil, err
 	}
-	// The dependency on the stashes makes Pulumi delete them last, so that an interrupted destroy can be
-	// resumed.
+	// The stashes store the stack's owner and secrets in the state. Depending on them makes Pulumi delete them
+	// last, so that an interrupted destroy can be resumed.
 	opts := append(slices.Clip(h.resourceOpts), noReplace, pulumi.DependsOn(h.stashes), ignoreNetworkDefaults)
-	// A lost network is replaced by changing its labels. The new network has a different ID, so Pulumi can
-	// delete the old network afterwards. A network that is not lost has no renewal token, and its labels are
-	// ignored.
+	// renewal is a new label value that forces Pulumi to replace a lost network. The new network has a
+	// different ID, so Pulumi can delete the old network afterwards. If the network is not lost, renewal is
+	// empty and the labels are ignored.
 	if renewal == "" {
 		opts = append(opts, ignoreLabels)
 	}

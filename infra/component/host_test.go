@@ -111,6 +111,8 @@ func TestNodesOnOtherHostsAreReachedOverTLS(t *testing.T) {
 	}
 	for _, upload := range pulumitest.Array(containers["rabbit2-join"].Inputs["uploads"]) {
 		if fields := upload.ObjectValue(); fields["file"].StringValue() == topology.UploadedReachPath {
+			// The file tells the job which containers are on its own host, and the offset of the TLS ports with
+			// which it reaches the others.
 			assert.JSONEq(t, `{"near": ["haproxy", "rabbit2"], "tlsPortOffset": 100}`, fields["content"].StringValue())
 		}
 	}
@@ -151,6 +153,7 @@ func assertUnchanged(t *testing.T, host string, want map[string]bool, nodes ...p
 	r := declareWithState(t, cluster, enginesFor(cluster, &enginetest.Fake{}), live)
 	unchanged := map[string]bool{}
 	for _, res := range r.Resources {
+		// A resource is left unchanged if it has the option IgnoreChanges("*").
 		unchanged[res.Name] = len(res.IgnoreChanges) > 0 && res.IgnoreChanges[len(res.IgnoreChanges)-1] == "*"
 	}
 	for name, wantUnchanged := range want {
@@ -160,8 +163,8 @@ func assertUnchanged(t *testing.T, host string, want map[string]bool, nodes ...p
 }
 
 // Resources on an unreachable host are left unchanged. A node that is down on a reachable host may be
-// changed, so that it is brought back. A serving node is not excluded here either, because whether it may
-// be replaced is only decided when Pulumi is about to replace it.
+// changed, so that it is brought back. A serving node is not marked as unchanged either, because the
+// decision whether it may be replaced is only made when Pulumi is about to replace it.
 func TestResourcesOnAnUnreachableHostAreLeftUnchanged(t *testing.T) {
 	assertUnchanged(t, "h3", map[string]bool{
 		"rabbit1": false, "rabbit1-data": false, "rabbit1-join": false, // This node is serving.

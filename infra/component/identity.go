@@ -10,9 +10,10 @@ import (
 	"warren/topology"
 )
 
-// loadIdentity sets the cluster's owner and secrets. They are generated randomly in the first deployment
-// and then stored in the stack's state, so they do not change with the passphrase, the directory or the
-// configuration. Secrets in the arguments override those in the state.
+// loadIdentity sets the cluster's secrets and its owner, which is the label value that ties Docker objects
+// to this Pulumi state. They are generated randomly in the first deployment and then stored in the stack's
+// state, so they do not change with the passphrase, the directory or the configuration. Secrets in the
+// arguments override those in the state.
 func (d *deployment) loadIdentity(ctx *pulumi.Context) error {
 	// rand.Text returns 128 random bits as letters and digits, which need no quoting in any file or URL.
 	owner, err := d.stash(ctx, topology.OwnerResource, pulumi.String(rand.Text()), d.protectIdentity)

@@ -11,8 +11,8 @@ import (
 	"warren/topology"
 )
 
-// deployedEngine returns a fake engine that runs a cluster with the Erlang cookie COOKIE and the owner
-// 0123.
+// deployedEngine returns a fake engine that runs a cluster with the Erlang cookie COOKIE. Its containers
+// and volumes have the owner label 0123, which identifies the Pulumi state that created them.
 func deployedEngine() *enginetest.Fake {
 	const cookie, owner = "COOKIE", "0123"
 	docker := &enginetest.Fake{
@@ -40,8 +40,8 @@ func previousOutputs() map[string]any {
 	}
 }
 
-// previousStashes returns the owner and secrets that the deployment of the cluster on deployedEngine stored
-// in the state.
+// previousStashes returns the owner and the secrets of the cluster on deployedEngine, as the previous
+// deployment stored them. A stash is a Pulumi resource that only stores a value in the state.
 func previousStashes() map[string]any {
 	return map[string]any{"owner": "0123", "secrets": map[string]any{
 		"adminPassword": "admin's", "statsPassword": "stats'", "erlangCookie": "COOKIE",

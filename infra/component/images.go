@@ -25,6 +25,7 @@ func (h *dockerHost) newImage(
 	opts = slices.Clip(opts)
 	remote := &docker.RemoteImageArgs{Name: pulumi.String(reference), KeepLocally: pulumi.Bool(true)}
 	renewalOption := pulumi.IgnoreChanges([]string{"triggers"})
+	// If the image is missing from the engine, a new trigger value makes Pulumi pull it again.
 	if renewal := h.Live.ImageRenewal(h.host, reference); renewal != "" {
 		remote.Triggers = pulumi.StringMap{"renewed": pulumi.String(renewal)}
 		renewalOption = pulumi.Composite()
@@ -62,7 +63,8 @@ func (h *dockerHost) newImage(
 	}).(pulumi.StringOutput), nil
 }
 
-// pinName returns the name of the stash that pins the ID of an image.
+// pinName returns the name of the resource that pins the ID of an image. That resource is a stash, which
+// only stores a value in the state.
 func pinName(image, reference string) string { return image + "@" + reference }
 
 // nodeImageName returns the resource name of the RabbitMQ image on a host.

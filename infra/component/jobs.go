@@ -13,7 +13,7 @@ import (
 // A job is a container that does its work and exits. The exited container is the Pulumi resource. A job has
 // no restart policy, so it only runs during a deployment, and an operator's manual changes remain until
 // then. It runs again when Pulumi replaces it, either because its inputs have changed or because package
-// preflight has given it a new generation.
+// preflight has changed its generation, a label that exists only to force a replacement.
 
 // newJoinJob declares the job that makes a node a member of the cluster, with its replicas online. The job
 // also installs the node's certificates and the administrator user, so these can change without a restart

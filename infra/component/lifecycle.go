@@ -19,9 +19,9 @@ import (
 )
 
 // Warren itself stops the containers that are being replaced, and waits for new containers to become ready.
-// Pulumi's Docker provider only creates and removes them. The provider version that Pulumi downloads fails
-// when it stops a container that no longer exists, waits for at most 20 minutes, and cannot explain why a
-// wait failed.
+// Pulumi's Docker provider only creates and removes them. The reason is that the released provider has
+// three limitations: it fails when it stops a container that no longer exists, it waits for at most 20
+// minutes, and it cannot explain why a wait failed.
 
 const (
 	// pollInterval is the time between two checks of a container's health.

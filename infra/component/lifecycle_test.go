@@ -19,6 +19,7 @@ import (
 )
 
 func TestRemoveContainer(t *testing.T) {
+	// remove tries to remove a container that has the given owner label, on behalf of the Pulumi state "us".
 	remove := func(owner string) (*enginetest.Fake, error) {
 		docker := &enginetest.Fake{States: []enginetest.State{{Labels: map[string]string{
 			topology.LabelStack: "dev", topology.LabelOwner: owner,
@@ -58,7 +59,8 @@ func TestAwaitGoal(t *testing.T) {
 		runtime time.Duration
 		// states lists the results of successive inspections of a container.
 		states states
-		// status is the content of the job's status file.
+		// status is the content of the job's status file. wantErr is part of the expected error, or empty if the
+		// goal must be reached.
 		status, wantErr string
 	}{
 		"a job succeeds":          {job, time.Minute, states{done}, "", ""},

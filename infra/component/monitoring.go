@@ -27,6 +27,7 @@ type Monitoring struct {
 	Alertmanager *docker.Container
 	Grafana      *docker.Container
 
+	// monitor describes the monitoring of this host in the topology.
 	monitor topology.Monitor
 	// ready resolves when all the containers accept connections.
 	ready []pulumi.ResourceArrayOutput
@@ -195,17 +196,21 @@ func authorityFile(h *dockerHost) docker.ContainerUploadArray {
 
 // monitoringService contains the properties in which Prometheus, Alertmanager and Grafana differ.
 type monitoringService struct {
+	// name is the service's host name, role is the value of its role label, and image is its image reference.
 	name, role, image string
 	// user is the user that the container runs as. The default is nobodyUser.
 	user   string
+	// memory is the container's memory limit in bytes.
 	memory int64
 	// dataDir is the directory in which the service stores its data.
 	dataDir string
 	// containerPort and hostPort are the service's port inside the container and on the host.
 	containerPort, hostPort int
+	// extraPorts lists further ports to publish.
 	extraPorts              docker.ContainerPortArray
 	// command and environment may be empty, in which case the image's defaults apply.
 	command, environment []string
+	// uploads lists the files that are copied into the container.
 	uploads              docker.ContainerUploadArray
 }
 
@@ -231,6 +236,7 @@ func (s monitoringService) declare(
 		Image:       image,
 		Hostname:    pulumi.String(s.name),
 		User:        pulumi.String(cmp.Or(s.user, nobodyUser)),
+		// The first word of the command is the entry point, and the remaining words are its arguments.
 		Entrypoints: pulumi.ToStringArray(s.command[:min(1, len(s.command))]),
 		Command:     pulumi.ToStringArray(s.command[min(1, len(s.command)):]),
 		Envs:        environment(s.environment...),

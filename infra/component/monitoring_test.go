@@ -52,6 +52,7 @@ func TestGrafanaIsDeployedIfItsImageIsConfigured(t *testing.T) {
 	assert.Equal(t, "warren-test-grafana", c.Inputs["name"].StringValue())
 	assert.Empty(t, pulumitest.Array(c.Inputs["entrypoints"]), "the image's entry point must be used")
 	assert.Contains(t, c.DependsOn, "reconcile")
+	// "s3cret-s" is the statistics password that declare gives the stack. It protects the monitoring pages.
 	assert.NotContains(t, fmt.Sprint(pulumitest.Plain(c.Inputs["envs"])), "s3cret-s")
 	for _, upload := range pulumitest.Array(c.Inputs["uploads"]) {
 		content := upload.ObjectValue()["content"]

@@ -114,9 +114,10 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 	})
 }
 
-// removeOldContainer prepares a node for a new container. It boots the new settings on the trial node, waits
-// until the planner allows the node to stop, and then stops the node gracefully and removes its container.
-// During a preview, it only checks that the planner does not refuse the replacement.
+// removeOldContainer prepares a node for a new container. It first tests the new settings on the trial
+// node, a short-lived node outside the cluster. It then waits until the planner allows the node to stop,
+// stops the node gracefully, and removes its container. During a preview, it only checks that the planner
+// does not refuse the replacement.
 func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Context) error {
 	cluster := a.Topology
 	if err := a.Live.CheckReplace(cluster, a.node); err != nil {
@@ -274,8 +275,9 @@ func (a nodeArgs) placeData(ctx *pulumi.Context, n *Node) error {
 	return nil
 }
 
-// desiredAtStart returns the desired state for the agent that runs a node. It only lists the seeds and the
-// node itself, so that adding or removing other nodes does not replace the node's container.
+// desiredAtStart returns the desired state for the agent that runs a node. It only lists the node itself
+// and the seeds, which are the nodes that new nodes contact to find the cluster. Adding or removing other
+// nodes therefore does not replace the node's container.
 func desiredAtStart(cluster *topology.Cluster, node topology.Node, hadData bool) plan.Desired {
 	desired := plan.Desired{
 		Scope: plan.ScopeStart, Self: plan.NodeName(node.NodeName()), Series: cluster.Series, StackHadData: hadData,

@@ -20,9 +20,9 @@ func fullConfig() topology.Config {
 	return config
 }
 
-// Warren stops containers and waits for them itself. The provider version that Pulumi downloads fails when
-// it stops a container that no longer exists, waits for at most 20 minutes, and mistakes the engine's
-// defaults for changes.
+// Warren itself stops containers and waits for them, because of limitations of the released Docker
+// provider. That provider fails when it stops a container that no longer exists, waits for at most 20
+// minutes, and mistakes the engine's defaults for changes.
 func TestTheProviderOnlyCreatesAndRemoves(t *testing.T) {
 	roles := map[string]bool{}
 	for name, c := range declare(t, &enginetest.Fake{}, fullConfig()).OfType(pulumitest.Container) {
@@ -33,6 +33,7 @@ func TestTheProviderOnlyCreatesAndRemoves(t *testing.T) {
 		assert.Subset(t, c.IgnoreChanges, []string{"logOpts", "ulimits", "dns", "runtime", "shmSize", "ports"},
 			name)
 	}
+	// Make sure that the loop has covered a container of each of the ten roles.
 	assert.Len(t, roles, 10)
 }
 

@@ -15,9 +15,10 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// newTrial declares the trial node of a host, or returns nil if the host has no node. The trial node is a
-// container like that of the host's first node, but without peers, network or data. Pulumi replaces it
-// whenever that node's settings change. It is only started when a node is about to be replaced.
+// newTrial declares the trial node of a host, or returns nil if the host has no node. The trial node tests
+// new settings before they reach the cluster. Its container is configured like the host's first node, but
+// has no peers, network or data. Pulumi replaces it whenever that node's settings change. It is only
+// started when a node is about to be replaced.
 func (h *dockerHost) newTrial(ctx *pulumi.Context, name string) (*docker.Container, error) {
 	i := slices.IndexFunc(h.Topology.Nodes, func(n topology.Node) bool { return n.Host == h.host })
 	if i < 0 {

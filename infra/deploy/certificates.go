@@ -29,6 +29,7 @@ func (s *Stack) Authority(ctx context.Context) (*certificate.Authority, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The CA is stored in a stash, which is a Pulumi resource that only holds a value in the state.
 	for _, stash := range st.ofType(stashType) {
 		if !strings.HasSuffix(stash.text("urn"), "::"+topology.AuthorityResource) {
 			continue

@@ -32,12 +32,14 @@ var templates embed.FS
 
 // Choices describes a new stack. The zero value is three nodes on one machine, using the official images.
 type Choices struct {
+	// Image and HAProxyImage are the images of the nodes and of the load balancer.
 	Image, HAProxyImage string
 	// Hosts lists one Docker engine for each node, such as ssh://root@192.0.2.1. An engine is followed by
 	// "=ADDRESS" if clients and other hosts reach the host at a different address.
 	Hosts []string
-	// TLS is required by default on several hosts, and off on one machine.
+	// TLS is the TLS mode. The default is "required" on several hosts, and "off" on one machine.
 	TLS        topology.TLS
+	// Monitoring enables Prometheus and Alertmanager.
 	Monitoring bool
 	// Backend is where Pulumi stores the state. The default is PULUMI_BACKEND_URL, or else a directory below
 	// the user's home directory.

@@ -148,6 +148,7 @@ func TestSchemasAcceptTheProjectFiles(t *testing.T) {
 			assert.NoError(t, validate(schema, text), file)
 			misspelt := strings.NewReplacer("warren:nodes", "warren:node", "pattern", "patern").Replace(string(text))
 			assert.Error(t, validate(schema, []byte(misspelt)), file)
+			// Only the generated files, which are in dir, refer to their schema.
 			assert.Equal(t, strings.HasPrefix(file, dir), bytes.Contains(text, []byte("$schema=.warren/"+schema)))
 		}
 	}

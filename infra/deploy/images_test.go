@@ -50,6 +50,8 @@ func TestImagesOfAStack(t *testing.T) {
 }
 
 func TestImagesIncludeTheMonitoringImages(t *testing.T) {
+	// monitored lists the images that are built for a stack with monitoring. The first two are needed by every
+	// stack.
 	monitored := []string{"rabbitmq:4.3", "haproxy:3.2", "prometheus:3.5", "alertmanager:0.33"}
 	for name, tc := range map[string]struct {
 		file  string
@@ -58,6 +60,7 @@ func TestImagesIncludeTheMonitoringImages(t *testing.T) {
 	}{
 		"enabled in the file": {"config:\n  warren:monitoring: true\n", nil, monitored},
 		"with settings":       {"config:\n  warren:monitoring:\n    retention: 1d\n", nil, monitored},
+		// A third-party Prometheus image is not built, so it is missing from the expected list.
 		"with an image": {"config:\n  warren:monitoring:\n    prometheusImage: prom/prometheus\n", nil,
 			append(monitored[:2:2], monitored[3])},
 		"enabled by a flag": {"", []string{"warren:monitoring=true"}, monitored},

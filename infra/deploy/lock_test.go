@@ -47,6 +47,7 @@ func startProcess(t *testing.T, name string) int {
 func TestStaleLockIsRemoved(t *testing.T) {
 	host, err := os.Hostname()
 	require.NoError(t, err)
+	// The killed process remains a zombie, because the test only waits for it during cleanup.
 	zombie := startProcess(t, "pulumi")
 	require.NoError(t, syscall.Kill(zombie, syscall.SIGKILL))
 	require.Eventually(t, func() bool { return !isPulumiRunning(t.Context(), zombie) }, time.Minute,

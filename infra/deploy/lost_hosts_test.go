@@ -119,8 +119,8 @@ func startEngine(t *testing.T, status int) string {
 	return "unix://" + filepath.Join(dir, "s")
 }
 
-// A host that is up must stay in the state. Otherwise its node would keep running, and the data that exists
-// only there would be forgotten.
+// A host that may still be up must stay in the state. Otherwise its node would keep running, and the data
+// that exists only there would be forgotten.
 func TestAHostThatMayBeUpStaysInTheState(t *testing.T) {
 	healthy := startEngine(t, http.StatusOK)
 	forbidden := startEngine(t, http.StatusForbidden)

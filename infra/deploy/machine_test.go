@@ -13,14 +13,15 @@ import (
 	"warren/topology"
 )
 
-// singleEngineState is the state of a stack on one engine.
+// singleEngineState is the state of a stack on one engine. Its owner is 0123, which is the value of the
+// warren.owner label on the volumes that belong to this state.
 const singleEngineState = `{"version": 3, "deployment": {"manifest": {}, "resources": [
 	{"urn": "urn:pulumi:dev::warren::pulumi:index:Stash::owner", "type": "pulumi:index:Stash",
 		"outputs": {"output": "0123"}},
 	{"urn": "urn:pulumi:dev::warren::N$c::data", "type": "docker:index/volume:Volume", "outputs": {"name": "data1"}}]}}`
 
-// startEngineWithVolumes starts a fake Docker engine that has the volumes and no containers, and returns
-// its address.
+// startEngineWithVolumes starts a fake Docker engine that has no containers, and returns its address.
+// volumes lists the engine's volumes, as JSON objects separated by commas.
 func startEngineWithVolumes(t *testing.T, volumes string) string {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -41,6 +42,7 @@ func startEngineWithVolumes(t *testing.T, volumes string) string {
 func TestAStackOnAnotherMachineIsLeftAlone(t *testing.T) {
 	const volume = `{"Name": "warren-dev-rabbit1-data", "Labels": {"warren.owner": "%s"}}`
 	for name, c := range map[string]struct {
+		// volumes is the JSON of the engine's volumes, and lost is the --lost flag.
 		volumes string
 		lost    bool
 		wantErr string

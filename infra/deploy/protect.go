@@ -13,6 +13,7 @@ import (
 
 // ProtectedError is returned by an attempt to destroy a protected stack.
 type ProtectedError struct {
+	// Stack is the name of the stack.
 	Stack string
 	// AtStake describes what would be lost. A caller that can count the messages may replace it with a more
 	// precise description.

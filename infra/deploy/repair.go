@@ -85,7 +85,8 @@ func (st state) pendingCreates(resourceType string) (names []string) {
 	return names
 }
 
-// isOrphan reports whether a Docker object is missing from the state, although no other state owns it.
+// isOrphan reports whether a Docker object is missing from this Pulumi state and does not belong to another
+// state either.
 func (st state) isOrphan(id string, labels map[string]string) bool {
 	known := slices.ContainsFunc(st.resources(), func(r object) bool { return r.text("id") == id })
 	return !known && !preflight.IsForeign(labels, st.lastDeployment().Owner)

@@ -55,7 +55,8 @@ type fakeEngine struct {
 	owner string
 	// status is the status of all containers.
 	status string
-	// events records the requests to stop or remove an object, such as "stopped c" or "container c".
+	// events records the requests to stop or remove an object. "stopped c" means that container c was stopped.
+	// "container c" and "network n" mean that these objects were removed.
 	events []string
 }
 

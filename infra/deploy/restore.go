@@ -36,13 +36,15 @@ type RestoreTarget struct {
 	cluster *topology.Cluster
 	engines engine.Group
 
-	// IsFilled sets these fields. resuming is true if an earlier, unfinished restore left its record.
+	// IsFilled sets these fields. volumes lists the node volumes that already exist. resuming is true if an
+	// earlier, unfinished restore left a record, which is then in record.
 	volumes  []nodeVolume
 	record   restoreRecord
 	resuming bool
 
-	// Prepare sets these fields. recovering is true if the caller named nodes whose volumes are to be
-	// replaced.
+	// Prepare sets these fields. savedState is the Pulumi state in the archive, and secrets maps the paths of
+	// encrypted settings to their values in the archive. recovering is true if the caller named nodes whose
+	// volumes are to be replaced.
 	archiveID  string
 	savedState state
 	secrets    map[string]string
@@ -108,8 +110,8 @@ func (t *RestoreTarget) Connect(ctx context.Context) (*topology.Cluster, engine.
 	return cluster, engines, nil
 }
 
-// IsFilled reports whether an earlier run filled the volumes of these nodes from the same archive, and the
-// volumes can still be deployed.
+// IsFilled reports whether an earlier run has already filled the volumes of these nodes with data from the
+// same archive, and whether nodes can still be deployed on those volumes.
 func (t *RestoreTarget) IsFilled(ctx context.Context, archiveID string, nodes []string) (bool, error) {
 	var err error
 	t.volumes, err = t.stack.nodeVolumes(ctx, t.engines)
@@ -199,8 +201,8 @@ func (t *RestoreTarget) Rollback(ctx context.Context) error {
 }
 
 // Commit imports the archive's secrets and CA into a new Pulumi state, and records that the volumes are
-// filled. If no node has been deployed on the volumes by the time deployBy, the next run fills them again.
-// checkpoint is the caller's progress, which Deploy returns. It must be JSON.
+// filled. deployBy is a deadline. If no node has been deployed on the volumes by then, the next run fills
+// them again. checkpoint is the caller's own progress as JSON, which Deploy later returns.
 func (t *RestoreTarget) Commit(ctx context.Context, deployBy time.Time, checkpoint []byte) error {
 	if err := t.stack.importIdentity(ctx, t.savedState, t.secrets); err != nil {
 		return err
@@ -306,6 +308,7 @@ func (s *Stack) checkHosts(ctx context.Context) error {
 
 // nodeVolume describes the volume of a node.
 type nodeVolume struct {
+	// node is the name of the node that the volume belongs to.
 	node string
 	// engine is the address of the Docker engine that has the volume.
 	engine string

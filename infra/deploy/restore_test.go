@@ -7,6 +7,9 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
+// A restore fills the nodes' volumes from an archive and then deploys nodes on them. A resumed restore may
+// reuse the filled volumes only until the deadline DeployBy, unless nodes have already been deployed on
+// them.
 func TestVolumesThatWereFilledLongAgoAreFilledAgain(t *testing.T) {
 	now := time.Now()
 	nodes := []string{"rabbit1"}

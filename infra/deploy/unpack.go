@@ -50,6 +50,7 @@ type UnpackPlan struct {
 	// even for a signed archive, because every administrator of the cluster can sign an archive.
 	RunsCommands bool
 
+	// contents maps each name in Files to the content that will be written.
 	contents map[string][]byte
 }
 
@@ -273,8 +274,8 @@ var (
 	settingKey = regexp.MustCompile(`^(?:([A-Za-z0-9_.][A-Za-z0-9_.-]*):)?([A-Za-z][A-Za-z0-9]*)$`)
 	// builtImage matches the images that images/build creates.
 	builtImage = regexp.MustCompile(`^` + topology.ImagePrefix + `[a-z]+:[0-9][0-9.]*$`)
-	// riskySettings add code to the containers, write to the host, or make the engine connect to other
-	// machines.
+	// riskySettings lists the settings that add code to the containers, write to the host, or make the engine
+	// connect to other machines.
 	riskySettings = []string{
 		"pluginFiles", "files", "advancedConfig", "logDriver", "logOptions", "dataDirectory",
 	}

@@ -49,6 +49,7 @@ func TestUnpackWritesMissingFilesAdaptedToThisMachine(t *testing.T) {
 	}
 	assert.Equal(t, "mine", read("app.yaml"))
 	assert.Contains(t, read("Pulumi.yaml"), "file://"+os.Getenv("HOME")+"/.warren/q-")
+	// The comments in the stack file must survive the replacement of its hosts.
 	assert.Contains(t, read("Pulumi.prod.yaml"), "# per node")
 	assert.NotContains(t, read("Pulumi.prod.yaml"), "192.0.2.1")
 
@@ -135,6 +136,7 @@ func TestUnpackFindsTheRisksOfNewFiles(t *testing.T) {
 	for _, backend := range []string{"s3://theirs", "file:///etc", "file:///x/.warren/passphrase"} {
 		assert.Contains(t, risks(savedFiles(t, Choices{Backend: backend})), backend)
 	}
+	// Each key is the content of the archive's stack file, and each value must appear in the reported risks.
 	for text, want := range map[string]string{
 		"config: {'warren:image': 'evil/rabbitmq:4.3'}":                 "evil/rabbitmq",
 		"config: {image: 'docker.io/warren/rabbitmq:4.3'}":              "docker.io/warren",

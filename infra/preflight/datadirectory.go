@@ -16,7 +16,8 @@ import (
 
 // DataDirectory describes the data directory of a node.
 type DataDirectory struct {
-	// Path is the directory on the node's host, and Token identifies the data in it.
+	// Path is the directory on the node's host. Token is a random value that is stored with the data, and
+	// distinguishes it from older copies.
 	Path, Token string
 	// OwnDisk is true if the directory is on a different file system than Docker's volumes.
 	OwnDisk bool
@@ -43,7 +44,7 @@ func (s *LiveState) DataRequest(cluster *topology.Cluster, n topology.Node) (dat
 }
 
 // DataDirectoryOf describes the data directory that a node will have after this deployment. The result is
-// empty if the node has none. It must be called after [Check].
+// empty if the node has no data directory. DataDirectoryOf must be called after [Check].
 func (s *LiveState) DataDirectoryOf(node topology.NodeOutput) DataDirectory {
 	if s.IsUnreachable(node.Host) {
 		return s.Last.Data[node.Name]

@@ -17,6 +17,8 @@ import (
 )
 
 func TestDescribeUnreachablePorts(t *testing.T) {
+	// host describes a host. listening is true if the stack already runs there, and false for a new host, on
+	// which a probe container opens the ports.
 	host := func(name, address string, listening bool) engine.HostPorts {
 		return engine.HostPorts{Client: &engine.Client{Host: name}, Address: address, Listening: listening}
 	}
@@ -46,9 +48,10 @@ func TestDescribeUnreachablePorts(t *testing.T) {
 	}, all), 1, "the port is blocked, because the probe listens on it")
 }
 
-// Nothing listens on the stream ports while there are no streams, so it is not a problem if no host reaches
-// them. The stack runs on h1 and h2, which cannot reach each other's stream port, and h3 is new. The ports
-// only count as blocked if h3 reaches them. If h3 does not have the image, it cannot run the test, and no
+// Nothing listens on the stream replication ports while there are no streams, so it is not a problem if no
+// host reaches them. In this test, the stack runs on h1 and h2, which cannot reach each other's stream
+// port, and h3 is a new host. If h3 does reach those ports, they are evidently open, and a firewall must be
+// blocking them between h1 and h2. If h3 does not have the image, it cannot run the port test, and no
 // problem is reported.
 func TestIdlePortsOfARunningStack(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: threeHosts()})

@@ -56,16 +56,16 @@ func (s *LiveState) Generation(host, container string) string {
 	return s.generation(key, s.Containers[key].Lost)
 }
 
-// TrialGeneration returns the generation of the trial node on a host. Its container is normally stopped, so
-// being stopped does not change its generation.
+// TrialGeneration returns the generation of a host's trial node, the container that tests new settings.
+// That container is normally stopped, so being stopped does not change its generation.
 func (s *LiveState) TrialGeneration(cluster *topology.Cluster, host string) string {
 	return s.generation(ObjectKey{host, cluster.TrialContainerName()}, false)
 }
 
-// SettingsHaveRun reports whether a node had already booted with the trial node's settings before this
-// deployment. That may have been the trial node itself, or a real node that was created after it. id is the
-// current ID of the trial node's container on the host. If this deployment has replaced that container, its
-// settings are new, and the result is false.
+// SettingsHaveRun reports whether the current settings had already been used to boot a node before this
+// deployment. That node may have been the trial node, which exists to test new settings, or a real node
+// that was created after the trial node. id is the current ID of the trial node's container on the host. If
+// this deployment has replaced that container, its settings are new, and the result is false.
 func (s *LiveState) SettingsHaveRun(cluster *topology.Cluster, host, id string) bool {
 	trial := s.Containers[ObjectKey{host, cluster.TrialContainerName()}]
 	ran := trial.Succeeded

@@ -34,6 +34,8 @@ func TestCancelReconcileOnlyKillsARunningReconcileJob(t *testing.T) {
 	assert.ElementsMatch(t, []string{"reconcile-running"}, docker.Killed)
 }
 
+// A job runs again when its generation changes. The generation is a container label whose only purpose is
+// to make Pulumi replace the container.
 func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 	cluster := threeNodeCluster(t)
 	join := ObjectKey{"", cluster.JoinJobName(cluster.Nodes[0])}
@@ -60,8 +62,8 @@ func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 	}
 	for name, test := range map[string]struct {
 		change func(*LiveState)
-		// join and reconcile are the expected generations of the two jobs. "3" means unchanged, "4" means
-		// incremented, and "99" is the renewal token for a missing container.
+		// join and reconcile are the expected generations of the two jobs. "3" means unchanged, and "4" means
+		// incremented. "99" is the fresh value that a missing container gets (renewalToken).
 		join, reconcile string
 	}{
 		"nothing to do": {func(*LiveState) {}, "3", "3"},

@@ -24,7 +24,9 @@ func TestReachable(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		last        LastDeployment
+		// down contains the connection error of each of the three hosts, or nil if the host responds.
 		down        [3]error
+		// unreachable lists the hosts that Reachable must report.
 		unreachable []string
 		wantErr     string
 	}{

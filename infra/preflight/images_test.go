@@ -44,7 +44,7 @@ func TestEachImageThatCannotBePulledIsReportedOnce(t *testing.T) {
 	assert.Contains(t, problems.Problems[0], "host h1, host h2, host h3: warren:image: the image rabbitmq:4.3 "+
 		"cannot be pulled, because the rate limit of docker.io is exceeded")
 	assert.Contains(t, problems.Problems[1], "host h1, host h2: the image warren/haproxy:3.2 is missing: run")
-	assert.Contains(t, docker.Missing, topology.DefaultHAProxyImage, "Warren's own image was not requested")
+	assert.Contains(t, docker.Missing, topology.DefaultHAProxyImage, "Warren's own image must not be pulled")
 }
 
 func TestOtherEnginesAreRefusedByName(t *testing.T) {
@@ -106,13 +106,17 @@ func (fixture *imageTestFixture) deploy() error {
 	return err
 }
 
+// The self-test checks Warren's Erlang code against a RabbitMQ image. Its result is reused until the image
+// or that code changes.
 func TestTheSelfTestRunsWhenTheImageOrWarrensErlangChanges(t *testing.T) {
 	fixture := newImageTest(t)
 	// The state pins the image "old" for the only engine, whose host name is empty.
 	fixture.Pinned = map[string]string{"": "old"}
 	require.NoError(t, fixture.deploy())
+	// The image is tested twice: once as the image to deploy, and once to find the Erlang/OTP version of the
+	// running nodes.
 	assert.Equal(t, []string{"old", "old"}, fixture.tested,
-		"the nodes keep their image although its tag has moved")
+		"only the pinned image must be tested")
 
 	require.NoError(t, fixture.deploy())
 	assert.Empty(t, fixture.tested, "nothing has changed")
@@ -128,6 +132,7 @@ func TestTheSelfTestRunsWhenTheImageOrWarrensErlangChanges(t *testing.T) {
 
 func TestChangesOfOTPAreChecked(t *testing.T) {
 	for _, test := range []struct {
+		// running is the Erlang/OTP version of the existing nodes, and next is that of the new image.
 		running, next int
 		refusal       string
 	}{

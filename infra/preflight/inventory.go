@@ -25,6 +25,7 @@ type ObjectKey struct{ Host, Name string }
 // each missing object a renewal token. The token is a value that cannot be in the state yet, so Pulumi
 // creates the object again.
 type inventory struct {
+	// volumes and networks are the sets of the stack's existing volumes and networks.
 	volumes, networks map[ObjectKey]bool
 	// images maps image references to image IDs.
 	images map[ObjectKey]string

@@ -23,7 +23,8 @@ type LastDeployment struct {
 	Deployed bool
 	// Version is the version of Warren that performed the deployment.
 	Version string
-	// Owner identifies the state. It is empty before the first deployment.
+	// Owner identifies the Pulumi state, and is a label on the stack's Docker objects. It is empty before the
+	// first deployment.
 	Owner string
 	// Nodes lists the names of the nodes. NodeHosts maps each of them to the name of its host.
 	Nodes     []string
@@ -47,8 +48,8 @@ func ReadLastDeployment(ctx *pulumi.Context, cluster string) (LastDeployment, er
 	if err != nil {
 		return LastDeployment{}, err
 	}
-	// The root resource is searched as well. If it alone has the outputs, the stack must not be mistaken for a
-	// new one.
+	// The outputs are normally found on the cluster component. The stack's root resource is searched as well,
+	// so that a stack that only has its outputs there is not mistaken for a new one.
 	for _, wanted := range []string{topology.ClusterType, "pulumi:pulumi:Stack"} {
 		for urn, r := range types {
 			if r.Type != wanted {
@@ -92,8 +93,8 @@ func InState(ctx *pulumi.Context, urn pulumi.URN) (bool, error) {
 	return exists, err
 }
 
-// ReadStashes returns the values of the stashes in the state for whose names wanted returns true. The
-// result is keyed by name.
+// ReadStashes returns the values of stashes, keyed by name. A stash is a Pulumi resource that only stores a
+// value in the state. Only the stashes for whose names wanted returns true are read.
 func ReadStashes(ctx *pulumi.Context, wanted func(name string) bool) (map[string]string, error) {
 	types, err := readTypes(ctx)
 	if err != nil {

@@ -98,6 +98,7 @@ func TestOnlyRunningNodesKeepTheirLimitOnOpenFiles(t *testing.T) {
 
 func TestTheDiskOfARemoteEngineIsChecked(t *testing.T) {
 	docker := newLimitedEngine(t, false)
+	// The disk probe prints the number of free blocks and the block size.
 	docker.diskProbeOutput = "1000 4096\n"
 	assert.ErrorContains(t, runPreflight(t, docker.Fake, topology.Config{}), "0.0 GiB of free disk space")
 	docker.diskProbeOutput = "1000000000 4096\n"

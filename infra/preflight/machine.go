@@ -117,8 +117,9 @@ func machineProblems(
 
 // hostFindings contains the results of the checks of one host.
 type hostFindings struct {
+	// problems lists what is wrong with the host. notRun contains a message for each check that could not run.
 	problems, notRun []string
-	// openFileLimit is the open file limit for the host's nodes, or 0 if it is not known.
+	// openFiles is the open file limit for the host's nodes, or 0 if it is not known.
 	openFiles int
 }
 

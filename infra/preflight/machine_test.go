@@ -94,6 +94,8 @@ func TestPortsWithAVirtualAddress(t *testing.T) {
 
 func TestClockProblems(t *testing.T) {
 	sent := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
+	// host returns a machine whose clock is ahead by the given duration, and whose engine took roundTrip to
+	// report its time.
 	host := func(name string, ahead, roundTrip time.Duration) machine {
 		return machine{Client: &engine.Client{Host: name},
 			clockOffset: clockOffsetOf(sent.Add(ahead).Format(time.RFC3339Nano), sent, sent.Add(roundTrip))}

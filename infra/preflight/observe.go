@@ -47,7 +47,8 @@ type LiveState struct {
 // Container describes one of the stack's containers.
 type Container struct {
 	ID string
-	// Generation is the value of the label [topology.LabelGeneration].
+	// Generation is the value of the label [topology.LabelGeneration], which Warren changes in order to make
+	// Pulumi replace the container.
 	Generation string
 	// Running is true if the container is running, paused or being restarted.
 	Running bool
@@ -59,7 +60,7 @@ type Container struct {
 	HasRun bool
 	// HadData is true if the stack already had data when the node's container was created.
 	HadData bool
-	// OpenFileLimit is the open file limit of a node's container, or 0 if it is not known.
+	// OpenFiles is the open file limit of a node's container, or 0 if it is not known.
 	OpenFiles int
 	// Role is the value of the label [topology.LabelRole]. Image is the ID of the container's image.
 	Role, Image string
@@ -106,8 +107,8 @@ func Observe(
 	return observeFrom(ctx, docker, cluster, "", last, unreachable)
 }
 
-// observeFrom is like Observe, but queries the agent of the given node first. That agent shows which peers
-// the node's host can reach.
+// observeFrom is like Observe, but queries the agent of the given node first, because only that agent can
+// show which peers the node's host reaches.
 func observeFrom(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, node string, last LastDeployment,
 	unreachable []string,

@@ -155,6 +155,7 @@ func TestNewNodesCauseNoExtraQueries(t *testing.T) {
 	assert.Greater(t, countQueries(), 1, "another agent may be able to reach the running node")
 }
 
+// A container's generation is a label that Warren increments in order to make Pulumi replace the container.
 func TestContainersGetAnotherGenerationWhenTheyAreStopped(t *testing.T) {
 	cluster := threeNodeCluster(t)
 	// Each key is the container's state followed by its status. Each value is the expected generation.

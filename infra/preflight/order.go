@@ -46,8 +46,8 @@ func (s *LiveState) Order(cluster *topology.Cluster) ([]Group, error) {
 	return order, nil
 }
 
-// plan plans a deployment that is known to replace the nodes in changes. It returns an error if the planner
-// refuses the deployment.
+// plan returns the planner's decision for a deployment. changes lists the nodes that the deployment is
+// known to replace. It returns an error if the planner refuses the deployment.
 func (s *LiveState) plan(cluster *topology.Cluster, changes ...plan.NodeName) (plan.Decision, error) {
 	view := s.Observed
 	view.Nodes = slices.Clone(view.Nodes)

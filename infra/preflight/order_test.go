@@ -26,11 +26,13 @@ func threeHostCluster(t *testing.T) *topology.Cluster {
 	return cluster
 }
 
-// An object that may be in the state but does not exist on its engine is recreated. A first deployment
-// renews nothing.
+// An object that may be in Pulumi's state but does not exist on its engine is renewed. That means it gets a
+// label value that Pulumi has never seen, the current Unix time, so that Pulumi creates it again. A first
+// deployment renews nothing.
 func TestMissingObjectsAreRenewed(t *testing.T) {
 	cluster := threeHostCluster(t)
 	nodes := enginetest.Nodes("healthy", "healthy", "healthy")
+	// h1 has the container of rabbit1, h2 only has the container of rabbit3, and h3 is unreachable.
 	group := engine.Group{
 		(&enginetest.Fake{Containers: nodes[:1]}).ClientFor("h1"),
 		(&enginetest.Fake{Containers: nodes[2:]}).ClientFor("h2"),

@@ -15,12 +15,13 @@ import (
 
 // resource is a container, volume or network of the stack.
 type resource struct {
+	// description is the object's kind and name, such as "volume warren-dev-rabbit1-data".
 	description string
 	labels      map[string]string
 }
 
-// IsForeign reports whether a resource's labels show that it belongs to a different Pulumi state than
-// owner.
+// IsForeign reports whether a resource was created from a different Pulumi state. Each state has a random
+// ID, its owner, which it puts in a label on its resources. owner is the ID of this state.
 func IsForeign(labels map[string]string, owner string) bool {
 	actual := labels[topology.LabelOwner]
 	return actual != "" && actual != owner

@@ -12,6 +12,7 @@ import (
 )
 
 func TestResourcesOfAnotherStateAreRefused(t *testing.T) {
+	// An owner is the ID of a Pulumi state, which is a label on all Docker objects that the state has created.
 	const thisOwner, otherOwner = "0123", "4567"
 	deployed := LastDeployment{Deployed: true, Owner: thisOwner, Nodes: []string{"rabbit1"}}
 	notDeployed := LastDeployment{}

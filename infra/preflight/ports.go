@@ -23,6 +23,7 @@ type hostPort struct {
 	// address is the IP address on which the port is published.
 	address string
 	number  int
+	// purpose describes the port in messages, such as "rabbit2, AMQP".
 	purpose string
 	// usedByOtherHosts is true if other hosts of the stack connect to the port.
 	usedByOtherHosts bool

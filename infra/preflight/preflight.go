@@ -39,7 +39,7 @@ type Report struct {
 	NotRun []string
 	// Warnings describes settings that are allowed, but probably not intended.
 	Warnings []string
-	// OpenFileLimit maps host names to the open file limit for their nodes. A host is missing if its limit could
+	// OpenFiles maps host names to the open file limit for their nodes. A host is missing if its limit could
 	// not be measured.
 	OpenFiles map[string]int
 }

@@ -95,7 +95,8 @@ func TestPreflightDisk(t *testing.T) {
 	err := runPreflight(t, &enginetest.Fake{Local: true, Root: t.TempDir()}, config)
 	assert.ErrorContains(t, err, "warren:diskFreeLimit (3725290.3 GiB)")
 
-	// If the engine's directory is not accessible from this process, a container measures the disk.
+	// If the engine's directory is not accessible from this process, a container measures the disk. Here it
+	// prints that one block of 4096 bytes is free.
 	inaccessible := &enginetest.Fake{Local: true, Root: "/absent", Logs: map[string]string{"created": "1 4096"}}
 	assert.ErrorContains(t, runPreflight(t, inaccessible, config), "has 0.0 GiB of free disk space")
 }
@@ -153,6 +154,7 @@ func TestPreflightPorts(t *testing.T) {
 
 func TestPreflightRefusesWhatThePlannerRefuses(t *testing.T) {
 	for name, tc := range map[string]struct {
+		// label is set to value on the container of rabbit2, to describe how that node was deployed.
 		label, value, wantErr string
 	}{
 		"a downgrade": {topology.LabelSeries, "4.4", "4.4"},

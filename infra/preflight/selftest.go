@@ -19,7 +19,8 @@ import (
 // seconds.
 const selfTestTimeout = 10 * time.Minute
 
-// ImageTester runs the self-test for an image on an engine. It is tempnode.SelfTest, except in tests.
+// ImageTester runs the self-test, which checks Warren's Erlang code against a RabbitMQ image on an engine.
+// It calls begin before it boots a temporary node for the test. It is tempnode.SelfTest, except in tests.
 type ImageTester func(
 	ctx context.Context, docker *engine.Client, image string, series topology.Series, begin func(),
 ) (topology.SelfTest, error)

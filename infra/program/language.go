@@ -49,6 +49,7 @@ func ServeLanguage(ctx context.Context, engine string, out io.Writer) error {
 // languageServer implements Pulumi's language runtime protocol.
 type languageServer struct {
 	pulumirpc.UnimplementedLanguageRuntimeServer
+	// engine is the address of the Pulumi engine.
 	engine string
 }
 

@@ -24,7 +24,10 @@ type Defaults int
 
 // See [stackconfig.ForProduction] for how the two sets of defaults differ.
 const (
+	// Production selects the official images and RabbitMQ's conventional ports.
 	Production Defaults = iota
+	// Clone selects the defaults for a clone of Warren's repository, which are locally built images and the
+	// ports used in the tutorial.
 	Clone
 )
 

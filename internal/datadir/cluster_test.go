@@ -62,7 +62,8 @@ echo secret >.erlang.cookie; chmod 400 .erlang.cookie; ln -s 1 mnesia/quorum/lin
 	const interruptions = 8
 	for i := range interruptions {
 		next := (current + 1) % len(directories)
-		// Interrupt in the last two thirds of the move.
+		// Interrupt the move a little later in each round, starting at one third of the duration of a complete
+		// move and approaching its end.
 		timeout := moveDuration * time.Duration(interruptions+2*i) / (3 * interruptions)
 		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		err := move(ctx, next)
@@ -86,6 +87,7 @@ echo secret >.erlang.cookie; chmod 400 .erlang.cookie; ln -s 1 mnesia/quorum/lin
 
 	t.Log("only the owner's directories are deleted")
 	require.NoError(t, move(t.Context(), 1))
+	// Retiring a directory marks its data as outdated, without deleting it.
 	require.NoError(t, h.Retire(t.Context(), directories[1]))
 	assert.ErrorAs(t, move(t.Context(), 1), &topology.MissingDataError{}, "retired data is not used")
 	assert.Equal(t, want, runIn(directories[1], digest), "retired data is kept")

@@ -66,6 +66,7 @@ const (
 
 // Plan describes what [Host.Place] would do.
 type Plan struct {
+	// Action is the operation that puts the data in the requested location.
 	Action Action
 	// Token identifies the data after the action. It is empty if the data is in the volume.
 	Token string
@@ -76,13 +77,16 @@ type Plan struct {
 	// SharesDockerDisk reports whether the requested directory is on the same file system as Docker's volumes.
 	SharesDockerDisk bool
 
+	// observed contains the facts on which the plan is based.
 	observed observation
 }
 
 // observation contains the facts about a node's data on which a decision is based.
 type observation struct {
+	// location is the record in the node's volume that says where the data is.
 	location topology.DataLocation
-	// These fields describe the node's volume, the place that location points to, and the requested place.
+	// volume, current and requested describe the contents of the node's volume, of the place that location
+	// points to, and of the requested place.
 	volume, current, requested contents
 }
 

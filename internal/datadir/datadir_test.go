@@ -15,10 +15,14 @@ func TestDecide(t *testing.T) {
 		a     = "/a/warren-prod-rabbit1"
 		b     = "/b/warren-prod-rabbit1"
 	)
+	// These describe what a volume or directory can contain: nothing, files without Warren's markers, the
+	// node's current data, or an outdated copy of it. The token is a random value that identifies one copy of
+	// the data.
 	empty := contents{empty: true}
 	full := contents{}
 	own := contents{owner: owner, token: "T"}
 	older := contents{owner: owner, token: "OLD"}
+	// These are records of where the data is: in directory a, or in a with an unfinished move to b.
 	inA := topology.DataLocation{Directory: a, Token: "T"}
 	movingToB := topology.DataLocation{Directory: a, Token: "T", Leftover: new(b)}
 	for name, test := range map[string]struct {

@@ -100,7 +100,9 @@ type contents struct {
 	noParent bool
 	// empty reports whether the place contains neither data nor a token.
 	empty bool
-	// owner, token and location are the contents of the corresponding marker files.
+	// owner, token and location are the contents of Warren's marker files. owner identifies the Pulumi state
+	// that the data belongs to, and token distinguishes the data from older copies. location, which only a
+	// volume has, records where the node's data is.
 	owner, token string
 	location     topology.DataLocation
 	// device identifies the file system, and free is its free space in bytes.
@@ -230,9 +232,9 @@ func (h Host) clearVolume(ctx context.Context, volume string) error {
 	return err
 }
 
-// deleteScript implements Host.delete, with the name, the owner and the token in use as its arguments. It
-// removes the token first and the owner file last. If it is interrupted, the remains are never mistaken for
-// complete data, and can still be deleted.
+// deleteScript implements Host.delete. $1 is the name of the directory, $2 is the owner, and $3 is the
+// token of the data that is in use. It removes the token first and the owner file last. If it is
+// interrupted, the remains are never mistaken for complete data, and can still be deleted.
 const deleteScript = `cd /parent
 for directory in warren-*; do
   [[ -z $1 || $directory == "$1" ]] || continue

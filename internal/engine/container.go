@@ -112,6 +112,7 @@ func (c *Client) ReadFile(ctx context.Context, name, path string) ([]byte, error
 
 // File is a file to copy into a container. It will be owned by root.
 type File struct {
+	// Path is the file's absolute path in the container, and Content is its text.
 	Path, Content string
 	// Mode contains the permission bits. The default is 0444.
 	Mode int64

@@ -36,8 +36,9 @@ const sshScheme = "ssh://"
 // with the user's own configuration, and `docker system dial-stdio` on the host.
 //
 // If host.Engine is empty, Connect uses the same engine as the docker command, which is selected by
-// DOCKER_HOST or the current context. A host without a name represents the docker:host setting. For such a
-// host, TLS certificates are also read from the environment.
+// DOCKER_HOST or the current context. If host.Name is empty, host stands for the only engine of a stack
+// without hosts, and host.Engine is the docker:host setting. In that case, TLS certificates are also read
+// from the environment.
 func Connect(host topology.Host) (*Client, error) {
 	if envHost := os.Getenv(client.EnvOverrideHost); host.Engine == "" && strings.HasPrefix(envHost, sshScheme) {
 		host.Engine = envHost // client.FromEnv does not support SSH addresses.

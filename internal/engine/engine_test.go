@@ -55,7 +55,7 @@ func TestConnectAll(t *testing.T) {
 	assert.True(t, docker.On("h1").IsLocal())
 	assert.False(t, docker.On("h2").IsLocal())
 
-	assert.Equal(t, "h1", docker.On("h9").Host, "a host that is not in the group")
+	assert.Equal(t, "h1", docker.On("h9").Host, "an unknown host must get the group's first client")
 
 	cluster.Hosts[2].CertPath = "/nosuch"
 	_, err = engine.ConnectAll(cluster, settings{}.get)

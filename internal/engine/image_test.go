@@ -23,8 +23,12 @@ func TestCopyImages(t *testing.T) {
 	source := image("source", "10", "amd64")
 	names := []string{"warren/a"}
 	for name, c := range map[string]struct {
+		// source and destination answer the requests to inspect the image on the two engines.
 		source, destination http.HandlerFunc
+		// loadResponse is the destination's response to loading the image.
 		loadResponse        string
+		// copied lists the images that must be copied, and kept those of which the destination must keep its own
+		// version.
 		copied, kept        []string
 		wantErr             string
 	}{

@@ -62,8 +62,9 @@ func ipOf(address string) netip.Addr {
 // If it stopped accepting instead, a client that holds connections open could lock out the health checks.
 type evictingListener struct {
 	net.Listener
-	mu    sync.Mutex
-	open  []*conn // oldest first
+	mu   sync.Mutex
+	open []*conn // oldest first
+	// count is the number of open connections from each IP address.
 	count map[netip.Addr]int
 }
 
@@ -123,6 +124,8 @@ func (l *evictingListener) remove(c *conn) {
 	}
 }
 
+// conn is an accepted connection. It limits the duration of each write, and unregisters itself from its
+// listener when it is closed.
 type conn struct {
 	net.Conn
 	remoteIP   netip.Addr

@@ -34,6 +34,8 @@ func TestBodiesAndLargeHeadersAreRefusedWhileConnectionsAreHeld(t *testing.T) {
 	_, _ = io.ReadAll(send("GET / HTTP/1.0\r\n\r\n"))
 	// Wait until the held connections are old enough to be evicted.
 	time.Sleep(gracePeriod)
+	// Send a request with each of these headers, and expect the given status. 404 comes from the handler, so
+	// the request was served. 413 rejects a body, and 431 rejects an oversized header.
 	for header, status := range map[string]string{
 		"Connection: close": "404", "Content-Length: 1": "413", "Transfer-Encoding: chunked": "413",
 		"X: " + strings.Repeat("x", 2*maxHeaderBytes): "431",
@@ -65,6 +67,8 @@ func TestBusiestAddressLosesItsOldestConnection(t *testing.T) {
 		assert.Same(t, l.open[test.evictedIndex],
 			l.add(&conn{remoteIP: test.addressOf(255), acceptedAt: time.Now()}),
 			name)
+		// This connection's acceptedAt is zero, like that of the earlier connections, so it arrives within their
+		// grace period.
 		reconnect := &conn{remoteIP: test.addressOf(0)}
 		assert.Same(t, reconnect, l.add(reconnect), "%s: a client that reconnects immediately must be dropped",
 			name)

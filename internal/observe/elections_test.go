@@ -10,6 +10,7 @@ import (
 	"warren/internal/rabbitmq"
 )
 
+// streamName identifies the stream that clusterWithElectingStream creates.
 var streamName = rabbitmq.QueueName{VHost: "/", Name: "q"}
 
 // clusterWithElectingStream returns a cluster whose third node has just been killed while it led a stream.

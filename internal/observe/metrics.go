@@ -82,6 +82,7 @@ type Exporter struct {
 		Certificates(ctx context.Context, host string, port int) ([]*x509.Certificate, error)
 		Tasks(ctx context.Context, node string) (map[topology.Task]rabbitmq.TaskRecord, error)
 	}
+	// Agents queries the nodes' agents, which are Warren's processes inside the node containers.
 	Agents Peers
 	// Nodes lists the Erlang names of the nodes.
 	Nodes []string
@@ -163,7 +164,7 @@ func (e Exporter) poll(
 	return metrics, summary
 }
 
-// tasks queries a node for the records of the routine tasks.
+// taskMetrics returns the metrics of the routine tasks, such as backups, from the records that a node reports.
 func (e Exporter) tasks(ctx context.Context, node string) (metrics []prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
@@ -184,6 +185,7 @@ func (e Exporter) tasks(ctx context.Context, node string) (metrics []prometheus.
 
 // queueSummary is the result of one poll of the queues.
 type queueSummary struct {
+	// known is true if at least one node listed its queues.
 	known bool
 	// source is the node whose list of queues was used.
 	source   string
@@ -316,7 +318,7 @@ func (e Exporter) probe(ctx context.Context) (probes map[string]Probe, responsiv
 	return probes, responsive
 }
 
-// certificates returns the expiry metrics for the certificates of the nodes and load balancers. It returns
+// certificateMetrics returns the expiry metrics for the certificates of the nodes and load balancers, or
 // nothing for a stack without TLS.
 func (e Exporter) certificates(ctx context.Context) (metrics []prometheus.Metric) {
 	if len(e.LoadBalancers) == 0 {

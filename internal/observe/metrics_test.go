@@ -64,15 +64,18 @@ func TestProblemCounts(t *testing.T) {
 // fakeExporterCluster is a fake cluster that implements the interfaces that an [Exporter] uses. Its nodes
 // can report different lists of queues.
 type fakeExporterCluster struct {
+	// tasks contains the records of routine tasks, such as backups, that every node reports.
 	tasks map[topology.Task]rabbitmq.TaskRecord
 	// queues contains the list that each node reports. A node without an entry refuses connections.
-	queues       map[string][]rabbitmq.Queue
+	queues map[string][]rabbitmq.Queue
+	// certificates contains the certificate chain that each host presents.
 	certificates map[string][]*x509.Certificate
 	// frozen lists the nodes that accept requests but never respond.
 	frozen []string
 	// queuesStopped lists the running nodes whose queues have stopped.
 	queuesStopped []string
-	booting       []string
+	// booting lists the nodes whose agents report that RabbitMQ is still booting.
+	booting []string
 	// freezesOnList is a node that freezes when it is asked to list its queues.
 	freezesOnList string
 	// listDuration is how long listing the queues takes.
@@ -135,7 +138,8 @@ func (f *fakeExporterCluster) Certificates(
 var (
 	healthyQueues    = []rabbitmq.Queue{listedQuorumQueue(r1, r1, r2, r3)}
 	leaderlessQueues = []rabbitmq.Queue{listedQuorumQueue(r1, r1)}
-	now              = time.Unix(1_700_000_000, 0)
+	// now is the time of every poll. As a metric, it has the value 1.7e9.
+	now = time.Unix(1_700_000_000, 0)
 )
 
 // exporter returns an exporter for the cluster's three nodes and two load balancers, one of which is on
@@ -252,6 +256,7 @@ func TestPauseIsShorterWhileANodeIsUnresponsive(t *testing.T) {
 		assert.Equal(t, maxPause, pollPause(summary, queueSummary{}))
 		f.frozen = []string{r3}
 		_, summary = f.exporter().poll(t.Context(), now, responseTimeout)
+		// The pause is unhealthyPauseFactor (5) times the 4 s that the listing took.
 		assert.Equal(t, 20*time.Second, pollPause(summary, summary))
 	})
 }
@@ -287,6 +292,8 @@ func TestUnknownMetricsAreOmitted(t *testing.T) {
 }
 
 func TestEarliestExpiryInChainIsExported(t *testing.T) {
+	// The warning time is one month before the expiry. All values are in seconds, and 1.7e9 is the Unix time
+	// of the variable now.
 	const month = 30 * 24 * 3600
 	f := &fakeExporterCluster{certificates: map[string][]*x509.Certificate{
 		"rabbit2": {{NotAfter: now.Add(time.Hour)}, {NotAfter: now}}, "haproxy": {{NotAfter: now.Add(time.Minute)}},
@@ -314,6 +321,7 @@ func TestSlowListingsArePolledLessOften(t *testing.T) {
 	pauseAfter := func(elapsed time.Duration) time.Duration {
 		return pollPause(queueSummary{listDuration: elapsed}, queueSummary{})
 	}
+	// The pause is healthyPauseFactor (50) times the listing's duration, but at least 15 s and at most 3 min.
 	assert.Equal(t, 15*time.Second, pauseAfter(100*time.Millisecond))
 	assert.Equal(t, 100*time.Second, pauseAfter(2*time.Second))
 	assert.Equal(t, 3*time.Minute, pauseAfter(9*time.Second), "the pause must be capped")
@@ -324,6 +332,8 @@ func TestSlowListingsArePolledLessOften(t *testing.T) {
 func TestNewProblemIsRecheckedSoon(t *testing.T) {
 	unhealthy := queueSummary{listDuration: 9 * time.Second, problems: problemCounts{withoutLeader: 1}}
 	assert.Equal(t, 15*time.Second, pollPause(unhealthy, queueSummary{}))
+	// A problem that the previous poll has already seen gets the usual pause: unhealthyPauseFactor (5) times 9
+	// s.
 	assert.Equal(t, 45*time.Second, pollPause(unhealthy, unhealthy))
 	assert.Equal(t, 15*time.Second,
 		pollPause(unhealthy, queueSummary{problems: problemCounts{missingReplicas: 1}}))

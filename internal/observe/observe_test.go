@@ -17,6 +17,7 @@ import (
 	"warren/topology"
 )
 
+// r1, r2 and r3 are the Erlang names of the three nodes in these tests.
 const r1, r2, r3 = "rabbit@rabbit1", "rabbit@rabbit2", "rabbit@rabbit3"
 
 var errRefused = errors.New("connection refused")
@@ -30,26 +31,32 @@ type fakeObservedCluster struct {
 	clusterIDs map[string]string
 	listens    map[string]bool
 	vms        map[string]bool
-	members    []rabbitmq.Node
-	agents     map[string]peer.Status
-	queues     []rabbitmq.Queue
+	// members is the list of members that the management API returns.
+	members []rabbitmq.Node
+	// agents contains the status that each node's agent reports. An agent without an entry does not respond.
+	agents map[string]peer.Status
+	queues []rabbitmq.Queue
 	// statuses contains successive responses to a request for a quorum queue's status. The last response is
 	// repeated.
 	statuses [][]rabbitmq.Replica
 	// statusErr is the management API's error for a quorum queue's status. groups is the result of the bulk
 	// query with a command-line tool.
-	statusErr     error
-	groups        map[rabbitmq.QueueName]rabbitmq.Group
-	raft          map[string]rabbitmq.RaftGroups
-	streams       map[rabbitmq.QueueName][]rabbitmq.StreamReplica
+	statusErr error
+	groups    map[rabbitmq.QueueName]rabbitmq.Group
+	// raft contains each node's Raft metrics.
+	raft    map[string]rabbitmq.RaftGroups
+	streams map[rabbitmq.QueueName][]rabbitmq.StreamReplica
+	// app is the result of AppState, and each call of AppState advances the clock by appStateDelay.
 	app           rabbitmq.AppState
 	appStateDelay time.Duration
 	selfReport    rabbitmq.SelfReport
-	// apiRequests counts the requests that RabbitMQ would log, and commands counts the calls that would start
-	// an Erlang VM.
+	// apiRequests counts the requests that RabbitMQ would log, and toolCalls counts the calls of command-line
+	// tools, each of which would start an Erlang VM.
 	apiRequests, toolCalls int
-	grantFails             bool
-	now                    time.Time
+	// grantFails makes GrantPermissions return an error.
+	grantFails bool
+	// now is the observer's clock. Tests advance it by hand.
+	now time.Time
 }
 
 // threeNodes returns a cluster of three serving nodes.
@@ -520,15 +527,15 @@ func TestReplicaIsLostAfterBeingMissingFromServingNode(t *testing.T) {
 	assert.True(t, observeOnlyQueue(t, o).Replicas[1].Lost)
 
 	w.stop(r2)
-	assert.False(t, observeOnlyQueue(t, o).Replicas[1].Lost, "its node is down")
+	assert.False(t, observeOnlyQueue(t, o).Replicas[1].Lost, "a replica is not lost while its node is down")
 	w.versions[r2] = "4.3.6"
 	w.vms[r2], w.listens[r2] = true, true
-	assert.False(t, observeOnlyQueue(t, o).Replicas[1].Lost, "its node has just started")
+	assert.False(t, observeOnlyQueue(t, o).Replicas[1].Lost, "a replica is not lost if its node has just started")
 
 	w.agents[r2] = peer.Status{Node: &peer.Node{HasData: true, QueuesStopped: true}}
 	w.now = w.now.Add(lostAfter)
 	assert.False(t, observeOnlyQueue(t, o).Replicas[1].Lost,
-		"its node's queues have stopped, and a restart brings them back")
+		"a replica is not lost if its node's queues have stopped, because a restart brings them back")
 }
 
 // slowThirdNode is a cluster whose third node reports its identity after a delay.
@@ -686,7 +693,7 @@ func TestUnreportedStreamReplicasAreUnknown(t *testing.T) {
 	require.Len(t, q.Replicas, 3)
 	_, known := q.Replicas[0].Online.Get()
 	assert.False(t, known)
-	assert.True(t, q.Replicas[2].Online.Is(false), "its node is down")
+	assert.True(t, q.Replicas[2].Online.Is(false), "a replica on a stopped node is offline")
 }
 
 func TestRequestedReplicas(t *testing.T) {

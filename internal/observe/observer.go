@@ -77,7 +77,8 @@ type Observer struct {
 	nextToolQuery map[plan.NodeName]time.Time
 	// silentState caches the state of each silent node between those queries.
 	silentState map[plan.NodeName]plan.NodeState
-	selfReport  map[plan.NodeName]cachedSelfReport
+	// selfReport caches what each node in another cluster last reported about itself; see querySelfReport.
+	selfReport map[plan.NodeName]cachedSelfReport
 	// closedSince records when each running node was first seen with its client listeners closed.
 	closedSince map[plan.NodeName]time.Time
 	// servingSince records when each serving node was first seen serving.
@@ -332,7 +333,9 @@ func toolPause(elapsed time.Duration) time.Duration {
 // again.
 type cachedSelfReport struct {
 	rabbitmq.SelfReport
+	// known is false if the query failed.
 	known bool
+	// until is the earliest time of the next query.
 	until time.Time
 }
 

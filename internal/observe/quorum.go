@@ -59,8 +59,8 @@ func (s *scan) groupsByStatus(
 }
 
 // groupsByMetrics derives the replicas' state from the nodes' metrics and the leaders in the list of
-// queues. It is used for older series without a status endpoint, in which all members are voters from the
-// start.
+// queues. It is used before RabbitMQ 3.13. Those versions have no status endpoint, and all their members
+// are voters from the start.
 //
 // The result is not sufficient if a member appears to lag, because members update their metrics every five
 // seconds at different times. It is also not sufficient if a member has no metrics, because that member may

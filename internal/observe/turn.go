@@ -12,7 +12,8 @@ import (
 // turnStallTimeout is how long [Turn.Await] waits while the unmet conditions do not change.
 const turnStallTimeout = 2 * time.Minute
 
-// Turn waits until it is safe to stop a node. Rolling restarts, backups and maintenance all use it.
+// Turn describes a wait for a node's turn to stop, which comes when the cluster can safely do without the
+// node. Rolling restarts, backups and maintenance all use it.
 type Turn struct {
 	// Action is the planner's action that stops the node, and Desired is the desired state that it was planned
 	// for.

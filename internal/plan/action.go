@@ -59,7 +59,8 @@ const (
 	// towards a different set of nodes, and would remove the new ones from the cluster. This is the first
 	// action of a deployment.
 	CancelReconcile Verb = "cancel-reconcile"
-	// ReconcileCluster runs the reconcile job.
+	// ReconcileCluster runs the reconcile job, which adds and removes members and replicas until the cluster
+	// matches the stack.
 	ReconcileCluster Verb = "form"
 	// DeleteNode deletes the container and the volume of Node.
 	DeleteNode Verb = "delete"
@@ -68,15 +69,19 @@ const (
 // Action is a single step of a [Decision]. Only the fields mentioned in the documentation of its verb are
 // set.
 type Action struct {
-	Verb  Verb
+	Verb Verb
+	// Node is the node that the action applies to. A [ChangeNodes] action uses Nodes instead.
 	Node  NodeName
 	Nodes []NodeName
 	Queue QueueID
 	// QueueType is the type of Queue. Quorum queues and streams are changed with different calls.
 	QueueType QueueType
-	Target    NodeName
-	User      string
-	Queues    []QueueID
+	// Target is the new leader's node in a [TransferLeadership] action.
+	Target NodeName
+	// User is the name of the user that a [DeleteUser] action deletes.
+	User string
+	// Queues lists the queues that a [RecordLostReplicas] action records.
+	Queues []QueueID
 	// MayBootstrap specifies whether the containers of a [ChangeNodes] action may form a new cluster. It is
 	// only set while no node of the stack is known to have data. When it is unknown, existing containers keep
 	// their setting, and new containers may not form a cluster.
@@ -125,9 +130,10 @@ func (a Action) ForNode(node NodeName) Action {
 // to describe what a decision is waiting for.
 type Condition struct {
 	Predicate Predicate
-	Rule      Rule
-	Node      NodeName
-	Queue     QueueID
+	// Rule is the safety rule that the condition protects. It is zero if the condition belongs to no rule.
+	Rule  Rule
+	Node  NodeName
+	Queue QueueID
 }
 
 // Predicate names a property of a [State]. The predicates are defined in predicates.go.

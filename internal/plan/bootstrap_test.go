@@ -12,11 +12,12 @@ import (
 	"warren/test/model"
 )
 
-// missedSeeds makes the choices for a model run with a single kind of fault: seeds that start at the same
-// time fail to find each other, and form separate clusters. This has happened with three nodes using TLS on
-// a busy machine.
+// missedSeeds makes the choices for a run of the simulated cluster in test/model, with a single kind of
+// fault: seed nodes (the nodes that may form a new cluster) start at the same time, fail to find each
+// other, and form separate clusters. This has happened with three nodes using TLS on a busy machine.
 type missedSeeds struct{ *rand.Rand }
 
+// Choose picks one of n options for the simulation's decision that label names.
 func (m missedSeeds) Choose(label string, n int) int {
 	switch label {
 	// A seed always misses the running cluster.
@@ -51,8 +52,8 @@ func TestSeedsThatMissedEachOtherAreMerged(t *testing.T) {
 // new node became a seed, and the previous seed (node 4 here) no longer was one. The new seed therefore did
 // not query it, and could form a second cluster.
 func TestNewSeedDoesNotFormASecondCluster(t *testing.T) {
-	// mayBootstrap plans a deployment in which only the numbered nodes already have containers, and reports
-	// whether the nodes may form a new cluster.
+	// mayBootstrap plans a deployment in which only the nodes in withContainer already have containers, and
+	// reports whether the nodes may form a new cluster. previousSeedData specifies whether node 4 has data.
 	mayBootstrap := func(previousSeedData plan.Maybe[bool], withContainer ...int) bool {
 		state := withoutData(&plan.State{Nodes: serving(4).Nodes}, 1, 2, 3, 4)
 		for i := range state.Nodes {
@@ -64,6 +65,7 @@ func TestNewSeedDoesNotFormASecondCluster(t *testing.T) {
 		}
 		nodeOf(state, 4).HasData = previousSeedData
 		d := plan.Plan(*state, desiredStack(plan.ScopeDeployment, 1, 2, 3, 4))
+		// "form" stands for the reconcile job; see actionSummaries.
 		assert.Equal(t, []string{"cancel-reconcile", "change 1 2 3 4", "form"}, actionSummaries(d))
 		return d.Actions[1].MayBootstrap.Is(true)
 	}

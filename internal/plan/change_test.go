@@ -50,6 +50,7 @@ func TestChangeDoesNotWaitForBrokenQueue(t *testing.T) {
 	assert.NotEmpty(t, unmetPreconditions(t, *state, desired, desired.Nodes[0].Name),
 		"the state of a replica is unknown")
 	broken.Replicas[2].Online = plan.Known(false)
+	// Node 2 is in maintenance mode, so its replica may still come back, and the queue blocks the restart.
 	assert.NotEmpty(t,
 		unmetPreconditions(t, *withNodeState(state, plan.Maintenance, 2), desired, desired.Nodes[0].Name))
 }

@@ -10,6 +10,10 @@ import (
 )
 
 // The tests in this file cover states in which a deployment once waited forever or was refused repeatedly.
+//
+// Expected actions are written as a verb followed by node numbers; see actionSummaries. "change 1 2"
+// replaces or starts the containers of nodes 1 and 2 together. "form" runs the reconcile job, which makes
+// the cluster's members match the stack. A join job makes a single node a healthy member.
 
 // A node that was removed from the cluster during a partition keeps running with outdated data. Its join
 // job must restart it, so that it sets that data aside and joins as a new member.
@@ -152,6 +156,7 @@ func TestRefusalSuggestsShrinkingToSurvivingReplica(t *testing.T) {
 	text := d.Refusals[0].Text()
 	assert.Contains(t, text, `docker exec warren-dev-rabbit2 rabbitmqctl eval `+
 		`'rabbit_quorum_queue:force_shrink_member_to_current_member(<<"/">>, <<"orders">>).'`)
+	// The second binary contains the UTF-8 bytes of "größe".
 	assert.Contains(t, text, `docker exec warren-dev-rabbit3 rabbitmqctl eval `+
 		`'rabbit_quorum_queue:force_shrink_member_to_current_member(<<"/">>, <<103,114,195,182,195,159,101>>).'`)
 	assert.Contains(t, text, "delete_queue --vhost / -- single")
@@ -216,6 +221,7 @@ func TestLostReplicaRecordIsNotOverwritten(t *testing.T) {
 	assert.Empty(t, record.Unmet(*state, d))
 	state.LostReplicas = []plan.LostReplicas{{Node: rabbit(1), Queues: []plan.QueueID{q0.QueueID}}}
 	assert.Empty(t, record.Unmet(*state, d), "the recorded replica is restored")
+	// Remove node 1's replica of q0. The action would now drop the record of a replica that is still missing.
 	state.Queues[0].Replicas = state.Queues[0].Replicas[1:]
 	assert.Len(t, record.Unmet(*state, d), 1, "the recorded replica is still missing")
 }

@@ -63,7 +63,7 @@ func (p *planner) afterRecovery(includeLeaving bool) State {
 	return s
 }
 
-// refuseRejoining refuses the deployment if a node that has lost its data cannot rejoin, because it is
+// refuseBlockedRejoins refuses the deployment if a node that has lost its data cannot rejoin, because it is
 // still a voter in a queue without a majority. This happens if the nodes that could restore that majority
 // are not part of the stack, so the deployment would not start them first.
 func (p *planner) refuseRejoining() {
@@ -90,8 +90,8 @@ func (p *planner) refuseRejoining() {
 }
 
 // survivors returns, for each queue, a running node whose replica can continue as the only member, or an
-// empty name if there is none. RabbitMQ supports this for quorum queues since 3.12 (rabbitmq-server, pull
-// request 8322).
+// empty name if there is none. RabbitMQ can shrink a quorum queue to a single member since 3.12
+// (rabbitmq-server, pull request 8322).
 func (p *planner) survivors(queues []QueueID) []NodeName {
 	nodes := make([]NodeName, len(queues))
 	for i, id := range queues {

@@ -97,8 +97,9 @@ func (p *planner) orderChanges() {
 }
 
 // mayBootstrapTwice reports whether a new seed could form a second cluster even though the stack has data.
-// A seed only queries the other seeds before it forms a cluster. However, a node that is not a seed now may
-// have been a seed when it was created, and may have formed a cluster then.
+// A seed is a node that may form a new cluster, and it only queries the other seeds before it does so.
+// However, a node that is not a seed now may have been a seed when it was created, and may have formed a
+// cluster then.
 func (p *planner) mayBootstrapTwice() bool {
 	var hasNewSeed, hasUnqueriedNode bool
 	for _, want := range p.Desired.Nodes {
@@ -211,6 +212,8 @@ func (p *planner) refuseUpgrade() {
 	}
 }
 
+// refuseSeries refuses to run the desired release series on nodes whose data is from the series from. It
+// reports whether it added a refusal.
 func (p *planner) refuseSeries(from topology.Series, nodes []NodeName) bool {
 	kind := UpgradeSkipsSeries
 	if from.Compare(p.Desired.Series) > 0 {
@@ -251,9 +254,9 @@ func (p *planner) refuseBootstrap() {
 			unreadable++ // A volume without a container cannot be read.
 		case n.HasContainer.Is(true) && n.StackHadData.Is(false): // The node has not come up yet.
 		case n.Deployed.Is(true) || !n.Deployed.Is(false) && !n.HasContainer.Is(true):
-			// The node has lost its data. This includes an empty node of which it is unknown whether it was
-			// deployed, provided that it has no container, because it may have been deleted. With a container, such
-			// a node is assumed not to have come up yet.
+			// The node has lost its data. If it is unknown whether an empty node was deployed, its container
+			// decides: without a container the node may have been deleted and is counted here, and with a container
+			// it is assumed not to have come up yet.
 			emptied++
 		}
 	}
@@ -301,8 +304,8 @@ func (p *planner) refuseDepartures() {
 	p.refuseUnsafeDepartures()
 }
 
-// refuseStrays refuses to delete a node that is running in another cluster, if it has queues or that
-// cluster has other members.
+// refuseDeletingNodesInOtherClusters refuses to delete a node that is running in another cluster, if it has
+// queues or that cluster has other members.
 func (p *planner) refuseStrays() {
 	for _, n := range p.Nodes {
 		if p.Desired.Contains(n.Name) || !n.Running() || !p.InOtherCluster(n) {

@@ -27,6 +27,7 @@ const (
 
 // Desired describes the state that the operator has asked for.
 type Desired struct {
+	// Scope selects the kind of decision to make.
 	Scope Scope `json:"scope"`
 	// Self is the node being started, stopped or joined.
 	Self NodeName `json:"self,omitempty"`
@@ -86,9 +87,11 @@ type Desired struct {
 
 // DesiredNode is one of the stack's nodes.
 type DesiredNode struct {
-	Name NodeName          `json:"name"`
+	Name NodeName `json:"name"`
+	// Type specifies whether the node is a disc node or a RAM node.
 	Type topology.NodeType `json:"type"`
-	// Seed is true if the node may form a new cluster together with the other seeds.
+	// Seed is true if the node is a seed: one of the nodes that new nodes contact to find the cluster, and
+	// that may form a new cluster.
 	Seed bool `json:"seed"`
 }
 

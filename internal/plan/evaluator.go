@@ -17,7 +17,8 @@ type Evaluator struct {
 	Desired Desired
 	// Members lists the nodes that are known to be members of the cluster.
 	Members []*Node
-	byID    map[QueueID]int
+	// byID maps each queue's ID to its index in Queues. It is built on first use.
+	byID map[QueueID]int
 }
 
 // NewEvaluator returns an evaluator for an observed state and a desired state.
@@ -287,6 +288,7 @@ func (e *Evaluator) Self() Node { return e.Node(e.Desired.Self) }
 // the most running nodes, a cluster with queues, and the cluster of the first node. It returns an empty
 // string if no node is running as a member of a known cluster.
 func MainCluster(nodes []Node) string {
+	// hasPeers and queues are 0 or 1, so that they can be compared like size.
 	type clusterRank struct{ hasPeers, size, queues int }
 	clusters := map[string]clusterRank{}
 	clusterOf := func(n Node) string {

@@ -40,7 +40,7 @@ func TestPendingRemovalDoesNotBlockOtherQueuesFromGrowing(t *testing.T) {
 		plan.Node{Name: "rabbit@gone", State: plan.Down, Member: plan.Known(false)})
 	orphanedReplica := plan.Replica{Node: "rabbit@gone", Online: plan.Known(false), Voter: yes}
 	// The first queue has an extra replica on a node that has left, and the second queue is missing a replica.
-	// Their names are ".." and ".".
+	// The expression ".."[i:] names the first queue ".." and the second ".".
 	for i, queueReplicas := range [][]plan.Replica{append(replicas[:3:3], orphanedReplica), replicas[:2]} {
 		state.Queues = append(state.Queues, plan.Queue{QueueID: plan.QueueID{VHost: "/", Name: ".."[i:]},
 			Type: plan.Quorum, Group: plan.Group{Leader: "rabbit@a", Replicas: queueReplicas}})

@@ -55,6 +55,7 @@ func anyState(t *rapid.T) plan.State {
 	states := []plan.NodeState{plan.StateUnknown, plan.Serving, plan.Maintenance, plan.Starting, plan.AppStopped,
 		plan.Down}
 	for n := 1; n <= 5; n++ {
+		// Leave about one node in six out of the state.
 		if rapid.IntRange(0, 5).Draw(t, "unseen") == 5 {
 			continue
 		}
@@ -76,6 +77,7 @@ func anyState(t *rapid.T) plan.State {
 			RequestedReplicas: rapid.IntRange(-1, 5).Draw(t, "wanted"), Group: anyGroup(t)})
 	}
 	for n := 1; n <= 5; n++ {
+		// Give about one node in four a record of lost replicas. The queue "gone" never exists.
 		if rapid.IntRange(0, 3).Draw(t, "remembered") == 3 {
 			state.LostReplicas = append(state.LostReplicas,
 				plan.LostReplicas{Node: rabbit(n), Queues: []plan.QueueID{queueID("q0\x1b"), queueID("gone")}})
@@ -85,6 +87,7 @@ func anyState(t *rapid.T) plan.State {
 }
 
 func anyDesired(t *rapid.T) plan.Desired {
+	// Draw a scope, and one of five lists of node numbers as the stack's nodes.
 	d := desiredStack(rapid.SampledFrom([]plan.Scope{plan.ScopeStart, plan.ScopeStop, plan.ScopeJoin,
 		plan.ScopeReconcile, plan.ScopeDeployment}).Draw(t, "scope"),
 		[][]int{{1, 2, 3}, {1}, {1, 2}, {2, 4, 5}, {1, 2, 3, 4, 5}}[rapid.IntRange(0, 4).Draw(t, "stack")]...)

@@ -11,16 +11,20 @@ import (
 	"warren/test/model"
 )
 
-// hangingCalls makes the choices for a model run that provokes delayed resets. Seeds fail to find each
-// other and form separate clusters, so that the planner resets them. Calls often hang and take effect
-// later. RabbitMQ is also stopped on random nodes, because a hanging reset can only take effect on a
-// stopped node.
+// hangingCalls makes the choices for a run of the simulated cluster in test/model, so as to provoke node
+// resets that take effect late. Seed nodes (the nodes that may form a new cluster) fail to find each other
+// and form separate clusters, so that the planner resets them. Calls often hang and take effect later.
+// RabbitMQ is also stopped on random nodes, because a hanging reset can only take effect on a stopped node.
 type hangingCalls struct{ *rand.Rand }
 
+// Choose picks one of n options for the simulation's decision that label names. A value that is repeated in
+// a list below is picked more often.
 func (l hangingCalls) Choose(label string, n int) int {
 	switch label {
+	// A seed always misses the running cluster.
 	case "missed":
 		return n - 1
+	// The control loop that runs next, the speed of peer discovery and the node that a fault hits are random.
 	case "loop", "discovers", "victim":
 		return l.IntN(n)
 	case "step":

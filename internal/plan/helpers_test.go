@@ -48,6 +48,7 @@ func withNodeState(state *plan.State, nodeState plan.NodeState, numbers ...int) 
 	return state
 }
 
+// takeOffline marks the replica on the numbered node as offline.
 func takeOffline(replicas []plan.Replica, number int) {
 	for i := range replicas {
 		if r := &replicas[i]; r.Node == rabbit(number) {
@@ -56,6 +57,7 @@ func takeOffline(replicas []plan.Replica, number int) {
 	}
 }
 
+// nodeOf returns the numbered node of a state. It panics if there is no such node.
 func nodeOf(state *plan.State, number int) *plan.Node {
 	for i := range state.Nodes {
 		if state.Nodes[i].Name == rabbit(number) {
@@ -120,7 +122,8 @@ func classic(name string, number int) plan.Queue {
 	return q
 }
 
-// desiredStack returns the desired state of a stack with the numbered nodes.
+// desiredStack returns the desired state of a stack with the numbered nodes. The first three are seeds,
+// which may form a new cluster.
 func desiredStack(scope plan.Scope, numbers ...int) plan.Desired {
 	d := plan.Desired{Scope: scope, Series: topology.Series{Major: 4, Minor: 3}, Cookie: "cookie",
 		Owner: "state", Stack: "dev"}

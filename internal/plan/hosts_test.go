@@ -9,7 +9,8 @@ import (
 )
 
 // While a host is unreachable, a node is only changed if the remaining nodes have more than a bare
-// majority.
+// majority. In the expected actions, "change 3" stands for the container of node 3, and "form" for the
+// reconcile job; see actionSummaries.
 func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 	// lastUnreachable returns a desired deployment of the given number of nodes, in which the host of the last
 	// node is unreachable. changes lists the nodes whose containers would be replaced.
@@ -62,6 +63,7 @@ func TestANodeDoesNotMoveWithADurableClassicQueue(t *testing.T) {
 			desired: moves,
 			actions: []string{"cancel-reconcile", "change 1", "change 2", "change 3", "form"}},
 	})
+	// If the queues could not be listed, the planner must wait instead of allowing the move.
 	assert.NotEmpty(t, plan.Plan(*unlisted, moves).Waiting)
 }
 

@@ -34,8 +34,8 @@ func (p *planner) join() {
 	}
 }
 
-// noticeMajorityLost adds a notice if the cluster has no majority and at least as many nodes are empty as
-// have data. The nodes with data may be waiting for members whose data is gone.
+// noticeMajorityLost adds a notice if the cluster has no majority, and the empty nodes are at least as many
+// as the nodes with data. The nodes with data may be waiting for members whose data is gone.
 func (p *planner) noticeMajorityLost() {
 	if p.ClusterHasMajority("") {
 		return

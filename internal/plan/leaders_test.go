@@ -22,7 +22,8 @@ func queuesLedBy(leaders ...int) []plan.Queue {
 	return queues
 }
 
-// In each case, node 3 has just rejoined. want is the number of leaders that it takes from each other node.
+// In each case, node 3 has just rejoined, and the name of the case describes its situation. want is the
+// number of queue leaders that node 3 takes from each other node.
 func TestANodeThatCameBackTakesItsShareOfLeaders(t *testing.T) {
 	elsewhere := quorum("elsewhere", 1, 2)
 	behind := quorum("behind", 1, 2, 3)

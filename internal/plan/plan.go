@@ -29,6 +29,7 @@ func planWith(rules ruleSet, s State, d Desired) Decision {
 // it is needed.
 type ruleSet uint16
 
+// allRules has the bit of every rule set. RuleOwner is the last rule.
 const allRules ruleSet = 1<<(RuleOwner+1) - 1
 
 func (s ruleSet) has(r Rule) bool { return s&(1<<r) != 0 }

@@ -87,9 +87,9 @@ const (
 	// majority without it.
 	DownOrKeepsMajority Predicate = "DownOrKeepsMajority"
 
-	// NoDataElsewhere holds if all other seeds are known to be empty, and no other node is known to have data.
-	// Agents are not informed when non-seed nodes are added or removed, so only a deployment checks the data
-	// of all nodes.
+	// NoDataElsewhere holds if all other seeds (the nodes that may form a new cluster) are known to be empty,
+	// and no other node is known to have data. Agents are not informed when non-seed nodes are added or
+	// removed, so only a deployment checks the data of all nodes.
 	NoDataElsewhere Predicate = "NoDataElsewhere"
 	// NoStrayCluster holds if the running cluster has several members, or if all nodes that are known to have
 	// data from another cluster are running. Otherwise the running cluster may be a node that was reset
@@ -151,6 +151,7 @@ var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 	QueueKeepsMajority:   queuePredicate((*Evaluator).queueKeepsMajority),
 	QueuesKeepMajority:   allQueuesPredicate((*Evaluator).queueKeepsMajority),
 	QueueCanGrow:         queuePredicate(queueCanGrow),
+	// Any replica on the node is a stale voter, unless its queue is half deleted.
 	NoStaleVoter: allQueuesPredicate(func(e *Evaluator, q *Queue,
 		_ NodeName) bool {
 		return e.HalfDeleted(q)
@@ -167,6 +168,7 @@ var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 	NoDurableQueues: func(e *Evaluator, c Condition) bool {
 		return e.QueuesKnown && len(e.DurableQueuesOnlyOn(c.Node)) == 0
 	},
+	// The check fails for every queue with a replica on the node, so it only passes if there is none.
 	NoReplicas:         allQueuesPredicate(func(*Evaluator, *Queue, NodeName) bool { return false }),
 	AloneWithoutQueues: aloneWithoutQueues,
 

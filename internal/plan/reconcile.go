@@ -55,9 +55,9 @@ func (p *planner) reconcile() {
 // awaitMembers reports whether all the stack's nodes are serving as members of one cluster, and otherwise
 // adds the actions and waits that get them there.
 //
-// A node that was drained for removal and has been added back to the stack is revived. A seed that did not
-// reach the other seeds in time has formed its own cluster. Its join job may have finished before the main
-// cluster existed, so the seed is moved to the main cluster here.
+// A node that was drained for removal and has been added back to the stack is revived. A seed (a node that
+// may form a new cluster) that did not reach the other seeds in time has formed its own cluster. Its join
+// job may have finished before the main cluster existed, so the seed is moved to the main cluster here.
 func (p *planner) awaitMembers() bool {
 	for _, n := range p.Desired.Nodes {
 		node := p.Node(n.Name)
@@ -122,6 +122,7 @@ func (p *planner) growQueues() {
 	for _, c := range p.Waiting {
 		busy[c.Queue] = true
 	}
+	// An action or a wait without a queue concerns a node or the whole cluster, and must finish first.
 	if busy[QueueID{}] {
 		return
 	}

@@ -21,7 +21,8 @@ type Refusal struct {
 	// Survivors contains, for each queue that has lost its majority, a running node whose replica can continue
 	// as the only member. The name is empty if there is no such node.
 	Survivors []NodeName `json:"survivors,omitempty"`
-	// From and To are the old and new values of the refused change, such as a series or an owner.
+	// From and To are the old and new values of the refused change, such as a RabbitMQ release series or the
+	// Pulumi state that owns a volume.
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
 	// Stack is the name of the stack.
@@ -48,7 +49,8 @@ const (
 	// QueueMinorityOnRejoin means that a node that has lost its data is a voter in a queue that has no
 	// majority.
 	QueueMinorityOnRejoin RefusalKind = "queue-minority-rejoins"
-	// HalfDeletedOnRemoval means that a leaving node is a member of a half-deleted queue.
+	// HalfDeletedOnRemoval means that a leaving node is a member of a half-deleted queue, which is a queue
+	// whose deletion was interrupted.
 	HalfDeletedOnRemoval RefusalKind = "half-deleted-leaves"
 	// DurableQueuesOnRemoval means that a leaving node has the only copy of some durable queues.
 	DurableQueuesOnRemoval RefusalKind = "durable-queues"
@@ -73,7 +75,8 @@ const (
 	DistributionChange RefusalKind = "distribution-change"
 	// ForeignStack means that the volumes were created from a different Pulumi state.
 	ForeignStack RefusalKind = "foreign-stack"
-	// Downgrade means that the image is from an older series than the data.
+	// Downgrade means that the container image has an older RabbitMQ release series than the one that wrote
+	// the data.
 	Downgrade RefusalKind = "downgrade"
 	// UpgradeSkipsSeries means that RabbitMQ does not support the upgrade in a single step.
 	UpgradeSkipsSeries RefusalKind = "upgrade-skips"

@@ -12,8 +12,12 @@ import (
 )
 
 // scenario is a test case for the planner. It contains an observed state, a desired state, and the expected
-// parts of the decision. actions uses the notation of actionSummaries, in which "form" is the reconcile
-// job.
+// parts of the decision.
+//
+// actions uses the notation of actionSummaries: a verb, node numbers and a queue name. "change 1" replaces
+// or starts the container of node 1, "found 1" lets node 1 form a new cluster, and "remember-replicas 1"
+// records its lost replicas. "form" runs the reconcile job, which makes the cluster's members match the
+// stack.
 type scenario struct {
 	name     string
 	state    *plan.State
@@ -382,12 +386,15 @@ func TestInterNodeTLSChangeIsRefused(t *testing.T) {
 func TestEmptyNodesDoNotFormClusterWhileDataExists(t *testing.T) {
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
 	onlyCopy := withoutData(withAllStopped(serving(3)), 1, 2)
+	// In these three states, nodes 1 and 2 are empty. Node 3 does not respond, is empty too, or has data.
 	seedSilent := &plan.State{Nodes: []plan.Node{{Name: rabbit(1), HasData: plan.Known(false)},
 		{Name: rabbit(2), HasData: plan.Known(false)}}}
 	allEmpty := &plan.State{Nodes: append(seedSilent.Nodes[:2:2],
 		plan.Node{Name: rabbit(3), HasData: plan.Known(false)})}
 	oneHasData := &plan.State{Nodes: append(seedSilent.Nodes[:2:2],
 		plan.Node{Name: rabbit(3), HasData: plan.Known(true)})}
+	// In these two states, node 3 is not a member. Its data is from another cluster (foreign), or from the
+	// running cluster (removed).
 	foreign := serving(2)
 	foreign.Nodes = append(foreign.Nodes, plan.Node{
 		Name: rabbit(3), State: plan.Down, Member: plan.Known(false), HasData: plan.Known(true),
@@ -439,6 +446,7 @@ func TestAnEmptyNodeDoesNotJoinOneThatWasReset(t *testing.T) {
 	nodeWithData := func(state plan.NodeState, cluster string) plan.Node {
 		return plan.Node{State: state, HasData: plan.Known(true), ClusterID: plan.Known(cluster)}
 	}
+	// The running cluster has the ID "cluster". The stack's real cluster has the ID "the stack's".
 	severalMembers := withSecondNode(nodeWithData(plan.AppStopped, "the stack's"))
 	severalMembers.Nodes = append(severalMembers.Nodes, serving(4).Nodes[3])
 	waiting := []string{"the running cluster has more than one member, " +

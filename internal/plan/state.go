@@ -227,7 +227,8 @@ type Queue struct {
 	// Status is the state reported by the management API, such as "running" or "minority". It is only for
 	// display.
 	Status string `json:"status,omitempty"`
-	// Messages and Consumers are only counted when the cluster is observed for an operator.
+	// Messages and Consumers are the queue's message and consumer counts. They are only known when the warren
+	// command observes the cluster.
 	Messages  Maybe[int] `json:"messages,omitzero"`
 	Consumers Maybe[int] `json:"consumers,omitzero"`
 	// RequestedReplicas is the number of replicas requested by a policy or an argument, or 0 if there is no

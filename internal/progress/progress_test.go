@@ -49,6 +49,7 @@ func TestCountBytesReportsTheTotalEveryFewSeconds(t *testing.T) {
 			_, err := counter.Write(make([]byte, 1000))
 			require.NoError(t, err)
 		}
+		// Only the third write, after 6 s, comes more than 5 s after the previous report.
 		assert.Equal(t, "Copying rabbit1.\nCopying rabbit1: 3kB\n", out.String())
 	})
 }

@@ -43,6 +43,7 @@ type File struct {
 	Main string
 	// Runtime is either a name, or a map with a name and options.
 	Runtime any
+	// Backend.URL is the location of Pulumi's state, if the file sets one.
 	Backend struct{ URL string }
 }
 
@@ -64,6 +65,7 @@ func (f File) HasCustomProgram() bool {
 }
 
 const (
+	// filePrefix and fileSuffix surround the stack's name in the name of its configuration file.
 	filePrefix = "Pulumi."
 	fileSuffix = ".yaml"
 )

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// agentTimeout limits an agent's requests.
+	// agentTimeout limits the requests of an agent, which is Warren's process inside a container.
 	agentTimeout = 30 * time.Second
 	// agentListTimeout limits an agent's request for the list of all queues. RabbitMQ 4.3 lists 10,000 queues
 	// in about a second. The limit allows for many more queues and a much slower machine.

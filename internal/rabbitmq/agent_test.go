@@ -32,7 +32,9 @@ type multiHostClient struct {
 	*rabbitmq.Client
 	server *fakeAPI
 	// dialed lists the addresses that the client has connected to.
-	dialed    []string
+	dialed []string
+	// directory contains the client's files: reach.json, which describes how to reach nodes on other hosts,
+	// and ca.pem.
 	directory string
 }
 
@@ -71,6 +73,7 @@ func newMultiHostClient(
 			_, port, _ := net.SplitHostPort(address)
 			to := plain
 			switch port {
+			// These are the TLS ports of the management API, AMQP and the metrics.
 			case "15772", "5772", "15691":
 				to = secure
 			}
@@ -120,7 +123,8 @@ func TestNodesOnOtherHostsAreQueriedOverTLS(t *testing.T) {
 // No request may be sent to a node that cannot be verified, either over TLS or in plain text.
 func TestNodesOnOtherHostsMustProveWhoTheyAre(t *testing.T) {
 	for name, test := range map[string]struct {
-		config    topology.Config
+		config topology.Config
+		// names lists the names and addresses in the node's certificate.
 		names     []string
 		change    func(*multiHostClient)
 		wantError string

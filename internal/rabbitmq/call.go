@@ -25,7 +25,9 @@ func (c *Client) QuorumGroups(
 	ctx context.Context, node string,
 ) (groups map[QueueName]Group, messages map[QueueName]int, err error) {
 	var all struct {
-		Queues        []QueueName
+		Queues []QueueName
+		// First and Second are two successive queries of every node. Each of their slices has one element for
+		// each entry of Queues.
 		First, Second []struct {
 			Node              string
 			State, Membership []string

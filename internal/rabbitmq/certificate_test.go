@@ -40,6 +40,7 @@ func TestTheCertificateThatANodePresents(t *testing.T) {
 		assert.Equal(t, "rabbit1:5671", address)
 		return new(net.Dialer).DialContext(ctx, network, l.Addr().String())
 	})
+	// presents writes text to a file, and reports whether the server presents the certificate in that file.
 	presents := func(text string) (bool, error) {
 		file := filepath.Join(t.TempDir(), "certificate.pem")
 		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
@@ -54,7 +55,7 @@ func TestTheCertificateThatANodePresents(t *testing.T) {
 	_, err = presents("none")
 	require.Error(t, err)
 	_, err = c.PresentsCertificate(t.Context(), node, topology.AMQPTLSPort, filepath.Join(t.TempDir(), "none"))
-	assert.ErrorIs(t, err, fs.ErrNotExist, "the stack has no TLS")
+	assert.ErrorIs(t, err, fs.ErrNotExist, "a missing file, as in a stack without TLS, must be recognizable")
 }
 
 // A node with inter-node TLS only accepts peers that present a certificate from the same CA.
@@ -89,6 +90,8 @@ func TestInterNodeCertificate(t *testing.T) {
 	c := rabbitmq.ForAgent(cookie, nil, func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, l.Addr().String())
 	})
+	// presents writes text to a file, and reports whether the server presents the certificate in that file.
+	// The same certificate is offered as the client's.
 	presents := func(text string) (bool, error) {
 		file := filepath.Join(t.TempDir(), "inter-node.pem")
 		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
@@ -103,6 +106,8 @@ func TestInterNodeCertificate(t *testing.T) {
 	assert.Error(t, <-handshakes, "a certificate from another CA must be rejected")
 }
 
+// newCAPair returns the certificate and key of a new CA. Some tests also use it as a self-signed server
+// certificate.
 func newCAPair(t *testing.T) certificate.Pair {
 	t.Helper()
 	pair, err := certificate.NewAuthority("test", time.Now())

@@ -24,7 +24,8 @@ type Config struct {
 	// container is identified by its host name.
 	Locate    func(host string, port int) (address string, overTLS bool, err error)
 	Transport *http.Transport
-	Tools     Tools
+	// Tools runs RabbitMQ's command-line tools, for the operations that the management API does not offer.
+	Tools Tools
 	// Timeout limits an ordinary request, in case the node is frozen. ListTimeout limits a request for the
 	// list of all queues.
 	Timeout, ListTimeout time.Duration

@@ -32,7 +32,8 @@ type fakeAPI struct {
 	parameters map[string]json.RawMessage
 	// permitted records the paths of the requests that granted permissions.
 	permitted []string
-	requests  []string
+	// requests records the method and path of each management API request.
+	requests []string
 	// detailedMetrics, aggregatedMetrics and users are the responses for /metrics/detailed, /metrics and
 	// /api/users.
 	detailedMetrics   string
@@ -93,7 +94,8 @@ type fakeTools struct {
 	commands []rabbitmq.Command
 	// failingCommand is the name of a command that fails, such as "add_user".
 	failingCommand string
-	output         string
+	// output is what every successful command prints.
+	output string
 }
 
 func (t *fakeTools) Run(_ context.Context, command rabbitmq.Command) (string, error) {
@@ -253,6 +255,7 @@ func TestInvalidMetricsAreAnError(t *testing.T) {
 
 func TestSpeaksAMQP(t *testing.T) {
 	for name, test := range map[string]struct {
+		// answer is the server's response to the protocol header.
 		answer string
 		want   bool
 	}{

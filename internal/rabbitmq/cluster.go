@@ -20,18 +20,21 @@ type Node struct {
 
 	// The remaining fields are statistics, which only [Client.Overview] requests. Sizes are in bytes.
 
-	Partitions     []string `json:"partitions"`
-	MemoryAlarm    bool     `json:"mem_alarm"`
-	MemoryUsed     Reading  `json:"mem_used"`
-	MemoryLimit    Reading  `json:"mem_limit"`
-	DiskAlarm      bool     `json:"disk_free_alarm"`
-	DiskFree       Reading  `json:"disk_free"`
-	DiskFreeLimit  Reading  `json:"disk_free_limit"`
-	UptimeMillis   Reading  `json:"uptime"`
-	Descriptors    Reading  `json:"fd_used"`
-	MaxDescriptors Reading  `json:"fd_total"`
-	Processes      Reading  `json:"proc_used"`
-	MaxProcesses   Reading  `json:"proc_total"`
+	// Partitions lists the nodes from which this node is partitioned.
+	Partitions    []string `json:"partitions"`
+	MemoryAlarm   bool     `json:"mem_alarm"`
+	MemoryUsed    Reading  `json:"mem_used"`
+	MemoryLimit   Reading  `json:"mem_limit"`
+	DiskAlarm     bool     `json:"disk_free_alarm"`
+	DiskFree      Reading  `json:"disk_free"`
+	DiskFreeLimit Reading  `json:"disk_free_limit"`
+	UptimeMillis  Reading  `json:"uptime"`
+	// Descriptors and MaxDescriptors are the number of file descriptors in use, and their limit.
+	Descriptors    Reading `json:"fd_used"`
+	MaxDescriptors Reading `json:"fd_total"`
+	// Processes and MaxProcesses are the number of Erlang processes, and their limit.
+	Processes    Reading `json:"proc_used"`
+	MaxProcesses Reading `json:"proc_total"`
 }
 
 // Reading is a measured value. Before the first measurement, the API returns a string such as "NaN", which

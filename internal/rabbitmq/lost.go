@@ -10,8 +10,9 @@ import (
 	"strings"
 )
 
-// The record of a node's lost replicas is stored in the cluster's global parameters. It is split into
-// numbered parts with names such as "warren_lost_replicas.0.rabbit@rabbit2".
+// When a node loses its data, Warren records which queues had a replica on it, so that those replicas can
+// be restored. The record is stored in the cluster's global parameters. It is split into numbered parts
+// with names such as "warren_lost_replicas.0.rabbit@rabbit2".
 const (
 	lostPrefix = "warren_lost_replicas."
 	// queuesPerPart is the maximum number of queues in one part. Even if every queue and virtual host has the
@@ -37,6 +38,7 @@ func (c *Client) LostReplicas(ctx context.Context, node string) (map[string][]Qu
 		if !hasPrefix || !ok {
 			continue
 		}
+		// Each element is a pair of a virtual host and a queue name.
 		var queues [][2]string
 		if err := json.Unmarshal(parameters[name], &queues); err != nil {
 			return nil, fmt.Errorf("parsing the global parameter %s: %w", name, err)
@@ -58,8 +60,8 @@ func LostParameters(member string, queues []QueueName) map[string][][2]string {
 	return parameters
 }
 
-// SetLostReplicas replaces the record of a member's lost replicas. It writes the new parts before it
-// deletes obsolete ones, so that an interruption loses nothing.
+// SetLostReplicas replaces the record of a member's lost replicas, and sends its requests to node. It
+// writes the new parts before it deletes obsolete ones, so that an interruption loses nothing.
 func (c *Client) SetLostReplicas(ctx context.Context, node, member string, queues []QueueName) error {
 	existing, err := c.globalParameters(ctx, node)
 	if err != nil {

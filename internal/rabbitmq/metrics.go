@@ -58,8 +58,8 @@ type RaftGroups struct {
 }
 
 // Raft returns the Raft members that are running on a node. If the node's ordinary metrics include Khepri,
-// the quorum queues are omitted. They are only needed before RabbitMQ 3.13, and in 4.3 the detailed metrics
-// have 50 lines for each queue.
+// the quorum queues are omitted. Their metrics are only needed before RabbitMQ 3.13, and are expensive to
+// read: in 4.3, the detailed metrics have 50 lines for each queue.
 func (c *Client) Raft(ctx context.Context, node string) (RaftGroups, error) {
 	if groups, err := c.raftAt(ctx, node, "/metrics"); err != nil || groups.Khepri != nil {
 		return groups, err
@@ -67,6 +67,7 @@ func (c *Client) Raft(ctx context.Context, node string) (RaftGroups, error) {
 	return c.raftAt(ctx, node, "/metrics/detailed?family=ra_metrics")
 }
 
+// raftAt reads the Raft members from the metrics at one URL path.
 func (c *Client) raftAt(ctx context.Context, node, path string) (RaftGroups, error) {
 	groups := RaftGroups{Queues: map[QueueName]RaftGroup{}}
 	err := c.scrape(ctx, node, path, "_index", func(s sample) {

@@ -51,6 +51,8 @@ func TestReplicaLag(t *testing.T) {
 	first := rabbitmq.NewGroup([]rabbitmq.Replica{leader, follower(5, 0)})
 	assert.True(t, first.HasLaggingReplica())
 	assert.EqualValues(t, 4, first.Replicas[1].MissingEntries(first.Committed))
+	// By the second query, the leader has moved on to 90. The follower has reached 9, the commit index of the
+	// first query, so it is not lagging.
 	assert.False(t, first.WithReplicas([]rabbitmq.Replica{
 		{State: "leader", LastWritten: 90, CommitIndex: 90}, follower(9, 0),
 	}).HasLaggingReplica())

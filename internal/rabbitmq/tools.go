@@ -22,6 +22,7 @@ const toolTimeout = 2 * time.Minute
 
 // Command is one invocation of a command-line tool.
 type Command struct {
+	// Tool is the name of the executable, such as [CTL].
 	Tool string
 	// Node is the node that the tool connects to.
 	Node string
@@ -91,8 +92,9 @@ func (t LocalTools) run(cmd *exec.Cmd) error {
 // ToolError describes a failed command.
 type ToolError struct {
 	Command Command
-	Output  string
-	Err     error
+	// Output is the error message that the command printed, shortened.
+	Output string
+	Err    error
 }
 
 // Error returns the command and its error message. It omits the command's input, which may be secret.

@@ -11,8 +11,10 @@ import (
 )
 
 func TestAdministratorIsImportedOnce(t *testing.T) {
+	// The tag "warren-1" stands for the administrator's current password, and "warren-0" for an earlier one.
 	definitions := rabbitmq.UserDefinitions(`{"users":[{"name":"admin","tags":["administrator","warren-1"]}]}`)
 	for name, test := range map[string]struct {
+		// users is the list of users that the management API returns.
 		users       string
 		needsImport bool
 	}{

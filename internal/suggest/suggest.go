@@ -22,6 +22,7 @@ func DidYouMean[T ~string](input T, words []T) string {
 	prefixMatch := slices.IndexFunc(words, func(w T) bool {
 		return input != "" && strings.HasPrefix(string(w), string(input))
 	})
+	// Without a prefix match, allow one typing error plus one for every three characters.
 	if prefixMatch >= 0 {
 		closest = words[prefixMatch]
 	} else if editDistance(input, closest) > 1+len(input)/3 {

@@ -16,8 +16,8 @@ import (
 	"warren/topology"
 )
 
-// selfTestConf is the rabbitmq.conf of the self-test's node. It only logs errors, because the error that
-// Boot returns when RabbitMQ exits contains only the beginning of the log.
+// selfTestConf is the rabbitmq.conf of the self-test's node. It makes the node log only errors. If RabbitMQ
+// exits, Boot reports only the beginning of the log, and the cause must appear there.
 const selfTestConf = "log.console = true\nlog.console.level = error\nlog.file = false\n"
 
 // SelfTest tests Warren's Erlang modules against the RabbitMQ version in an image, which must be on the

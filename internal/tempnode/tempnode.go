@@ -35,8 +35,9 @@ type Node struct {
 	// ID is the container's ID, and Name the node's host name.
 	ID, Name string
 
+	// remove removes the container.
 	remove func() error
-	// exited receives the error, or nil, with which RabbitMQ's process exits.
+	// exited receives the result of RabbitMQ's process when it exits, which is nil for a clean exit.
 	exited chan error
 }
 
@@ -80,6 +81,7 @@ func removeAbandoned(ctx context.Context, docker *engine.Client) {
 func (n *Node) Close() error { return n.remove() }
 
 const (
+	// startupScriptPath is the path, inside the container, of the Erlang script that boots a sandboxed node.
 	startupScriptPath = "/tmp/warren-startup.erl"
 	// prepareScript writes the Erlang cookie, and gives the data to the rabbitmq user. Nothing can connect to
 	// a temporary node, so its cookie need not be secret.

@@ -147,6 +147,8 @@ func TestWaitContinuesWhileNewStagesAreReached(t *testing.T) {
 		check, _ := succeedOnCall(100)
 		require.NoError(t, wait.WhileProgressing(t.Context(), 3*time.Second, 2*time.Second, "it",
 			func(ctx context.Context) error { return wait.AtStage(time.Since(start), check(ctx)) }))
+		// The 100 checks are separated by 99 pauses of 2 s. Each check reports a new stage, so the 3 s limit
+		// never expires.
 		assert.Equal(t, 198*time.Second, time.Since(start))
 	})
 }
@@ -201,5 +203,6 @@ func TestTimeoutCancelsASlowCall(t *testing.T) {
 	})
 	assert.EqualError(t, err, "timed out after 1ms")
 	assert.ErrorIs(t, err, context.DeadlineExceeded)
+	// context.Context.Err serves as a call that returns at once, with nil unless its context has expired.
 	assert.NoError(t, wait.WithTimeout(t.Context(), time.Minute, context.Context.Err))
 }

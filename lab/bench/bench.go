@@ -60,7 +60,7 @@ type Bench struct {
 	// Progress receives each value as soon as it has been measured.
 	Progress progress.Func
 
-	run         Run
+	run         Run    // the results so far
 	currentSide string // the name of the side being measured
 
 	testedCluster *cluster.Cluster // the stack under test
@@ -68,9 +68,9 @@ type Bench struct {
 	scratch       *scratchStack    // the temporary stack, or nil if none is deployed
 }
 
-// Run runs the comparisons in order, and then removes the scratch stack if it deployed one. If a side
-// fails, the failure is recorded in the result and the run continues. Run only returns an error if ctx is
-// cancelled or the results cannot be saved or printed.
+// Run runs the comparisons in order, and then removes the temporary (scratch) stack if it deployed one. If
+// a side fails, the failure is recorded in the result and the run continues. Run only returns an error if
+// ctx is cancelled or the results cannot be saved or printed.
 func (b *Bench) Run(ctx context.Context, comparisons []Comparison) (Run, error) {
 	defer b.closeTestedCluster()
 	defer b.removeScratch(ctx)

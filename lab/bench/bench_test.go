@@ -36,6 +36,7 @@ func TestSelectAcceptsNamesAndGroups(t *testing.T) {
 	assert.ErrorContains(t, err, `no comparison "x"`)
 }
 
+// A side is one of the variants that a comparison measures, such as Warren's settings or stock settings.
 func TestOnlySidesFiltersByName(t *testing.T) {
 	all := []Comparison{
 		{Name: "outage", Sides: []Side{{Name: "Warren"}, {Name: "stock"}, {Name: "peer"}}},
@@ -102,6 +103,7 @@ func TestSidesAreMeasuredAlternately(t *testing.T) {
 	c := run.Comparisons[0]
 	assert.Equal(t, 150.0, c.Rows[0].Values["rate"].Median)
 	assert.Equal(t, []float64{30, 30}, c.Rows[1].Values["rate"].Values)
+	// The ratio is the median of b (30) divided by the median of a (150).
 	assert.Equal(t, 0.2, c.Rows[1].Ratio)
 	assert.True(t, c.Claims[0].Holds)
 	assert.False(t, c.Claims[1].Holds)
@@ -169,6 +171,7 @@ func TestResultWithOneMissingRow(t *testing.T) {
 	assert.Equal(t, "no TLS", r.Rows[1].Missing)
 }
 
+// A claim is a performance target. The median outage is 250 ms in row "a", and 1 s in row "b, fast".
 func TestClaims(t *testing.T) {
 	r := Result{Metrics: []Metric{{"outage", Seconds}, {"alarms", Times}}}
 	for _, v := range []float64{0.2, 0.25, 0.9} {

@@ -11,6 +11,7 @@ import (
 // Claim is a performance target: a bound on the median of one metric in one row. The bound is either fixed
 // or relative to the median of another row.
 type Claim struct {
+	// Row and Metric name the table row and the metric whose median is bounded.
 	Row, Metric string
 	// Against names the row that the bound is relative to. It is empty for a fixed bound.
 	Against string
@@ -24,8 +25,9 @@ type Claim struct {
 // ClaimResult is the outcome of checking a target against the measurements.
 type ClaimResult struct {
 	// Text describes the target and the measured value.
-	Text  string `json:"text"`
-	Holds bool   `json:"holds"`
+	Text string `json:"text"`
+	// Holds is true if the target was met.
+	Holds bool `json:"holds"`
 	// Unknown is true if the target could not be evaluated because a row was not measured.
 	Unknown bool `json:"unknown,omitempty"`
 }

@@ -10,8 +10,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// outageRate is the number of messages that each producer publishes per second. This rate measures an
-// outage with a resolution of 20 ms.
+// outageRate is the number of messages that each producer publishes per second in the outage benchmarks.
+// This rate measures an outage with a resolution of 20 ms.
 const outageRate = 50
 
 // client describes an application that runs while a fault is injected. It has its own queue, and a producer
@@ -79,6 +79,7 @@ type runningClient interface {
 	Close(context.Context) error
 }
 
+// start starts a producer and a consumer on each path, and records their messages in recorder.
 func (c client) start(
 	queue string, paths []traffic.Path, tlsConfig *tls.Config, recorder *history.Recorder,
 ) (runningClient, error) {

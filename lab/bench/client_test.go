@@ -14,8 +14,9 @@ import (
 	"warren/verify/traffic"
 )
 
-// A shell script stands in for the go-rabbitmq client (see peer/main.go). Its producer exits after one
-// message and must be restarted. Its consumer keeps running until Close stops it.
+// A shell script stands in for the go-rabbitmq client, which is called the peer (see peer/main.go). The
+// script's producer exits after one message and must be restarted. Its consumer keeps running until Close
+// stops it.
 func TestPeersAreRestartedAndStopped(t *testing.T) {
 	recorder := history.NewRecorder("test", "p")
 	const script = `#!/bin/sh

@@ -42,7 +42,7 @@ const (
 	PerSecond Unit = "messages/s"
 	Seconds   Unit = "s"
 	Messages  Unit = "messages"
-	Times     Unit = "times"
+	Times     Unit = "times" // a count of events
 	Percent   Unit = "%"
 	Bytes     Unit = "bytes"
 )

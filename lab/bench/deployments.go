@@ -75,7 +75,7 @@ func measureDeployments(ctx context.Context, b *Bench) error {
 }
 
 // measureUnderTraffic runs operation on a healthy cluster under traffic. It returns the duration of the
-// operation and the longest time during which no path received a confirm.
+// operation, and the longest time during which no producer received a confirm, however it was connected.
 func measureUnderTraffic(
 	ctx context.Context, c *cluster.Cluster, operation func(context.Context) error,
 ) (map[string]float64, error) {

@@ -25,9 +25,9 @@ import (
 const (
 	alarmElections   = "elections"
 	alarmLinks       = "links lost between nodes"
-	alarmServers     = "servers taken out"
+	alarmServers     = "servers taken out" // HAProxy marked a node as down
 	alarmConnections = "client connections lost"
-	alarmTotal       = "in all"
+	alarmTotal       = "in all" // the sum of the other four
 )
 
 // falseAlarms counts how often a failure is detected while the machine and the network are merely slow.
@@ -108,11 +108,11 @@ func watchForAlarms(ctx context.Context, b *Bench) error {
 
 // alarmCounter counts the false alarms of one cluster.
 type alarmCounter struct {
-	row     string
+	row     string // the table row for this cluster's results
 	cluster *cluster.Cluster
 
-	rig          *rig
-	target       fault.Target
+	rig          *rig         // creates the queue and the clients for the steady traffic
+	target       fault.Target // identifies the queue that rig has created
 	recorder     *history.Recorder
 	clients      runningClient
 	floodQueue   traffic.Queue // the queue that overload floods with messages

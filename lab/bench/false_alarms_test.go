@@ -67,6 +67,7 @@ func TestCPUBurnerStopsOnItsOwn(t *testing.T) {
 	require.NoError(t, err)
 	stop()
 	assert.Empty(t, log.String())
+	// The container exits after AlarmTime plus one minute.
 	assert.Equal(t, []string{"timeout", "660"}, created.Cmd[:2])
 	assert.True(t, created.HostConfig.AutoRemove)
 }

@@ -25,7 +25,7 @@ import (
 type load struct {
 	Client loadClient
 	Path   route
-	// Queue is "quorum" or "classic".
+	// QueueType is "quorum" or "classic".
 	Queue string
 	// Size is the size of the message body in bytes.
 	Size int
@@ -34,7 +34,7 @@ type load struct {
 	Producers, Consumers int
 	// Affinity makes producers connect to the node that hosts the queue's leader, if their client supports it.
 	Affinity bool
-	// Leader is the index of the node that hosts the queue's leader. If EachLeader is true, the load is
+	// LeaderIndex is the index of the node that hosts the queue's leader. If EachLeader is true, the load is
 	// measured once with the leader on each node.
 	Leader     int
 	EachLeader bool
@@ -91,8 +91,8 @@ const (
 
 // loadResult contains the measurements of one load.
 type loadResult struct {
-	Values map[string]float64
-	// AtLeader reports whether the load balancer connected all clients to the leader's node.
+	Values map[string]float64 // keyed by metric name
+	// ReachedLeader reports whether the load balancer connected all clients to the leader's node.
 	AtLeader bool
 }
 
@@ -117,6 +117,7 @@ func (b *Bench) measureLoads(ctx context.Context, c *cluster.Cluster, loads ...l
 		meters[i] = &meter{}
 		l.start(loadCtx, group, c, queues[i].Name, meters[i])
 		_ = wait.Sleep(loadCtx, warmUp)
+		// Pause this load until takeTurns gives it a turn.
 		meters[i].turnLock.Lock()
 	}
 	takeTurns(loadCtx, meters, b.LoadTime)
@@ -205,9 +206,9 @@ func (l load) body() []byte { return []byte(strings.Repeat("x", l.Size)) }
 // meter counts the confirms and deliveries during a load's turns.
 type meter struct {
 	turnLock             sync.RWMutex // locked while it is not the load's turn
-	counting             atomic.Bool
+	counting             atomic.Bool  // whether confirms and deliveries are being counted
 	confirmed, delivered atomic.Int64
-	countedTime          time.Duration
+	countedTime          time.Duration // how long counting has been true in total
 
 	mu        sync.Mutex
 	latencies []time.Duration

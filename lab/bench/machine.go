@@ -13,9 +13,10 @@ type Machine struct {
 	CPU   string `json:"cpu"`
 	Cores int    `json:"cores"`
 	// Memory is in bytes.
-	Memory int64  `json:"memory"`
-	OS     string `json:"os"`
-	Go     string `json:"go"`
+	Memory int64 `json:"memory"`
+	// OS is the name of the Linux distribution, and Go is the Go version.
+	OS string `json:"os"`
+	Go string `json:"go"`
 }
 
 // String returns a one-line description of the machine.

@@ -17,11 +17,13 @@ import (
 
 // These are the metrics of the many-queues comparison. Each duration is the longest pause of any queue.
 var (
-	pauseKilled        = Metric{Name: "node killed", Unit: Seconds}
-	pauseRejoining     = Metric{Name: "node coming back", Unit: Seconds}
-	pauseIsolated      = Metric{Name: "node isolated", Unit: Seconds}
-	pauseFrozen        = Metric{Name: "node frozen", Unit: Seconds}
-	pauseRolling       = Metric{Name: "roll", Unit: Seconds}
+	pauseKilled    = Metric{Name: "node killed", Unit: Seconds}
+	pauseRejoining = Metric{Name: "node coming back", Unit: Seconds}
+	pauseIsolated  = Metric{Name: "node isolated", Unit: Seconds}
+	pauseFrozen    = Metric{Name: "node frozen", Unit: Seconds}
+	pauseRolling   = Metric{Name: "roll", Unit: Seconds} // during a rolling restart
+	// termsPer100Leaders measures how many elections it takes to replace lost leaders. Each starts a Raft
+	// term.
 	termsPer100Leaders = Metric{Name: "terms per 100 leaders lost", Unit: Times}
 	baselineCPU        = Metric{Name: "processors busy without a fault", Unit: Percent}
 	lostMessages       = Metric{Name: "lost", Unit: Messages}
@@ -85,7 +87,7 @@ func manyQueues(o Options) Comparison {
 }
 
 // failoverSide measures one failure detection setting. It deploys its own stack, and adds queues to that
-// stack to reach each of the queue counts in sizes, which are in ascending order.
+// stack to reach each of the queue counts in queueCounts, which are in ascending order.
 type failoverSide struct {
 	name      string
 	detection topology.FailureDetection
@@ -123,7 +125,7 @@ func (s failoverSide) measure(ctx context.Context, b *Bench) error {
 type failoverRun struct {
 	bench        *Bench
 	stack        *scratchStack
-	row          string
+	row          string // the table row for the results
 	workload     traffic.Workload
 	pauseWindows []pauseWindow
 }
@@ -149,6 +151,7 @@ func (r *failoverRun) measure(ctx context.Context) error {
 	h, missing, err := traffic.Background{
 		// Each queue receives a message at least every five seconds, and more often if there are few queues.
 		Config: traffic.Config{
+			// Use only the first of the ways in which clients can connect.
 			Queue: queue.Name, Workload: r.workload, Paths: traffic.Paths(r.stack.cluster.Outputs())[:1],
 			Rate: max(100, traffic.MinRate(queue.Count)), Size: 256,
 		},

@@ -25,7 +25,7 @@ var outageMetrics = []Metric{
 	{Name: "lost", Unit: Messages},
 }
 
-// These side names are shared by several comparisons.
+// These names of sides (the variants in a comparison) are shared by several comparisons.
 const (
 	sideWarren = "Warren"
 	sideStock  = "stock"
@@ -87,7 +87,7 @@ var (
 	deliveredAfterRestart = Metric{Name: "deliveries, after its restart", Unit: Seconds}
 )
 
-// outageClaims returns the targets for Warren's outages. anyNode and balanced are the longest allowed gaps
+// outageClaims returns the targets for Warren's outages. anyNode and viaBalancer are the longest allowed gaps
 // in confirms, in seconds, for direct connections and through the load balancer. Gaps in deliveries may be
 // half a second longer.
 func outageClaims(anyNode, viaBalancer float64) []Claim {
@@ -157,10 +157,12 @@ func (b *Bench) measureOutage(ctx context.Context, c *cluster.Cluster, name stri
 		return skipError("the go-rabbitmq client of this benchmark does not support TLS: measure a stack with " +
 			"warren:tls off")
 	}
+	// The rig declares the queues and runs the clients while the scenario injects the fault.
 	rig := newRig(c)
 	for _, r := range rows {
 		rig.clients = append(rig.clients, r.client)
 	}
+	// hold is how long the fault lasts. Zero selects the default.
 	var hold time.Duration
 	switch name {
 	case "leader-isolated":

@@ -10,7 +10,8 @@ import (
 
 // These metrics split an outage into phases, using the node logs. Detection lasts until a follower notices
 // that the leader is down. Election lasts until there is a new leader. The last phase lasts until the
-// client receives its next confirm, and is measured on both paths.
+// client receives its next confirm. It is measured on both of the client's paths: directly to any node, and
+// through the load balancer.
 var (
 	phaseDetection       = Metric{Name: "until noticed", Unit: Seconds}
 	phaseElection        = Metric{Name: "then until elected", Unit: Seconds}

@@ -14,6 +14,7 @@ import (
 
 const ms = time.Millisecond
 
+// A client has two paths to the cluster: directly to any node, and through the load balancer.
 func TestOutageIsTheLongestPauseOfAClientsPaths(t *testing.T) {
 	anyNode, viaBalancer := client{}.path(history.AnyNode), client{}.path(history.LoadBalancer)
 	h := history.History{
@@ -40,6 +41,7 @@ func TestOutageIsTheLongestPauseOfAClientsPaths(t *testing.T) {
 		}
 		addConfirmed(client{useGoRabbitMQ: true}.path(history.AnyNode), "p"+at.String(), at, false)
 	}
+	// The load balancer accepts clients again at 850 ms, which is 50 ms before the next confirm through it.
 	values := outageValues(checker.Check(h, nil), h, client{}, 850*ms)
 	assert.InDelta(t, 0.5, values["confirms, any node"], 1e-9)
 	assert.InDelta(t, 0.8, values["confirms, load balancer"], 1e-9)

@@ -55,11 +55,11 @@ func (r Run) write(dir string) error {
 // These constants define the layout of a plot, in SVG view box units.
 const (
 	plotWidth = 1000.0
-	barsLeft  = 330.0
-	barsRight = 850.0
+	barsLeft  = 330.0 // where the bars start; the row names are to the left
+	barsRight = 850.0 // where the longest bar ends
 	barHeight = 20.0
 	barGap    = 8.0
-	axisSpace = 26.0
+	axisSpace = 26.0 // the height of the axis labels below the bars
 )
 
 // plot draws one metric of a comparison as SVG. Each row has a bar from zero to the median, a line from the

@@ -51,6 +51,8 @@ func TestPrintShowsMediansRangesRatiosAndTargets(t *testing.T) {
 	}
 }
 
+// An opinion is the original tutorial's assessment of a queue type. Its column appears only if a row has
+// one.
 func TestOpinionsAreShownNextToMeasurements(t *testing.T) {
 	run := sampleRun()
 	var table strings.Builder
@@ -87,7 +89,7 @@ func TestWriteSavesHTMLAndJSON(t *testing.T) {
 	assert.Equal(t, 2, strings.Count(html, "<svg "), "one plot per metric")
 	assert.NotContains(t, html, "<it>")
 	assert.NotContains(t, html, "http://", "the page must be self-contained")
-	assert.NotContains(t, html, "ZgotmplZ")
+	assert.NotContains(t, html, "ZgotmplZ", "html/template must not have rejected a value as unsafe")
 	assert.Contains(t, html, "Targets not met: 1")
 }
 

@@ -22,8 +22,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// buildPeer builds the go-rabbitmq client in lab/bench/peer on first use, and returns the path of the
-// binary.
+// buildGoRabbitMQClient builds the go-rabbitmq client in lab/bench/peer on first use, and returns the path
+// of the binary.
 var buildPeer = sync.OnceValues(func() (string, error) {
 	root, err := project.Find(".")
 	if err != nil {
@@ -51,9 +51,10 @@ const (
 	killDelay = 2 * time.Second
 )
 
-// peerSupervisor runs processes of the go-rabbitmq client in lab/bench/peer, and records the events that
-// they print to standard output. A process that exits on its own is restarted.
+// goRabbitMQSupervisor runs processes of the go-rabbitmq client in lab/bench/peer, and records the events
+// that they print to standard output. A process that exits on its own is restarted.
 type peerSupervisor struct {
+	// program is the path of the client's binary, and queue is the queue that all processes use.
 	program, queue string
 	recorder       *history.Recorder
 
@@ -61,7 +62,8 @@ type peerSupervisor struct {
 	producers, consumers         sync.WaitGroup
 }
 
-// startPeers starts a consumer and a producer for every path.
+// startGoRabbitMQClients starts a consumer and a producer for every path. A path is a way to connect to the
+// cluster, such as through the load balancer.
 func startPeers(program, queue string, paths []traffic.Path, recorder *history.Recorder) *peerSupervisor {
 	producerCtx, stopProducers := context.WithCancel(context.Background())
 	consumerCtx, stopConsumers := context.WithCancel(context.Background())

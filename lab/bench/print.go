@@ -54,7 +54,8 @@ func (r Result) print(w io.Writer) error {
 // maxWideMetrics is the number of metrics that fit side by side in a table.
 const maxWideMetrics = 5
 
-// opinionHeading is the heading of the column that shows the tutorial's assessment.
+// opinionHeading is the heading of the column that shows how the original tutorial (see docs/tutorial.md)
+// assesses each queue type.
 const opinionHeading = "according to the tutorial"
 
 // printWide prints one line per row, with a column for each metric and for the tutorial's assessment, if

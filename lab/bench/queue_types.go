@@ -42,6 +42,7 @@ func queueTypes() Comparison {
 			queueTypesSide("4.3", topology.DefaultImage, quorum, stream, classic),
 			queueTypesSide("3.10", topology.ImagePrefix+"rabbitmq:3.10", quorum, stream, classic, mirrored),
 		},
+		// Without a bound, a claim requires the metric to be 0: these queue types must not lose any messages.
 		Claims: []Claim{
 			{Row: "quorum, 4.3", Metric: diskLossPercent.Name},
 			{Row: "stream, 4.3", Metric: diskLossPercent.Name},
@@ -65,7 +66,8 @@ func newQueueType(name, opinion string) queueType {
 	return queueType{name: name, workload: name, opinion: opinion}
 }
 
-// queueTypesSide returns a side that measures the given queue types on a scratch stack that runs image.
+// queueTypesSide returns a side (a variant in the comparison) that measures the given queue types on a
+// temporary stack that runs image. series is the RabbitMQ release series of that image.
 func queueTypesSide(series, image string, types ...queueType) Side {
 	measure := func(ctx context.Context, b *Bench) error {
 		s, err := b.ensureScratch(ctx, "warren:image="+image)
@@ -127,6 +129,7 @@ func (t queueType) measure(ctx context.Context, b *Bench, s *scratchStack) (map[
 // percentOfBacklogLost returns the percentage of lost messages among those that were waiting to be consumed
 // at the given time.
 func percentOfBacklogLost(h history.History, at time.Time) float64 {
+	// history.Stored marks the messages of the second queue, which is not consumed until the end.
 	h.Publishes = slices.DeleteFunc(slices.Clone(h.Publishes), func(p history.Publish) bool {
 		return p.Path != history.Stored || p.Done > at.Sub(h.Started)
 	})

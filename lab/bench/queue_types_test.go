@@ -20,10 +20,12 @@ func TestLossPercentageOnlyCountsBacklog(t *testing.T) {
 			h.Deliveries = append(h.Deliveries, history.Delivery{ID: id, Path: path})
 		}
 	}
+	// history.Stored marks messages that wait in a queue until the end. The disk is lost at 5 ms, so only
+	// "lost" and "kept" are at risk.
 	publish("consumed", history.AnyNode, 1*ms, true)
 	publish("lost", history.Stored, 2*ms, false)
 	publish("kept", history.Stored, 3*ms, true)
 	publish("later", history.Stored, 9*ms, true)
 	assert.InDelta(t, 50, percentOfBacklogLost(h, h.Started.Add(5*ms)), 1e-9)
-	assert.Len(t, h.Publishes, 4)
+	assert.Len(t, h.Publishes, 4, "the history must not be modified")
 }

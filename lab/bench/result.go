@@ -7,8 +7,8 @@ import (
 
 // Run contains all results of one benchmark run.
 type Run struct {
-	Stack   string  `json:"stack"`
-	Series  string  `json:"rabbitmqSeries"`
+	Stack   string  `json:"stack"`          // the name of the measured stack
+	Series  string  `json:"rabbitmqSeries"` // the RabbitMQ release series, such as "4.3"
 	Machine Machine `json:"machine"`
 
 	Started     time.Time     `json:"started"`
@@ -31,10 +31,11 @@ type Result struct {
 	Load float64       `json:"load"`
 	Took time.Duration `json:"took"`
 
-	claims []Claim
+	claims []Claim // the performance targets from which Claims is calculated
 }
 
-// Row contains the measurements of one side, or of one of its clients.
+// Row contains the measurements of one side (a variant in the comparison), or of one of that side's
+// clients.
 type Row struct {
 	Name string `json:"name"`
 	// Size is the [Sample.Size] of the row's samples.
@@ -47,7 +48,7 @@ type Row struct {
 	Missing string `json:"missing,omitempty"`
 	// Errors contains the error message of each failed repetition.
 	Errors []string `json:"errors,omitempty"`
-	// Opinion is the tutorial's assessment of this row.
+	// Opinion is the original tutorial's assessment of the queue type in this row (see docs/tutorial.md).
 	Opinion string `json:"opinion,omitempty"`
 }
 

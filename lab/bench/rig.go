@@ -19,8 +19,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// rig is a scenario.Rig that provides the queues and traffic for several clients during one fault. It heals
-// the cluster in the same way as `warren verify`.
+// rig implements scenario.Rig, the environment in which a fault scenario runs. It provides the queues and
+// traffic for several clients during one fault, and heals the cluster in the same way as `warren verify`.
 type rig struct {
 	scenario.ClusterRig
 	clients         []client
@@ -35,7 +35,8 @@ func newRig(c *cluster.Cluster, clients ...client) *rig {
 	return &rig{ClusterRig: scenario.ClusterRig{Cluster: c}, clients: clients}
 }
 
-// Paths implements scenario.Rig.
+// Paths implements scenario.Rig. It returns a name for each way in which each client connects to the
+// cluster.
 func (r *rig) Paths() []string {
 	var names []string
 	for _, c := range r.clients {
@@ -112,6 +113,7 @@ type runningClients struct {
 	recorder *history.Recorder
 	all      []runningClient
 
+	// These fields control the goroutines that watchBalancer starts.
 	watchCtx     context.Context
 	stopWatching context.CancelFunc
 	watchers     sync.WaitGroup

@@ -34,6 +34,7 @@ func TestDrainContinuesWhileMessagesArrive(t *testing.T) {
 		missing, err := (&runningClients{recorder: recorder}).Drain(t.Context(), timeout)
 		assert.NoError(t, err)
 		assert.Equal(t, 1, missing)
+		// Drain waits for the three deliveries, and then for one full timeout for the lost message.
 		assert.InDelta(t, (3*(timeout-time.Second) + timeout).Seconds(), time.Since(began).Seconds(), 0.3)
 	})
 }

@@ -22,7 +22,7 @@ var (
 	timeToBoot          = Metric{Name: "killed node back", Unit: Seconds}
 	timeToRestartAll    = Metric{Name: "roll", Unit: Seconds}
 	timeToReplaceVolume = Metric{Name: "volume replaced", Unit: Seconds}
-	timeToList          = Metric{Name: "time", Unit: Seconds}
+	timeToList          = Metric{Name: "time", Unit: Seconds} // the time to query the state of all queues
 	agentMemory         = Metric{Name: "most memory of an agent", Unit: Bytes}
 )
 
@@ -48,6 +48,7 @@ func repairTimes(scale float64) Comparison {
 		c.Sides = append(c.Sides, Side{Name: side, Measure: func(ctx context.Context, b *Bench) error {
 			return b.measureRepairs(ctx, data)
 		}})
+		// Without a bound, a claim requires the metric to be 0: no messages may be lost.
 		c.Claims = append(c.Claims, Claim{Row: data.String(), Metric: lostMessages.Name})
 	}
 	add("small-messages", backlog{messages: scaled(5_000_000, scale), size: smallMessageSize})

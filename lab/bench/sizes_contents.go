@@ -45,7 +45,8 @@ const progressInterval = 30 * time.Second
 // sizeQueue is the quorum queue that the types backlog and connections publish to.
 var sizeQueue = traffic.Queue{Name: queuePrefix + "size", Type: topology.QuorumQueue}
 
-// backlog is a single quorum queue that contains numbered messages and has no consumers.
+// backlog is a single quorum queue without consumers. It contains the given number of numbered messages,
+// each of size bytes.
 type backlog struct{ messages, size int }
 
 func (b backlog) String() string {
@@ -54,7 +55,7 @@ func (b backlog) String() string {
 
 func (backlog) waitForClients(context.Context) error { return nil }
 
-// window returns the maximum number of messages in flight.
+// window returns the maximum number of messages in flight: 2,000, or as many as fit into 16 MiB.
 func (b backlog) window() int { return min(2000, 16<<20/b.size) }
 
 func (b backlog) fill(ctx context.Context, c *cluster.Cluster, logf logFunc) error {
@@ -120,6 +121,7 @@ func (b backlog) drain(ctx context.Context, endpoint string, awaited []bool, log
 					awaited[n] = false
 					missing--
 				}
+				// Acknowledge in batches of half the prefetch.
 				if d.DeliveryTag%uint64(b.window()/2) == 0 {
 					if err := d.Ack(true); err != nil {
 						return err
@@ -137,7 +139,7 @@ func (b backlog) drain(ctx context.Context, endpoint string, awaited []bool, log
 // connections is a set of long-lived clients that can connect to any node. Each client publishes one
 // message with a new number every time it connects.
 type connections struct {
-	count int
+	count int          // the number of clients
 	open  atomic.Int64 // the number of clients that are currently connected
 
 	mu        sync.Mutex

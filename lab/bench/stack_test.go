@@ -13,13 +13,14 @@ import (
 	"warren/topology/certificate"
 )
 
-// Every deployment of the scratch stack must repeat its earlier settings. Omitting the image would cause an
-// upgrade, and omitting the heartbeat setting of the last rolling restart would cause another rolling
-// restart.
+// Every deployment of the benchmarks' temporary (scratch) stack must repeat its earlier settings. Omitting
+// the image would cause an upgrade, and omitting the heartbeat setting of the last rolling restart would
+// cause another rolling restart.
 func TestEveryDeploymentKeepsStackSettings(t *testing.T) {
 	const image = "warren:image=warren/rabbitmq:3.10"
 	s := scratchStack{settings: []string{image}}
 	assert.Equal(t, []string{image}, s.config())
+	// A rolling restart is triggered by setting the heartbeat to 30 s plus the number of restarts.
 	s.restartCount = 2
 	assert.Equal(t, []string{image, "warren:heartbeatSeconds=32"}, s.config())
 }
@@ -41,7 +42,8 @@ func TestProtectedStackIsRejected(t *testing.T) {
 }
 
 // The control cluster, which has stock failure detection, supports neither TLS nor several hosts. If the
-// stack under test uses either, the side is skipped instead of comparing two different setups.
+// stack under test uses either, the control measurement is skipped instead of comparing two different
+// setups.
 func TestControlIsSkippedWithTLSOrHosts(t *testing.T) {
 	ca, err := certificate.NewAuthority("dev", time.Now())
 	require.NoError(t, err)

@@ -102,8 +102,8 @@ func measureStartup(ctx context.Context, b *Bench) error {
 	return measure(rowByHand, func() error { return startByHand(ctx, docker, copies) })
 }
 
-// installation is a directory that `warren init` has set up for the scratch stack, together with the warren
-// binary to run in it.
+// installation is a directory that `warren init` has set up for the benchmarks' temporary (scratch) stack,
+// together with the warren binary to run in it.
 type installation struct{ dir, binary string }
 
 // newInstallation creates an installation in a temporary directory. It uses the binary named by
@@ -148,7 +148,8 @@ type containerCopy struct {
 	archives [][]byte
 }
 
-// copyContainers returns copies of the scratch stack's containers, except for the trial node.
+// copyContainers returns copies of the scratch stack's containers, except for the short-lived trial node,
+// which only validates the settings.
 func copyContainers(ctx context.Context, docker *engine.Client) (copies []containerCopy, err error) {
 	all, err := docker.Containers(ctx, engine.OfStack(scratchName))
 	if err != nil {

@@ -113,7 +113,8 @@ func withBareCopies(loads ...namedLoad) []namedLoad {
 	return all
 }
 
-// sidesWithBare returns a separate side for each load, and for its copy that uses plain amqp091-go.
+// sidesWithBare returns a separate side (a variant that the comparison measures on its own) for each load,
+// and for the load's copy that uses plain amqp091-go.
 func sidesWithBare(loads ...namedLoad) []Side {
 	var all []Side
 	for _, l := range withBareCopies(loads...) {

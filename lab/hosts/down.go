@@ -19,7 +19,8 @@ import (
 // disk only exits when the write completes.
 const killTimeout = time.Minute
 
-// Down removes the lab's processes, network and files.
+// Down removes the lab, which is a set of simulated hosts, with all its processes, its network and its
+// files.
 func (l *Lab) Down(ctx context.Context) error {
 	if os.Geteuid() != 0 {
 		return errNotRoot

@@ -67,7 +67,7 @@ type Host struct {
 	// Docker describes the host's engine.
 	Docker Docker `json:"docker,omitzero"`
 
-	lab string
+	lab string // the name of the lab that the host belongs to
 }
 
 // Docker describes the engine of a host. The zero value selects the version installed on this machine.

@@ -20,7 +20,7 @@ import (
 )
 
 // labResources lists the files, interfaces, iptables rules, mounts and processes that belong to the named
-// lab.
+// lab. A lab is a set of simulated hosts.
 func labResources(t *testing.T, name string) []string {
 	t.Helper()
 	var resources []string

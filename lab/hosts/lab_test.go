@@ -54,12 +54,13 @@ func TestInterfaceNamesAndSocketPathsFitKernelLimits(t *testing.T) {
 	assert.LessOrEqual(t, len(l.bridge()), maxInterfaceName)
 	for _, h := range l.Hosts {
 		assert.LessOrEqual(t, len(h.link()), maxInterfaceName)
-		assert.LessOrEqual(t, len(h.socket()), 107)
+		assert.LessOrEqual(t, len(h.socket()), 107, "the path of a Unix socket is limited to 107 bytes")
 	}
 }
 
 func TestSelectProcessesFindsDaemonsAndDescendants(t *testing.T) {
 	h := Host{Name: "h1", lab: "lab"}
+	// proc returns a process whose arguments are separated by "|" in line.
 	proc := func(pid, parent int, line string) process { return process{pid, parent, strings.Split(line, "|")} }
 	all := []process{
 		proc(1, 0, "init"),
@@ -78,10 +79,12 @@ func TestSelectProcessesFindsDaemonsAndDescendants(t *testing.T) {
 		proc(24, 1, "sshd: root@pts/0"),
 		proc(25, 1, "/usr/bin/containerd-shim-runc-v2|-namespace|wh-lab-h10|-id|0b"),
 	}
+	// The host's daemons come first, followed by their descendants 13 and 14.
 	assert.Equal(t, []int{10, 11, 12, 15, 16, 13, 14}, h.selectProcesses(all))
 }
 
 func TestParseStat(t *testing.T) {
+	// The process name, "a) b (c)", contains parentheses and spaces.
 	state, parent, ok := parseStat("42 (a) b (c)) S 7 42 42 0")
 	assert.Equal(t, "S", state)
 	assert.Equal(t, 7, parent)

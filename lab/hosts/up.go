@@ -16,7 +16,8 @@ import (
 	"warren/internal/parallel"
 )
 
-// errNotRoot is returned when a user other than root tries to create or remove a lab.
+// errNotRoot is returned when a user other than root tries to create or remove a lab (a set of simulated
+// hosts).
 var errNotRoot = errors.New("simulated hosts require root, because they need network namespaces and their " +
 	"own Docker engines")
 

@@ -59,10 +59,13 @@ const (
 
 // Header identifies an archive.
 type Header struct {
+	// Format is the version of the archive layout; see formatVersion.
 	Format int `json:"format"`
 	// ID is unique to the archive.
-	ID    string    `json:"id"`
-	Stack string    `json:"stack"`
+	ID string `json:"id"`
+	// Stack is the name of the stack that was backed up.
+	Stack string `json:"stack"`
+	// Began is the time at which the backup started.
 	Began time.Time `json:"began"`
 	// Warren and RabbitMQ are the versions that wrote the archive.
 	Warren   string `json:"warren"`
@@ -81,9 +84,11 @@ type Header struct {
 // Manifest describes the contents of an archive.
 type Manifest struct {
 	Header
+	// Ended is the time at which the archive was completed.
 	Ended time.Time `json:"ended"`
 	// Base is the node whose metadata (users, queues, bindings and policies) a restore keeps.
-	Base   string  `json:"base"`
+	Base string `json:"base"`
+	// Queues lists the replica that was saved of each durable queue.
 	Queues []Queue `json:"queues"`
 	// Missing lists the durable queues whose messages are not in the archive. If there are any, the archive is
 	// a partial backup.
@@ -194,7 +199,8 @@ type writer struct {
 	closers []func() error
 	checksums
 	// layout applies the reader's rules, so that a backup fails instead of writing an unreadable archive.
-	layout     layout
+	layout layout
+	// signatures authenticate the files that precede the volumes. finish stores them in the manifest.
 	signatures []string
 	buffer     []byte
 }

@@ -9,6 +9,8 @@ import (
 )
 
 func TestImageMustBeOfTheSameSeriesAndNotOlder(t *testing.T) {
+	// The archive was written by RabbitMQ 4.3.6. Each key is the RabbitMQ version in the image that is to
+	// restore it.
 	for version, accepted := range map[string]bool{
 		"4.3.6": true, "4.3.10": true, "4.3.5": false, "4.2.9": false, "4.4.6": false, "": false,
 	} {
@@ -48,6 +50,7 @@ func TestRecoveryChoosesTheMostUpToDateReplica(t *testing.T) {
 			{Queue: queueOn("moved", "b", 0, 0, 0), Members: []string{"c", "d", "e"}},
 		}},
 	})
+	// The base is the node whose metadata (users, queues and policies) the restore keeps.
 	assert.Equal(t, "b", base)
 	assert.Equal(t, []Queue{
 		queueOn("alone", "a", 1, 5, 0), queueOn("longer", "a", 2, 50, 0), queueOn("newer", "b", 3, 60, 0),

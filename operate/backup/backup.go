@@ -143,8 +143,8 @@ func (d *draft) addVolume(
 	})
 }
 
-// openVolume starts a container with read-only access to a node's data, which is either in a volume or in a
-// data directory. It does not boot RabbitMQ.
+// openVolume starts a sandbox (a temporary node without a network) with read-only access to a node's data,
+// which is either in a volume or in a data directory. It does not boot RabbitMQ.
 func openVolume(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nodeContainer container.InspectResponse,
 ) (*sandbox, error) {
@@ -222,7 +222,8 @@ func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Man
 			return Manifest{}, err
 		}
 		if name == d.Base {
-			continue // The base is the last node, and Finalize waits for it.
+			// The base node, whose metadata a restore keeps, is copied last. Finalize waits for its restart.
+			continue
 		}
 		if err := awaitNodeRestart(ctx, c, name); err != nil {
 			return Manifest{}, err
@@ -409,6 +410,7 @@ func Finalize(ctx context.Context, c *cluster.Cluster, m Manifest, alertAfter ti
 	return c.RecordTask(ctx, topology.TaskBackup, m.Began, alertAfter)
 }
 
+// writerFunc adapts a function to io.Writer.
 type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }

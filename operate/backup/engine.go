@@ -17,8 +17,8 @@ import (
 	"warren/topology"
 )
 
-// sandboxImage returns the image with which to boot the archive's data on an engine, and pulls it if
-// necessary. chosen is the image that the user specified, if any.
+// sandboxImage returns the image for a sandbox, the temporary node that boots the archive's data, and pulls
+// that image if necessary. requestedImage is the image that the user specified, if any.
 func (h Header) sandboxImage(
 	ctx context.Context, docker *engine.Client, requestedImage string, progress progress.Func,
 ) (string, error) {

@@ -135,6 +135,7 @@ func isSigned(files map[string][]byte, signatures []string, identities []age.Ide
 // encrypted to without having the private key.
 type fingerprint string
 
+// fingerprintStanza is the type of the age header stanza that contains the fingerprint.
 const fingerprintStanza = "warren-key"
 
 func (k Key) fingerprint() fingerprint {

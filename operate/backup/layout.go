@@ -30,6 +30,7 @@ const (
 	// maxDefinitionsValues is the same limit for the definitions. It allows half a million queues and bindings.
 	maxDefinitionsValues = 8_000_000
 
+	// maxNameLength is the maximum length in bytes of the path of an entry or of a link's target.
 	maxNameLength = 1024
 	// maxNodes is the size of the largest cluster.
 	maxNodes = 15

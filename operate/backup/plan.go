@@ -20,9 +20,11 @@ import (
 // snapshot is the state of the cluster before a backup stops any node.
 type snapshot struct {
 	// node is the Erlang name of the node that was queried.
-	node           string
-	time           time.Time
-	state          plan.State
+	node string
+	// time is when the snapshot was completed.
+	time  time.Time
+	state plan.State
+	// rawDefinitions contains the definitions as RabbitMQ exported them, and routing is parsed from them.
 	rawDefinitions json.RawMessage
 	routing        routing
 	// queues contains the arguments and the effective policy of each queue.
@@ -81,7 +83,8 @@ func (d *draft) applyPlan(s snapshot, p plan.BackupPlan, o Options) error {
 	for _, name := range p.Nodes {
 		node, _ := s.state.Node(name)
 		d.Nodes = append(d.Nodes, name.Host())
-		d.Base = name.Host() // The last node is the base.
+		// The last node becomes the base, whose metadata a restore keeps.
+		d.Base = name.Host()
 		d.RabbitMQ = node.Version.Or("")
 	}
 	d.Missing = p.Down

@@ -34,12 +34,14 @@ func TestPartialBackupMustBeRequested(t *testing.T) {
 
 func TestOmissionsListMessagesStoredOnlyOnOtherNodes(t *testing.T) {
 	s, p := twoNodeBackup()
+	// The second argument of omissions specifies whether the MQTT plugin is enabled.
 	assert.Empty(t, s.omissions(p, false))
 	require.NoError(t, json.Unmarshal(
 		[]byte(`{"exchanges": [{"vhost": "/", "name": "later", "type": "x-delayed-message"}]}`), &s.routing))
 	omissions := strings.Join(s.omissions(p, true), "\n")
 	assert.Contains(t, omissions, "retained MQTT messages on b,")
 	assert.Regexp(t, `delayed-message exchanges on b,.*"later" in /`, omissions)
+	// Once both nodes are copied, nothing is omitted.
 	p.Nodes = append(p.Nodes, "rabbit@b")
 	assert.Empty(t, s.omissions(p, true))
 }
@@ -53,6 +55,10 @@ func TestConfirmationListsQueuesThatLoseDeadLetteredMessages(t *testing.T) {
 			{"vhost": "/", "source": "dlx", "routing_key": "other", "destination": "unrelated"},
 			{"vhost": "/", "source": "ae", "destination": "dlx", "destination_type": "exchange"},
 			{"vhost": "/", "source": "ae", "destination": "alternate"}]}`), &s.routing))
+	// The three unnamed queues dead-letter messages. The first sends them directly to "work". The second sends
+	// them to the exchange "dlx", from which they can reach "bound" and, through its alternate exchange,
+	// "alternate". The third sends them to "safe" with the at-least-once strategy, which retries and so loses
+	// nothing.
 	s.queues = []rabbitmq.Queue{
 		{VHost: "/", Name: "work"}, {VHost: "/", Name: "safe"},
 		{VHost: "/", Arguments: map[string]any{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "work"}},

@@ -235,10 +235,12 @@ type reader struct {
 	plain io.Reader
 	tar   *tar.Reader
 	// entry is the entry whose content Read returns.
-	entry      *tar.Header
+	entry *tar.Header
+	// header is the archive's parsed header.json, and headerText is the content of that file.
 	header     Header
 	headerText []byte
-	layout     layout
+	// layout rejects entries that a backup would not write at the current position.
+	layout layout
 	checksums
 }
 

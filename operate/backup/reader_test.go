@@ -23,6 +23,7 @@ import (
 	"warren/topology"
 )
 
+// dataDirectory is the path of rabbit1's data within its volume.
 const dataDirectory = "mnesia/rabbit@rabbit1"
 
 func validHeader() Header {
@@ -174,6 +175,8 @@ func TestDamageIsDetected(t *testing.T) {
 	}
 	intact := writeArchive(t, KeyOf(identity), content, "rabbit1")
 	require.NoError(t, read(intact, identity))
+	// Work backwards from the last byte in steps of about 5%, so that the headers at the beginning are covered
+	// most densely.
 	for offset := len(intact) - 1; offset >= 0; offset -= 1 + offset/20 {
 		flipped := slices.Clone(intact)
 		flipped[offset] ^= 4
@@ -294,6 +297,7 @@ func TestForgedArchivesAreRefused(t *testing.T) {
 	assert.ErrorIs(t, err, ErrDamaged)
 }
 
+// zeros is a reader that returns an endless stream of zero bytes.
 type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) {
@@ -364,6 +368,8 @@ func FuzzOpen(f *testing.F) {
 func repairChecksums(plain []byte) []byte {
 	plain = slices.Clone(plain)
 	for block := range slices.Chunk(plain, 512) {
+		// A tar header is a block of 512 bytes with "ustar" at offset 257. Its checksum, at offset 148, is the
+		// sum of all its bytes, with the checksum field itself counted as spaces.
 		if len(block) == 512 && string(block[257:262]) == "ustar" {
 			copy(block[148:], "        ")
 			sum := 0
@@ -415,6 +421,7 @@ func TestSigningNeedsThePrivateKey(t *testing.T) {
 		a, err := Open(t.Context(), bytes.NewReader(writeArchive(t, Key{public: secret}, nil, "a")), identity)
 		require.NoError(t, err)
 		assert.Equal(t, signed, a.Signed)
+		// Changing a signed file must invalidate the signature.
 		a.files["stack/a"] = []byte("changed")
 		assert.False(t, isSigned(a.files, a.Signatures, []age.Identity{identity}))
 	}
@@ -445,6 +452,8 @@ func TestAnArchiveCannotChooseAnImageToPull(t *testing.T) {
 		"evil/rabbitmq:4.3": false, "rabbitmq:5000/evil": false, "rabbitmq.example.com/rabbitmq": false,
 	} {
 		h := Header{Image: image, ImageID: "id"}
+		// The callback reports whether an image is already on the Docker engine. If it is not, only an official
+		// RabbitMQ image may be pulled. If it is, any image may be used.
 		_, err := h.defaultImage(func(string) (bool, error) { return false, nil })
 		assert.Equal(t, mayPull, err == nil, image)
 		found, err := h.defaultImage(func(reference string) (bool, error) { return reference == image, nil })
@@ -461,6 +470,8 @@ func TestAnArchiveMustFitOnTheDisk(t *testing.T) {
 	// This is enough space for one of the two volumes of 10 MiB, with 1 MiB to spare.
 	const free = bootSpace + 11<<20
 	assert.NoError(t, a.checkCapacity(free, []string{"a"}, 0))
+	// Both volumes need 2 * (10 MiB + bootSpace), which is about 289 MB. The last argument is the
+	// disk_free_limit of the nodes that already run on the engine.
 	assert.ErrorContains(t, a.checkCapacity(free+bootSpace, a.Nodes, 0), "unpacking the archive takes 289MB")
 	assert.ErrorContains(t, a.checkCapacity(free, []string{"a"}, 2e6), "2MB must stay free")
 }

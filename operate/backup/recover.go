@@ -307,7 +307,8 @@ func missingQueues(known survey, saved []Queue) []plan.QueueID {
 	return missing
 }
 
-// inspectCopy boots a copy of a volume, and returns its queues and definitions.
+// inspectCopy copies a volume into a new sandbox (a temporary node without a network), boots it, and
+// returns its queues and definitions. The original volume is not changed.
 func (d *draft) inspectCopy(
 	ctx context.Context, volume *sandbox, image string, o Options,
 ) (result survey, definitions []byte, err error) {

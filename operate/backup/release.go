@@ -34,15 +34,18 @@ const stallTimeout = 2 * time.Minute
 // not running yet. Therefore a queue whose messages could expire before the cluster is complete starts out
 // empty. Its messages wait in a holding queue, where nothing expires, until releaseAll moves them back.
 type checkpoint struct {
+	// Report contains the message counts so far.
 	Report Report `json:"report"`
-	// Horizon is the time before which no message expires from the queues that were not emptied.
+	// Horizon is the time by which the restored cluster must be complete. Until then, no message expires from
+	// the queues that were not emptied.
 	Horizon time.Time `json:"horizon"`
 	// Expiring lists the queues that were not emptied and have a message that expires after the horizon.
 	Expiring []plan.QueueID `json:"expiring"`
 	// Deployed is the time at which the cluster was first seen to be complete.
 	Deployed time.Time `json:"deployed,omitzero"`
 	// VHost is the temporary virtual host of the holding queues.
-	VHost string      `json:"vhost"`
+	VHost string `json:"vhost"`
+	// Holds lists the queues that were emptied, each with its holding queue.
 	Holds []heldQueue `json:"holds"`
 	// Declarations contains the data needed to declare classic queues again. These queues have an expiry
 	// (x-expires) that would have elapsed during the deployment, so they were removed from the restored data.
@@ -52,6 +55,7 @@ type checkpoint struct {
 // heldQueue is a queue whose messages were moved to a holding queue.
 type heldQueue struct {
 	plan.QueueID
+	// Holding is the queue in which the messages wait.
 	Holding rabbitmq.QueueName `json:"holding"`
 	// Started is set while messages are leaving the holding queue, and Done is set once that queue is empty.
 	Started bool `json:"started,omitempty"`
@@ -167,8 +171,8 @@ func (r *checkpoint) release(
 	return joinReasons(result.Kept), nil
 }
 
-// finalReport returns the report, including the problems that can only be detected at the end. kept maps a
-// queue to the reason why its messages are still in the holding queue.
+// finalReport returns the report, including the problems that can only be detected at the end.
+// reasonByQueue maps a queue to the reason why its messages are still in the holding queue.
 func (r *checkpoint) finalReport(reasonByQueue map[plan.QueueID]string) Report {
 	report := r.Report
 	report.Counts = slices.Clone(report.Counts)
@@ -224,8 +228,9 @@ func awaitReady(ctx context.Context, broker *messages.Broker, name rabbitmq.Queu
 	return q.Ready, err
 }
 
-// keepQueuesAlive declares the queues that a sandbox removed. It keeps those and the given queues from
-// expiring until the result is closed or this process exits.
+// keepQueuesAlive redeclares the queues in checkpoint.Declarations, which were removed from the restored
+// data because they would have expired. It keeps those and the given queues from expiring until the result
+// is closed or this process exits.
 //
 // The node renews the queues for as long as a marker file exists in its container. A shell creates that
 // file, and removes it when the shell's standard input is closed.

@@ -13,14 +13,14 @@ import (
 	"warren/topology"
 )
 
-// Report is the result of a restore or of its rehearsal.
+// Report is the result of a restore, or of a rehearsal, which is a test restore on temporary nodes.
 type Report struct {
 	Manifest Manifest `json:"manifest"`
-	Counts   []Count  `json:"counts"`
+	// Counts has one entry for each queue.
+	Counts []Count `json:"counts"`
 	// Problems lists the problems that do not concern a single queue.
 	Problems []string `json:"problems,omitempty"`
-	// Estimate is the expected duration of a stack restore on this engine, in seconds. Only a rehearsal sets
-	// it.
+	// EstimateSeconds is the expected duration of a stack restore on this engine. Only a rehearsal sets it.
 	Estimate float64 `json:"estimateSeconds,omitempty"`
 }
 
@@ -40,8 +40,8 @@ type Count struct {
 	// Discarded messages had expired and had no dead-letter target, or were older than a stream's retention
 	// allows.
 	Discarded int `json:"discarded"`
-	// Earlier counts the messages that were restored, dead-lettered or discarded by a previous run that was
-	// killed before it could record the outcome.
+	// HandledEarlier counts the messages that were restored, dead-lettered or discarded by a previous run that
+	// was killed before it could record the outcome.
 	Earlier int `json:"earlier,omitempty"`
 	// Waiting messages are safe, but have not been moved back to the queue.
 	Waiting int `json:"waiting,omitempty"`
@@ -76,7 +76,8 @@ func (r Report) count(id plan.QueueID) *Count {
 	return &r.Counts[slices.IndexFunc(r.Counts, func(c Count) bool { return c.QueueID == id })]
 }
 
-// addNode adds the queues that are restored from a node, using the survey of the node's sandbox.
+// addNode adds the queues that are restored from a node. nodeSurvey is the list of queues that the node's
+// copy reported after it was booted in isolation.
 func (r *Report) addNode(node string, nodeSurvey survey) {
 	held := map[plan.QueueID]replica{}
 	for _, q := range nodeSurvey.Queues {

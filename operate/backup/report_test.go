@@ -13,7 +13,8 @@ import (
 	"warren/operate/messages"
 )
 
-// savedQueue returns a queue on the node rabbit1 whose messages were counted at the end of its log.
+// savedQueue returns a queue on the node rabbit1 whose log ends at the given index, and which had count
+// messages at that index.
 func savedQueue(kind plan.QueueType, index int64, count int) Queue {
 	q := queueOn("q", "rabbit@rabbit1", 1, index, count)
 	q.Type = kind
@@ -26,8 +27,10 @@ func TestFewerMessagesThanInTheManifestNeedEvidence(t *testing.T) {
 	classic := savedQueue(plan.Classic, 0, 5)
 	stream := savedQueue(plan.Stream, 10, 5)
 	for name, test := range map[string]struct {
-		listed        Queue
-		found         replica
+		// listed is the queue as the manifest lists it, and found is the replica in the archive.
+		listed Queue
+		found  replica
+		// note and problem are substrings of the expected note and problem. Empty means that none is required.
 		note, problem string
 	}{
 		"same count":   {quorum, replica{Queue: quorum}, "", ""},
@@ -101,6 +104,8 @@ func TestEverySavedMessageMustBeAccountedFor(t *testing.T) {
 	}
 }
 
+// The horizon is the time until which no restored message can expire. If the cluster is deployed after that
+// time, messages may have been lost, so the report must fail.
 func TestADeploymentAfterTheHorizonFailsTheQueuesThatExpire(t *testing.T) {
 	q := replica{Queue: savedQueue(plan.Quorum, 1, 10), Held: true, Expiring: true}
 	r := checkpoint{Horizon: time.Now()}
@@ -144,6 +149,8 @@ func TestExpiringMessagesMustReachTheirPreviousTargets(t *testing.T) {
 }
 
 func TestQueueMissingFromTheBaseNodeIsNotCountedAsRestored(t *testing.T) {
+	// The base node is the node whose metadata a restore keeps. recordDeleted receives the queues that this
+	// node knows, and treats every other queue as deleted during the backup.
 	q := savedQueue(plan.Classic, 0, 5)
 	report := Report{Counts: []Count{{Queue: q, Saved: 5, Restored: 5}}}
 	report.recordDeleted([]replica{{Queue: q}})

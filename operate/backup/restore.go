@@ -33,7 +33,8 @@ type Target interface {
 	// Rollback removes the volumes after filling them has failed. It runs even if ctx is canceled.
 	Rollback(ctx context.Context) error
 	// Commit imports the archive's secrets and CA into a new Pulumi state, and records that the volumes are
-	// filled. If no node has been deployed on them by deployBy, the next run fills them again.
+	// filled. It also stores checkpoint, the encoded progress of the restore. If no node has been deployed on
+	// the volumes by deployBy, the next run fills them again.
 	Commit(ctx context.Context, deployBy time.Time, checkpoint []byte) error
 	// Deploy deploys the cluster, and returns the most recently stored checkpoint.
 	Deploy(ctx context.Context) (checkpoint []byte, err error)
@@ -71,8 +72,8 @@ type RestoreOptions struct {
 // RestoreStack recreates the archive's cluster in a stack of the project in the working directory. It refuses
 // if the stack has data. After an interruption, another call continues where this one stopped.
 func (a *Archive) RestoreStack(ctx context.Context, target Target, o RestoreOptions) error {
-	// Step 1: fill the volumes. Messages that could expire before the cluster is complete are moved to holding
-	// queues.
+	// Step 1: fill the volumes. Messages that could expire before the cluster is complete are moved to
+	// temporary holding queues, in which nothing expires.
 	if err := a.restoreVolumes(ctx, target, o); err != nil {
 		return err
 	}

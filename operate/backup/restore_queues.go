@@ -17,9 +17,11 @@ import (
 	"warren/topology"
 )
 
-// sourceQueue is a queue in a running sandbox, from which messages are restored.
+// sourceQueue is a queue from which messages are restored. It runs in a sandbox, a temporary node without a
+// network that has booted the archive's data.
 type sourceQueue struct {
 	replica
+	// broker is the connection to the sandbox.
 	broker *messages.Broker
 	// deadLetterExchange is the queue's dead-letter exchange at the time of the backup, and deadLetterTargets
 	// lists the queues that the exchange routed to. Both are set only if the queue has a message that will
@@ -282,7 +284,8 @@ func (q sourceQueue) restore(
 	return nil
 }
 
-// soloAssignment returns an assignment in which the node keeps all of its queues.
+// soloAssignment returns the boot parameters for a sandbox that runs on its own: the node keeps its own
+// metadata and all of its queues.
 func soloAssignment(node string) assignment {
 	return assignment{Base: topology.NodeName(node), Horizon: time.Now().Add(deploymentTime).UnixMilli()}
 }

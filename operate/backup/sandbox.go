@@ -27,7 +27,7 @@ import (
 	"warren/topology"
 )
 
-// survey is a node's report on its queues.
+// survey is a node's report on its queues. It comes either from a running cluster node or from a sandbox.
 type survey struct {
 	Queues []replica
 	// Metadata is the end of the Khepri log, and Dropped is the number of messages that a delivery limit
@@ -44,10 +44,10 @@ type replica struct {
 
 	// Only a sandbox reports the other fields.
 
-	// Held reports whether this node is the queue's home, so that the queue's messages are restored from this
-	// replica.
+	// Held reports whether this node is the queue's home (see Home), so that the queue's messages are restored
+	// from this replica.
 	Held bool
-	// Home is the node that keeps the queue's only replica.
+	// Home is the node whose replica of the queue a restore keeps. The other replicas are recreated from it.
 	Home string
 	// Members lists the nodes that had a replica.
 	Members []string
@@ -66,8 +66,8 @@ type replica struct {
 	PendingDeadLetters int
 	// CountAtShutdown is the number of messages that a classic queue recorded when it was shut down cleanly.
 	CountAtShutdown *int
-	// HasRetention reports whether a stream removes old messages. Truncated is the number that it removed when
-	// the sandbox was sealed.
+	// HasRetention reports whether a stream removes old messages. Truncated is the number that it removed
+	// while the sandbox was being prepared for the restored cluster; see sandbox.seal.
 	HasRetention bool
 	Truncated    int
 	// TrackingEntries is the number of offsets in a stream that are not messages. Messages includes them.
@@ -75,7 +75,7 @@ type replica struct {
 }
 
 // needsHolding reports whether the queue would lose messages while the restored cluster starts. The
-// messages of such a queue wait in a holding queue; see checkpoint.
+// messages of such a queue wait in a temporary holding queue, in which nothing expires; see checkpoint.
 func (q replica) needsHolding() bool {
 	return q.Held && q.Messages > 0 && (q.Due || q.Overflowing || q.Declaration != "")
 }

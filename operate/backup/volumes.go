@@ -23,7 +23,8 @@ import (
 // deploymentTime is the minimum time that a restore allows for its cluster to become complete.
 const deploymentTime = time.Hour
 
-// untrustedMemory is the memory limit of a sandbox for an unsigned archive, in bytes.
+// untrustedMemory is the memory limit, in bytes, of a sandbox for an unsigned archive. A sandbox is a
+// temporary node without a network that boots the archive's data.
 const untrustedMemory = 8 << 30
 
 // unpack copies each volume of the archive into a sandbox that it creates by calling open. It appends the
@@ -46,7 +47,8 @@ func (a *Archive) unpack(
 	return a.Manifest, nil
 }
 
-// assignment returns the assignment for restoring the nodes of the given sandboxes.
+// assignment specifies, for a restore of the given sandboxes, which node keeps the metadata (the base node)
+// and which node keeps each queue. horizon is the time by which the restored cluster must be complete.
 func (m Manifest) assignment(all sandboxes, horizon time.Time) assignment {
 	a := assignment{Base: topology.NodeName(m.Base), Homes: m.Queues, Horizon: horizon.UnixMilli()}
 	for _, s := range all {
@@ -185,8 +187,8 @@ func (r *checkpoint) holdMessages(
 	return records, nil
 }
 
-// recordSealed records the contents of a sandbox's queues. atBoot and sealed describe the queues when the
-// sandbox booted and after it was sealed.
+// recordSealed records the contents of a sandbox's queues. atBoot describes the queues when the sandbox
+// booted, and sealed describes them after sandbox.seal had prepared the volume for the restored cluster.
 func (r *checkpoint) recordSealed(atBoot, sealed []replica, isBase bool) {
 	for _, q := range sealed {
 		count := r.Report.count(q.QueueID)
@@ -296,8 +298,11 @@ func (a *Archive) Rehearse(
 // gets its other replicas, which copies all data twice more.
 func estimateRestoreTime(m Manifest, unpacking, booting time.Duration) time.Duration {
 	const (
-		boots    = 4
-		copies   = 2
+		// boots is the duration of the deployment, measured in boots of one node.
+		boots = 4
+		// copies is the number of additional replicas of the data.
+		copies = 2
+		// perQueue is the time that it takes to add the replicas of one quorum queue or stream.
 		perQueue = 400 * time.Millisecond
 	)
 	total := (1+copies)*unpacking + booting + boots*booting/time.Duration(len(m.Nodes))

@@ -24,8 +24,9 @@ type Cluster struct {
 	engines engine.Group
 	// containerHosts maps each container name to the name of its host.
 	containerHosts map[string]string
-	http           *http.Transport
-	rabbit         *rabbitmq.Client
+	// http is the transport for the management API and the HAProxy statistics.
+	http   *http.Transport
+	rabbit *rabbitmq.Client
 	// tls is the client TLS configuration, or nil if the stack does not use TLS.
 	tls *tls.Config
 }

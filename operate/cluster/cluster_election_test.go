@@ -21,9 +21,10 @@ import (
 	"warren/verify/traffic"
 )
 
-// TestFollowersCallElectionsAtOnce kills a node that leads several queues. For each queue, a follower on
-// another node must start an election immediately. As a control, the test then disables the prompt_election
-// module. The queues still get new leaders, but no immediate election may be logged.
+// TestFollowersCallElectionsAtOnce tests prompt_election, Warren's Erlang module that starts Raft elections
+// as soon as a node is gone. The test kills a node that leads several queues. For each queue, a follower on
+// another node must start an election immediately. As a control, the test then disables the module. The
+// queues still get new leaders, but no immediate election may be logged.
 func TestFollowersCallElectionsAtOnce(t *testing.T) {
 	c := livetest.Open(t)
 	victim, survivors := c.Nodes()[2], c.Nodes()[:2]

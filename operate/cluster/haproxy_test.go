@@ -23,6 +23,8 @@ management,rabbit1,0,2,UP 1/2,* L7OK,2,http,,,
 func TestServersAreReadFromStatistics(t *testing.T) {
 	servers, err := parseServers(strings.NewReader(statisticsCSV))
 	require.NoError(t, err)
+	// The fields are the proxy, mode, server name, status, health check result, agent response, open sessions
+	// and total sessions. The FRONTEND and BACKEND rows are not servers.
 	assert.Equal(t, []Server{
 		{"amqp", "tcp", "rabbit1", "UP", "L7OK", "", 3, 5},
 		{"amqp", "tcp", "rabbit2", "DOWN 1/2", "L4CON", "", 0, 4},

@@ -27,5 +27,5 @@ func TestHostsOfMonitoringContainers(t *testing.T) {
 		assert.Equal(t, monitor.Host, hosts[monitor.ContainerName(topology.AlertmanagerHost)])
 	}
 	// The stack has no Grafana, so its container name is empty.
-	assert.NotContains(t, hosts, "", "there is no Grafana")
+	assert.NotContains(t, hosts, "", "an empty container name must not be mapped to a host")
 }

@@ -43,7 +43,8 @@ func (c *Cluster) ObserveFromNode(ctx context.Context, node topology.NodeOutput)
 	return state, nil
 }
 
-// bootTimeout limits how long a node may take to start. A join job uses the same limit.
+// bootTimeout limits how long a node may take to start. The job that joins a node to the cluster during a
+// deployment uses the same limit.
 const bootTimeout = 15 * time.Minute
 
 // AwaitServing waits until a node accepts AMQP clients. The node's container must have been started.

@@ -14,6 +14,7 @@ import (
 	"warren/topology"
 )
 
+// savedOutputs is a minimal result of `pulumi stack output --json`.
 const savedOutputs = `{"managementUrl": "http://127.0.0.1:15671", "password": "secret",
  "nodes": [{"name": "rabbit1", "nodeName": "rabbit@rabbit1", "amqpPort": 5672}]}`
 
@@ -48,6 +49,7 @@ echo '`+savedOutputs+`'`)
 }
 
 func TestOwnToolchainUsesOwnStateAndPassphrase(t *testing.T) {
+	// The fake pulumi prints its environment and fails, so that the values appear in the returned error.
 	dir := newProject(t, `echo "$PULUMI_BACKEND_URL $PULUMI_CONFIG_PASSPHRASE_FILE $PULUMI_HOME" >&2; exit 1`)
 	_, err := StackOutputs(t.Context(), dir, "dev", "")
 	warrenDir := filepath.Join(dir, ".warren")
@@ -136,12 +138,16 @@ func TestStackNameDefaultsToThePulumiStack(t *testing.T) {
 
 // A user's own Pulumi program does not have to export any outputs.
 func TestOutputsOfAComponent(t *testing.T) {
+	// component returns the Pulumi state of a cluster component. The hexadecimal key is the signature with
+	// which Pulumi marks a secret.
 	component := func(name, version string) string {
 		return `{"urn": "urn:pulumi:dev::shop::warren:index:Cluster::` + name + `", "type": "warren:index:Cluster",
 			"outputs": {"stack": "shop-` + name + `", "nodes": [{"name": "rabbit1"}],
 				"warrenVersion": "` + version + `",
 			"password": {"4dabf18193072939515e22adb298388d": "secret", "plaintext": "\"s3cret\""}}}`
 	}
+	// read selects the named cluster in a stack whose state contains the given components. The fake pulumi
+	// prints that state for `stack export`, and outputs without any nodes for `stack output`.
 	read := func(name string, components ...string) (topology.Outputs, error) {
 		state := `{"deployment": {"resources": [` + strings.Join(components, ",") + `]}}`
 		dir := newProject(t, `[ "$2" = export ] && printf %s '`+state+`' || echo '{"amqpUrls": ["amqp://a"]}'`)
@@ -159,6 +165,7 @@ func TestOutputsOfAComponent(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, "shop-mail", outputs.Stack)
 
+	// A cluster that was deployed by a newer version of Warren is refused.
 	_, err = read("", component("orders", "99.0.0"))
 	assert.ErrorContains(t, err, "install 99.0.0 or later")
 }

@@ -121,8 +121,8 @@ func (c *Cluster) Followers(ctx context.Context, vhost, name string) ([]topology
 	return followers, nil
 }
 
-// countTimeout limits the time spent counting messages for a refusal. The refusal is valid without the
-// count.
+// countTimeout limits the time that DescribeMessages spends counting messages. Its phrase is still usable
+// without the count.
 const countTimeout = 15 * time.Second
 
 // DescribeMessages returns a phrase such as "its 120 messages", for warnings about commands that would put

@@ -33,6 +33,7 @@ func clusterWithQueue(t *testing.T, record string) (*Cluster, topology.NodeOutpu
 	})
 }
 
+// decodeQueue returns the result of Cluster.Queue when the management API responds with record.
 func decodeQueue(t *testing.T, record string) rabbitmq.Queue {
 	t.Helper()
 	c, _ := clusterWithQueue(t, record)
@@ -86,6 +87,7 @@ func TestMajorityLeader(t *testing.T) {
 	type Queue = rabbitmq.Queue
 	a, b, none := Queue{Leader: "rabbit@a"}, Queue{Leader: "rabbit@b"}, Queue{}
 	for _, test := range []struct {
+		// records contains the queue as each node reports it.
 		records []Queue
 		want    string
 	}{
@@ -130,7 +132,8 @@ func TestReplicaStates(t *testing.T) {
 	type group struct {
 		Leader            plan.NodeName
 		Online, NonVoters nodeNames
-		Lag               int64
+		// Lag is the number of committed log entries that the replica on node b is missing.
+		Lag int64
 	}
 	for _, test := range []struct {
 		name     string
@@ -163,6 +166,7 @@ func TestReplicaStates(t *testing.T) {
 					fmt.Fprintf(w, "[%s]", strings.Join(test.replicas, ","))
 					return
 				}
+				// The queue's record is stale. The status of the replicas must take precedence over it.
 				fmt.Fprint(w, `{"type":"quorum","members":["rabbit@a","rabbit@b","rabbit@c"],"leader":"rabbit@c",
 					"online":["rabbit@c"]}`)
 			})

@@ -16,6 +16,7 @@ import (
 // The test observes queues of each type one by one and in bulk, and compares the results.
 func TestBulkAndIndividualQueriesAgree(t *testing.T) {
 	c := livetest.Open(t)
+	// The unusual names must reach the bulk query intact.
 	for name, queueType := range map[string]string{
 		"it's $(one)": cluster.Quorum, "--two": cluster.Quorum, "東京": cluster.Stream, "classic": cluster.Classic,
 	} {

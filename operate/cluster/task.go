@@ -9,9 +9,9 @@ import (
 	"warren/topology"
 )
 
-// RecordTask records in the cluster that a run of a task, which started at the given time, has succeeded.
-// An alert fires unless another run succeeds within alertAfter of that time. If alertAfter is 0, no further
-// run is expected.
+// RecordTask records in the cluster that a run of a routine task, such as a backup, has succeeded. start is
+// the time at which that run began. An alert fires unless another run succeeds within alertAfter of that
+// time. If alertAfter is 0, no further run is expected.
 func (c *Cluster) RecordTask(
 	ctx context.Context, task topology.Task, start time.Time, alertAfter time.Duration,
 ) error {

@@ -38,6 +38,7 @@ func (t timeGrid) align(points []model.SamplePair) []*float64 {
 	return values
 }
 
+// labelInLegend matches a placeholder such as {{node}}, and captures the label's name.
 var labelInLegend = regexp.MustCompile(`\{\{(\w+)\}\}`)
 
 // formatLegend returns the name of a series, by replacing each {{label}} in template with the label's

@@ -41,6 +41,7 @@ func (waveSource) Range(
 			if i == 1 && ago > 3*time.Minute && ago < 5*time.Minute {
 				continue // The node was down.
 			}
+			// The values are arbitrary. They only have to differ between expressions and between nodes.
 			value := float64(len(expr)) * (3 + float64(i) + math.Sin(float64(timestamp.Unix())/90+float64(i)))
 			stream.Values = append(stream.Values,
 				model.SamplePair{Timestamp: modelTime(timestamp), Value: model.SampleValue(value)})
@@ -87,8 +88,8 @@ var degradedServer = Server{
 	},
 }
 
-// fiveNodePicture returns a picture of five nodes that are spread over the given hosts. The last node does
-// not accept clients.
+// fiveNodePicture returns the data for a cluster diagram of five nodes that are spread over the given
+// hosts. The last node does not accept clients.
 func fiveNodePicture(hosts ...string) Picture {
 	p := Picture{Problems: []string{}}
 	hostOf := func(i int) string {
@@ -216,7 +217,8 @@ func TestZeroConfirmsAreFlaggedOnlyIfRequested(t *testing.T) {
 	assert.NotContains(t, dom, `<div class="bad"><b>0/s</b><span>confirmed</span>`)
 }
 
-// The test also checks that each node is drawn inside its host.
+// The cluster diagram must be laid out horizontally on a wide screen and vertically on a phone. Each node
+// must be drawn inside its host.
 func TestThePictureFitsTheScreen(t *testing.T) {
 	dom := browse(t, withPicture(fiveNodePicture()), "", "--dump-dom", "--window-size=1280,800")
 	assert.Contains(t, dom, `class="map across"`)
@@ -227,12 +229,15 @@ func TestThePictureFitsTheScreen(t *testing.T) {
 	assert.Equal(t, 3, strings.Count(dom, `class="host"`))
 	assert.Regexp(t, `<h2>worker-2</h2><div class="balancers"><div class="box bad"><b>haproxy</b>.*`+
 		`<b>rabbit2</b>.*<b>rabbit5</b>.*<h2>worker-3</h2>`, dom)
+	// The running load balancer has a route to each of the four serving nodes, and each of those nodes has a
+	// broken connection to rabbit5.
 	assert.Equal(t, 4, strings.Count(dom, `class="route"`))
 	assert.Equal(t, 4, strings.Count(dom, `class="peer bad"`))
 }
 
 // The test records every text that the summary shows, to catch a healthy summary that appears only briefly.
 func TestSummaryIsNotHealthyBeforeDataArrives(t *testing.T) {
+	// recorder is a script that appends each new text of the summary to the page, in square brackets.
 	const recorder = `new MutationObserver(changes => { for (const change of changes) for (const text of change.addedNodes)
 		document.body.append("[" + text.data + "]"); }).observe(document.getElementById("summary"), { childList: true });`
 	summaries := func(s Server) string {

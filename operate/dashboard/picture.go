@@ -12,7 +12,8 @@ import (
 type Picture struct {
 	Nodes     []Node     `json:"nodes"`
 	Balancers []Balancer `json:"balancers"`
-	// Sidecars is the number of working sidecars, and AllSidecars is the total number.
+	// WorkingSidecars is the number of sidecars (keepalived and monitoring containers) that are working, and
+	// AllSidecars is the total number.
 	Sidecars    int `json:"helpers"`
 	AllSidecars int `json:"allHelpers"`
 	// Problems lists the cluster's problems, as `warren status` prints them.
@@ -38,10 +39,12 @@ type Node struct {
 
 // Balancer is a load balancer in the picture.
 type Balancer struct {
-	Name  string `json:"name"`
-	Host  string `json:"host,omitempty"`
+	Name string `json:"name"`
+	Host string `json:"host,omitempty"`
+	// State is the state of the container, such as "running" or "exited".
 	State string `json:"state"`
-	Good  bool   `json:"good"`
+	// Good is true if the container is running and its statistics could be read.
+	Good bool `json:"good"`
 	// Servers lists the nodes that the load balancer sends AMQP clients to.
 	Servers []string `json:"servers"`
 }

@@ -11,6 +11,7 @@ import (
 )
 
 func TestPictureShowsConnections(t *testing.T) {
+	// node returns the status of a serving node that sees the given nodes as running.
 	node := func(name string, sees ...string) doctor.NodeStatus {
 		n := doctor.NodeStatus{
 			NodeOutput: topology.NodeOutput{Name: name, NodeName: "rabbit@" + name},
@@ -40,6 +41,8 @@ func TestPictureShowsConnections(t *testing.T) {
 	assert.Equal(t, Node{Name: "rabbit1", State: "serving", Good: true, Memory: 0.25,
 		Peers: []string{"rabbit2"}}, picture.Nodes[0])
 	assert.Equal(t, Node{Name: "rabbit3", State: "exited", Peers: []string{}}, picture.Nodes[2])
+	// The only server shown is rabbit1. The others are the fallback entry "rabbit1-minority", a server that is
+	// down, and a server of the management proxy.
 	assert.Equal(t, []Balancer{{Name: "haproxy", State: "running", Good: true, Servers: []string{"rabbit1"}}},
 		picture.Balancers)
 	assert.NotEmpty(t, picture.Problems)

@@ -33,9 +33,10 @@ type Source interface {
 
 // Server serves the page.
 type Server struct {
+	// Stack describes the stack whose dashboards are shown.
 	Stack  monitoring.Stack
 	Source Source
-	// Observe returns the current picture of the cluster.
+	// Observe returns the current data for the diagram of the cluster.
 	Observe func(context.Context) (Picture, error)
 }
 
@@ -106,7 +107,8 @@ const (
 type Plot struct {
 	Title  string `json:"title"`
 	Series []Line `json:"series"`
-	Error  string `json:"error,omitempty"`
+	// Error is the reason why a query of the panel failed, if one did.
+	Error string `json:"error,omitempty"`
 }
 
 // Line is a series with one value for each step. Missing values are nil.

@@ -41,6 +41,7 @@ func (fakeSource) Alerts(context.Context) ([]prometheus.Alert, error) {
 	return []prometheus.Alert{{Name: "NodeDown", State: prometheus.Firing}}, nil
 }
 
+// get sends a GET request with the given Host header to the server.
 func get(t *testing.T, s Server, host, path string) *httptest.ResponseRecorder {
 	t.Helper()
 	recorder := httptest.NewRecorder()
@@ -83,6 +84,7 @@ func TestEveryPanelHasItsSeries(t *testing.T) {
 			Plots       []Plot
 		}
 		require.NoError(t, json.Unmarshal(response.Body.Bytes(), &data))
+		// Fifteen minutes are 180 steps of 5 seconds, and the points include both ends.
 		assert.Equal(t, 5, data.Step)
 		assert.Equal(t, 181, data.Count)
 		require.Len(t, data.Plots, len(d.Panels))
@@ -101,6 +103,7 @@ func TestFailingPanelDoesNotAffectOthers(t *testing.T) {
 	var data struct{ Plots []Plot }
 	response := get(t, failing, "localhost", "/api/series?dashboard=overview")
 	require.NoError(t, json.Unmarshal(response.Body.Bytes(), &data))
+	// The fourth panel is the one that queries rabbitmq_connections.
 	assert.Equal(t, "too many samples", data.Plots[3].Error)
 	assert.Empty(t, data.Plots[0].Error)
 	assert.NotEmpty(t, data.Plots[0].Series)
@@ -128,6 +131,7 @@ func TestARangeHasNoMorePointsThanAScreen(t *testing.T) {
 	} {
 		grid := newTimeGrid(now, length)
 		assert.Equal(t, step, grid.step, length)
+		// The step is rounded, so the limit may be exceeded by a few points.
 		assert.LessOrEqual(t, grid.count(), maxPoints+5, length)
 		assert.Zero(t, grid.to.Unix()%int64(step.Seconds()), "the grid must be aligned to whole steps")
 	}
@@ -140,6 +144,7 @@ func TestAlignSamplesToGrid(t *testing.T) {
 		{Timestamp: modelTime(grid.from.Add(10 * time.Second)), Value: model.SampleValue(math.NaN())},
 		{Timestamp: modelTime(grid.to), Value: 3}, {Timestamp: modelTime(grid.to.Add(time.Hour)), Value: 4},
 	})
+	// One minute in steps of 5 seconds has 13 points. The last sample is outside the grid and is dropped.
 	require.Len(t, values, 13)
 	assert.InDelta(t, 1, *values[0], 0)
 	assert.Nil(t, values[2], "NaN sample")

@@ -25,7 +25,8 @@ type Selection struct {
 	Before, After time.Time
 	// Digests restricts the selection to the messages with these digests.
 	Digests map[Digest]bool
-	// Count is the maximum number of messages to select, starting at the head of the queue.
+	// Count is the maximum number of messages to select, starting at the head of the queue. Zero means no
+	// limit.
 	Count int
 }
 
@@ -73,6 +74,7 @@ func DigestOf(m messages.Message) Digest {
 
 // Queue is a dead-letter queue, or any other queue in which failed messages are collected.
 type Queue struct {
+	// Broker is the cluster that contains the queue.
 	Broker *messages.Broker
 	Name   rabbitmq.QueueName
 	// Progress receives a report every few seconds.

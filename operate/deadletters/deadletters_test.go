@@ -35,6 +35,7 @@ func TestDigestIgnoresDeliveryCounts(t *testing.T) {
 	digest := func(headers settings) Digest {
 		return DigestOf(messages.Message{Properties: settings{"headers": headers}})
 	}
+	// "own" stands for a header that the application has set.
 	assert.Equal(t, digest(settings{"own": 1}), digest(settings{"own": 1, "x-acquired-count": 2}))
 	assert.NotEqual(t, digest(settings{"own": 1}), digest(settings{"own": 2}))
 }
@@ -44,8 +45,10 @@ func TestOriginalRoutingKeys(t *testing.T) {
 	assert.Empty(t, originalRoutingKeys(m))
 	m.Death = &messages.Death{RoutingKeys: []string{"retry"}}
 	assert.Equal(t, []string{"retry"}, originalRoutingKeys(m))
+	// After a client has republished the message, its x-death header no longer describes the latest failure.
 	m.Death.Republished = true
 	assert.Empty(t, originalRoutingKeys(m))
+	// Spring AMQP records the original routing key in this header when it republishes a failed message.
 	m.Properties = settings{"headers": settings{"x-original-routingKey": "user.created"}}
 	assert.Equal(t, []string{"user.created"}, originalRoutingKeys(m))
 }
@@ -58,6 +61,8 @@ func TestUnsafeDestinationsAreRefused(t *testing.T) {
 }
 
 func TestDeadLetterQueuesAreFound(t *testing.T) {
+	// "dead" and "parked" are the dead-letter targets of "orders" and "jobs". "retry" is a target of "jobs"
+	// too, but it is a delay queue, whose messages do not stay in it.
 	queues := []rabbitmq.Queue{
 		{Name: "orders", Policy: settings{"dead-letter-exchange": "", "dead-letter-routing-key": "dead"}},
 		{Name: "jobs", Arguments: settings{"x-dead-letter-exchange": "dlx"}},
@@ -65,6 +70,7 @@ func TestDeadLetterQueuesAreFound(t *testing.T) {
 		{Name: "dead"}, {Name: "parked"}, {Name: "other"},
 	}
 	var bindings []binding
+	// Every queue is bound to the default exchange under its own name.
 	for _, q := range queues {
 		bindings = append(bindings, binding{Destination: q.Name, DestinationType: "queue", RoutingKey: q.Name})
 	}
@@ -76,6 +82,8 @@ func TestDeadLetterQueuesAreFound(t *testing.T) {
 }
 
 func TestAResentMessageKeepsItsBCCKeys(t *testing.T) {
+	// deadLettered returns a message with the given current routing keys. Its x-death header lists "key" and
+	// "cc", because RabbitMQ omits BCC keys from that header.
 	deadLettered := func(keys ...string) messages.Message {
 		return messages.Message{RoutingKeys: keys, Death: &messages.Death{RoutingKeys: []string{"key", "cc"}}}
 	}

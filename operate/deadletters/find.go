@@ -49,6 +49,8 @@ func (r route) mayMatch(b binding) bool {
 	if r.key == b.RoutingKey {
 		return true
 	}
+	// The default exchange needs an exact match. For any other exchange, the type is not known, so a binding
+	// may match if the key varies by message, or if the binding looks like a fanout or topic binding.
 	return b.Source != "" && (r.key == nil || b.RoutingKey == "" || strings.ContainsAny(b.RoutingKey, "#*"))
 }
 

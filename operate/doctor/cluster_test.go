@@ -122,6 +122,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 			return api.DeclareQueue("/", name,
 				rabbithole.QueueSettings{Durable: true, Arguments: map[string]any{"x-queue-type": "quorum"}})
 		}))
+		// Delete the queue's Raft server on every node but leave its metadata, as an interrupted deletion would.
 		for _, n := range c.Nodes() {
 			run(t, "rabbitmqctl", "eval", fmt.Sprintf(`ra:force_delete_server(quorum_queues, {'%%2F_%s', '%s'}).`,
 				name, n.NodeName))
@@ -188,6 +189,8 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		followers, err := c.Followers(t.Context(), target.VHost, target.Queue)
 		require.NoError(t, err)
 		follower, peer := followers[0], followers[1]
+		// Remove the follower from the cluster while RabbitMQ is stopped on it, so that it still considers itself
+		// a member.
 		_, err = c.Run(t.Context(), follower.Container, "rabbitmqctl", "stop_app")
 		require.NoError(t, err)
 		_, err = c.Run(t.Context(), peer.Container, "rabbitmqctl", "forget_cluster_node", follower.NodeName)

@@ -24,6 +24,7 @@ import (
 func stubDocker(t *testing.T) (run func(lines []string) ([][]string, error)) {
 	t.Helper()
 	dir := t.TempDir()
+	// The script prints the number of its arguments and then each argument, all terminated by NUL bytes.
 	script := "#!/bin/bash\nprintf '%s\\0' $# \"$@\"\n"
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "docker"), []byte(script), 0o700))
 	workDir := t.TempDir() // An injected command would create its files here.
@@ -100,6 +101,7 @@ func checkCommands(
 		}
 	}
 	calls, err := run(lines)
+	// The four queues of commandsForQueue produce ten commands in total.
 	if err != nil || len(calls) != len(lines) || len(lines) != 10 {
 		t.Fatalf("got %d calls from %d lines: %v: %q", len(calls), len(lines), err, lines)
 	}
@@ -108,6 +110,7 @@ func checkCommands(
 		if pos < 0 || !slices.Contains([]string{vhost, vhost + "2", vhost + "3", vhost + "4"}, arguments[pos+1]) {
 			t.Fatalf("%q: the virtual host %q is not intact in %q", lines[i], vhost, arguments)
 		}
+		// After the virtual host and any options, "--" and the queue name must follow.
 		pos += 2
 		for pos < len(arguments) && (arguments[pos] == "--if-empty" || arguments[pos] == "--if-unused") {
 			pos++

@@ -92,6 +92,7 @@ func diagnoseLeftovers(e Examination) Diagnosis {
 
 // Examination contains the observations that [Diagnose] works from.
 type Examination struct {
+	// Status is the observed state of the cluster.
 	Status Status
 	// Leftovers describes the effects of injected faults that were never healed, one per line.
 	Leftovers []string

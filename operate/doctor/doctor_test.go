@@ -83,6 +83,7 @@ func TestHealthyClusterGetsNoDiagnosis(t *testing.T) {
 
 // diagnosisTest describes an expected diagnosis, and how to cause it in a healthy cluster.
 type diagnosisTest struct {
+	// name is the expected Diagnosis.Name.
 	name   string
 	found  string // a substring of Diagnosis.Found
 	fix    string // a substring of Diagnosis.Fix
@@ -373,6 +374,7 @@ func TestHostsThatAreOff(t *testing.T) {
 	diagnoses := Diagnose(e)
 	for name, found := range map[string]string{"node-down": "rabbit1", "load-balancer-down": "haproxy-h1"} {
 		fix := findDiagnosis(t, diagnoses, name, found).Fix
+		// The fix consists of three comments and no command.
 		require.Len(t, fix, 3)
 		assert.Contains(t, fix[0], "# Start host h1")
 		assert.Contains(t, fix[1], "replace it")

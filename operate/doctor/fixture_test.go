@@ -11,8 +11,8 @@ import (
 	"warren/internal/rabbitmq"
 )
 
-// statusFixture describes a cluster for a test. fakeBroker serves its queues to the real observer, which
-// converts them into the queues of a Status.
+// statusFixture describes a cluster for a test. fakeBroker serves its queues to the real observer (package
+// observe), which converts them into the queues of a Status.
 type statusFixture struct {
 	Status
 	Queues []queue
@@ -25,10 +25,13 @@ type statusFixture struct {
 type queue struct {
 	VHost, Name, Type, State, Leader string
 	Members, Online, NonVoters       []string
-	Behind                           map[string]int64
-	Durable, Electing                bool
-	GroupSize                        int
-	Policy                           map[string]any
+	// Behind maps a node to the number of log entries that its replica is missing.
+	Behind map[string]int64
+	// Electing is true if the queue's replicas are in a newer Raft term than its group, as during an election.
+	Durable, Electing bool
+	// GroupSize is the number of replicas that the queue should have.
+	GroupSize int
+	Policy    map[string]any
 }
 
 // observedStatus runs the observer on the fixture and returns the resulting status.
@@ -90,6 +93,7 @@ func (b fakeBroker) Nodes(_ context.Context, node string) (members []rabbitmq.No
 
 func (b fakeBroker) Queues(_ context.Context, node string) (listed []rabbitmq.Queue, _ error) {
 	queues, canList := b.fixture.Queues, true
+	// A test gives a node the cluster ID "separate" to put it into a cluster of its own.
 	if b.node(node).ClusterID == "separate" {
 		queues, canList = b.fixture.separateQueues[b.node(node).Name]
 	}

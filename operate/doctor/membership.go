@@ -88,8 +88,9 @@ func membershipVotes(status Status, node NodeStatus) int {
 	return n
 }
 
-// diagnoseDisputedNode returns the diagnosis for a node whose membership is disputed. The planner decides
-// what happens to the node, because the node may have the only copy of the data.
+// diagnoseDisputedNode returns the diagnosis for a node whose membership is disputed. The node may have the
+// only copy of the data, so what happens to it is decided by the planner, the same code that decides which
+// changes `warren up` can safely make.
 func (e *Examination) diagnoseDisputedNode(node NodeStatus, findings []string) Diagnosis {
 	means, fix := e.explainRejoin(node)
 	return Diagnosis{
@@ -245,7 +246,8 @@ func (e *Examination) explainNotInStack(member string) (string, []string) {
 // deployed reports whether Pulumi deployed the cluster, in which case `warren up` can repair it.
 func (e *Examination) deployed() bool { return e.Status.Deployed }
 
-// decide returns the planner's decision for the examined state.
+// decide returns the decision of the planner (package plan) for the examined state. self is the Erlang name
+// of the node that wants to join, and is empty for scopes other than plan.ScopeJoin.
 func (e *Examination) decide(scope plan.Scope, self string) plan.Decision {
 	return plan.Plan(e.Status.state, e.desired(scope, self))
 }

@@ -202,6 +202,7 @@ func TestStateDescribesTheMajorityCluster(t *testing.T) {
 	splitOffRabbit2(&e, nil)
 	view := e.Status.observedStatus().state
 	require.Len(t, view.Nodes, 3)
+	// "home" is the ID of the main cluster in healthyExamination.
 	assert.Equal(t, "home", view.ClusterID)
 	assert.True(t, view.Nodes[0].Alone.Is(false))
 	assert.True(t, view.Nodes[1].Alone.Is(true))

@@ -114,7 +114,7 @@ func observeLoadBalancer(
 }
 
 // observeNode probes a node through its Docker engine, and queries the node's own management API for its
-// view of itself and its peers.
+// view of itself and its peers. nonce is the salt for the digest of the node's Erlang cookie.
 func observeNode(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nonce string,
 ) (NodeStatus, observe.Probe, error) {
@@ -288,13 +288,16 @@ type Publishers struct {
 
 // channel is an entry in the management API's list of channels.
 type channel struct {
-	Confirms    bool `json:"confirm"`
-	Outstanding int  `json:"messages_unconfirmed"`
+	// UsesConfirms is true if the channel is in confirm mode.
+	Confirms bool `json:"confirm"`
+	// Outstanding is the number of published messages that have not been confirmed yet.
+	Outstanding int `json:"messages_unconfirmed"`
 	// IdleSince is set once the channel has been idle for a second or more. Reductions measures the CPU work
 	// of the channel's Erlang process.
 	IdleSince  any  `json:"idle_since"`
 	Reductions rate `json:"reductions_details"`
 	Stats      struct {
+		// Publish and Confirm are the total numbers of publishes and confirms.
 		Publish, Confirm int64
 		Published        rate `json:"publish_details"`
 		Confirmed        rate `json:"confirm_details"`

@@ -19,6 +19,8 @@ import (
 
 // The test runs the probe script locally, with the same command line as in a container.
 func TestProbeDistinguishesCookiesWithoutRevealingThem(t *testing.T) {
+	// probe returns the digest that the script prints for a cookie. The nonce is the digest's salt. The
+	// arguments 1, 2 and 3 are ports on which nothing listens.
 	probe := func(nonce, cookie string) string {
 		file := filepath.Join(t.TempDir(), "cookie")
 		require.NoError(t, os.WriteFile(file, []byte(cookie), 0o600))
@@ -51,8 +53,8 @@ func TestCountPublishers(t *testing.T) {
 		unconfirmedTotals + `}}`: {1, 1}, // blocked
 		unconfirmedTotals + `},"messages_unconfirmed":9,"reductions_details":{"rate":7}}`: {1, 1}, // in flow control
 		unconfirmedTotals + `},"idle_since":"10:00"}`:                                     {},     // some messages were rejected
-		unconfirmedTotals + `},"reductions_details":{"rate":7}}`:                          {},     // the same, but busy consuming
-		unconfirmedTotals + `,"confirm_details":{"avg_rate":0.1}}}`:                       {},     // the same, but publishing slowly
+		unconfirmedTotals + `},"reductions_details":{"rate":7}}`:                          {},     // some were rejected, and it is busy consuming
+		unconfirmedTotals + `,"confirm_details":{"avg_rate":0.1}}}`:                       {},     // some were rejected, and it publishes slowly
 
 		`{"confirm":true,` + publishRate + `,"confirm_details":{"rate":19}}}`: {1, 0},
 		`{"confirm":true,` + publishRate + `}}`:                               {1, 1}, // the queue rejects messages

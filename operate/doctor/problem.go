@@ -12,8 +12,11 @@ type Kind string
 
 // The kinds that other code refers to. All other kinds appear only as literals in their rules.
 const (
+	// NodeWithoutQueues means that RabbitMQ is running on a node whose queue replicas have all stopped.
 	NodeWithoutQueues Kind = "node-without-queues"
-	NotReplicated     Kind = "not-replicated"
+	// NotReplicated means that a long-lived queue is a classic queue, and so exists on only one node.
+	NotReplicated Kind = "not-replicated"
+	// membershipDiffers means that a node does not count all of the stack's nodes as members of its cluster.
 	membershipDiffers Kind = "membership-differs"
 )
 
@@ -114,7 +117,8 @@ func (s Status) Problems() []Problem {
 	return problems
 }
 
-// clusterProblems returns all problems except the problems of sidecars.
+// clusterProblems returns all problems except the problems of sidecars, which are the keepalived and
+// monitoring containers.
 func (s *Status) clusterProblems() (problems []Problem) {
 	problems = applyRules(problems, s, majorityRules, struct{}{}, Problem{})
 	for _, n := range s.Nodes {

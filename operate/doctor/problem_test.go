@@ -262,6 +262,7 @@ func problemTests() []problemTest {
 			func(s *statusFixture) { s.LoadBalancers[0].Servers, s.LoadBalancers[0].Error = nil, "container exited" }},
 		{"server-down", node, Failure, "amqp proxy lists it as DOWN (L4CON)",
 			func(s *statusFixture) {
+				// Each node has two entries, so index 2 is rabbit2 in the amqp proxy.
 				server := &s.LoadBalancers[0].Servers[2]
 				server.Status = "DOWN"
 				server.Check = "L4CON"
@@ -295,6 +296,7 @@ func problemTests() []problemTest {
 		}},
 		{"connections-not-spread", node, Failure, "none of 6 test connections, but sent 3 to rabbit1, 3 to rabbit3",
 			func(s *statusFixture) {
+				// Six test connections were opened. Each entry is {node, sessions before, test connections received}.
 				s.Spread = &Spread{6, []NodeSpread{{"rabbit1", 0, 3}, {"rabbit2", 0, 0}, {"rabbit3", 0, 3}}}
 			}},
 	}
@@ -370,7 +372,7 @@ func TestQueueIsNamedWithItsVHostUnlessThatIsTheDefault(t *testing.T) {
 	assert.Equal(t, "orders q", QueueName(plan.QueueID{VHost: "orders", Name: "q"}))
 }
 
-// A missing sidecar fails Healthy, but not ClusterHealthy.
+// A missing sidecar (a keepalived or monitoring container) fails Healthy, but not ClusterHealthy.
 func TestHealthWithoutSidecars(t *testing.T) {
 	status := healthyStatus()
 	status.Sidecars[0].State = cluster.StateMissing
@@ -404,6 +406,7 @@ func TestSidecarsComeFromTheStackOutputs(t *testing.T) {
 	})
 	assert.Empty(t, names(external), "an external Prometheus is not part of the stack")
 
+	// A cluster that was set up by hand has no sidecars.
 	foreign := topology.Outputs{Nodes: outputs.Nodes, Network: "by-hand"}
 	foreign.Nodes = nil
 	assert.Empty(t, sidecarsOf(foreign))
@@ -449,6 +452,7 @@ func TestNodeThatIsDownIsNotCalledPartitioned(t *testing.T) {
 func TestMinorityNodeMayBeKeptFromClients(t *testing.T) {
 	status := healthyStatus()
 	status.Nodes[1].Running = []string{"rabbit@rabbit2"}
+	// Index 2 is rabbit2 in the amqp proxy.
 	status.LoadBalancers[0].Servers[2].Status = "DOWN"
 	for _, problem := range status.Problems() {
 		assert.NotEqual(t, "server-down", problem.Kind, problem)

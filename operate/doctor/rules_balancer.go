@@ -59,7 +59,8 @@ type server struct {
 	cluster.Server
 	// listed is false if the proxy has no entry for the node. In that case, Proxy is the only field of Server
 	// that is set.
-	listed   bool
+	listed bool
+	// node is the node's actual state, and balancer is the container name of the load balancer.
 	node     NodeStatus
 	balancer string
 }
@@ -129,7 +130,7 @@ var serverRules = []rule[server]{
 	},
 }
 
-// spreadRules check how the load balancer distributed the test connections.
+// spreadRules check how the load balancer distributed the test connections that MeasureSpread opened.
 var spreadRules = []rule[NodeSpread]{
 	{
 		// The node received no test connection, although a node that already had more sessions received one.
@@ -137,7 +138,9 @@ var spreadRules = []rule[NodeSpread]{
 		check: func(s *Status, n NodeSpread) string {
 			var preferred []string
 			for _, other := range s.Spread.Nodes {
-				// Among nodes with equally few connections, HAProxy may choose any.
+				// HAProxy chooses the node with the fewest sessions, and may choose any of several equal nodes. The
+				// other node was therefore wrongly preferred only if it had more sessions than n just before it
+				// received its last test connection.
 				if other.Received > 0 && other.Before+other.Received-1 > n.Before {
 					preferred = append(preferred, fmt.Sprintf("%d to %s", other.Received, other.Node))
 				}

@@ -44,7 +44,8 @@ var majorityRules = []rule[struct{}]{
 	},
 }
 
-// featureRules report the features that were disabled because they failed the self-test.
+// featureRules report the features of Warren that were disabled because they failed the self-test, which
+// checks the RabbitMQ internals that Warren uses against the nodes' image.
 var featureRules = []rule[topology.FeatureFailure]{
 	{
 		kind: "feature-disabled", warning: true,

@@ -11,7 +11,8 @@ import (
 	"warren/topology"
 )
 
-// The virtual address may point to a different load balancer than the one whose sessions are counted.
+// The test connections must go to the first load balancer, whose sessions the doctor counts. They must not
+// use AMQPURL, because that can be a virtual address that points to another load balancer.
 func TestConnectionsAreOpenedWhereSessionsAreCounted(t *testing.T) {
 	balancer, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

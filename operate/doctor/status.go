@@ -12,6 +12,7 @@ import (
 
 // Status is a snapshot of a cluster, both as seen from outside and as each of its nodes sees it.
 type Status struct {
+	// Time is when the observation started.
 	Time time.Time `json:"time"`
 	// Nodes lists the nodes that the stack should have, in the order of the stack outputs.
 	Nodes []NodeStatus `json:"nodes"`
@@ -73,6 +74,7 @@ type NodeStatus struct {
 	// LoginRejected is true if the management API rejected the credentials from the stack outputs.
 	LoginRejected bool `json:"refuses,omitempty"`
 
+	// Version is the RabbitMQ version that the node runs.
 	Version       string `json:"version,omitempty"`
 	ErlangVersion string `json:"erlangVersion,omitempty"`
 	// ClusterID is the permanent ID of the node's cluster. It is empty if it is unknown.
@@ -130,7 +132,8 @@ type LoadBalancerStatus struct {
 	// State is the state of the container.
 	State string `json:"state"`
 	// Error is the reason why the statistics could not be read.
-	Error   string           `json:"error,omitempty"`
+	Error string `json:"error,omitempty"`
+	// Servers lists each node's entry in each proxy.
 	Servers []cluster.Server `json:"servers"`
 	// Connections counts the connections on all ports of the load balancer.
 	Connections Usage `json:"connections"`
@@ -186,10 +189,11 @@ func (queues Queues) MarshalJSON() ([]byte, error) {
 		Online     []plan.NodeName         `json:"online"`
 		NonVoters  []plan.NodeName         `json:"nonVoters,omitempty"`
 		Behind     map[plan.NodeName]int64 `json:"behind,omitempty"`
-		Elects     bool                    `json:"elects,omitempty"`
-		GroupSize  int                     `json:"groupSize"`
-		Messages   int                     `json:"messages"`
-		Consumers  int                     `json:"consumers"`
+		// Elects is true if the queue started an election during the observation.
+		Elects    bool `json:"elects,omitempty"`
+		GroupSize int  `json:"groupSize"`
+		Messages  int  `json:"messages"`
+		Consumers int  `json:"consumers"`
 	}
 	var rows []row
 	for i := range queues {

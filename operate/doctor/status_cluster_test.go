@@ -56,6 +56,7 @@ func TestObservationIsComplete(t *testing.T) {
 		}
 	}
 	assert.True(t, found, "queue %s among %v", target.Queue, status.Queues)
+	// Every node has an entry in at least two proxies: AMQP and the management API.
 	assert.GreaterOrEqual(t, len(status.LoadBalancer.Servers), 2*len(c.Nodes()))
 }
 

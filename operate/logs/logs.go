@@ -26,7 +26,8 @@ type Line struct {
 }
 
 // Containers returns the names of all containers of a stack. If node is not empty, it returns only the
-// containers of that node and its join job.
+// containers of that node and of its join job, the short-lived container that joins the node to the
+// cluster.
 func Containers(outputs topology.Outputs, node string) ([]string, error) {
 	var names []string
 	add := func(name string) {
@@ -188,6 +189,7 @@ func (a *lineAssembler) flush() error {
 // merge calls onLine for the lines of all sources in chronological order. Each source must already be in
 // order. It calls onError for each source that ends early.
 func merge(sources []*source, onLine func(Line) error, onError func(container string, err error)) error {
+	// heads contains the oldest unreported line of each source, or nil once that source has ended.
 	heads := make([]*Line, len(sources))
 	next := func(i int) {
 		heads[i] = nil

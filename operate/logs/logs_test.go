@@ -19,7 +19,8 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// engineLog encodes a log as the Docker engine sends it, with one frame for each part.
+// engineLog encodes a log as the Docker engine sends it, with one frame for each part. A part consists of a
+// timestamp, a space and the logged text.
 func engineLog(t *testing.T, parts ...string) *bytes.Buffer {
 	t.Helper()
 	log := new(bytes.Buffer)
@@ -29,7 +30,8 @@ func engineLog(t *testing.T, parts ...string) *bytes.Buffer {
 	return log
 }
 
-// mergeAll merges sources, and returns their lines and the error of each incomplete source.
+// mergeAll merges sources. It returns their lines in the form "CONTAINER TEXT", and the error of each
+// incomplete source, keyed by container name.
 func mergeAll(t *testing.T, sources ...*source) (lines []string, failures map[string]string) {
 	t.Helper()
 	failures = map[string]string{}
@@ -52,13 +54,17 @@ func TestLinesAreInTheOrderOfTime(t *testing.T) {
 	assert.Empty(t, failures)
 }
 
-// A long line is reassembled even if a line from the other stream arrives between its parts.
+// The Docker engine splits a long line into parts of 16 KiB, each with the same timestamp. The line must be
+// reassembled even if a line from standard error arrives between its parts.
 func TestLongLineIsReassembled(t *testing.T) {
 	const partSize = 16 << 10
+	// The line is a crash report of more than 1 MiB. It is full of timestamps, which must not be mistaken for
+	// the start of a new line.
 	report := `{"crash": "` + strings.Repeat("2026-01-02T00:00:01Z ", 1<<16) + `"}`
 	log := new(bytes.Buffer)
 	for rest := report + "\n"; rest != ""; rest = rest[min(partSize, len(rest)):] {
 		log.Write(engineLog(t, "2026-01-02T00:00:01Z "+rest[:min(partSize, len(rest))]).Bytes())
+		// Insert the warning once, after the first part.
 		if log.Len() < 2*partSize {
 			log.WriteString(enginetest.Frame(stdcopy.Stderr, "2026-01-02T00:00:02Z a warning\n"))
 		}
@@ -72,22 +78,28 @@ func TestLongLineIsReassembled(t *testing.T) {
 	assert.Empty(t, failures)
 }
 
+// Three of the four logs fail after their first line, each in a different way. That first line must still
+// be delivered, and the failure must be reported for the right container.
 func TestALogThatEndsTooEarly(t *testing.T) {
-	const line = "2026-01-02T00:00:01Z one\n"
-	damaged := engineLog(t, line)
-	damaged.WriteString(enginetest.Frame(stdcopy.Systemerr, "Error grabbing logs: invalid\n"))
+	const line = "2026-01-02T00:00:01Z started\n"
+	engineErrorLog := engineLog(t, line)
+	engineErrorLog.WriteString(enginetest.Frame(stdcopy.Systemerr, "Error grabbing logs: invalid\n"))
+	truncatedLog := io.MultiReader(engineLog(t, line), iotest.ErrReader(io.ErrUnexpectedEOF))
 	lines, failures := mergeAll(t,
-		newSource(t.Context(), "damaged", damaged),
-		newSource(t.Context(), "cut", io.MultiReader(engineLog(t, line), iotest.ErrReader(io.ErrUnexpectedEOF))),
-		newSource(t.Context(), "strange", engineLog(t, line, "no time at all\n")),
-		newSource(t.Context(), "whole", engineLog(t, line)),
+		newSource(t.Context(), "engine-error", engineErrorLog),
+		newSource(t.Context(), "truncated", truncatedLog),
+		newSource(t.Context(), "bad-timestamp", engineLog(t, line, "not-a-timestamp second line\n")),
+		newSource(t.Context(), "complete", engineLog(t, line)),
 	)
-	assert.ElementsMatch(t, []string{"damaged one", "cut one", "strange one", "whole one"}, lines)
+	assert.ElementsMatch(t, []string{
+		"engine-error started", "truncated started", "bad-timestamp started", "complete started",
+	}, lines)
 	assert.Len(t, failures, 3)
 	assert.Equal(t, "cannot read the rest of the log: "+
-		"error from daemon in stream: Error grabbing logs: invalid", failures["damaged"])
-	assert.Contains(t, failures["cut"], "unexpected EOF")
-	assert.Contains(t, failures["strange"], `"no"`)
+		"error from daemon in stream: Error grabbing logs: invalid", failures["engine-error"])
+	assert.Contains(t, failures["truncated"], "unexpected EOF")
+	// The first word of a line is parsed as its timestamp, so the error quotes that word.
+	assert.Contains(t, failures["bad-timestamp"], `"not-a-timestamp"`)
 }
 
 func TestAnErrorEndsTheMerge(t *testing.T) {

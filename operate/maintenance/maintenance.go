@@ -188,8 +188,8 @@ func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (StopRe
 	})
 }
 
-// abandonStop ends the silence of a stop that was interrupted before any node was stopped, and returns the
-// cause of the interruption.
+// abandonStop cleans up after a stop that was interrupted before any node was stopped. It ends the
+// Alertmanager silence with the given comment, and returns the cause of the interruption.
 func (m Maintenance) abandonStop(ctx context.Context, silenceComment string) error {
 	interruptErr := fmt.Errorf("no node was stopped: %w", context.Cause(ctx))
 	return errors.Join(interruptErr, m.unsilence(context.WithoutCancel(ctx), []string{silenceComment}))
@@ -236,6 +236,7 @@ func (m Maintenance) observeCluster(ctx context.Context, preferred topology.Node
 
 // StartResult is the result of a start.
 type StartResult struct {
+	// Nodes contains the names of the started nodes.
 	Nodes []string `json:"nodes"`
 	// Leaders maps each node of the cluster to the number of quorum queues that it leads after the start.
 	Leaders map[string]int `json:"leaders"`
@@ -327,6 +328,7 @@ func (m Maintenance) awaitReplicas(ctx context.Context, nodes []topology.NodeOut
 			if len(missing) == 0 {
 				return nil
 			}
+			// A change in either number counts as progress and restarts the timeout.
 			stage := [2]int64{int64(len(missing)), state.CopyProgress(missing)}
 			return wait.AtStage(stage, fmt.Errorf("the start is not complete until %s", missing[0]))
 		})

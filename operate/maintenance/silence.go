@@ -14,14 +14,15 @@ import (
 	"warren/topology/monitoring"
 )
 
-// clusterSilenceComment identifies the silence for a stop of the whole cluster.
+// clusterSilenceComment is the comment that identifies the Alertmanager silence for a stop of the whole
+// cluster.
 const clusterSilenceComment = "warren stop --all"
 
 // nodeSilenceComment returns the comment that identifies the silences for the stop of a node.
 func nodeSilenceComment(node string) string { return "warren stop " + node }
 
-// allAlerts selects all critical and warning alerts. That excludes the watchdog alert, because silencing it
-// would trigger the dead man's switch.
+// allAlerts selects all critical and warning alerts. That excludes the watchdog alert, which always fires
+// to show that alerting works. Silencing it would make an external monitor report that alerting has failed.
 func allAlerts() []prometheus.Matcher {
 	return []prometheus.Matcher{{Label: monitoring.LabelSeverity, Pattern: "critical|warning"}}
 }

@@ -11,6 +11,7 @@ import (
 )
 
 func TestOnlyAlertsOfRedundantContainersAreSilenced(t *testing.T) {
+	// patterns returns the matchers, as "label=pattern", that silence alerts while rabbit1 is stopped.
 	patterns := func(hosts []topology.Host, hasClassicQueues bool) (all []string) {
 		cluster, err := stackconfig.New("prod", topology.Config{
 			Hosts: hosts, Monitoring: topology.MonitoringConfig{Enabled: true},
@@ -22,7 +23,10 @@ func TestOnlyAlertsOfRedundantContainersAreSilenced(t *testing.T) {
 		}
 		return all
 	}
+	// On a single host, the load balancer and the monitoring have no substitute, so their alerts stay active.
 	assert.Equal(t, []string{"node=rabbit1", "container=warren-prod-rabbit1"}, patterns(nil, false))
+	// With three hosts, the alerts of the other containers on rabbit1's host are silenced too. QueueDown is
+	// added because the node has classic queues.
 	assert.Equal(t, []string{
 		"node=rabbit1",
 		"container=warren-prod-rabbit1|warren-prod-haproxy-h1|warren-prod-prometheus-h1|warren-prod-alertmanager-h1",

@@ -120,6 +120,7 @@ func (r *transferRun) describeDestinations(ctx context.Context, batch []*batchIt
 func (r *transferRun) route(ctx context.Context, batch []*batchItem, queues queueSet) error {
 	var routed []*batchItem
 	var edits []edit
+	// blobs contains the messages in RabbitMQ's internal format, in the same order as edits.
 	var blobs [][]byte
 	for _, item := range batch {
 		if item.action != expire && item.action != sendBack {

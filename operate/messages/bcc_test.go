@@ -6,6 +6,8 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
+// A message's routing keys are its own key, followed by its CC and BCC keys. RabbitMQ removes the BCC
+// header, so a BCC key is recognized as an additional key that the CC header does not list.
 func TestOnlyHiddenRoutingKeysCountAsBCC(t *testing.T) {
 	withCC := map[string]any{"headers": map[string]any{"CC": []any{"cc"}}}
 	assert.False(t, Message{}.HasBCC())

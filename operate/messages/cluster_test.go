@@ -23,8 +23,8 @@ import (
 	"warren/topology"
 )
 
-// TestTransfers runs the Erlang module on several RabbitMQ release series, because the internal functions
-// that it calls differ between them.
+// TestTransfers runs the package's Erlang module, warren_transfer.erl, on several RabbitMQ release series,
+// because the internal functions that it calls differ between them.
 func TestTransfers(t *testing.T) {
 	for _, series := range []string{"3.10", "4.0", "4.3"} {
 		t.Run(series, func(t *testing.T) {
@@ -53,7 +53,8 @@ type testNode struct {
 	t      *testing.T
 	docker *engine.Client
 	// id is the ID of the node's container.
-	id     string
+	id string
+	// broker is the package's connection to the node, which is the code under test.
 	broker *Broker
 	// connection is an ordinary AMQP connection, and channel is the current test's channel on it.
 	connection *amqp.Connection
@@ -93,6 +94,7 @@ func startNode(t *testing.T, image string) *testNode {
 	return n
 }
 
+// run runs a command in the node's container as the user rabbitmq.
 func (n *testNode) run(command ...string) error {
 	result, err := n.docker.ExecWith(context.Background(), n.id, client.ExecCreateOptions{
 		Cmd: command, User: "rabbitmq", Env: []string{"HOME=" + topology.DataPath},
@@ -169,6 +171,7 @@ func (n *testNode) awaitReady(queue rabbitmq.QueueName, count int) {
 		}))
 }
 
+// get fetches the next message of a queue without acknowledging it. The queue must not be empty.
 func (n *testNode) get(queue rabbitmq.QueueName) amqp.Delivery {
 	d, found, err := n.channel.Get(queue.Name, false)
 	require.NoError(n.t, err)
@@ -267,6 +270,7 @@ func testLimitsAreNeverExceeded(n *testNode, queueType string) {
 	require.NoError(n.t, existing.Ack(false))
 	assert.Equal(n.t, "live", string(existing.Body))
 
+	// Four more of the 1000-byte messages fit into 4900 bytes, which leaves 13 of the original 20.
 	sizeLimited := n.declareQueue("small", queueType, amqp.Table{"x-max-length-bytes": 4900})
 	assert.Equal(n.t, 4, n.mustRun(n.newTransfer(from, moveAllTo(sizeLimited))).Moved)
 	n.awaitReady(sizeLimited, 4)
@@ -318,6 +322,7 @@ func testALostConnectionLosesNothing(n *testNode, queueType string) {
 	decided := 0
 	result := n.mustRun(n.newTransfer(from, func(Message) Decision {
 		decided++
+		// Break the connection to the node in the middle of the transfer.
 		if decided == 50 {
 			require.NoError(n.t, n.broker.session.conn.Close())
 		}
@@ -336,10 +341,12 @@ func testMessagesAtTheLimitSurvive(n *testNode) {
 		amqp.Table{"x-delivery-limit": 0, "x-dead-letter-exchange": "",
 			"x-dead-letter-routing-key": deadLetterQueue.Name})
 	n.publish(work, 3, amqp.Publishing{})
+	// With a delivery limit of 0, the first requeue dead-letters each message.
 	for range 3 {
 		require.NoError(n.t, n.get(work).Reject(true))
 	}
 	n.awaitReady(deadLetterQueue, 3)
+	// A transfer that keeps every message reads and requeues them all. None may be dropped.
 	for range 2 {
 		n.mustRun(n.newTransfer(deadLetterQueue, func(Message) Decision { return Keep("") }))
 		n.awaitReady(deadLetterQueue, 3)
@@ -363,6 +370,8 @@ func testExpiredMessages(n *testNode, queueType string) {
 		return n.mustRun(n.newTransfer(saved,
 			func(m Message) Decision { return Resume(q, m, time.Now().Add(after)) }))
 	}
+	// Both queues have a TTL of ten minutes. After an hour, the messages have expired: "retry" dead-letters
+	// them to "work", and "cache" discards them.
 	assert.Equal(n.t, 3, resume(retry, 0).Moved)
 	assert.Equal(n.t, map[string]int{work.Name: 3}, resume(retry, time.Hour).DeadLetteredTo)
 	assert.Equal(n.t, 3, resume(cache, time.Hour).Discarded)
@@ -398,8 +407,10 @@ func testAlarms(n *testNode) {
 	to := n.declareQueue("to", topology.ClassicQueue, nil)
 	n.publish(from, 1, amqp.Publishing{})
 	require.NoError(n.t, n.broker.CheckResources(n.t.Context(), 1000))
+	// No disk has 1<<55 bytes (32 PiB) free.
 	require.ErrorContains(n.t, n.broker.CheckResources(n.t.Context(), 1<<55), "before its disk alarm")
 
+	// Raise a disk alarm.
 	require.NoError(n.t, n.run("rabbitmqctl", "set_disk_free_limit", fmt.Sprint(1<<55)))
 	_, err := n.newTransfer(from, moveAllTo(to)).Run(n.t.Context())
 	require.ErrorIs(n.t, err, ErrAlarm)

@@ -12,21 +12,26 @@ type Decision struct {
 	action action
 	// queue is the destination. For the expire action, it is the queue in which the message expires.
 	queue rabbitmq.QueueName
-	edit  edit
+	// edit lists the changes that are made to the message on the way.
+	edit edit
 	// reason explains why the message is kept. For the sendBack action, it is the reason why the message was
 	// dead-lettered.
 	reason string
 }
 
+// action is the kind of a Decision.
 type action int
 
 const (
+	// keep leaves a message in the source queue.
 	keep action = iota
+	// move moves a message to the destination queue.
 	move
 	// sendBack moves a message only if the destination would dead-letter it into the source queue.
 	sendBack
 	// expire dead-letters a message as its queue would, or discards it if it cannot be routed.
 	expire
+	// remove deletes a message.
 	remove
 )
 
@@ -34,8 +39,9 @@ const (
 // addition, the delivery count of every message is reset to zero.
 type edit struct {
 	// ForgetDeaths removes the message's dead-lettering history.
-	ForgetDeaths bool     `json:"forgetDeaths,omitempty"`
-	RoutingKeys  [][]byte `json:"routingKeys,omitempty"`
+	ForgetDeaths bool `json:"forgetDeaths,omitempty"`
+	// RoutingKeys, if not empty, replaces the message's routing keys.
+	RoutingKeys [][]byte `json:"routingKeys,omitempty"`
 	// TTL is the message's new time to live, in milliseconds.
 	TTL *int64 `json:"ttl,omitempty"`
 	// ArrivesNow resets the message's arrival time, which restarts its TTL.
@@ -44,6 +50,7 @@ type edit struct {
 	DeadLetter *deadLetter `json:"deadLetter,omitempty"`
 }
 
+// deadLetter names the queue that dead-letters a message, and the reason, which is one of DeathReasons.
 type deadLetter struct {
 	Queue  rabbitmq.QueueName `json:"queue"`
 	Reason string             `json:"reason"`

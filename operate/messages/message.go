@@ -44,9 +44,12 @@ type Message struct {
 	// Death is nil if the message has no x-death header.
 	Death *Death `json:"death,omitempty"`
 
-	// id identifies the message within its session, and stored is the message in RabbitMQ's internal format.
-	id           int64
-	stored       []byte
+	// id identifies the message on the connection that read it, and stored is the message in RabbitMQ's
+	// internal format.
+	id     int64
+	stored []byte
+	// metadataSize is the size of the message's metadata in bytes. All queue types except classic queues count
+	// it towards max-length-bytes.
 	metadataSize int
 }
 
@@ -54,7 +57,8 @@ type Message struct {
 // its content must not be trusted.
 type Death struct {
 	// Queue is the queue that dead-lettered the message.
-	Queue  string    `json:"queue"`
+	Queue string `json:"queue"`
+	// Reason is why the message was dead-lettered, normally one of DeathReasons, and Time is when.
 	Reason string    `json:"reason"`
 	Time   time.Time `json:"time,omitzero"`
 	// RoutingKeys and TTL are the values that the message had in that queue.
@@ -86,9 +90,11 @@ type messageFields struct {
 	Size, MetadataSize int
 	Arrived            int64
 	TTL                *int64
-	HasDied            bool
-	Properties         exactJSON
-	Death              *struct {
+	// HasDied is false if RabbitMQ has no record of its own that it dead-lettered the message, whatever the
+	// x-death header claims. See Death.Republished.
+	HasDied    bool
+	Properties exactJSON
+	Death      *struct {
 		Queue, Reason, Expiration []byte
 		Time                      int64
 		RoutingKeys               [][]byte

@@ -18,6 +18,7 @@ import (
 
 var now = time.Unix(1_000_000, 0)
 
+// arrivedAgo returns a message that entered its queue the given time before now.
 func arrivedAgo(ago time.Duration) Message { return Message{Arrived: now.Add(-ago)} }
 
 func TestDeadlineUsesTheShorterTTL(t *testing.T) {
@@ -25,6 +26,7 @@ func TestDeadlineUsesTheShorterTTL(t *testing.T) {
 	q := Queue{}
 	_, expires := q.Deadline(m)
 	assert.False(t, expires)
+	// Each pair contains the TTL of the message and the TTL of the queue.
 	for _, ttls := range [][2]*time.Duration{
 		{new(time.Second), nil}, {nil, new(time.Second)},
 		{new(time.Second), new(time.Hour)}, {new(time.Hour), new(time.Second)},
@@ -39,6 +41,9 @@ func TestDeadlineUsesTheShorterTTL(t *testing.T) {
 }
 
 func TestResume(t *testing.T) {
+	// Resume decides how a saved message is put back into a queue. A message that arrived a minute ago is
+	// moved and its TTL restarts. An older one gets its remaining hour as its TTL, and an expired one is
+	// dead-lettered.
 	retry := Queue{MessageTTL: new(3 * time.Hour), DeadLetterExchange: new("")}
 	assert.Equal(t, Decision{action: move, edit: edit{ArrivesNow: true}},
 		Resume(retry, arrivedAgo(time.Minute), now))
@@ -88,6 +93,8 @@ func TestDiskCapacityCheck(t *testing.T) {
 }
 
 func TestNeedsHigherLimit(t *testing.T) {
+	// The possible outcomes: the queue's delivery limit is left as it is, it is raised for the duration of a
+	// transfer, or the transfer is refused because the limit is low and cannot be raised.
 	const (
 		leave  = "leave"
 		raise  = "raise"

@@ -27,7 +27,8 @@ const (
 	// maxResponse is the maximum size of a response in bytes. RabbitMQ can be configured to accept messages of
 	// 512 MiB, and a response can contain the body twice.
 	maxResponse = 1100 << 20
-	// maxBlobs is the maximum number of binary frames in a response, which is two for each message of a batch.
+	// maxBlobs is the maximum number of blobs in a response, which is two for each message of a batch. A blob
+	// is a binary frame, such as a message body, that follows the JSON frame of a request or a response.
 	maxBlobs = 2 * maxBatch
 )
 

@@ -59,6 +59,7 @@ type Transfer struct {
 
 // Result contains the message counts of a transfer.
 type Result struct {
+	// Moved counts the messages that were moved to their destination queue.
 	Moved int `json:"moved"`
 	// DeadLettered counts the expired messages that were dead-lettered. DeadLetteredTo counts them by
 	// destination queue, and one message can have several destinations.
@@ -124,8 +125,9 @@ type transferRun struct {
 	// restarts counts the connections that were lost since the transfer last made progress. removedAtRestart
 	// is the number of messages that had been removed from the source at that point.
 	restarts, removedAtRestart int
-	lastReport                 time.Time
-	finished                   bool
+	// lastReport is the time of the most recent progress report.
+	lastReport time.Time
+	finished   bool
 }
 
 // execute runs the transfer from start to end. If retry is false, it stops at the first error.
@@ -298,6 +300,7 @@ func (r *transferRun) readBatch(ctx context.Context) error {
 		largest = max(largest, m.Size)
 	}
 	r.readCount += len(r.pending)
+	// Grow the batch eightfold each time, up to the limits on its number of messages and its size.
 	r.batchSize = max(1, min(8*r.batchSize, maxBatch, maxBatchBytes/largest))
 	return nil
 }

@@ -50,7 +50,8 @@ func (m *Migration) Abort(ctx context.Context) (leftovers []string, err error) {
 
 // abortPlan groups the stack's queues by how an abort handles their messages.
 type abortPlan struct {
-	// linkable queues can be linked to the old queue of the same name.
+	// linkable queues can be linked to the old queue of the same name. A link is a shovel that moves a queue's
+	// messages; see links.go.
 	linkable []queue
 	// expiring queues are delay queues that the old cluster does not have, or that it would delete before
 	// their messages expire. Abort waits until these queues have dead-lettered their messages in the stack.
@@ -220,7 +221,8 @@ func abortChanges(snap snapshot, queues abortPlan) []string {
 }
 
 // examineMessages reads the messages in one of the stack's queues without removing them. If a link could
-// not move a message unchanged, examine describes the problem in a phrase that follows the queue's name.
+// not move a message unchanged, examineMessages describes the problem in a phrase that follows the queue's
+// name.
 func (m *Migration) examineMessages(
 	ctx context.Context, broker *messages.Broker, q queue, maxSize int64,
 ) (change string, err error) {
@@ -247,8 +249,8 @@ func (m *Migration) examineMessages(
 	return change, err
 }
 
-// drain links the stack's queues back to the old cluster, and waits until they have been empty for the
-// quiet period. It returns the last snapshot.
+// drain links the stack's queues back to the old cluster, and waits until they have been empty for
+// quietPeriod. It returns the last snapshot.
 func (m *Migration) drain(ctx context.Context) (snapshot, error) {
 	var last snapshot
 	emptySince := time.Now()
@@ -334,6 +336,8 @@ func (m *Migration) linkBack(ctx context.Context, snap snapshot, linkable []queu
 	return err
 }
 
+// shouldLinkBack reports whether a queue of the stack needs a link to the old cluster, and can safely have
+// one.
 func (s snapshot) shouldLinkBack(from queue) bool {
 	hasWork := from.Messages != 0 || s.links[from.id()].back
 	return hasWork && linkBackBlocker(from, s.old.queues[from.id()]) == ""

@@ -39,6 +39,7 @@ func (m *Migration) password() string {
 	return hex.EncodeToString(mac.Sum(nil)[:20])
 }
 
+// redact hides the password of the migration's user in text.
 func (m *Migration) redact(text string) string {
 	return strings.ReplaceAll(text, m.password(), "xxxxx")
 }
@@ -69,9 +70,9 @@ func (m *Migration) oldURIs(vhost string) []any {
 	return uris
 }
 
-// grantAccess gives the links access to both clusters. It creates a dedicated user in the old cluster, so
-// that the stack does not store the password of the old cluster's administrator. The impersonator tag lets
-// that user forward messages that carry the IDs of other users.
+// grantAccess gives the links (the shovels that move the messages) access to both clusters. It creates a
+// dedicated user in the old cluster, so that the stack does not store the password of the old cluster's
+// administrator. The impersonator tag lets that user forward messages that carry the IDs of other users.
 func (m *Migration) grantAccess(ctx context.Context) error {
 	items := []definitions.Item{definitions.NewItem(definitions.User, map[string]any{
 		"name": definitions.MigrationName, "tags": []any{"impersonator"},

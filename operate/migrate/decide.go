@@ -7,7 +7,8 @@ import (
 	"warren/internal/terminal"
 )
 
-// situation contains the facts that determine whether an old queue should be linked.
+// situation contains the facts that determine whether a queue of the old cluster should be linked, that is,
+// whether a shovel should move its messages to the stack.
 type situation struct {
 	// from is the old queue, and to is the queue of the same name in the stack.
 	from, to queue
@@ -25,6 +26,7 @@ type situation struct {
 
 // decision specifies what to do with an old queue.
 type decision struct {
+	// link is true if the queue should be linked, or should stay linked.
 	link bool
 	// needsSample is true if some of the queue's messages must be inspected before a decision can be made.
 	needsSample bool
@@ -34,8 +36,10 @@ type decision struct {
 	reason string
 }
 
+// runStartHint ends the reason of a decision that `warren migrate start` resolves by itself.
 const runStartHint = "run `warren migrate start`"
 
+// situation collects the facts about an old queue from the snapshot.
 func (s snapshot) situation(from queue, options Options) situation {
 	l, linked := s.links[from.id()]
 	return situation{

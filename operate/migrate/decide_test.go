@@ -25,6 +25,9 @@ func makeDelayQueue(q *queue) {
 	q.Arguments["x-dead-letter-exchange"] = ""
 }
 
+// TestDecide tests the rules for when a queue of the old cluster is linked, that is, when a shovel moves
+// its messages to the queue of the same name in the stack. In a situation, "from" is the old queue and "to"
+// is the stack's queue. A sample is an inspection of the old queue's first messages with basic.get.
 func TestDecide(t *testing.T) {
 	type change func(*situation)
 	var (
@@ -52,6 +55,8 @@ func TestDecide(t *testing.T) {
 			s.to.Arguments["x-overflow"] = "reject-publish"
 		}
 	)
+	// series sets the RabbitMQ release series of the old cluster. oldSetting and newSetting set a policy key
+	// of the old queue and of the stack's queue.
 	series := func(major, minor int) change {
 		return func(s *situation) { s.from.series = topology.Series{Major: major, Minor: minor} }
 	}

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// Finish removes everything that the migration created for its own use. It refuses to do so if the old
-// cluster has clients or messages at any point during the quiet period. It returns a description of
-// everything that the operator chose to leave behind. If Force is set, Old may be nil.
+// Finish removes everything that the migration created for its own use. It first watches the old cluster
+// for quietPeriod, and refuses to continue if that cluster has clients or messages at any point. It returns
+// a description of everything that the operator chose to leave behind. If Force is set, Old may be nil.
 func (m *Migration) Finish(ctx context.Context) (leftovers []string, err error) {
 	if m.Force {
 		leftovers = m.describeLeftovers(ctx)
@@ -99,8 +99,9 @@ func (m *Migration) describeLeftovers(ctx context.Context) []string {
 	return append(leftovers, DescribeClients(status.Clients)...)
 }
 
-// removeLinks removes the shovels and their routes from both clusters. It returns a line for each catch-all
-// queue that must be kept because it contains messages.
+// removeLinks removes the shovels, and the exchanges and queues that they use, from both clusters. It
+// returns a line for each catch-all queue that must be kept because it contains messages. A catch-all queue
+// receives the messages whose destination queue was missing.
 func (m *Migration) removeLinks(ctx context.Context) (unrouted []string, err error) {
 	m.Progress.Printf("removing the links")
 	if err := m.removeShovels(ctx); err != nil {

@@ -46,7 +46,8 @@ const (
 // link is the state of a queue's shovel.
 type link struct {
 	// back is true for a link from the stack to the old cluster, which Abort creates.
-	back     bool
+	back bool
+	// prefetch is the shovel's prefetch count.
 	prefetch int64
 	// problem explains why the shovel is not running. It is empty while the shovel runs.
 	problem string

@@ -40,7 +40,7 @@ type Migration struct {
 	AMQP []*url.URL
 	// CA is the PEM-encoded CA certificate of the old cluster. It is empty if the cluster uses a public CA.
 	CA string
-	// Trial validates definitions before they are declared in the stack.
+	// Trial validates definitions on a short-lived node before they are declared in the stack.
 	Trial live.Trial
 	// Progress receives reports of what the migration is doing or waiting for.
 	Progress progress.Func
@@ -53,8 +53,8 @@ type Migration struct {
 // Options contains the decisions that only the operator can make. Queues and exchanges are specified by
 // name, and a name matches in every virtual host.
 type Options struct {
-	// Move lists queues to link even though Warren cannot verify that this is safe. MoveAll selects all
-	// queues.
+	// Move lists queues to link (to move with a shovel) even though Warren cannot verify that this is safe.
+	// MoveAll selects all queues.
 	Move    []string
 	MoveAll bool
 	// AcceptChanges allows Start and Abort to proceed even if something cannot be preserved.
@@ -84,6 +84,7 @@ type record struct {
 	Finishing bool `json:"finishing"`
 }
 
+// recordPath is the management API path of the global parameter that stores the record.
 var recordPath = live.Path("global-parameters", definitions.MigrationName)
 
 func (m *Migration) readRecord(ctx context.Context) (record, error) {

@@ -24,8 +24,9 @@ func parseDefinitions(t *testing.T, text string) *definitions.Application {
 	return app
 }
 
-// testSnapshot returns a snapshot with one queue, which contains the given number of messages in each
-// cluster.
+// testSnapshot returns the state of a migration with one queue, "q", which contains the given numbers of
+// messages in the old cluster and in the stack. The snapshot has no links, which are the shovels that move
+// a queue's messages, and no catch-all queues, which receive the messages that a link cannot route.
 func testSnapshot(t *testing.T, oldMessages, stackMessages int) snapshot {
 	makeView := func(series topology.Series, messages int) clusterView {
 		return clusterView{
@@ -102,6 +103,7 @@ func TestLeaveExcludesQueuesAndReportsTheirContents(t *testing.T) {
 func TestAnExpiredQueueIsNotMissing(t *testing.T) {
 	snap := testSnapshot(t, 0, 0)
 	snap.old.definitions = parseDefinitions(t, `{queues: [{name: tmp}], bindings: [{source: amq.topic, destination: tmp}]}`)
+	// Both the queue and its binding count as missing from the stack, unless the queue expires by itself.
 	assert.Len(t, missingDefinitions(snap), 2)
 	snap.old.addQueue("tmp", func(q *queue) { q.Arguments["x-expires"] = 9.0 })
 	assert.Empty(t, missingDefinitions(snap))
@@ -147,6 +149,7 @@ func TestALinkKeepsRoutingKeysAndDropsNothing(t *testing.T) {
 	snap := testSnapshot(t, 1, 0)
 	snap.stack.definitions = parseDefinitions(t, `
 policies: [{name: all, pattern: ".*", priority: 7, definition: {expires: 1}}]`)
+	// The queue has the longest name that RabbitMQ allows. The link's name must still fit, despite its prefix.
 	from := testQueue(oldSeries, 2)
 	from.Name = strings.Repeat("n", 255)
 	from.Bytes = 16 << 20
@@ -174,6 +177,8 @@ policies: [{name: all, pattern: ".*", priority: 7, definition: {expires: 1}}]`)
 func TestSummarize(t *testing.T) {
 	old := testSnapshot(t, 1, 0).old
 	old.addQueue("replies", func(q *queue) { q.Exclusive = true })
+	// Each key contains the properties of a sampled message. The message counts as an RPC request if its reply
+	// address exists only in the old cluster: an exclusive queue, or direct reply-to.
 	for properties, isRPC := range map[string]bool{
 		`[]`: false, `{"reply_to": "q"}`: false, `{"reply_to": "no such queue"}`: false,
 		`{"reply_to": "replies"}`: true, `{"reply_to": "amq.rabbitmq.reply-to.g1h2"}`: true,
@@ -188,6 +193,8 @@ func TestSummarize(t *testing.T) {
 
 func TestReadableShovelErrors(t *testing.T) {
 	const tooLarge = "PRECONDITION_FAILED - message size 17825792 is larger than configured max size 16777216"
+	// Each key is an Erlang term that RabbitMQ reports for a failed shovel, and each value is its readable
+	// text.
 	for term, text := range map[string]string{
 		`<<"` + tooLarge + `">>`: tooLarge,
 		"{{shutdown,{server_initiated_close,406,\n <<\"" + tooLarge + "\">>}},{gen_server,call}}": tooLarge,
@@ -225,6 +232,7 @@ func TestAbortDoesNotLinkToAnUnavailableOrFullQueue(t *testing.T) {
 	snap.old.addQueue("q", func(q *queue) { q.Messages = unknownCount })
 	assert.False(t, snap.shouldLinkBack(from))
 
+	// The old queue is now full. Its node also has room for only 50 bytes, and the stack's message has 100.
 	snap.old.addQueue("q", func(q *queue) { q.Policy["max-length"] = 1.0 })
 	snap.old.nodes = []rabbitmq.Node{{Name: "n", DiskFree: 150, DiskFreeLimit: 100}}
 	assert.False(t, snap.shouldLinkBack(from))
@@ -247,6 +255,7 @@ func TestUnroutedMessagesWaitForTheirQueue(t *testing.T) {
 	old := testSnapshot(t, 0, 0).old
 	catchAllQueue := testQueue(oldSeries, 1)
 	old.definitions = definitions.New(slices.Values(routes(old, backPrefix, old.sortedQueues())))
+	// Messages in the catch-all queue can be delivered only while their destination queue, "q", is available.
 	_, ready := old.linkTargets(catchAllQueue, backPrefix)
 	assert.True(t, ready)
 	old.addQueue("q", func(q *queue) { q.Messages = unknownCount })

@@ -25,9 +25,11 @@ type snapshot struct {
 	old, stack clusterView
 	// target describes what the stack supports.
 	target definitions.Target
-	links  map[definitions.ID]link
+	// links contains the shovels that move messages between the clusters, keyed by their source queue.
+	links map[definitions.ID]link
+	// record is the migration's persistent state.
 	record record
-	// samples indexes record.Samples by queue.
+	// samples indexes record.Samples, the results of inspecting the messages in old queues, by queue.
 	samples map[definitions.ID]sample
 }
 
@@ -35,7 +37,8 @@ type snapshot struct {
 type clusterView struct {
 	definitions *definitions.Application
 	series      topology.Series
-	// queues excludes the catch-all queues, which are in catchAll, indexed by virtual host.
+	// queues excludes the migration's catch-all queues, which receive messages whose destination queue is
+	// missing. Those are in catchAll, indexed by virtual host.
 	queues   map[definitions.ID]queue
 	catchAll map[string]queue
 	clients  []Client

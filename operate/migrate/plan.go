@@ -13,9 +13,11 @@ import (
 	"warren/topology"
 )
 
-// linkPlugin is the plugin that runs the links and reports their state.
+// linkPlugin is the plugin that runs the links, which are the shovels that move the messages, and reports
+// their state.
 const linkPlugin = "rabbitmq_shovel_management"
 
+// delayedExchange is the exchange type of the delayed message plugin.
 const delayedExchange = "x-delayed-message"
 
 // statefulExchanges describes what a migration loses for each exchange type whose routing depends on state.
@@ -39,6 +41,7 @@ type Plan struct {
 	Changes []string `json:"changes,omitempty"`
 	Status  Status   `json:"status"`
 
+	// maxMessageSize is the size in bytes of the largest message that the stack accepts.
 	maxMessageSize int64
 }
 
@@ -183,6 +186,7 @@ func (p *Plan) warnAboutClients(snap snapshot) {
 	}
 	warned := map[Client]bool{}
 	for _, client := range snap.old.clients {
+		// Derive the plugin's name from the protocol. For example, "Web MQTT 3.1.1" needs rabbitmq_web_mqtt.
 		protocol, _, _ := strings.Cut(strings.ReplaceAll(strings.ToLower(client.Protocol), "web ", "web_"), " ")
 		plugin := "rabbitmq_" + protocol
 		_, shipped := topology.ShippedPlugins[plugin]

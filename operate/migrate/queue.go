@@ -26,13 +26,15 @@ type queue struct {
 	// Policy is the effective combination of the policy and the operator policy.
 	Policy map[string]any `json:"effective_policy_definition"`
 	// Messages and Bytes include unacknowledged messages, and dead-lettered messages that a quorum queue has
-	// not yet delivered. Messages may be unknown.
+	// not yet delivered. Messages may be unknownCount.
 	Messages int   `json:"messages"`
 	Bytes    int64 `json:"message_bytes"`
 	Ready    int   `json:"messages_ready"`
 	// Growth is the rate at which Messages changes.
 	Growth rate `json:"messages_details"`
-	Stats  struct {
+	// Stats contains the publish rate, and the totals and rates of basic.get calls: those with and without
+	// acknowledgement, and those that found the queue empty.
+	Stats struct {
 		Publishes    rate `json:"publish_details"`
 		Get          int  `json:"get"`
 		GetNoAck     int  `json:"get_no_ack"`
@@ -46,7 +48,8 @@ type queue struct {
 	exists bool
 	// series is the release series of the queue's cluster.
 	series topology.Series
-	// consumers counts the consumers of applications, but not those of links.
+	// consumers counts the consumers of applications, but not those of links, which are the migration's
+	// shovels.
 	consumers int
 	// ownGets is the number of basic.get calls that Warren itself has made to sample the queue.
 	ownGets int

@@ -25,8 +25,8 @@ const (
 	directReplyTo = "amq.rabbitmq.reply-to"
 )
 
-// sample is the result of inspecting the first messages of an old queue. Each run of Start samples a queue
-// at most once.
+// sample is the result of inspecting the first messages of a queue in the old cluster. It shows whether the
+// queue carries RPC requests or oversized messages. Each run of Start samples a queue at most once.
 type sample struct {
 	Queue definitions.ID `json:"queue"`
 	// Gets counts the basic.get calls of all samples so far. RabbitMQ's statistics do not distinguish them
@@ -54,7 +54,7 @@ func (q queue) sampleSize() int {
 	return max(1, min(q.Ready, maxSampleMessages, int(maxSampleBytes/max(1, q.averageSize()))))
 }
 
-// sampleOf returns the queue's entry in the record, adding one if necessary.
+// sampleOf returns the queue's entry in the migration's persistent record, adding one if necessary.
 func (r *record) sampleOf(id definitions.ID) *sample {
 	i := slices.IndexFunc(r.Samples, func(s sample) bool { return s.Queue == id })
 	if i < 0 {

@@ -20,8 +20,9 @@ import (
 const newQueueDelay = 5 * time.Second
 
 // Start declares the definitions that the stack does not have, and then links and unlinks queues according
-// to where their consumers are. It returns when the links are running. The status in the returned plan
-// explains which queues were not linked, and why.
+// to where their consumers are. A link is a shovel that moves a queue's messages from the old cluster to
+// the stack. Start returns when the links are running. The status in the returned plan explains which
+// queues were not linked, and why.
 func (m *Migration) Start(ctx context.Context) (Plan, error) {
 	startedAt := time.Now()
 	plan, err := m.Plan(ctx)

@@ -11,10 +11,13 @@ import (
 	"warren/internal/terminal"
 )
 
-// These are the values of [QueueStatus.Link].
+// These are the values of [QueueStatus.Link]. A link is a shovel that moves a queue's messages between the
+// clusters.
 const (
+	// LinkForward moves messages from the old cluster to the stack.
 	LinkForward = "shovel"
-	LinkBack    = "shovel back"
+	// LinkBack moves messages back to the old cluster during an abort.
+	LinkBack = "shovel back"
 )
 
 // Status describes the progress of a migration. It is based on statistics, which are a few seconds old.
@@ -27,7 +30,8 @@ type Status struct {
 	Clients []Client `json:"clients"`
 	// Missing lists the old cluster's definitions that the stack does not have.
 	Missing []definitions.ID `json:"missing"`
-	// Unrouted has a line for each catch-all queue that contains messages.
+	// Unrouted has a line for each catch-all queue that contains messages. A catch-all queue receives the
+	// messages whose destination queue was missing.
 	Unrouted []string `json:"unrouted"`
 	// Alarms lists the resource alarms that block the links.
 	Alarms []string `json:"alarms"`
@@ -39,10 +43,11 @@ type Status struct {
 
 // QueueStatus describes the progress of one queue.
 type QueueStatus struct {
-	VHost string     `json:"vhost"`
-	Name  string     `json:"name"`
-	Old   QueueUsage `json:"old"`
-	New   QueueUsage `json:"new"`
+	VHost string `json:"vhost"`
+	Name  string `json:"name"`
+	// Old and New describe the queue in the old cluster and in the stack.
+	Old QueueUsage `json:"old"`
+	New QueueUsage `json:"new"`
 	// Link is [LinkForward] or [LinkBack], or empty if the queue is not linked.
 	Link string `json:"link,omitempty"`
 	// ToDo describes the next step. It is empty if the old queue is empty and unused.

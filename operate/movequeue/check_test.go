@@ -81,10 +81,13 @@ func TestMovesThatWouldLoseOrChangeMessagesAreRefused(t *testing.T) {
 func TestARequestedChangeNeedsNoAcceptance(t *testing.T) {
 	to := queueNamed("new")
 	to.MessageTTL = new(time.Second)
+	// Requested lists the arguments that the operator has changed on purpose.
 	move := Move{VHost: "/", From: "old", To: "new", Requested: []string{"x-message-ttl"}}
 	assert.NoError(t, move.check(queueNamed("old"), to, &definitions.Application{}))
 }
 
+// A consistent-hash exchange may route keys differently once a binding has been replaced, so moving its
+// bindings needs --accept-changes. A topic exchange has no such state.
 func TestBindingsOfStatefulExchangesAreAChange(t *testing.T) {
 	check := func(exchangeType string) error {
 		actual := definitions.New(slices.Values([]definitions.Item{
@@ -99,6 +102,9 @@ func TestBindingsOfStatefulExchangesAreAChange(t *testing.T) {
 	assert.ErrorContains(t, check("x-consistent-hash"), "The exchange e has the type x-consistent-hash")
 }
 
+// Successor derives the definition of the new queue from the old one. An empty override removes an
+// argument. x-expires and x-max-priority are dropped, the overflow mode becomes the closest one that quorum
+// queues have, and their default delivery limit is disabled.
 func TestSuccessorsInheritArguments(t *testing.T) {
 	old := definitions.NewItem(definitions.Queue, map[string]any{"vhost": "/", "name": "old",
 		"arguments": map[string]any{

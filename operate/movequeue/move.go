@@ -33,6 +33,7 @@ const (
 
 // Move describes the move of a queue.
 type Move struct {
+	// From and To are the names of the old and the new queue, which are both in VHost.
 	VHost, From, To string
 	// New is the definition of the new queue. If it is nil, that queue must already exist.
 	New *definitions.Item
@@ -95,6 +96,7 @@ func (m Move) queueName(queue string) rabbitmq.QueueName {
 // moveRun holds the state of a running move.
 type moveRun struct {
 	Move
+	// state contains the cluster's definitions, and broker moves the messages.
 	state  *live.State
 	broker *messages.Broker
 	result Result

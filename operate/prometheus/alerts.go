@@ -21,14 +21,16 @@ import (
 const (
 	// A pending alert is active, but has not been active for long enough to fire.
 	Pending = "pending"
-	Firing  = "firing"
+	// A firing alert has been active for long enough to be sent to Alertmanager.
+	Firing = "firing"
 )
 
 // Alert is a pending or firing alert.
 type Alert struct {
 	Name     string              `json:"name"`
 	Severity monitoring.Severity `json:"severity"`
-	State    string              `json:"state"`
+	// State is Pending or Firing.
+	State string `json:"state"`
 	// Since is the time at which the alert's expression became true.
 	Since time.Time `json:"since"`
 	// Summary describes what was observed, Means explains the impact, and Fix lists the first commands to run.
@@ -59,6 +61,7 @@ func (c *Client) Alerts(ctx context.Context) ([]Alert, error) {
 	var alerts []Alert
 	for _, a := range all {
 		labels, annotations := labelsToMap(a.Labels), labelsToMap(a.Annotations)
+		// The Watchdog alert always fires, to show that alerting works, so it is not a problem to report.
 		if seen[a.Labels.Fingerprint()] || labels["alertname"] == monitoring.Watchdog {
 			continue
 		}

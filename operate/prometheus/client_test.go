@@ -180,6 +180,8 @@ func startPrometheus(t *testing.T, data string) string {
 	return server.URL
 }
 
+// The Watchdog alert always fires, to show that alerting works, so it is not listed. The first of the three
+// servers is unreachable, and the other two report the same NodeDown alert.
 func TestAlertsOfAllServersAreListedOnceWithoutTheWatchdog(t *testing.T) {
 	client, err := NewClient(topology.Outputs{Monitoring: monitorsAt(
 		"http://127.0.0.1:1",
@@ -196,6 +198,7 @@ func TestAlertsOfAllServersAreListedOnceWithoutTheWatchdog(t *testing.T) {
 }
 
 func TestAGapOfOneServerIsFilledByTheOther(t *testing.T) {
+	// withValues starts a Prometheus that returns one series with the given [timestamp, value] pairs.
 	withValues := func(values string) string {
 		return startPrometheus(t, `{"resultType":"matrix","result":[{"metric":{"node":"a"},"values":[`+values+`]}]}`)
 	}

@@ -27,6 +27,7 @@ const activateTimeout = 3 * time.Minute
 
 // certificateFile is a file that contains a certificate and its key, together with the server that uses it.
 type certificateFile struct {
+	// name identifies the server in the results. The file is at path in the given container.
 	name, container, path string
 	// mode contains the file's permissions, as in [engine.File].
 	mode int64
@@ -130,7 +131,8 @@ func reloadHAProxy(ctx context.Context, c *cluster.Cluster, balancer topology.Lo
 		return err
 	}
 	agent, err := docker.ReadFile(ctx, balancer.Config, topology.AgentPath)
-	// If the config job has been pruned, copy the agent from a node on the same host.
+	// balancer.Config is the job that installs HAProxy's configuration. If its container has been pruned, copy
+	// the agent from a node on the same host.
 	for _, node := range c.Nodes() {
 		if err != nil && node.Host == balancer.Host {
 			agent, err = docker.ReadFile(ctx, node.Container, topology.AgentPath)

@@ -24,8 +24,8 @@ import (
 type Renewal struct {
 	// Authority is the stack's own CA, or nil if it has none.
 	Authority *certificate.Authority
-	// Own is the operator's certificate, which replaces the certificates that the stack's CA did not issue. It
-	// may be empty. The caller must have validated it.
+	// Own is the certificate that the operator provided, with its key. It replaces the certificates that the
+	// stack's CA did not issue, and may be empty. The caller must have validated it.
 	Own certificate.Pair
 	// Force installs Own even in place of a certificate that expires later.
 	Force bool
@@ -167,8 +167,9 @@ func parseLeaf(text string) (*x509.Certificate, error) {
 	return chain[0], nil
 }
 
-// install writes a certificate file. It updates the job's copy first, because the job would otherwise
-// reinstall the old certificate when it runs again, for example after a backup.
+// install writes a certificate file. If a deployment job installed the file, install first updates the copy
+// in that job's container, because the job would otherwise reinstall the old certificate when it runs
+// again, for example after a backup.
 func install(
 	ctx context.Context, docker *engine.Client, file certificateFile, content string, running bool,
 ) error {

@@ -14,7 +14,9 @@ import (
 
 // Timer runs one task on a schedule.
 type Timer struct {
-	Task        topology.Task
+	// Task identifies the task in the names of the units.
+	Task topology.Task
+	// Description names the task in the Description= line of the units.
 	Description string
 	// Schedule is a calendar event as described in systemd.time(7).
 	Schedule string
@@ -27,8 +29,8 @@ type Timer struct {
 	Arguments []string
 }
 
-// Backup returns the timer of a nightly backup into a directory. key is the key file, or empty for the
-// default.
+// Backup returns the timer of a nightly backup into a directory. keep is the number of archives to keep.
+// key is the key file, or empty for the default.
 func Backup(directory string, keep int, key string) Timer {
 	return Timer{
 		Task: topology.TaskBackup, Description: "backup", Schedule: "*-*-* 03:00", AlertAfter: 26 * time.Hour,
@@ -65,11 +67,13 @@ func Renewal() Timer {
 
 // Environment describes how warren runs on this machine.
 type Environment struct {
+	// Stack is the name of the stack that the tasks act on.
 	Stack string
 	// Program is the absolute path of the warren binary, and Project is the absolute path of the project
 	// directory.
 	Program, Project string
-	User             string
+	// User is the account that the services run as.
+	User string
 	// Variables contains environment variables. They must not be secret, because every user can read unit
 	// files.
 	Variables map[string]string

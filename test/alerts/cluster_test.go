@@ -57,6 +57,7 @@ func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 	notifications, address := startWebhook(t, s, "MemoryAlarm")
 	receivers := fmt.Sprintf("receivers: [{name: ops, webhook_configs: [{url: '%s'}]}]\n"+
 		"route: {group_wait: 1s}\n", address)
+	// Misspell a key, to make the receivers invalid.
 	s.SetSecret("warren:"+stackconfig.ReceiversKey, strings.Replace(receivers, "url", "ulr", 1))
 	_, err = s.Pulumi.Preview(t.Context())
 	require.ErrorContains(t, err, "warren:alertReceivers is rejected by Alertmanager (field ulr not found")
@@ -198,6 +199,8 @@ func fireAlerts(t *testing.T, faults []fault.Fault, nodes int, rows *strings.Bui
 // runFault runs the scenario of one fault, and requires its alerts to fire.
 func runFault(t *testing.T, c *cluster.Cluster, client *prometheus.Client, f fault.Fault) report.Scenario {
 	t.Helper()
+	// The rig provides the queue and the traffic for the scenario. Sweep deletes the queues of earlier
+	// scenarios.
 	rig := scenario.ClusterRig{
 		Cluster: c, Queue: traffic.Queue{Type: "quorum"},
 		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 50, Size: 256},

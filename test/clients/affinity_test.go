@@ -24,6 +24,7 @@ func TestAffinityFollowsTheLeader(t *testing.T) {
 	queue := declareQueue(t, outputs.AMQPURL, nil)
 	locate := leaderLocator(outputs, queue)
 	options := []ProducerOption{WithConnectionName(queue), WithAffinity(locate)}
+	// One producer connects through the load balancer, and one more starts on each node.
 	producers := []*Producer{newTestProducer(t, []string{outputs.AMQPURL}, options...)}
 	for i := range outputs.AMQPURLs {
 		endpoints := slices.Concat(outputs.AMQPURLs[i:], outputs.AMQPURLs[:i])
@@ -49,6 +50,7 @@ func TestAffinityFollowsTheLeader(t *testing.T) {
 		require.Eventually(t, func() bool {
 			var err error
 			leader, err = locate(ctx)
+			// The node names are sorted, so all equal the leader if the first and the last do.
 			nodes := connectedNodes(outputs, queue)
 			return err == nil && leader != "" && leader != previous && len(nodes) == len(producers) &&
 				nodes[0] == leader && nodes[len(nodes)-1] == leader
@@ -64,6 +66,7 @@ func TestAffinityFollowsTheLeader(t *testing.T) {
 	}
 	require.GreaterOrEqual(t, moves, int64(len(outputs.Nodes)-1))
 
+	// Kill the leader's node to force a leader change.
 	i := slices.IndexFunc(outputs.Nodes, func(n topology.NodeOutput) bool { return n.NodeName == leader })
 	container := outputs.Nodes[i].Container
 	engine.kill(container)

@@ -144,6 +144,7 @@ func TestDelayedRetry(t *testing.T) {
 		defer mu.Unlock()
 		return len(tries) == 3
 	}, "the message should be delivered three times")
+	// The first retry is delayed by one second and the second by two. Allow 100 ms of tolerance.
 	require.Greater(t, tries[1].Sub(tries[0]), 900*time.Millisecond)
 	require.Greater(t, tries[2].Sub(tries[1]), 1900*time.Millisecond)
 }
@@ -202,8 +203,8 @@ func countInto(count *atomic.Int64) Handler {
 	}
 }
 
-// On a queue with a single active consumer, the second consumer waits, and probes do not disturb either
-// consumer.
+// On a queue with a single active consumer, the second consumer waits until the first one stops. The
+// periodic health checks that WithProbe enables must not change which consumer is active.
 func TestSingleActiveConsumer(t *testing.T) {
 	uri := readOutputs(t).AMQPURL
 	c := newClusterClient(t, []string{uri})

@@ -79,7 +79,8 @@ func declareQueue(t testing.TB, uri string, args amqp.Table) string {
 	return name
 }
 
-// redeclareQueue declares a quorum queue with the given name. Unlike declareQueue, it registers no cleanup.
+// declareNamedQueue declares a quorum queue with the given name. Unlike declareQueue, it registers no
+// cleanup.
 func redeclareQueue(t testing.TB, uri, name string, args amqp.Table) {
 	t.Helper()
 	all := amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 3}

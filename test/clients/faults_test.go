@@ -128,8 +128,8 @@ func TestEveryQueueFindsItsNewLeader(t *testing.T) {
 		queues         = 12
 		interval       = time.Millisecond
 		confirmTimeout = time.Minute
-		// longestWait is how long a message may wait for its confirm. If the producer did not open a new channel,
-		// a message would wait for four confirm timeouts, which is much longer.
+		// longestWait is how long a message may wait for its confirm. The producer has to open a new channel to
+		// meet this limit. Otherwise a message would wait for four confirm timeouts, which is much longer.
 		longestWait = 30 * time.Second
 	)
 	outputs := readOutputs(t)
@@ -199,7 +199,8 @@ func TestNoLeakOverManyReconnects(t *testing.T) {
 			if i == reconnects/10 {
 				goroutines = runtime.NumGoroutine()
 			}
-			// A connection that is being replaced may still be closing.
+			// Expect one connection each for the producer and the consumer. Poll, because a connection that is being
+			// replaced may still be closing.
 			require.Eventually(t, func() bool { return proxy.connections() <= 2 }, testTimeout, time.Millisecond,
 				"after %d reconnects", i)
 		}
@@ -273,7 +274,9 @@ func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	leader := outputs.AMQPURLs[0]
 	queue := declareQueue(t, leader, map[string]any{
 		"x-queue-leader-locator": "client-local",
-		"x-delivery-limit":       2 * consumers, // with the default of 20, the outage would have to be longer
+		// A low limit makes repeated subscriptions drop messages quickly. With the default of 20, the outage
+		// would have to be longer.
+		"x-delivery-limit": 2 * consumers,
 	})
 	bodies := []string{"a", "b", "c", "d", "e"}
 	publishAll(t, leader, queue, bodies...)

@@ -33,7 +33,8 @@ type clusterLoad struct {
 	connections int
 	raftEntries int64                    // the total for all quorum queues
 	cpu         map[string]time.Duration // the CPU time of each node since it started
-	time        time.Time
+	// time is when the snapshot was taken.
+	time time.Time
 }
 
 // cpuSince returns the CPU time that all nodes have used since before. For a node that has restarted in
@@ -59,6 +60,7 @@ func TestManyClients(t *testing.T) {
 	for range queues {
 		names = append(names, declareForTest(t, admin, Queue{}))
 	}
+	// startMeasuring returns a function that logs the cluster's load between the two calls.
 	startMeasuring := func(label string) (end func() clusterLoad) {
 		before := measureLoad(t, e, outputs)
 		return func() clusterLoad {
@@ -195,6 +197,7 @@ func connectBare(t *testing.T, uri string, queues []string, connections int) tim
 // measureLoad returns the current resource usage of the cluster.
 func measureLoad(t *testing.T, e *testEngine, outputs topology.Outputs) clusterLoad {
 	t.Helper()
+	// This Erlang expression adds up the last Raft log index of every quorum queue.
 	const indexes = `lists:sum([begin {Name, _} = amqqueue:get_pid(Q),
 		maps:get(last_index, ra:key_metrics({Name, node()}), 0) end || Q <- rabbit_amqqueue:list(),
 		amqqueue:get_type(Q) =:= rabbit_quorum_queue]).`

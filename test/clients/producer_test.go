@@ -52,7 +52,8 @@ func TestUnroutable(t *testing.T) {
 	require.ErrorIs(t, err, ErrUnroutable)
 	require.NotErrorIs(t, err, ErrUnconfirmed)
 
-	// Returns are matched to the right messages, even if many messages in flight have the same ID.
+	// Returns are matched to the right messages, even if many messages in flight have the same ID. The
+	// messages share ten IDs, and every seventh message is unroutable.
 	var confirmations []*Confirmation
 	for i := range 1000 {
 		m := Message{ID: fmt.Sprint("same-", i%10), RoutingKey: queue}

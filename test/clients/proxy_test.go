@@ -15,11 +15,13 @@ import (
 // proxy forwards TCP connections, and breaks them on demand.
 type proxy struct {
 	listener net.Listener
-	target   string
-	pipes    sync.WaitGroup
+	// target is the address that connections are forwarded to.
+	target string
+	pipes  sync.WaitGroup
 
-	mu      sync.Mutex
-	open    map[net.Conn]struct{} // both ends of every connection
+	mu   sync.Mutex
+	open map[net.Conn]struct{} // both ends of every connection
+	// refusing is true while new connections are closed immediately.
 	refuses bool
 }
 
@@ -73,7 +75,7 @@ func (p *proxy) pipe(to, from net.Conn) {
 	delete(p.open, from)
 }
 
-// cut closes all connections and returns how many there were.
+// closeConnections closes all connections and returns how many there were.
 func (p *proxy) cut() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()

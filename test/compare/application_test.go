@@ -23,16 +23,18 @@ import (
 	"warren/internal/wait"
 )
 
-// application is one run of a pattern. Its steps collect their errors instead of returning them, so that
-// one failing pattern does not hide the results of the others.
+// application is one run of a pattern, which describes the queues, messages and consumers of a small
+// application. The test runs a Warren command while the messages wait in the pattern's subject queue. The
+// steps of an application collect their errors instead of returning them, so that one failing pattern does
+// not hide the results of the others.
 type application struct {
 	*pattern
 	ctx   context.Context
 	vhost string
 	// idleTimeout is how long the application waits without progress.
 	idleTimeout time.Duration
-	// aliases maps each queue into which the command moves messages to the pattern's queue that it stands in
-	// for. Deliveries are recorded under the name of the pattern's queue.
+	// aliases maps each queue into which the Warren command moves messages to the pattern's queue that it
+	// replaces. Deliveries are recorded under the name of the pattern's queue.
 	aliases map[string]string
 	// refused is true if the Warren command under test left the messages where they were and explained why.
 	refused bool
@@ -50,6 +52,7 @@ type application struct {
 	// due maps the number of each message to the time at which its delay ends. A consumer must not accept the
 	// message before then.
 	due map[string]time.Time
+	// err combines the errors of all steps so far.
 	err error
 }
 
@@ -118,6 +121,8 @@ func (a *application) start(b broker) {
 	}
 }
 
+// publishBatch publishes the next batch of numbered messages, and then calls the pattern's prepare
+// function.
 func (a *application) publishBatch(b broker) {
 	numbers := make([]int, a.batchSize)
 	a.mutex.Lock()
@@ -218,8 +223,8 @@ func (a *application) disconnect() {
 	a.stopOthers = nil
 }
 
-// checkReceived returns an error unless the consumers have recorded all events for the given number of
-// messages.
+// checkReceived returns an error unless the consumers have recorded all the deliveries that the given
+// number of messages must cause. Duplicates are not counted.
 func (a *application) checkReceived(messages int) error {
 	events := map[event]bool{}
 	for _, d := range a.received() {
@@ -331,8 +336,9 @@ func (a *application) reject(channel *amqp.Channel, queue string, count int) err
 		})
 }
 
-// isRefusedIn reports whether a command's output mentions one of the pattern's queues or exchanges together
-// with the pattern's permitted reason for a refusal.
+// isRefusedIn reports whether a command's output shows that the command refused to move this application's
+// messages. A line must mention one of the pattern's queues or exchanges, together with the reason that the
+// pattern permits for a refusal.
 func (a *application) isRefusedIn(output string) bool {
 	if a.refusal == nil {
 		return false

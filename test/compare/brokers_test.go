@@ -35,7 +35,7 @@ const (
 	applicationPassword = "s3cret"
 )
 
-// protocolPlugins are the plugins that the patterns need.
+// protocolPlugins are the plugins that the test applications in patterns_test.go need.
 var protocolPlugins = []string{"rabbitmq_consistent_hash_exchange", "rabbitmq_mqtt", "rabbitmq_stream"}
 
 // broker contains the connection details of a stack, or of the old cluster in a migration.
@@ -156,8 +156,8 @@ type stack struct {
 	livestack.Workstation
 	name    string
 	outputs topology.Outputs
-	// delay is the TTL for delayed messages. It is long enough on this machine that the messages have not yet
-	// expired when a command starts to move them.
+	// messageDelay is the TTL for delayed messages. It is long enough on this machine that the messages have
+	// not yet expired when a command starts to move them.
 	delay time.Duration
 }
 
@@ -254,7 +254,7 @@ type oldCluster struct {
 	stack *stack
 }
 
-// newOldCluster starts a node of the given series in the stack's network.
+// newOldCluster starts a node of the given RabbitMQ release series, such as "3.10", in the stack's network.
 func newOldCluster(t *testing.T, s *stack, series string) oldCluster {
 	t.Helper()
 	old := oldCluster{stack: s, broker: broker{

@@ -42,8 +42,8 @@ func TestCelery(t *testing.T) {
 		}
 		require.NoError(t, wait.WhileProgressing(t.Context(), 2*s.idleTimeout(), 15*time.Second, "the tasks",
 			func(context.Context) error {
-				// Each run of `migrate start` links the queues whose consumers have moved to the stack since the last
-				// run.
+				// Each run of `migrate start` creates shovels for the queues whose consumers have moved to the stack
+				// since the last run.
 				_, err := old.migrate(t, "start")
 				if err != nil {
 					return wait.Abort(err)
@@ -55,6 +55,7 @@ func TestCelery(t *testing.T) {
 
 	t.Run("restore", func(t *testing.T) {
 		apps := startCelery(t, s, s.broker, "restore")
+		// startCelery uses the idle timeout as the tasks' countdown. The restore waits until the tasks are due.
 		due := time.Now().Add(s.idleTimeout())
 		s.mustRun(t, s.archiveArgs("backup", "--yes")...)
 		for _, app := range apps {
@@ -79,7 +80,8 @@ type celery struct {
 	worker string
 }
 
-// startCelery starts one application with classic queues and one with quorum queues, and sends their tasks.
+// startCelery starts one application with classic queues and one with quorum queues, and sends their tasks
+// with a countdown of s.idleTimeout. name is the prefix of their virtual hosts.
 func startCelery(t *testing.T, s *stack, b broker, name string) []*celery {
 	var apps []*celery
 	for _, queueType := range []string{classic, quorum} {

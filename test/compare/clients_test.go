@@ -36,7 +36,8 @@ type consumeFunc func(a *application, b broker, queue string, consumerBehavior b
 // message before.
 type behavior func(message amqp.Delivery, seenBefore bool) (outcome string)
 
-// These are the possible outcomes of a delivery.
+// These are the possible outcomes of a delivery. The outcome answered means that the consumer published a
+// reply and then acknowledged the message.
 const (
 	accepted = "accepted"
 	rejected = "rejected"
@@ -48,6 +49,7 @@ func accept(amqp.Delivery, bool) string { return accepted }
 func reject(amqp.Delivery, bool) string { return rejected }
 func reply(amqp.Delivery, bool) string  { return answered }
 
+// requeueOnce requeues a message on its first delivery, and accepts it on the next.
 func requeueOnce(_ amqp.Delivery, seenBefore bool) string {
 	if seenBefore {
 		return accepted
@@ -128,6 +130,7 @@ func addMap[Map ~map[Key]any, Key comparable](fields map[string]string, prefix s
 
 // AMQP 0-9-1
 
+// directReplyQueue is the pseudo-queue of RabbitMQ's direct reply-to feature.
 const directReplyQueue = "amq.rabbitmq.reply-to"
 
 // describe returns the fields of an AMQP 0-9-1 message, except for its body.
@@ -265,6 +268,7 @@ func consumeAMQP091(a *application, b broker, queue string, consumerBehavior beh
 	}), nil
 }
 
+// consumeByPolling is a consumeFunc that fetches messages with basic.get.
 func consumeByPolling(a *application, b broker, queue string, consumerBehavior behavior) (func(), error) {
 	channel, disconnect, err := b.channel(a.vhost)
 	if err != nil {
@@ -287,6 +291,7 @@ func consumeByPolling(a *application, b broker, queue string, consumerBehavior b
 
 // pika
 
+// pika returns a command that runs testdata/priorities.py, which uses the Python client pika.
 func pika(ctx context.Context, a *application, b broker, args ...string) *exec.Cmd {
 	args = append([]string{"testdata/priorities.py"}, args...)
 	command := exec.CommandContext(ctx, "/usr/bin/python3", args...)

@@ -24,7 +24,8 @@ func (e event) String() string {
 	return fmt.Sprintf("message %s (%s in %s)", e.Message, e.Outcome, e.Queue)
 }
 
-// permittedDifferences are the fields that a command may change. docs/message-safety.md lists them.
+// permittedDifferences are the message fields that a Warren command may change when it moves a message.
+// docs/message-safety.md lists them.
 var permittedDifferences = []string{
 	"exchange",
 	"header x-death",
@@ -43,9 +44,9 @@ const (
 	altered = "altered"
 )
 
-// compare compares the deliveries of two runs. It returns same, lost or altered, and a description of each
-// difference. The order of deliveries is ignored and duplicates are allowed, but every duplicate must be
-// unaltered.
+// compare compares the deliveries of an undisturbed run with those of a run in which a Warren command moved
+// the messages. It returns same, lost or altered, and a description of each difference. The order of
+// deliveries is ignored and duplicates are allowed, but every duplicate must be unaltered.
 func compare(undisturbed, disturbed []delivery) (result string, differences []string) {
 	result = same
 	expected := map[event]delivery{}

@@ -22,17 +22,20 @@ func TestMigration(t *testing.T) {
 	testMigration(t, newStack(t), "3.10")
 }
 
-// TestMigrationFromRabbitMQ4 is like TestMigration, but also covers the patterns that RabbitMQ 3.10 does
-// not support.
+// TestMigrationFromRabbitMQ4 is like TestMigration, but also covers the messaging patterns (see
+// patterns_test.go) that RabbitMQ 3.10 does not support.
 func TestMigrationFromRabbitMQ4(t *testing.T) {
 	testMigration(t, newStack(t), "4.3")
 }
 
+// testMigration runs the test applications through a migration from the given RabbitMQ release series, and
+// through an aborted migration. Their consumers must receive the same messages as in an undisturbed run.
 func testMigration(t *testing.T, s *stack, series string) {
 	old := newOldCluster(t, s, series)
 	undisturbed := s.runUndisturbed(t, old.broker)
 	// A migration covers all virtual hosts, so the two subtests cannot run at the same time.
 	for _, test := range []struct {
+		// column is the heading of the result's column in the table in docs/message-safety.md.
 		name, column string
 		play         func(*testing.T, oldCluster, run)
 	}{
@@ -59,7 +62,10 @@ func migrate(t *testing.T, old oldCluster, r run) {
 	s := old.stack
 	startPollers(t, old, r)
 	fillDestinations(t, old, r)
+	// Start the applications that the two calls above have not started.
 	r.where(func(a *application) bool { return !a.polls && a.published == 0 }).start(old.broker)
+	// Disconnect the clients that hold unacknowledged messages, so that the retry delay of those messages
+	// begins.
 	r.where(func(a *application) bool { return a.usesDelayedRetry }).each((*application).disconnect)
 
 	r.each((*application).checkDelayPending)
@@ -91,8 +97,9 @@ func migrate(t *testing.T, old oldCluster, r run) {
 		a.startConsumers(s.broker)
 	})
 
-	// Rerun `migrate start` until each application has received its messages or has been refused. Each run
-	// links the queues whose consumers have moved, and prints why any other queue is not linked.
+	// Rerun `migrate start` until each application has received its messages, or the command has refused to
+	// move them. Each run links the queues whose consumers have moved, which means that it creates a shovel to
+	// the stack for each. It also prints why any other queue is not linked.
 	output = ""
 	isWaiting := func(a *application) bool {
 		// Keep waiting after a refusal because of a full destination queue, since a consumer is emptying that
@@ -112,6 +119,7 @@ func migrate(t *testing.T, old oldCluster, r run) {
 			return wait.AtStage(count, fmt.Errorf("%d applications are waiting", count))
 		}))
 
+	// An application whose messages have not all reached the stack must still find them in the old cluster.
 	r.each(func(a *application) {
 		if a.checkReceived(a.published) == nil {
 			a.finish(s.broker)
@@ -196,8 +204,9 @@ func abort(t *testing.T, old oldCluster, r run) {
 	})
 }
 
-// fillDestinations starts the applications whose queues have a length limit on both clusters, so that those
-// queues are full in both. This simulates producers that moved to the stack too early.
+// fillDestinations starts the applications whose queues have a length limit. It starts them on both
+// clusters, so that those queues are full in both. This simulates producers that moved to the stack too
+// early.
 func fillDestinations(t *testing.T, old oldCluster, r run) {
 	full := r.where(func(a *application) bool { return a.secondBatch == intoDestination })
 	old.stack.addVHost(t, full[0].vhost)

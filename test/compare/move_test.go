@@ -16,7 +16,7 @@ import (
 func TestWithinACluster(t *testing.T) {
 	s := newStack(t)
 	expected := s.runUndisturbed(t, s.broker)
-	// Each pattern needs its own command. The commands mostly wait, so a few can run at once.
+	// Each test application needs its own Warren command. The commands mostly wait, so a few can run at once.
 	slots := make(chan struct{}, 3)
 
 	var subtests sync.WaitGroup
@@ -37,6 +37,8 @@ func TestWithinACluster(t *testing.T) {
 		t.Run("resend", func(t *testing.T) {
 			// Only the retry queues need a long delay, so that their messages are still there to be resent.
 			d := delays{pending: time.Second, afterFailure: s.delay, delayedRetry: time.Second}
+			// Select the applications that have a dead-letter queue, except those whose messages already wait there
+			// for a timed retry.
 			r := newRun(t, s.broker, "resend", d, s.idleTimeout()).where(func(a *application) bool {
 				return a.deadLetterQueue != "" && (a.subject != a.deadLetterQueue || a.delay == 0)
 			})
@@ -52,8 +54,9 @@ func TestWithinACluster(t *testing.T) {
 	subtests.Wait()
 }
 
-// moveQueue moves the subject queue to a new queue of the same type. The consumers then read from both
-// queues, so a refusal passes only if the messages are still in the old queue.
+// moveQueue runs `warren move-queue` to move the subject queue, in which the application's messages wait,
+// to a new queue of the same type. The consumers then read from both queues, so if the command refuses, the
+// test passes only if the messages are still in the old queue.
 func moveQueue(t *testing.T, s *stack, a *application) {
 	a.start(s.broker)
 	if a.usesDelayedRetry {
@@ -84,8 +87,8 @@ func moveQueue(t *testing.T, s *stack, a *application) {
 }
 
 // fillSuccessor declares the queue that the messages will be moved to, with the same arguments as the
-// subject queue, and publishes the second batch to it. To do so, it temporarily replaces the application's
-// pattern.
+// subject queue, and fills it with the application's second batch of messages. To do so, it temporarily
+// replaces the application's pattern, which describes what the application declares and publishes.
 func fillSuccessor(b broker, a *application, successor string) {
 	original := a.pattern
 	defer func() { a.pattern = original }()

@@ -17,8 +17,10 @@ import (
 	"warren/internal/wait"
 )
 
-// pattern describes what a small application declares, publishes and consumes. The names of its queues and
-// exchanges start with the name of the pattern, so that many patterns can share a virtual host.
+// pattern describes what a small application declares, publishes and consumes. The tests run a Warren
+// command ("the command") while the application's messages are waiting, and compare the deliveries with an
+// undisturbed run. The names of a pattern's queues and exchanges start with its name, so that many patterns
+// can share a virtual host.
 type pattern struct {
 	// name is the prefix of the pattern's queues and exchanges. title is the heading of the pattern's row in
 	// the table in docs/message-safety.md.
@@ -26,15 +28,18 @@ type pattern struct {
 
 	// exchanges maps the name of each exchange to its type.
 	exchanges map[string]string
-	queues    map[string]amqp.Table
-	bindings  []binding
+	// queues maps the name of each queue to its arguments.
+	queues   map[string]amqp.Table
+	bindings []binding
 	// policy, if set, is the definition of a policy for the subject queue.
 	policy map[string]any
 
 	// The application publishes two batches of messages, to this exchange and with this routing key.
 	exchange, key string
-	batchSize     int
-	secondBatch   timing
+	// batchSize is the number of messages in each batch.
+	batchSize int
+	// secondBatchTiming specifies when and where the second batch is published.
+	secondBatch timing
 	// customize, if set, modifies the nth message and its routing key before it is published.
 	customize func(n int, key *string, message *amqp.Publishing)
 	// publish and consume, if set, replace publishAMQP091 and consumeAMQP091.
@@ -285,6 +290,7 @@ func delayLevels(d delays) *pattern {
 	p.bind(level0, "*.0.#", p.exchange)
 	p.bind(p.exchange, "#.billing", p.workQueue)
 	p.exchange = level1
+	// Every message waits at level 1, and every second message also waits at level 0.
 	p.customize = func(n int, key *string, _ *amqp.Publishing) { *key = fmt.Sprintf("1.%d.billing", n%2) }
 	return p
 }
@@ -408,6 +414,7 @@ func deadLettering(exchangeType string, hasRoutingKey bool, queueType string) *p
 func errorQueue() *pattern {
 	p := newPattern("faults", "error queue", quorum)
 	delete(p.queues[p.workQueue], "x-dead-letter-exchange")
+	// Publish directly to the exchange that the error queue is bound to.
 	p.exchange = p.bindings[0].exchange
 	p.subject = p.deadLetterQueue
 	p.resendTo = p.workQueue
@@ -419,8 +426,8 @@ func errorQueue() *pattern {
 	return p
 }
 
-// forgedDeath publishes directly to a dead-letter queue, with an x-death header that names an unrelated
-// queue.
+// forgedDeathHeader publishes directly to a dead-letter queue, with an x-death header that names an
+// unrelated queue.
 func forgedDeath() *pattern {
 	p := newPattern("forged", "forged x-death", classic)
 	victim := p.name + ".payments"
@@ -519,6 +526,7 @@ func carbonCopies() *pattern {
 func consistentHash() *pattern {
 	p := newPattern("shards", "consistent hash", classic)
 	p.exchanges[p.exchange] = "x-consistent-hash"
+	// Keep only the binding of the dead-letter queue.
 	p.bindings = p.bindings[:1]
 	for _, queue := range []string{p.name + ".z", p.workQueue, p.name + ".a"} {
 		p.queues[queue] = p.queues[p.workQueue]

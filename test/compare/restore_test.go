@@ -25,6 +25,7 @@ func TestBackups(t *testing.T) {
 	both.start(s.broker)
 	both.each((*application).checkDelayPending)
 	s.mustRun(t, s.archiveArgs("backup", "--yes")...)
+	// Wait until the delayed messages have expired and reached their work queues.
 	both.each(func(a *application) {
 		a.disconnect()
 		if a.delay > 0 {
@@ -62,9 +63,9 @@ func TestRecover(t *testing.T) {
 	r.verify(t, "recover", expected)
 }
 
-// newRunWithRestart returns a run for a command that restarts nodes. It omits the direct reply-to pattern,
-// because a restart disconnects the caller, and a direct reply can reach only the connection that made the
-// call.
+// newRunWithRestart returns the test applications for a Warren command that restarts nodes. It omits the
+// application that uses direct reply-to, because a restart disconnects the caller, and a direct reply can
+// reach only the connection that made the call.
 func (s *stack) newRunWithRestart(t *testing.T, name string) run {
 	t.Helper()
 	d := delays{pending: s.delay, afterFailure: time.Second, delayedRetry: time.Hour}
@@ -96,8 +97,9 @@ func (r run) finishAfterRestore(t *testing.T, s *stack) {
 	})
 }
 
-// restoreQueues simulates an accident by deleting or purging the queues that contain each pattern's
-// messages. It then restores the subject queues from the archive.
+// restoreQueues simulates an accident by deleting or purging the queues that contain each application's
+// messages. It then restores each application's subject queue, which contained the messages at the time of
+// the backup.
 func restoreQueues(t *testing.T, s *stack, r run) {
 	r.each(func(a *application) {
 		a.recordStep("delete the messages", s.withChannel(a.vhost, func(channel *amqp.Channel) error {

@@ -19,8 +19,8 @@ import (
 
 var update = flag.Bool("update", false, "write the results into docs/message-safety.md")
 
-// run is a group of applications, one for each pattern, whose messages are moved by the same Warren
-// command.
+// applicationGroup is a group of test applications whose messages are moved by the same Warren command. It
+// has one application for each messaging pattern in patterns_test.go.
 type run []*application
 
 // newRun creates virtual hosts with the given name, and an application for each pattern that the broker
@@ -48,8 +48,8 @@ func newRun(t *testing.T, b broker, name string, d delays, idleTimeout time.Dura
 	return r
 }
 
-// newDisturbedRun returns a run for a Warren command. Its delays are long enough to be still pending when
-// the command starts.
+// newDisturbedRun returns the applications for a run that a Warren command will disturb. Their message
+// delays are long enough to be still pending when the command starts.
 func (s *stack) newDisturbedRun(t *testing.T, b broker, name string) run {
 	t.Helper()
 	d := delays{pending: s.delay, afterFailure: time.Second, delayedRetry: s.delay}

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// docsPath is the page that contains the table. tableBegin and tableEnd are the comments that enclose the
-// table.
+// docsPath is the page with the table of test results, which has a row for each messaging pattern and a
+// column for each Warren command. tableBegin and tableEnd are the comments that enclose the table.
 const (
 	docsPath   = "../../docs/message-safety.md"
 	tableBegin = "<!-- Generated: tools/cluster-tests ./test/compare -update -->\n\n"

@@ -37,9 +37,10 @@ func TestALoadBalancerKeepsTheClientsOfABusyCluster(t *testing.T) {
 	t.Logf("%d queues were declared in %.0f s", queues, time.Since(start).Seconds())
 	logScrapeCost(t, c)
 	start = time.Now()
+	// Measure how long Warren's agent takes to observe the cluster, which is what its "look" command does.
 	_, err := c.Run(t.Context(), c.Nodes()[0].Container, topology.AgentPath, "look")
 	require.NoError(t, err)
-	t.Logf("an agent observed them in %.1f s", time.Since(start).Seconds())
+	t.Logf("an agent observed the queues in %.1f s", time.Since(start).Seconds())
 
 	start = time.Now()
 	underTraffic(t, c, "many queues", maxScaleGap, func() {

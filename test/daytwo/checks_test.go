@@ -18,8 +18,9 @@ import (
 	"warren/verify/history"
 )
 
-// maxRestartGap is the longest acceptable time without a confirm on any path during a rolling restart, on
-// an otherwise idle machine. The tests add checker.Slack to allow for a busy machine.
+// maxRestartGap is the longest acceptable time without a confirm during a rolling restart, on an otherwise
+// idle machine. A confirm on any path (a way to connect, such as through the load balancer or to one node)
+// ends the gap. The tests add checker.Slack to allow for a busy machine.
 const maxRestartGap = time.Second
 
 // violations describes each violation in the checker's result, and any gap in confirms that is longer than
@@ -142,6 +143,8 @@ func TestUnsafeStopsAreDetected(t *testing.T) {
 		{Fault: "node-killed rabbit2", Injected: 20 * time.Second, Healing: 40 * time.Second},
 		{Fault: "node-starved rabbit3", Injected: time.Second, Healing: time.Minute},
 	}}
+	// The keys are the times of the stops, in seconds. rabbit2 is down from 20 s to 40 s, and the deployment
+	// has until 30 s to detect that.
 	for second, want := range map[int][]string{
 		19: nil, 25: nil, 35: {"rabbit1 was stopped during node-killed rabbit2"}, 41: nil,
 	} {

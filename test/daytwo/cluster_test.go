@@ -53,7 +53,8 @@ func testRollingRestarts(t *testing.T, image string) {
 	} {
 		underTraffic(t, c, change.name, maxRestartGap, func() {
 			s.Configure(change.config)
-			// The seven replaced resources are the trial node, three nodes and three join jobs.
+			// The seven replaced resources are three nodes, their three join jobs, and the trial node, which is a
+			// short-lived node that validates new settings first.
 			elapsed := requireUpReplaces(t, s, 7)
 			// The durations are only logged, because they depend on the machine. docs/benchmarks.md has
 			// measurements.
@@ -137,8 +138,9 @@ func selfSignedCertificate(t *testing.T) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }
 
-// TestUpgrade switches a stack to another image under traffic. The first image leaves the optional feature
-// flags disabled, as they are after any upgrade, and the reconcile job must enable them.
+// TestUpgrade switches a stack to another image under traffic. The stack starts with an image that leaves
+// the optional feature flags disabled, as they are after any upgrade. The reconcile job, which runs at the
+// end of a deployment, must enable them.
 func TestUpgrade(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:image": imageWithoutFlags(t), "warren:series": "4.3", "warren:monitoring": true,
@@ -148,7 +150,8 @@ func TestUpgrade(t *testing.T) {
 	log, err := c.Logs(t.Context(), (&topology.Cluster{Stack: s.Name}).ReconcileJobName(),
 		start, time.Now())
 	require.NoError(t, err)
-	require.Contains(t, log, "enable the stable feature flags", "the image must not enable the flags by itself")
+	require.Contains(t, log, "enable the stable feature flags",
+		"the reconcile job, not the image, must enable the flags")
 	require.Empty(t, disabledFlags(t, c))
 	upgradeStart := time.Now()
 	underTraffic(t, c, "another image", maxRestartGap, func() {

@@ -30,7 +30,8 @@ import (
 // sharedStack is the three-node stack that the tests in this file share.
 type sharedStack struct {
 	*livestack.Stack
-	c         *cluster.Cluster
+	c *cluster.Cluster
+	// heartbeat is the most recent value of the setting warren:heartbeatSeconds.
 	heartbeat int
 }
 
@@ -65,9 +66,9 @@ func TestEdgeCasesOnThreeNodes(t *testing.T) {
 	s.Destroy()
 }
 
-// testNodeDownBeforeRestart stops a node, and then changes a setting. Although the node's join job
-// succeeded in an earlier deployment, the next deployment must start the node again before it restarts any
-// other node.
+// testNodeDownBeforeRestart stops a node, and then changes a setting. The node's join job, which waits
+// until the node is a running member, has already succeeded in an earlier deployment. The next deployment
+// must nevertheless start the node again before it restarts any other node.
 func testNodeDownBeforeRestart(t *testing.T, s *sharedStack) {
 	underTraffic(t, s.c, "a node is down", maxRestartGap, func() {
 		stopNode(t, s.c, 1)
@@ -140,8 +141,9 @@ func testHalfDeletedQueue(t *testing.T, s *sharedStack) {
 	requireHealthy(t, s.c)
 }
 
-// testJobsPruned removes all job containers and stops the load balancer. A node that is stopped must still
-// drain, and the next deployment must bring everything back.
+// testJobsPruned removes all job containers, as `docker container prune` would, and stops the load
+// balancer. A node that is then stopped must still drain instead of assuming that the whole stack is
+// stopping, and the next deployment must bring everything back.
 func testJobsPruned(t *testing.T, s *sharedStack) {
 	outputs := s.c.Outputs()
 	jobs := []string{outputs.ReconcileJob, outputs.LoadBalancer.Config}
@@ -216,6 +218,7 @@ func testOneOfTwoReplicasLost(t *testing.T, s *sharedStack) {
 	removeNode(t, s.c, s.c.Nodes()[lostIndex])
 	_, err = s.Up(t.Context())
 	require.ErrorContains(t, err, "has lost its data and cannot rejoin the cluster")
+	// Run the first `docker exec` command that the error suggests.
 	var commands int
 	for line := range strings.Lines(err.Error()) {
 		if command := strings.TrimSpace(line); strings.HasPrefix(command, "docker exec ") {

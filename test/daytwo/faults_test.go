@@ -53,7 +53,7 @@ func TestFaultsDuringDeployments(t *testing.T) {
 // TestFaultsDuringDeployments. A fault on another node then leaves only one running node with data. The new
 // node is also a target while it joins.
 func TestFaultsDuringReplacements(t *testing.T) {
-	// attempts is higher than the number of deployments that the faults of one plan can cause to fail.
+	// maxAttempts is more than the number of deployments that one round of faults can make fail.
 	const attempts = 10
 	random := newRandom(t)
 	s := livestack.New(t, nil)
@@ -91,6 +91,7 @@ func underFaults(t *testing.T, c *cluster.Cluster, seed uint64, deploy func()) {
 		Cluster: c, Queue: traffic.Queue{Type: topology.QuorumQueue},
 		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: publishRate, Size: 256},
 	}}
+	// Plan 90 seconds of overlapping faults that impair at most one node at a time.
 	plan, err := scenario.Overlapping(t.Context(), rig.ClusterRig, 1, 90*time.Second, seed)
 	require.NoError(t, err)
 	t.Log(plan.Description)
@@ -111,7 +112,8 @@ func underFaults(t *testing.T, c *cluster.Cluster, seed uint64, deploy func()) {
 	assert.Empty(t, unsafeStops(stopEvents(), h))
 }
 
-// deployingRig is a scenario rig that runs a deployment while the faults are injected.
+// deployingRig extends scenario.ClusterRig, which runs fault scenarios on a stack, with a deployment that
+// runs while the faults are injected.
 type deployingRig struct {
 	scenario.ClusterRig
 	deployment sync.WaitGroup

@@ -33,10 +33,11 @@ import (
 )
 
 const (
-	// maxScaleGap is like maxRestartGap, for scaling. It is longer because a scale-in elects new queue leaders
-	// several times, and the test also kills a node.
+	// maxScaleGap is the longest acceptable time without a confirm while a stack is scaled. It is longer than
+	// maxRestartGap because a scale-in elects new queue leaders several times, and the test also kills a node.
 	maxScaleGap = 3 * time.Second
-	// publishRate is the number of messages per second for each producer. There is one producer for each path.
+	// publishRate is the number of messages per second for each producer. There is one producer for each path,
+	// which is a way to connect: through the load balancer, to any node, or to one particular node.
 	publishRate = 25
 	// settleTimeout is how long a cluster may take to become healthy after a deployment, on a busy machine.
 	settleTimeout = 2 * time.Minute
@@ -238,6 +239,8 @@ func requireMonitoringIntact(t *testing.T, c *cluster.Cluster, began time.Time) 
 	now := time.Now()
 	fired, err := scenario.AlertsFrom(client, c.Stack())(t.Context(), began, now)
 	require.NoError(t, err)
+	// CheckAlerts needs a history. This one covers the deployment, and has a placeholder instead of a real
+	// fault.
 	h := history.History{
 		Traffic: history.Span{To: now.Sub(began)}, Faults: []history.FaultWindow{{Fault: "none", Injected: 1}},
 	}

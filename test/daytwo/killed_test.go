@@ -65,6 +65,8 @@ func TestKilledRollingRestarts(t *testing.T) {
 	c := openHealthy(t, s.MustUp())
 	underTraffic(t, c, "killed restarts", maxRestartGap, func() {
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 20})
+		// A rolling restart replaces seven resources: three nodes, their join jobs, and the trial node that
+		// validates the settings first.
 		usualDuration := requireUpReplaces(t, s, 7)
 		for killed, round := 0, 1; killed < totalKills; round++ {
 			s.Configure(map[string]any{"warren:heartbeatSeconds": 20 + round})

@@ -40,13 +40,16 @@ func TestManyQueues(t *testing.T) {
 	importQueues(t, c, topology.QuorumQueue, names)
 	t.Logf("%d queues were declared in %.0f s", manyQueues, time.Since(start).Seconds())
 	start = time.Now()
+	// Measure how long Warren's agent takes to observe the cluster, which is what its "look" command does.
 	_, err := c.Run(t.Context(), c.Nodes()[0].Container, topology.AgentPath, "look")
 	require.NoError(t, err)
-	t.Logf("an agent observed them in %.1f s", time.Since(start).Seconds())
+	t.Logf("an agent observed the queues in %.1f s", time.Since(start).Seconds())
 	logScrapeCost(t, c)
 
 	underTraffic(t, c, "many queues restart", maxScaleGap, func() {
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 30})
+		// A rolling restart replaces seven resources: three nodes, their join jobs, and the trial node that
+		// validates the settings first.
 		requireUpReplaces(t, s, 7)
 	})
 	requireHealthy(t, c)

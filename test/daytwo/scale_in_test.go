@@ -60,8 +60,8 @@ func testEmptyClassicQueue(t *testing.T, s *livestack.Stack, c *cluster.Cluster)
 }
 
 // testLateClassicQueue declares a durable classic queue on a node that is being removed, after the
-// preflight checks have passed and the reconcile job has started. The job must check again before its first
-// irreversible step, and keep the node.
+// preflight checks have passed and the reconcile job, which removes nodes from the cluster, has started.
+// The job must check again before its first irreversible step, and keep the node.
 func testLateClassicQueue(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
 	queue := traffic.Queue{Name: "comes-late", Type: "classic", Node: "rabbit@rabbit5"}
 	declared := make(chan error, 1)
@@ -122,6 +122,8 @@ func testMajorityOnRemovedNodes(t *testing.T, s *livestack.Stack, c *cluster.Clu
 	declareQuorumQueue(t, c, name, 3)
 	moveReplicas(t, s, c, name, "rabbit@rabbit3", "rabbit@rabbit4", "rabbit@rabbit5")
 	publishMany(t, c, name, messages, size)
+	// Open a second handle that contains only the three nodes that stay, so that the traffic avoids the other
+	// two.
 	remainingOutputs := c.Outputs()
 	remainingOutputs.Nodes = remainingOutputs.Nodes[:3]
 	remainingOutputs.AMQPURLs = remainingOutputs.AMQPURLs[:3]

@@ -60,14 +60,14 @@ type Fake struct {
 	PulumiUsesOtherEngine bool
 	// Memory is the memory of the engine's machine in bytes. The default is 64 GiB.
 	Memory int64
-	// Root is the engine's data directory.
+	// DataRoot is the engine's data directory.
 	Root string
-	// Missing contains the images that the engine does not have. The value is the error that a pull returns,
-	// or nil if the pull succeeds.
+	// MissingImages contains the images that the engine does not have. The value is the error that a pull
+	// returns, or nil if the pull succeeds.
 	Missing map[string]error
 	// Containers lists the containers on the engine.
 	Containers []container.Summary
-	// Volumes is the number of node volumes on the engine. They belong to rabbit1, rabbit2 and so on.
+	// VolumeCount is the number of node volumes on the engine. They belong to rabbit1, rabbit2 and so on.
 	Volumes int
 	// Networks lists the networks that have the stack's label. VolumeLabels contains additional labels for the
 	// volumes.
@@ -101,6 +101,7 @@ type Fake struct {
 
 // State is the result of inspecting a container.
 type State struct {
+	// Restarts is the number of times that the engine has restarted the container.
 	Restarts int
 	Health   container.HealthStatus
 	// Exited reports whether the container has exited. ExitCode is its exit status.
@@ -309,7 +310,7 @@ func (f *Fake) inspectImage(r *http.Request) (any, error) {
 	return struct{}{}, nil
 }
 
-// pull makes a missing image available, unless Missing contains an error for it.
+// pull makes a missing image available, unless MissingImages contains an error for it.
 func (f *Fake) pull(r *http.Request) (any, error) {
 	image := strings.TrimPrefix(r.FormValue("fromImage"), "docker.io/library/") + ":" + r.FormValue("tag")
 	if err := f.Missing[image]; err != nil {

@@ -22,7 +22,9 @@ import (
 // readme is the section "The first five minutes" of the README.
 type readme struct {
 	text string
-	// These fields contain the section's code blocks, in order.
+	// These fields contain the section's code blocks, in order: the installation and first deployment, the
+	// alternative `warren init` for three hosts, the Python publisher, and the commands that inject a fault
+	// and delete the stack.
 	start, initOnHosts, publisher, breakAndDelete string
 }
 
@@ -85,6 +87,7 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 	u.assertNothingToDo()
 
 	t.Log("with the official image layout, there are no anonymous volumes, no log files and no log noise")
+	// An anonymous volume has 64 hexadecimal digits as its name.
 	assert.NotRegexp(t, "[0-9a-f]{64}", u.run("docker volume ls"))
 	assert.Empty(t, u.run("docker exec warren-prod-rabbit1 find /var/log/rabbitmq -type f -size +0"))
 	assert.NotContains(t, u.run("docker logs --tail 10 warren-prod-rabbit1"), "'warren-agent' authenticated")
@@ -142,6 +145,8 @@ func TestFirstRunOnThreeHosts(t *testing.T) {
 		hosts.Docker{Newest: true, IPv6: true}, hosts.Docker{Newest: true, ContainerdStore: true, IPv6: true})
 	u := newUser(t, lab)
 	readme := readReadme(t)
+	// Split the first code block around its `warren init` line, which is replaced by the variant for three
+	// hosts.
 	install, deploy, found := strings.Cut(readme.start, "warren init prod")
 	require.True(t, found)
 	_, deploy, _ = strings.Cut(deploy, "\n")
@@ -155,6 +160,8 @@ func TestFirstRunOnThreeHosts(t *testing.T) {
 
 	t.Log("even without any images, a closed port and a nearly full disk are reported before anything is " +
 		"created")
+	// setFirewall inserts ("-I") or deletes ("-D") a rule that blocks the Erlang distribution port from h1 to
+	// h2.
 	setFirewall := func(action string) {
 		output, err := lab.Hosts[1].Command(t.Context(), "iptables", "-w", "-t", "raw", action, "PREROUTING",
 			"-s", lab.Hosts[0].Address.String(), "-p", "tcp", "--dport", "25672", "-j", "DROP").CombinedOutput()

@@ -33,9 +33,10 @@ const (
 	registryPassword = "s3cret-of-the-registry"
 )
 
-// registry is an instance of Debian's docker-registry, which the lab's engines use as a mirror of the
-// default registry. The engines pull through a proxy. The proxy requires a login for repositories under
-// private/, and responds with a rate-limit error for repositories under limited/.
+// registry is an instance of Debian's docker-registry, which the Docker engines of the lab (a set of
+// simulated hosts) use as a mirror of the default registry. The engines pull through a proxy. The proxy
+// requires a login for repositories under private/, and responds with a rate-limit error for repositories
+// under limited/.
 type registry struct {
 	// address is the address that the lab's engines pull from, and local is the address that this machine's
 	// engine pushes to.
@@ -45,6 +46,8 @@ type registry struct {
 // startRegistry starts a registry that contains the default images of `warren init`.
 func startRegistry(t *testing.T, lab *hosts.Lab) registry {
 	t.Helper()
+	// The registry can listen on any free port. It borrows the one that FreePorts reserves for HAProxy's
+	// statistics.
 	r := registry{
 		address: lab.RegistryAddress().String(), local: fmt.Sprint("127.0.0.1:", livestack.FreePorts(t).Stats),
 	}

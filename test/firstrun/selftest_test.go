@@ -16,12 +16,15 @@ import (
 	"warren/topology"
 )
 
-// These are internals of RabbitMQ that Warren depends on. testdata/broken.Dockerfile renames them to
-// produce images on which the self-test must fail.
+// These are internals of RabbitMQ that Warren depends on. The self-test boots a temporary node from an
+// image to check that they work. testdata/broken.Dockerfile renames them, to produce images on which the
+// self-test must fail.
 const (
 	neededForDeployments = "rabbit_quorum_queue:transfer_leadership"
 	neededForRestores    = "ra_server_proc:force_shrink_members_to_current_member"
-	neededForElections   = "ra_server_proc:ping"
+	// Prompt elections are Warren's feature that starts a queue's leader election as soon as the leader's node
+	// is lost.
+	neededForElections = "ra_server_proc:ping"
 	// This is not a function, but a key in the state of a quorum queue.
 	neededForMessages = "rabbit_fifo:checkout_message_bytes"
 )
@@ -85,6 +88,8 @@ func TestImagesWithBrokenInternals(t *testing.T) {
 	result, err := s.Up(t.Context())
 	require.NoError(t, err)
 	assert.Contains(t, result.StdOut, `warning: the feature "prompt elections" does not work`)
+	// Warren runs two Erlang modules in each node. node_pulse, which reports the node's health to Warren's
+	// agent, must still run. prompt_election needs the renamed function, so it must not run.
 	running, err := s.Shell("docker exec warren-prod-rabbit1 rabbitmqctl eval " +
 		"'[is_pid(whereis(Module)) || Module <- [node_pulse, prompt_election]].'")
 	require.NoError(t, err)

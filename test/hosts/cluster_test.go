@@ -35,8 +35,9 @@ const (
 	detectionTimeout = 2 * time.Minute
 )
 
-// newLab starts simulated hosts that have the images a stack needs, and returns the settings for them. If
-// SSH is installed, one of the hosts is reached over SSH.
+// newLab starts a lab, which is a set of simulated hosts on this machine, and loads the images that a stack
+// needs. It also returns the hosts as a value for warren:hosts. If SSH is installed, one of the hosts is
+// reached over SSH.
 func newLab(t *testing.T, name string, count int) (*hosts.Lab, []topology.Host) {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -172,6 +173,7 @@ func TestAStackOnThreeHosts(t *testing.T) {
 
 		s.UpExpectingNoChanges() // Even a plain `pulumi up` succeeds.
 		before := nodeContainerIDs(t, c, "h1", "h2")
+		// Any change that would restart a node must be refused while h3 is down.
 		_, err = s.Pulumi.Up(t.Context(), optup.Replace([]string{"**Container::rabbit1"}))
 		require.ErrorContains(t, err, "would be restarted")
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 17})

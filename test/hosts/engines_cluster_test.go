@@ -26,9 +26,9 @@ import (
 const stopGrace = 3 * time.Minute
 
 // TestEnginesRestart restarts the Docker engines of a stack under traffic, first one engine and then all at
-// once. Afterwards, the nodes and load balancers must be running, the nodes must still stop gracefully, and
-// no job may have run again. Pruning the job containers must cause no problem, and the next deployment runs
-// the jobs again.
+// once. Afterwards, the nodes and load balancers must be running, and the nodes must still stop gracefully.
+// None of the jobs, which are containers that run once during a deployment, may have run again. Pruning the
+// job containers must cause no problem, and the next deployment runs the jobs again.
 func TestEnginesRestart(t *testing.T) {
 	l, hosts := newLab(t, "engines", 3)
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts, "warren:ports": nil})

@@ -37,12 +37,14 @@ var outageLimits = map[string]struct{ severalEndpoints, virtualAddress time.Dura
 
 // recoverySteps is the number of steps before a client receives confirms again. They are detecting the
 // failure, electing a leader, opening a connection, opening a channel, and the confirm itself. On a busy
-// machine, each step is delayed by roughly the longest time between confirms without a fault.
+// machine, each step is delayed by roughly the longest gap between confirms before the fault, so the test
+// adds this many such gaps to each limit.
 const recoverySteps = 5
 
 // TestFaultsOfHosts injects each host fault into a stack that has a virtual address and a load balancer on
-// every host. It sends traffic over all paths and checks the result. Set WARREN_TEST_FAULTS to a
-// comma-separated list of names to run only those faults.
+// every host. It sends traffic over all paths (the ways to connect, such as through the virtual address or
+// directly to a node) and checks the result. Set WARREN_TEST_FAULTS to a comma-separated list of names to
+// run only those faults.
 func TestFaultsOfHosts(t *testing.T) {
 	balancerKilled, err := fault.Find("load-balancer-killed")
 	require.NoError(t, err)
@@ -54,6 +56,7 @@ func TestFaultsOfHosts(t *testing.T) {
 	livestack.InstallLab(t)
 	l, hosts := newLab(t, "faults", 3)
 	require.NoError(t, l.Load(t.Context(), topology.KeepalivedImage, topology.NetworkToolsImage))
+	// Use the address that ends in .100 in the hosts' subnet as the virtual address.
 	octets := l.Hosts[0].Address.As4()
 	octets[3] = 100
 	address := netip.AddrFrom4(octets).String()
@@ -76,6 +79,8 @@ func TestFaultsOfHosts(t *testing.T) {
 func injectAndCheck(t *testing.T, c *cluster.Cluster, f fault.Fault) {
 	t.Helper()
 	require.NoError(t, f.Available(c))
+	// The rig provides the queue and the traffic for the scenario. Sweep deletes the queues of earlier
+	// scenarios.
 	rig := scenario.ClusterRig{
 		Cluster: c, Queue: traffic.Queue{Type: "quorum"},
 		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 100, Size: 256},

@@ -89,6 +89,7 @@ func requireTLS(t *testing.T, c *cluster.Cluster, allowsPlainText bool) {
 		for _, b := range out.LoadBalancers {
 			if b.Host == host.Name {
 				requireMetrics(t, config, host.Address, topology.BalancerMetricsPort, topology.BalancerMetricsTLSPort)
+				// The outputs list the load balancer's TLS ports. Subtracting the offset gives the plain-text ports.
 				ports = append(ports, b.AMQPPort-livestack.TLSOffset, b.ManagementPort-livestack.TLSOffset,
 					b.StatsPort-livestack.TLSOffset)
 			}

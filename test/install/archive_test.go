@@ -54,6 +54,7 @@ func (u *user) checkBackups() {
 	// Move the private key away. The stack remembers the public key, so later backups must work without the
 	// file.
 	require.NoError(u.t, os.Rename(key, movedKey))
+	// The stored public key, which starts with "age1", must not appear in the exported definitions.
 	assert.NotContains(u.t, u.run("warren", "export"), "age1")
 	before := backupState()
 	otherKey := filepath.Join(archiveDir, "other")
@@ -70,7 +71,8 @@ func (u *user) checkBackups() {
 	assert.Error(u.t, err)
 	assert.Contains(u.t, output, `cannot be saved: "orders" in /`)
 	assert.NotContains(u.t, output, "Stopping")
-	assert.True(u.t, slices.Equal(before, backupState()), "the archive and the metric must be unchanged")
+	assert.True(u.t, slices.Equal(before, backupState()),
+		"the archive and the record of the last backup must be unchanged")
 
 	assert.Contains(u.t, u.run("warren", "backup", archive, "--key", key, "--partial"), `"orders" in /`)
 	assert.NoFileExists(u.t, key)
@@ -88,6 +90,7 @@ func forgeArchive(t *testing.T, name string, to age.Recipient, h backup.Header, 
 	var plain bytes.Buffer
 	out := tar.NewWriter(&plain)
 	m := backup.Manifest{Header: h, Base: "rabbit1", Checksums: map[string]uint32{}}
+	// add writes a file to the archive, and records its checksum in the manifest under the key part.
 	add := func(name, part string, content []byte) {
 		require.NoError(t, out.WriteHeader(&tar.Header{Name: name, Size: int64(len(content))}))
 		_, err := out.Write(content)

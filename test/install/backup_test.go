@@ -50,6 +50,8 @@ type backupFixture struct {
 	parent *testing.T
 }
 
+// newBackupFixture creates a project with `warren init` and deploys its stack. If initFlags are given, they
+// name simulated hosts, and nodes is ignored.
 func newBackupFixture(t *testing.T, nodes int, initFlags ...string) *backupFixture {
 	s := &backupFixture{user: newUser(t), archiveDir: t.TempDir(), parent: t}
 	s.run(slices.Concat([]string{"warren", "init", s.stack, "--image", topology.DefaultImage, "--haproxy-image",
@@ -232,7 +234,8 @@ type ledger struct {
 	// backupStarted is set once the backup begins. Messages that are confirmed later need not be in the
 	// archive.
 	backupStarted atomic.Bool
-	sent          atomic.Int64
+	// sent counts the published messages, and provides their IDs.
+	sent atomic.Int64
 }
 
 func newLedger(t *testing.T) *ledger {
@@ -405,6 +408,7 @@ func TestBackupsOnOneEngine(t *testing.T) {
 	s.step("a backup under traffic needs only one node", func() {
 		l = s.backUpUnderTraffic("first", "orders", "stream")
 		var report backup.Report
+		// Skip the progress messages that precede the JSON report.
 		_, output, _ := strings.Cut(s.run(s.archiveCommand("backup", "first", "--check", "--json")...), "{")
 		require.NoError(s.t, json.Unmarshal([]byte("{"+output), &report))
 		assert.Len(s.t, report.Manifest.Nodes, 1)
@@ -556,6 +560,7 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 		assert.Zero(s.t, s.readyCount("orders"))
 		assert.Contains(s.t, s.run("warren", "export"), "mail.#")
 		keys := map[string]int{}
+		// Count the messages by routing key and user ID, which are concatenated. The restore must preserve both.
 		result := s.drainAndCheck(l, func(d amqp.Delivery) { keys[d.RoutingKey+d.UserId]++ }, "mail", "stream")
 		assert.Zero(s.t, result.Lost.Count)
 		assert.Equal(s.t, map[string]int{"mail.outapp": 10_000, "streamapp": 1000}, keys)
@@ -693,8 +698,8 @@ func TestBackupsMoveToOtherHosts(t *testing.T) {
 	for _, h := range lab.Hosts {
 		flags = append(flags, "--host", h.Engine+"="+h.Address.String())
 	}
-	// The first three hosts run the original stack, and the other three receive the restore. Passing --host
-	// also enables TLS.
+	// The first three hosts run the original stack, and the other three receive the restore. Each host takes
+	// two entries of flags. Passing --host also enables TLS.
 	s := newBackupFixture(t, 3, flags[:6]...)
 	queues := []string{"orders", "stream", "classic1", "classic2"}
 	s.declare(0, "stream", streamArguments)

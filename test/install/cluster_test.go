@@ -142,8 +142,11 @@ func TestYAMLProgram(t *testing.T) {
 // user simulates someone who has installed a release of Warren, and runs commands on their behalf. The
 // working directory and the home directory start out empty. Only Warren, Pulumi and Docker are on PATH.
 type user struct {
-	t                  *testing.T
-	dir, home, bin     string
+	t *testing.T
+	// dir is the working directory, home the home directory, and bin the only directory on PATH.
+	dir, home, bin string
+	// stack is the name of the Pulumi stack. clusterName appears in the labels of its Docker objects, and
+	// equals stack unless the Pulumi program chooses another name.
 	stack, clusterName string
 	env                []string
 	docker             *engine.Client

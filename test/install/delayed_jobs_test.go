@@ -31,6 +31,8 @@ func (u *user) checkDelayedJobs() {
 		require.NoError(u.t, err)
 		return queue
 	}
+	// Each job waits for 3 s. The queue expires 13 s after its last use, which is well within the 30 s that
+	// publishing takes.
 	delay := amqp.Table{
 		"x-message-ttl": 3000, "x-expires": 13000,
 		"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "jobs",
@@ -62,6 +64,8 @@ func (u *user) checkDelayedJobs() {
 	diagnosis, _ := u.try("warren", "doctor") // The exit status depends on other findings.
 	assert.Contains(u.t, diagnosis,
 		"unsafe: is a quorum queue that can expire while it contains delayed messages")
+	// Without --yes, a backup must refuse to run while a delay queue may dead-letter messages to a classic
+	// queue.
 	u.mustFail(`such as retries that become due: "jobs" in /.`, "warren", "backup", "asked.warren")
 	for _, queue := range []string{"unsafe", "delay", "jobs"} {
 		_, err := channel.QueueDelete(queue, false, false, false)

@@ -18,13 +18,15 @@ import (
 	"warren/verify/history"
 )
 
-// outcome contains the message counts that a restore reports for one queue.
+// outcome contains the message counts that a restore reports for one queue: how many messages the archive
+// contains, how many are back in the queue, and how many had expired and were dead-lettered or discarded.
 type outcome struct{ saved, restored, deadLettered, discarded int }
 
 // outcomes runs a command that prints a report, and returns the outcome for each queue that had messages.
 func (s *backupFixture) outcomes(command ...string) map[string]outcome {
 	printed := s.run(append(command, "--json")...)
 	var report backup.Report
+	// Skip the progress messages that precede the JSON report.
 	_, fields, _ := strings.Cut(printed, "{\n")
 	require.NoError(s.t, json.NewDecoder(strings.NewReader("{"+fields)).Decode(&report))
 	byQueue := map[string]outcome{}
@@ -91,6 +93,7 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 		merge(deadLetterTo("work"), amqp.Table{"x-message-ttl": (50 * time.Minute).Milliseconds()}))
 	s.declare(0, "tomorrow", amqp.Table{"x-message-ttl": (24 * time.Hour).Milliseconds()})
 	s.declare(0, "delayed", amqp.Table{"x-delayed-retry-type": "all", "x-delayed-retry-min": 600_000})
+	// The "lease" queues are delay queues that expire themselves, ten seconds after their messages.
 	expiringQueueArguments := merge(retryArguments,
 		amqp.Table{"x-expires": (ttl + 10*time.Second).Milliseconds()})
 	s.declare(1, "classic-lease", merge(classicArguments, expiringQueueArguments))
@@ -134,6 +137,7 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 	release := s.holdUnacknowledged(1, "delayed", 10)
 	s.run(s.archiveCommand("backup", "all", "--yes")...)
 	release()
+	// The counts are saved, restored, dead-lettered and discarded.
 	want := map[string]outcome{
 		"retry0": {20, 0, 20, 0}, "retry1": {20, 0, 20, 0}, "retry2": {20, 0, 20, 0},
 		"classic-lease": {20, 0, 20, 0}, "quorum-lease": {20, 0, 20, 0}, "quorum-retry": {25, 5, 20, 0},
@@ -173,6 +177,7 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 		assert.Equal(s.t, want, s.outcomes(s.archiveCommand("restore", "all")...))
 		s.connect()
 		assert.Zero(s.t, s.drainAndCheck(flowLedger, nil, "flow-work").Lost.Count)
+		// "work" receives 20 expired messages from each of the three retry queues and the two lease queues.
 		for queue, count := range map[string]int{
 			"work": 100, "classic-work": 20, "quorum-retry": 5, "later": 20, "tomorrow": 20, "classic-lease": 0,
 			"quorum-lease": 0,
@@ -181,6 +186,7 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 		}
 		exported := s.run("warren", "export")
 		assert.NotContains(s.t, exported, "warren-restore")
+		// Look for the routing key "lease", after removing that word from the queue names.
 		assert.Regexp(s.t, `\blease\b[^-]`, strings.ReplaceAll(exported, "-lease", ""), "the binding must be restored")
 		s.waitHealthy()
 	})

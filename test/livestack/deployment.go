@@ -33,6 +33,8 @@ type Deployment struct {
 	// For Warren's own Pulumi program, it equals Name.
 	Cluster string
 
+	// dir is the directory of the Pulumi project, config contains the stack's settings, and env contains the
+	// environment variables that select its state and passphrase.
 	dir    string
 	config map[string]any
 	env    map[string]string

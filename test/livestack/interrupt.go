@@ -14,6 +14,7 @@ import (
 // t.Cleanup in that case.
 var cleanups struct {
 	sync.Mutex
+	// next is the most recently assigned key of the map all, which contains the registered functions.
 	next int
 	all  map[int]func()
 	// interrupts is subscribed to signals only while cleanups are registered, because other tests may handle

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Module is the path of this module, which `make module` may have changed.
+// ModulePath is the path of this Go module, which `make module` may have changed.
 var Module = strings.TrimSuffix(reflect.TypeFor[packageMarker]().PkgPath(), "/test/livestack")
 
 // packageMarker exists only so that reflection can find the import path of this package.

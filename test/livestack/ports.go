@@ -80,6 +80,8 @@ func FreePorts(t *testing.T) topology.PortsConfig {
 
 func freePorts(ctx context.Context) (topology.PortsConfig, error) {
 	var ports topology.PortsConfig
+	// Reserve one port for each of five nodes where every node needs its own. The plugin protocols need a
+	// sixth port for the load balancer.
 	for _, part := range []struct {
 		first *int
 		n     int

@@ -12,8 +12,8 @@ import (
 	"github.com/pulumi/pulumi/sdk/v3/go/auto/optup"
 )
 
-// OutputsVariable is the environment variable that points tests to the shared cluster. It names a file with
-// the output of `pulumi stack output --json --show-secrets`.
+// OutputsVariable is the environment variable that points tests to the shared stack, which several test
+// packages use in turn. It names a file with the output of `pulumi stack output --json --show-secrets`.
 const OutputsVariable = "WARREN_TEST_OUTPUTS"
 
 // removeTimeout limits the forced removal of a stack's Docker objects.

@@ -152,6 +152,7 @@ func (s *Stack) UpAndKill(after time.Duration) (killed bool) {
 }
 
 // UpAndKillDuringReconcile is like [Stack.UpAndKill], but the delay begins when the reconcile job starts.
+// That job is the container that adjusts the cluster's members and replicas during a deployment.
 func (s *Stack) UpAndKillDuringReconcile(after time.Duration) (killed bool) {
 	s.t.Helper()
 	return s.upAndKillOn(s.AfterReconcileStarts(after))
@@ -258,6 +259,7 @@ func (s *Stack) Warren(args ...string) *exec.Cmd {
 // replaces "prod" with the name of the stack. It returns the output, which is also included in the error.
 func (s *Stack) Shell(commands ...string) (string, error) {
 	s.t.Helper()
+	// Build the warren command, which the script may call.
 	s.warrenBinary()
 	// Keep make from rebuilding the toolchain and the warren command, which are already up to date.
 	script := strings.NewReplacer("prod", s.Name, "make ", "make -o tools -o bin/warren ").

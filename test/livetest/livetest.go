@@ -98,7 +98,7 @@ func WaitHealthyWithin(t *testing.T, c *cluster.Cluster, stall time.Duration) {
 	require.NoError(t, doctor.WaitRecovered(t.Context(), c, stall))
 }
 
-// Diagnoses returns the doctor's current diagnoses.
+// Diagnoses returns the problems that `warren doctor` currently finds.
 func Diagnoses(t *testing.T, c *cluster.Cluster) []doctor.Diagnosis {
 	t.Helper()
 	examination, err := doctor.Examine(t.Context(), c, fault.Leftovers)
@@ -106,7 +106,8 @@ func Diagnoses(t *testing.T, c *cluster.Cluster) []doctor.Diagnosis {
 	return doctor.Diagnose(examination)
 }
 
-// Queue declares a queue, and deletes it when the test ends.
+// DeclareQueue declares a queue, and deletes it when the test ends. It returns the queue as a target for
+// faults.
 func Queue(t *testing.T, c *cluster.Cluster, name string, arguments map[string]any) fault.Target {
 	t.Helper()
 	require.NoError(t, CallAPI(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
@@ -122,7 +123,7 @@ func Queue(t *testing.T, c *cluster.Cluster, name string, arguments map[string]a
 	return fault.Target{VHost: "/", Queue: name}
 }
 
-// QuorumQueue declares a quorum queue with three replicas, and deletes it when the test ends.
+// DeclareQuorumQueue declares a quorum queue with three replicas, and deletes it when the test ends.
 func QuorumQueue(t *testing.T, c *cluster.Cluster) fault.Target {
 	t.Helper()
 	return Queue(t, c, "warren-test", map[string]any{topology.QueueTypeArgument: topology.QuorumQueue,

@@ -81,8 +81,9 @@ func TestMigrations(t *testing.T) {
 
 // clusterPair is a RabbitMQ 3.10 cluster and the stack that it is migrated to.
 type clusterPair struct {
-	t        *testing.T
-	stack    *livestack.Stack
+	t     *testing.T
+	stack *livestack.Stack
+	// old is the cluster that is migrated from, and new is the stack's cluster.
 	old, new *cluster.Cluster
 	// flags and env are the arguments and environment variables that give warren access to the old cluster.
 	flags, env []string
@@ -154,7 +155,8 @@ func (p clusterPair) declare(queue rabbitmq.QueueName, node int) {
 		"queues/"+queue.VHost+"/"+strings.ReplaceAll(queue.Name, " ", "%20"), map[string]any{"durable": true}))
 }
 
-// startTraffic fills the old cluster's queues and starts its applications.
+// startTraffic fills the old cluster's queues, with the given number of messages in backlogQueue. It starts
+// a producer and a consumer for each of three other queues, and waits until they are active.
 func (p clusterPair) startTraffic(messages int) *workload {
 	apps := newWorkload(p.t, p.old)
 	p.declare(classicQueue, 0)
@@ -177,6 +179,7 @@ func countQueues(s migrate.Status, matches func(migrate.QueueStatus) bool) int {
 		func(q migrate.QueueStatus) bool { return !matches(q) }))
 }
 
+// command returns a `warren migrate` command that has access to both clusters.
 func (p clusterPair) command(args ...string) *exec.Cmd {
 	command := p.stack.Warren(slices.Concat([]string{"migrate"}, args, p.flags)...)
 	command.Env = append(command.Env, p.env...)
@@ -205,6 +208,8 @@ func (p clusterPair) requireRefusal(reason string, args ...string) {
 
 // migrateWithKills kills a subcommand at five random moments, and then runs it to completion.
 func (p clusterPair) migrateWithKills(args ...string) {
+	// expectedDuration estimates how long the subcommand takes. Each kill happens in the last three quarters
+	// of that time.
 	duration := 25 * time.Second
 	// An abort takes longer, because it examines the messages before it moves them.
 	if args[0] == "abort" {
@@ -279,6 +284,7 @@ func (p clusterPair) await(goal string, reached func(migrate.Status) bool) {
 			if reached(status) {
 				return nil
 			}
+			// Moving another hundred messages counts as progress.
 			return wait.AtStage(status.Messages/100, errors.New(strings.Join(status.Obstacles(), "\n")))
 		}))
 }
@@ -319,6 +325,7 @@ func (p clusterPair) migrateEverything(runSubcommand func(args ...string), distu
 	require.Equal(p.t, newBefore, p.definitions(p.new))
 	runSubcommand("start")
 	awaitExit := p.follow()
+	// Point the consumers at the stack. The producers follow later.
 	apps.consumers.Store(p.new)
 	p.awaitConsumers(3)
 	runSubcommand("start", "--move", backlogQueue.Name)
@@ -408,6 +415,8 @@ func testUnlinkedQueue(p clusterPair) {
 	assert.NotEmpty(p.t, result.Violations)
 }
 
+// testInvalidArguments checks that a migration with wrong addresses, wrong credentials or a missing plugin
+// is refused, and changes neither cluster.
 func testInvalidArguments(p clusterPair) {
 	p.send(p.old, http.MethodPut, "users/watcher", map[string]any{"password": password, "tags": "monitoring"})
 	defer p.send(p.old, http.MethodDelete, "users/watcher", nil)
@@ -463,6 +472,7 @@ func (p clusterPair) startPython(dir string, c *cluster.Cluster, args ...string)
 	}
 }
 
+// testPythonClients migrates Celery and pika applications, and checks that every task is completed.
 func testPythonClients(p clusterPair) {
 	dir := p.t.TempDir()
 	start := func(c *cluster.Cluster, role string) (stop func()) {
@@ -533,6 +543,7 @@ func testManyQueues(p clusterPair) {
 		}
 	}
 	startedAt := time.Now()
+	// Maxrss is the command's peak memory use in KiB, which the shift converts to MiB.
 	memory := p.migrate("start", "--json", "--move-all").SysUsage().(*syscall.Rusage).Maxrss >> 10
 	p.t.Logf("start took %s and %d MiB", time.Since(startedAt), memory)
 	assert.Less(p.t, memory, int64(200))

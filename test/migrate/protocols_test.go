@@ -47,6 +47,8 @@ func (l *ledger) record(event, id string) {
 	}
 }
 
+// count returns how many messages the broker has acknowledged, and how many of those have not been
+// received.
 func (l *ledger) count() (sent, missing int) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
@@ -85,6 +87,8 @@ func TestProtocolsSurviveANode(t *testing.T) {
 		ledgers[protocol] = &ledger{sent: map[string]bool{}, received: map[string]bool{}}
 		stops = append(stops, start(t, out, protocol, ports[protocol], ledgers[protocol]))
 	}
+	// awaitTraffic waits until each protocol has sent 50 more messages, and its consumer is at most 25
+	// messages behind.
 	awaitTraffic := func() {
 		for protocol, l := range ledgers {
 			before, _ := l.count()

@@ -63,8 +63,9 @@ func (p clusterPair) awaitMessages(c *cluster.Cluster, queue rabbitmq.QueueName,
 		}))
 }
 
-// awaitUnlinked waits until the status shows every queue in wantByQueue without a link. wantByQueue maps a
-// queue name to text that must appear in the status's advice for that queue (the ToDo field).
+// awaitUnlinked waits until the status shows every queue in wantByQueue without a link, which is the shovel
+// that moves a queue's messages to the stack. wantByQueue maps a queue name to text that must appear in the
+// status's advice for that queue (the ToDo field).
 func (p clusterPair) awaitUnlinked(wantByQueue map[string]string) {
 	p.t.Helper()
 	p.await(fmt.Sprint(wantByQueue), func(s migrate.Status) bool {
@@ -79,6 +80,7 @@ func (p clusterPair) awaitUnlinked(wantByQueue map[string]string) {
 // shovel. It covers the rules that depend on statistics and messages from a real cluster.
 func testLinkRules(p clusterPair) {
 	small := amqp.Publishing{Body: []byte("x")}
+	// This message exceeds the stack's size limit of 16 MiB.
 	large := amqp.Publishing{Body: make([]byte, 17<<20)}
 	longName := strings.Repeat("n", 255)
 	oldChannel, disconnectOld := p.openChannel(p.old)
@@ -137,6 +139,7 @@ func testLinkRules(p clusterPair) {
 // queue. It deletes the queue in the stack during a migration, and unbinds the queue in the old cluster
 // during an abort.
 func testDeletedDestination(p clusterPair) {
+	// Warren collects the messages that a link cannot route in this queue.
 	const catchAll = definitions.MigrationName + "-unrouted"
 	// This policy would expire the messages in Warren's own queues after 1 ms, if it applied to them.
 	p.send(p.old, http.MethodPut, "policies/b/short",
@@ -178,6 +181,7 @@ func testDeletedDestination(p clusterPair) {
 	require.NoError(p.t, oldChannel.Publish(exchange, "key", false, false, amqp.Publishing{}))
 	require.NoError(p.t, abort.Wait())
 	p.awaitMessages(p.old, queue, 11)
+	// Hold the first ten messages unacknowledged, to get to the eleventh.
 	for range 10 {
 		_, _, err := oldChannel.Get(queue.Name, false)
 		require.NoError(p.t, err)

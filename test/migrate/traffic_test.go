@@ -37,9 +37,11 @@ func endpoint(c *cluster.Cluster, vhost string) string {
 type workload struct {
 	t        *testing.T
 	recorder *history.Recorder
-	// producers and consumers are the clusters that the producers and the consumers currently connect to.
+	// producerCluster and consumerCluster are the clusters that the producers and the consumers currently
+	// connect to.
 	producers, consumers atomic.Pointer[cluster.Cluster]
-	stops                []func()
+	// stopProducers contains a function for each producer that stops it.
+	stops []func()
 }
 
 func newWorkload(t *testing.T, target *cluster.Cluster) *workload {
@@ -92,7 +94,8 @@ func (w *workload) run(
 	return stop
 }
 
-// publish publishes messages with the user_id property set, and waits for their confirms.
+// publish publishes messages with the user_id property set, and waits for their confirms. path names the
+// route to the cluster under which the history records them.
 func (w *workload) publish(channel *amqp.Channel, path, queue string, ids ...string) (err error) {
 	attempts := make([]history.Attempt, len(ids))
 	confirms := make([]*amqp.DeferredConfirmation, len(ids))
@@ -141,6 +144,7 @@ func (w *workload) startClients(queue rabbitmq.QueueName, arguments amqp.Table) 
 	w.consume(queue, declare)
 }
 
+// consume starts a consumer that records the deliveries from a queue. It calls prepare on each new channel.
 func (w *workload) consume(queue rabbitmq.QueueName, prepare func(*amqp.Channel) error) {
 	w.run(&w.consumers, queue.VHost, func(channel *amqp.Channel) error {
 		if err := prepare(channel); err != nil {

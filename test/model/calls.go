@@ -9,7 +9,8 @@ import (
 	"warren/topology"
 )
 
-// call applies the full effect of an action to the world immediately.
+// call immediately applies the full effect of one of the planner's actions to the simulated cluster. want
+// is the configuration that the caller is working towards.
 func (w *world) call(a plan.Action, want stackConfig) error {
 	n := w.node(a.Node)
 	main := w.mainCluster()
@@ -53,7 +54,8 @@ var containerVerbs = map[plan.Verb]bool{
 	plan.DrainNode:   true, plan.ReviveNode: true, plan.StartApp: true, plan.StopApp: true, plan.ResetNode: true,
 }
 
-// callCluster applies an action that is handled by the running cluster.
+// callCluster applies an action that is handled by the running cluster. n is the node that the action
+// names, and main is the stack's cluster, or nil if none is running.
 func (w *world) callCluster(a plan.Action, n *node, main *cluster) error {
 	if main == nil || !main.writable() && a.Verb != plan.ForgetNode {
 		return errUnavailable
@@ -150,7 +152,8 @@ func (n *node) wipe() {
 }
 
 // launch begins to start RabbitMQ on a node. The boot method completes the start, possibly in a later step.
-// If RabbitMQ cannot start, the container exits, unless the Erlang VM was already running.
+// If mayBootstrap is true, a node without data may form a new cluster. If RabbitMQ cannot start, the
+// container exits, unless the Erlang VM was already running.
 func (w *world) launch(n *node, mayBootstrap bool, want stackConfig) error {
 	c := n.container
 	if !n.hasData() {
@@ -183,8 +186,9 @@ func (c *container) failStart(err error) error {
 	return err
 }
 
-// discoverPeers models peer discovery. A seed that does not reach the other seeds in time forms its own
-// cluster.
+// discoverPeers models the peer discovery of a node without data. If mayBootstrap is true, the node is a
+// seed (a node that may form a new cluster), and forms its own cluster if it does not reach the other seeds
+// in time.
 func (w *world) discoverPeers(n *node, mayBootstrap bool, want stackConfig) error {
 	main := w.mainCluster()
 	// Occasionally, a seed fails to find the running cluster.

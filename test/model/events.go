@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// scheduleSteps is the length of a schedule.
+	// scheduleSteps is the number of random events in a schedule, which is one run of the simulation.
 	scheduleSteps = 160
 	// quiesceSteps is the maximum number of steps that quiesce waits for the cluster to become idle.
 	quiesceSteps = 60
@@ -19,7 +19,7 @@ const (
 )
 
 // step performs one randomly chosen event. The first eight of the twelve choices only advance a control
-// loop, and the others involve clients, a fault or the operator.
+// loop (a deployment, a job or a node's agent), and the others involve clients, a fault or the operator.
 func (w *simulation) step() {
 	w.steps++
 	switch w.pick("step", 12) {
@@ -94,6 +94,7 @@ func (w *simulation) replicate() {
 	}
 }
 
+// bootAll lets every booting node finish its start if it can.
 func (w *simulation) bootAll() {
 	for _, n := range w.nodes {
 		if n.container != nil && n.container.booting {
@@ -161,6 +162,7 @@ func (w *simulation) declare(main *cluster) {
 			q.exclusive)
 		return
 	}
+	// Zero requests the default number of replicas.
 	q.requestedReplicas = []int{0, 5, 1, 2}[w.pick("wanted", 4)]
 	for i := range min(q.wantedReplicas(), len(candidates)) {
 		n := candidates[(first+i)%len(candidates)]
@@ -176,6 +178,8 @@ func (w *simulation) declare(main *cluster) {
 // planner cannot be blamed for faults that Raft does not survive.
 func (w *simulation) injectFault() {
 	n := w.nodes[w.pick("victim", len(w.nodes))]
+	// kind selects one of the cases below. If the chosen fault does not apply to the node, nothing happens.
+	// While a call is hanging, the first three kinds make that call take effect instead.
 	kind := w.pick("fault", 10)
 	switch {
 	case len(w.hanging) > 0 && kind < 3:
@@ -323,6 +327,8 @@ func (w *simulation) loseData(n *node) bool {
 // stepOperator changes the configuration and deploys it, or performs a manual operation such as resetting a
 // node.
 func (w *simulation) stepOperator() {
+	// Choices 0 to 10 deploy a configuration, or advance the deployment if one is already running. Choices 11
+	// to 14 are manual operations on a node.
 	kind := w.pick("operator", 15)
 	if w.deploying != nil && w.deploying.state == running && w.deploying.failure == "" && kind < 11 {
 		w.stepDeployment()
@@ -377,6 +383,8 @@ func (w *simulation) stepOperator() {
 	w.deploy()
 }
 
+// pickSeries chooses a RabbitMQ release series. The last choice skips a series, so it is not a supported
+// upgrade.
 func (w *simulation) pickSeries() topology.Series {
 	all := []topology.Series{olderKhepri, newerKhepri, {Major: 4, Minor: 5}}
 	if w.mnesia {
@@ -385,8 +393,9 @@ func (w *simulation) pickSeries() topology.Series {
 	return all[w.pick("series", len(all))]
 }
 
-// changeOwnerOrType returns a configuration with a different node type for one node, or with a different
-// owner. A different owner simulates a deployment from a second clone of the project.
+// changeOwnerOrType returns a configuration with a different node type (disc or RAM) for one node, or with
+// a different owner. The owner identifies the Pulumi state that manages the stack, so a different owner
+// simulates a deployment from a second clone of the project.
 func (w *simulation) changeOwnerOrType(next stackConfig) stackConfig {
 	if w.pick("kind", 2) == 1 || !w.mnesia {
 		next.owner = []string{"mine", "other"}[w.pick("owner", 2)]
@@ -420,7 +429,8 @@ func (w *simulation) isScalingIn(main *cluster) bool {
 	return false
 }
 
-// resetManually resets a node as an operator would. The node then forms a cluster of its own.
+// resetManually resets a node as an operator would. The node then forms a cluster of its own. Nothing
+// happens if the reset would lose data or a majority.
 func (w *simulation) resetManually(n *node) {
 	main := w.mainCluster()
 	if main == nil || !n.up() || n.volume.cluster != main || len(main.members) < 3 ||

@@ -6,9 +6,9 @@ import (
 	"warren/internal/plan"
 )
 
-// checkAction records a violation if an action is unsafe in the true state of the cluster. It is called
-// once the action's preconditions hold in the observed state. It implements the rules independently,
-// without using the planner's predicates.
+// checkAction records a violation if an action of the control loop l is unsafe in the true state of the
+// simulated cluster. It is called once the action's preconditions hold in the observed state. It implements
+// the planner's safety rules independently, without using the planner's predicates.
 func (w *simulation) checkAction(a plan.Action, l *loop) {
 	n := w.node(a.Node)
 	main := w.mainCluster()
@@ -43,7 +43,8 @@ func (w *simulation) checkAction(a plan.Action, l *loop) {
 	}
 }
 
-// checkPause checks that stopping a node temporarily does not endanger any majority.
+// checkPause checks that a temporary stop of a node does not endanger the majority of any queue or of the
+// metadata store.
 func (w *simulation) checkPause(verb plan.Verb, n *node, main *cluster) {
 	for _, q := range main.queues {
 		if !q.replicated() || q.halfDeleted {
@@ -195,8 +196,8 @@ func (w *simulation) checkForget(main *cluster, n *node, l *loop) {
 	}
 }
 
-// checkRecord checks that a replica is only cleared from the record of lost replicas after it has been
-// restored.
+// checkRecord checks an update of Warren's record of the replicas that a node has lost. A replica may be
+// cleared from that record only after it has been restored.
 func (w *simulation) checkRecord(main *cluster, a plan.Action, n *node, l *loop) {
 	if main == nil || !l.want.has(n) {
 		return
@@ -213,8 +214,8 @@ func (w *simulation) checkRecord(main *cluster, a plan.Action, n *node, l *loop)
 	}
 }
 
-// checkDeletion checks that a volume is only deleted by its owner, and only by a destroy or after its node
-// has been removed from the cluster.
+// checkDeletion checks that a volume is only deleted by its owner (the Pulumi state that created it), and
+// only by a destroy or after its node has been removed from the cluster.
 func (w *simulation) checkDeletion(n *node, want stackConfig) {
 	if n.volume == nil {
 		return

@@ -9,27 +9,32 @@ import (
 	"warren/internal/plan"
 )
 
-// loop models a control loop that observes, plans and acts, one operation per step. Its only memory is the
-// remaining actions of its last decision, which are lost when the loop is killed.
+// loop models one of Warren's control loops: a deployment, a job, or the agent in a node's container. A
+// loop observes, plans and acts, one operation per step. It remembers only the remaining actions of its
+// last decision, which are lost when the loop is killed.
 type loop struct {
-	name    string
+	name string
+	// want is the configuration that the loop works towards. desired is that configuration, converted into the
+	// planner's input.
 	want    stackConfig
 	desired plan.Desired
+	// pending contains the actions of the last decision that have not run yet.
 	pending []plan.Action
 	state   loopState
 	// last is the most recent decision.
 	last plan.Decision
-	// idleAt is the value of world.changes when the loop last found nothing to do.
+	// changesWhenIdle is the value of world.changes when the loop last found nothing to do.
 	idleAt int
 	// steps counts the loop's steps, to model the deadline of a stop.
 	steps int
-	// performed is called after each successful action.
+	// onSuccess, if set, is called after each successful action.
 	performed func(plan.Action)
 }
 
 type loopState int
 
-// These are the states of a loop.
+// These are the states of a loop. A loop is done when the planner has nothing left to do, and refused when
+// the planner refuses to act because a safety rule would be broken.
 const (
 	running loopState = iota
 	done
@@ -55,6 +60,8 @@ const stopTimeoutSteps = 25
 
 var errInterrupted = errors.New("interrupted")
 
+// newLoop returns a loop with the given scope. self is the node that the loop is responsible for, or nil if
+// the loop covers the whole cluster.
 func (w *simulation) newLoop(scope plan.Scope, self *node, want stackConfig) *loop {
 	l := &loop{name: string(scope), want: want, desired: want.desired(scope, self)}
 	if self != nil {
@@ -102,6 +109,7 @@ func (w *simulation) advance(l *loop) {
 	}
 }
 
+// errSuffix formats an error for the end of a trace line. It returns "" if err is nil.
 func errSuffix(err error) string {
 	if err == nil {
 		return ""
@@ -152,8 +160,10 @@ func (w *simulation) attempt(a plan.Action, l *loop) error {
 	n := w.node(a.Node)
 	outcome := 0
 	if !w.faultFree {
+		// Nine of the twelve choices become outcome 0, and the others become 1, 2 and 3.
 		outcome = max(0, w.pick("outcome", 12)-8)
 	}
+	// These actions always take effect normally, whichever outcome was chosen.
 	local := a.Verb == plan.StartNode || a.Verb == plan.BootstrapCluster || a.Verb == plan.StopNode
 	switch {
 	case outcome == 1 && !local:
@@ -257,6 +267,7 @@ type deployment struct {
 	failure string
 }
 
+// deploy starts a deployment of the current configuration.
 func (w *simulation) deploy() {
 	d := &deployment{loop: w.newLoop(plan.ScopeDeployment, nil, w.config), changed: map[*node]bool{}}
 	d.name = "up"
@@ -425,6 +436,7 @@ func (w *simulation) deleteNode(d *deployment, a plan.Action) {
 	d.action = nil
 }
 
+// joinJobOf returns the name of the loop that is a node's join job.
 func joinJobOf(n *node) string {
 	return string(plan.ScopeJoin) + " of " + shortName(n.name)
 }

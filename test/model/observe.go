@@ -8,8 +8,8 @@ import (
 	"warren/topology"
 )
 
-// observe returns the state that a loop observes. It is the true state, except that parts that do not
-// respond are unknown.
+// observe returns the state that a control loop passes to the planner. It is the true state of the
+// simulation, except that parts that do not respond are unknown.
 func (w *world) observe(want stackConfig, d plan.Desired) plan.State {
 	s := plan.State{}
 	main := w.mainCluster()
@@ -54,6 +54,8 @@ func (n *node) observeIsolated() plan.State {
 	}
 	if n.container != nil {
 		observed.Stopping = n.container.stopping
+		// state reports an isolated node as down, which is how other nodes see it. Clear the flag briefly to get
+		// the node's own view.
 		n.isolated = false
 		observed.State = n.state()
 		n.isolated = true
@@ -73,9 +75,12 @@ func (w *world) pickBlindSpot() int {
 	if w.faultFree {
 		return 0
 	}
+	// Ten of the twelve choices become zero, and the others become blindCluster and blindNode.
 	return max(0, w.pick("blind", 12)-9)
 }
 
+// observeCluster adds the metadata store to s. If that store is readable, it also adds the queues, the
+// record of lost replicas and the feature flags.
 func (w *world) observeCluster(s *plan.State, main *cluster) {
 	s.Metadata.Store = plan.Khepri
 	if main.mnesia {
@@ -124,6 +129,7 @@ func (w *world) oldestRunning(c *cluster) topology.Series {
 	return oldest
 }
 
+// observe returns the planner's view of the queue.
 func (q *queue) observe() plan.Queue {
 	observed := plan.Queue{QueueID: q.id, Type: q.kind, Durable: true, Exclusive: q.exclusive,
 		RequestedReplicas: q.requestedReplicas}
@@ -146,6 +152,8 @@ func (q *queue) observe() plan.Queue {
 	return observed
 }
 
+// observeNode returns the planner's view of a node. Each field is known only if its source (the cluster,
+// the node's agent, RabbitMQ on the node, or the Docker engine) is available to the observer.
 func (w *world) observeNode(n *node, main *cluster, d plan.Desired) plan.Node {
 	observed := plan.Node{Name: n.name, State: n.state()}
 	if main != nil && main.readable() {
@@ -191,6 +199,7 @@ func (w *world) observeNode(n *node, main *cluster, d plan.Desired) plan.Node {
 	return observed
 }
 
+// state returns the node's state as the rest of the cluster sees it.
 func (n *node) state() plan.NodeState {
 	switch {
 	case n.container == nil || !n.container.vmRunning || n.isolated:
@@ -206,7 +215,8 @@ func (n *node) state() plan.NodeState {
 	}
 }
 
-// desired converts the configuration into the planner's input.
+// desired converts the configuration into the planner's input. self is the node that the control loop is
+// responsible for, and may be nil.
 func (x stackConfig) desired(scope plan.Scope, self *node) plan.Desired {
 	d := plan.Desired{Scope: scope, Series: x.series, Cookie: x.cookie, Owner: x.owner, Destroy: x.destroy}
 	if self != nil {

@@ -26,7 +26,7 @@ func (q *queue) replicaOn(n *node) *replica {
 	return nil
 }
 
-// stored reports whether the replica's data exists on its node.
+// hasData reports whether the replica's data exists on its node.
 func (r *replica) stored(q *queue) bool {
 	if r.node.volume == nil {
 		return false
@@ -35,7 +35,7 @@ func (r *replica) stored(q *queue) bool {
 	return exists
 }
 
-// online reports whether the replica is participating in its group.
+// online reports whether the replica is participating in its Raft group.
 func (r *replica) online(q *queue) bool { return r.node.up() && r.stored(q) }
 
 // log returns the replica's Raft log.
@@ -56,7 +56,7 @@ func (q *queue) voters() (voters []*replica) {
 	return voters
 }
 
-// online returns those of the given replicas that are online.
+// filterOnline returns the given replicas without those that are offline.
 func (q *queue) online(replicas []*replica) (up []*replica) {
 	for _, r := range replicas {
 		if r.online(q) {
@@ -223,6 +223,7 @@ func (w *world) remove(q *queue, n *node) error {
 	if !isMajority(len(up), len(voters)) {
 		return errUnavailable
 	}
+	// Committing the change also brings a majority of the remaining voters up to date.
 	for i, other := range up {
 		if i <= len(voters)/2 && other.node != q.leader {
 			q.sync(other)

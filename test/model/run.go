@@ -10,7 +10,8 @@ import (
 	"warren/topology"
 )
 
-// Result is the outcome of one schedule.
+// Result is the outcome of one schedule, which is a random sequence of deployments, faults and client
+// operations.
 type Result struct {
 	// Violation describes the broken rule or the incorrect final state. It is empty if the schedule passed.
 	Violation string
@@ -29,22 +30,28 @@ func (r Result) String() string { return strings.Join(r.Trace, "\n") }
 // Planner is the function under test.
 type Planner func(plan.State, plan.Desired) plan.Decision
 
-// simulation is a world together with the control loops that act on it.
+// simulation is a world (the true state of the stack) together with the control loops that act on it.
 type simulation struct {
 	*world
-	plan      Planner
+	plan Planner
+	// remaining selects the actions that a loop still runs after one of its actions has failed.
 	remaining RemainingFunc
-	loops     []*loop
+	// loops contains the join jobs and the reconcile job.
+	loops []*loop
+	// deploying is the current or most recent deployment. It is nil if that deployment was killed or
+	// abandoned.
 	deploying *deployment
-	hanging   []hangingCall
+	// hanging contains the calls that have not taken effect yet, oldest first.
+	hanging []hangingCall
 }
 
 // hangingCall is a call that has not taken effect yet.
 type hangingCall struct {
 	description string
-	// alive reports whether the call can still take effect.
+	// canTakeEffect reports whether the call can still take effect.
 	alive func() bool
-	do    func() error
+	// apply makes the call take effect.
+	do func() error
 }
 
 // Run runs a planner through one schedule.
@@ -60,8 +67,9 @@ func Run(choose Chooser, planner Planner) Result {
 	return Result{Violation: w.violation, Trace: w.trace, End: w.end, Actions: w.executed}
 }
 
-// settle heals all faults, and then deploys repeatedly until the cluster matches its configuration. It
-// checks that each refusal is justified, and resolves it as an operator would.
+// settle heals all faults, and then deploys repeatedly until the cluster matches its configuration.
+// Whenever the planner refuses to act, settle checks that the refusal is justified, and resolves it as an
+// operator would.
 func (w *simulation) settle() {
 	w.faultFree = true
 	w.logf("no more faults from here on")
@@ -140,9 +148,10 @@ func (w *simulation) startLeavingNodes() (changed bool) {
 	return changed
 }
 
-// repairQueues removes lost replicas and adds them again if their nodes are running, as an operator would
-// after a deployment has failed because of them. This needs an operator because a join job that has
-// finished does not run again while its node stays up. It reports whether it changed anything.
+// repairQueues does what an operator would do after a deployment has failed because of lost replicas: it
+// removes each lost replica, and adds it again if its node is running. An operator is needed because a join
+// job that has finished does not run again while its node stays up. repairQueues reports whether it changed
+// anything.
 func (w *simulation) repairQueues() (changed bool) {
 	main := w.mainCluster()
 	if main == nil {
@@ -246,6 +255,7 @@ func (d *deployment) blockingNotices() (notices []plan.Refusal) {
 	return notices
 }
 
+// reportStuck records a violation that lists what each running loop is waiting for.
 func (w *simulation) reportStuck() {
 	var waits []string
 	loops := slices.Clone(w.loops)
@@ -293,6 +303,8 @@ func (w *simulation) checkEnd() {
 	}
 }
 
+// checkQueue checks a queue at the end of a schedule. A classic queue must not be stranded on a removed
+// node. Any other queue must have a leader, all confirmed messages, and enough caught-up replicas.
 func (w *simulation) checkQueue(q *queue) {
 	if !q.replicated() {
 		if w.config.has(q.replicas[0].node) || q.exclusive {
@@ -409,6 +421,8 @@ func (w *simulation) resolveRefusals(refusals []plan.Refusal) {
 	}
 }
 
+// resolveRefusal removes the cause of one refusal, by reverting a setting, deleting unwanted data or
+// starting nodes.
 func (w *simulation) resolveRefusal(r plan.Refusal) {
 	switch r.Kind {
 	case plan.CookieChange:
@@ -458,6 +472,8 @@ func (w *simulation) resolveRefusal(r plan.Refusal) {
 		}
 		w.quiesce()
 	default:
+		// For all other refusals, the operator configures exactly the current members. If the membership cannot
+		// be read, every node that has a volume or a container is configured too.
 		main := w.mainCluster()
 		w.config.nodes = nil
 		for _, n := range w.nodes {
@@ -493,8 +509,9 @@ var oddNames = []string{"..", ".", "/", "%2F", "-q", "a\x00\nb", `"'\`}
 // RemainingFunc returns the actions that a loop still runs after one of its actions has failed.
 type RemainingFunc func(failed plan.Action, rest []plan.Action) []plan.Action
 
-// RunWithFailingQueue replaces a node's volume while every call for the first queue fails. The replicas of
-// all other queues must still be restored.
+// RunWithFailingQueue runs a fixed scenario instead of a random schedule. It creates several queues, makes
+// every call for the first of them fail, and replaces a node's volume. The replicas of all other queues
+// must still be restored.
 func RunWithFailingQueue(choose Chooser, planner Planner, remaining RemainingFunc) Result {
 	w := &simulation{world: newWorld(choose), plan: planner, remaining: remaining}
 	w.faultFree = true

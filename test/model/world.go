@@ -9,9 +9,10 @@ import (
 	"warren/topology"
 )
 
-// Chooser makes the random choices of a schedule. Choice zero is always the least disruptive.
+// Chooser makes the random choices of a schedule, which is one simulated sequence of deployments, faults
+// and client operations. Choice zero is always the least disruptive.
 type Chooser interface {
-	// Choose returns a number from 0 to n-1.
+	// Choose returns a number from 0 to n-1. label names the decision that is being made.
 	Choose(label string, n int) int
 }
 
@@ -26,19 +27,23 @@ type node struct {
 
 // volume is a node's disk.
 type volume struct {
+	// owner identifies the Pulumi state that created the volume.
 	owner   string
 	hasData bool
-	series  topology.Series
+	// series is the RabbitMQ release series, such as 4.3, that last wrote the data.
+	series topology.Series
 	// cluster is the cluster that the data belongs to.
 	cluster *cluster
 	// logs contains the Raft log of each replica on the volume.
 	logs map[*queue][]entry
-	// setAside lists the clusters whose data has been set aside on this volume.
+	// setAside lists the clusters whose data has been moved out of the way on this volume, instead of being
+	// deleted, so that the node could start empty.
 	setAside []*cluster
 }
 
 // container is a node's container.
 type container struct {
+	// series, cookie and revision are copies of the stackConfig fields that the container was created with.
 	series   topology.Series
 	cookie   string
 	revision int
@@ -47,7 +52,7 @@ type container struct {
 	up bool
 	// stopRequested is true if the container was stopped deliberately, so the engine does not restart it.
 	stopRequested bool
-	// restarts is true if the container has exited in order to be restarted by the engine.
+	// awaitsRestart is true if the container has exited in order to be restarted by the engine.
 	restarts bool
 	// vmRunning is true if the Erlang VM is running. booting is true while RabbitMQ starts in that VM, and
 	// appRunning is true once RabbitMQ has started.
@@ -55,12 +60,16 @@ type container struct {
 	// pendingDiscovery is the configuration that peer discovery will use. It is set while the node boots
 	// without data, until peer discovery has decided whether the node joins a cluster or forms one.
 	pendingDiscovery *stackConfig
-	maintenance      bool
-	stopping         bool
+	// maintenance is true while the node is in RabbitMQ's maintenance mode, after it has been drained.
+	maintenance bool
+	// stopping is true from a stop request until the container starts again. The planner can observe it.
+	stopping bool
 	// generation changes whenever the VM starts or exits, so that a hanging call is dropped together with its
 	// VM.
 	generation int
-	agent      *loop
+	// agent is the control loop that starts or stops RabbitMQ in this container. It is nil after the container
+	// has exited.
+	agent *loop
 	// mayBootstrap is true if the stack had no data when the container was created.
 	mayBootstrap bool
 	// want is the configuration that the container was created with.
@@ -69,21 +78,23 @@ type container struct {
 
 // cluster is a cluster's metadata. It can be changed while a majority of the members is up.
 type cluster struct {
-	id           string
-	members      map[*node]topology.NodeType
-	queues       []*queue
+	id      string
+	members map[*node]topology.NodeType
+	queues  []*queue
+	// lostReplicas is Warren's record of the queues whose replicas each node has lost and must get back.
 	lostReplicas map[plan.NodeName][]plan.QueueID
-	// flags is the newest RabbitMQ series whose feature flags are enabled.
-	flags  topology.Series
+	// flagsSeries is the newest RabbitMQ series whose feature flags are enabled.
+	flags topology.Series
+	// mnesia is true if the metadata store is Mnesia, and false if it is Khepri.
 	mnesia bool
 	// leader is the leader of the metadata store. It remains the leader as long as it is running.
 	leader *node
 }
 
-// entry is an entry of a Raft log.
+// entry is an entry of a Raft log. It consists of the Raft term and the number of a message.
 type entry struct{ term, message int }
 
-// replica is a member of a queue's group.
+// replica is a member of a queue's Raft group.
 type replica struct {
 	node  *node
 	voter bool
@@ -92,9 +103,10 @@ type replica struct {
 // queue is a queue or a stream. A classic queue has a single replica, and keeps its messages in the stored
 // field instead of a Raft log.
 type queue struct {
-	id                plan.QueueID
-	kind              plan.QueueType
-	exclusive         bool
+	id        plan.QueueID
+	kind      plan.QueueType
+	exclusive bool
+	// requestedReplicas is the initial group size that the client requested, or 0 for the default.
 	requestedReplicas int
 	replicas          []*replica
 	leader            *node
@@ -112,11 +124,16 @@ type queue struct {
 
 // stackConfig is the configuration of the stack.
 type stackConfig struct {
-	nodes    []*node
-	types    map[*node]topology.NodeType
-	series   topology.Series
-	cookie   string
-	owner    string
+	nodes []*node
+	// nodeTypes contains the configured type of each node. A node without an entry is a disc node.
+	types map[*node]topology.NodeType
+	// series is the RabbitMQ release series of the image.
+	series topology.Series
+	// cookie is the Erlang cookie.
+	cookie string
+	// owner identifies the Pulumi state that deploys this configuration.
+	owner string
+	// revision stands for all other settings. Changing it causes a rolling restart.
 	revision int
 	// destroy is true for `pulumi destroy`, and false for `pulumi up`.
 	destroy bool
@@ -125,29 +142,39 @@ type stackConfig struct {
 // world is the true state of the stack during one schedule.
 type world struct {
 	choose Chooser
-	trace  []string
+	// trace contains one line for each event so far.
+	trace []string
 
-	nodes    []*node
+	// nodes contains every node that the schedule can use, whether or not it is currently deployed.
+	nodes []*node
+	// clusters contains every cluster that has been formed during the schedule.
 	clusters []*cluster
-	// promotable is true if new replicas only become voters after they have caught up, as in RabbitMQ 3.12 and
-	// later.
+	// startsAsNonVoter is true if a new replica only becomes a voter after it has caught up, as in RabbitMQ
+	// 3.12 and later.
 	promotable bool
-	mnesia     bool
-	config     stackConfig
+	// mnesia is true if the stack's metadata store is Mnesia, and false if it is Khepri.
+	mnesia bool
+	// config is the configuration that the next deployment applies.
+	config stackConfig
 	// deployed is the configuration of the last successful deployment.
 	deployed stackConfig
 	// destroyed is true if a destroy has deleted some of the stack's volumes.
 	destroyed bool
-	messages  int
-	faultFree bool // No more faults are injected.
+	// messageCounter is the source of unique numbers for messages and queue names.
+	messages int
+	// faultFree is true once no more faults are injected.
+	faultFree bool
 	// changes counts the changes to the world. Without faults, a new observation can differ from the previous
 	// one only if this count has increased.
-	changes   int
-	steps     int
+	changes int
+	// steps counts the steps of the schedule so far.
+	steps int
+	// violation describes the first broken rule. It is empty if no rule has been broken.
 	violation string
 	// executed counts the executed actions by verb.
 	executed map[plan.Verb]int
-	end      string
+	// end is the value for Result.End.
+	end string
 }
 
 // These are the series that a stack moves between. A stack with Mnesia uses older series, in which nodes
@@ -163,6 +190,8 @@ var (
 	newerMnesia = topology.Series{Major: 3, Minor: 11}
 )
 
+// seedCount is the number of seeds. The seeds are the first nodes of the configuration. Other nodes contact
+// them to find the cluster, and only a seed can form a new cluster.
 const seedCount = 3
 
 // newWorld returns a world in which nothing has been deployed yet.
@@ -193,8 +222,8 @@ func (w *world) logf(format string, args ...any) {
 	w.trace = append(w.trace, fmt.Sprintf("%4d ", w.steps)+fmt.Sprintf(format, args...))
 }
 
-// violatef records the first violation, which ends the schedule. Rule 0 stands for a failure that belongs
-// to no rule.
+// violatef records the first violation of one of the planner's safety rules, which ends the schedule. Rule
+// 0 stands for a failure that belongs to no rule.
 func (w *world) violatef(rule plan.Rule, format string, args ...any) {
 	if w.violation == "" {
 		w.violation = fmt.Sprintf("rule %d: ", rule) + fmt.Sprintf(format, args...)
@@ -208,7 +237,7 @@ func (n *node) up() bool { return n.container != nil && n.container.appRunning &
 // serving reports whether the node is up and not in maintenance mode.
 func (n *node) serving() bool { return n.up() && !n.container.maintenance }
 
-// agentUp reports whether the node's agent responds.
+// agentUp reports whether the node's agent, which is Warren's program inside the container, responds.
 func (n *node) agentUp() bool { return n.container != nil && n.container.up && !n.isolated }
 
 // isStopping reports whether the node has been asked to stop and has not stopped yet.
@@ -253,7 +282,8 @@ func (c *cluster) writable() bool { return c.hasMajority(nil) && (c.mnesia || c.
 // readable reports whether the metadata can be read.
 func (c *cluster) readable() bool { return c.hasMajority(nil) || c.leader != nil }
 
-// electMetadata elects a leader for the metadata store if it has none.
+// electMetadata elects a leader for the metadata store if it has none. It prefers a node that is not in
+// maintenance mode.
 func (w *world) electMetadata(c *cluster) {
 	if c.leader != nil && c.leader.up() && c.leader.volume.cluster == c && c.has(c.leader) {
 		return

@@ -10,7 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// PluginArchive writes an .ez archive that contains an empty RabbitMQ plugin, and returns its path.
+// PluginArchive writes an .ez archive that contains an empty RabbitMQ plugin, and returns its path. name is
+// the file name of the archive, and plugin is the name of the plugin's Erlang application.
 func PluginArchive(t *testing.T, name, plugin, version string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), name)

@@ -13,7 +13,8 @@ import (
 	"warren/topology"
 )
 
-// These are the type tokens of the resources that Warren declares.
+// These are the type tokens of the resources that Warren declares. A Stash is a built-in Pulumi resource
+// that keeps a value in the state.
 const (
 	Container = "docker:index/container:Container"
 	Image     = "docker:index/remoteImage:RemoteImage"
@@ -31,8 +32,8 @@ type Resource struct {
 	// DependsOn lists the names of the resources that this resource depends on, through a property or an
 	// option.
 	DependsOn []string
-	// Uses lists only those dependencies that come from a property. Replacing one of them may replace this
-	// resource.
+	// PropertyDependencies lists only the dependencies that come from a property. Replacing one of them may
+	// replace this resource.
 	Uses []string
 	// Provider is the name of the resource's explicit provider, if it has one.
 	Provider string

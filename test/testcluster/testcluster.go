@@ -1,7 +1,7 @@
 //go:build cluster
 
-// Package testcluster creates clusters for the agent's tests. It starts the agent's containers directly
-// with Docker, without Pulumi.
+// Package testcluster creates clusters for the tests of the agent, which is Warren's program inside the
+// containers. It starts those containers directly with Docker, without Pulumi.
 package testcluster
 
 import (
@@ -35,10 +35,13 @@ import (
 
 // Cluster is a RabbitMQ cluster that belongs to a single test.
 type Cluster struct {
-	t       *testing.T
-	prefix  string
-	image   string
-	binary  string
+	t *testing.T
+	// prefix starts the name of every container, and is also the name of the Docker network.
+	prefix string
+	image  string
+	// agentBinary is the path of the agent binary on this machine.
+	binary string
+	// Cluster describes the nodes and their settings.
 	Cluster *topology.Cluster
 	Secrets topology.Secrets
 	// Rabbit and Peers are clients with which the test reaches RabbitMQ and the agents.
@@ -136,7 +139,8 @@ func (c *Cluster) StartNode(name string) {
 	})
 }
 
-// StartJob starts a join job or the reconcile job.
+// StartJob starts a join job or the reconcile job in a container with the given host name. desired.Scope
+// selects the kind of job.
 func (c *Cluster) StartJob(host string, desired plan.Desired) {
 	c.t.Helper()
 	c.start(host, desired, nil, nil)

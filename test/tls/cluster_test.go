@@ -44,7 +44,8 @@ const (
 	responseTimeout = 5 * time.Second
 	// queue is the queue that receives the test traffic.
 	queue = "tls"
-	// rate is the number of messages per second for each producer. There is one producer per path.
+	// rate is the number of messages per second for each producer. There is one producer for each path, which
+	// is a way to connect: through the load balancer, to any node, or to one particular node.
 	rate = 20
 	// maxGap is the longest acceptable time without a confirm while certificates are renewed. It is generous,
 	// at three times the longest gap that was measured on a machine with a load average of 12 per core. The
@@ -65,7 +66,8 @@ func TestOnlyTLS(t *testing.T) {
 
 	t.Log("every published port accepts TLS, and none accepts plain text")
 	ports := publishedPorts(t, s)
-	assert.Len(t, ports, 2*len(out.Nodes)+3+2, "nodes, HAProxy, and the pages of the monitoring")
+	assert.Len(t, ports, 2*len(out.Nodes)+3+2,
+		"expected two ports per node, three for HAProxy and two for monitoring")
 	for name, port := range ports {
 		requireOnlyTLS(t, out, name, port)
 	}
@@ -247,6 +249,7 @@ func requireOpenSSL(t *testing.T, out topology.Outputs) {
 		}
 		output, err := openssl(t, ca, port, "-verify_hostname", "elsewhere.example.com")
 		assert.Errorf(t, err, "port %d: %s", port, output)
+		// The first letter of "hostname" is omitted, so that either capitalization matches.
 		assert.Containsf(t, output, "ostname mismatch", "port %d", port)
 	}
 }
@@ -324,7 +327,7 @@ func startTimes(t *testing.T, s *livestack.Stack) map[string]string {
 			times[c.ID] = details.State.StartedAt
 		}
 	}
-	require.Len(t, times, 4)
+	require.Len(t, times, 4, "expected three nodes and HAProxy")
 	return times
 }
 

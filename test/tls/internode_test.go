@@ -143,8 +143,8 @@ func distributionAddress(t *testing.T, s *livestack.Stack, container string) str
 	return ""
 }
 
-// requireOnlyPeers requires that a node's distribution port only accepts peers with a certificate from the
-// stack's CA.
+// requireOnlyPeers requires that a node's Erlang distribution port rejects plain text, a peer without a
+// certificate, and a peer with a certificate from a CA other than the stack's.
 func requireOnlyPeers(t *testing.T, out topology.Outputs, name, address string) {
 	t.Helper()
 	// The greeting is the first message of the plain-text Erlang distribution handshake, which contains the

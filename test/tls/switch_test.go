@@ -36,6 +36,7 @@ func TestARunningStackMovesToTLS(t *testing.T) {
 	var outputs topology.Outputs
 	currentCluster := plainCluster
 	for _, step := range []struct {
+		// to is the value of warren:tls that the step deploys.
 		to string
 		// clients is the connection that carries the traffic during the step. If it is nil, the traffic uses
 		// the endpoints that the previous step produced.
@@ -67,6 +68,7 @@ func TestARunningStackMovesToTLS(t *testing.T) {
 // the server's peer properties.
 func greetings(out topology.Outputs) map[string]string {
 	mqttString := func(s string) string { return string([]byte{byte(len(s) >> 8), byte(len(s))}) + s }
+	// This is the body of an MQTT 3.1.1 CONNECT packet with a user name, a password and a keep-alive of 60 s.
 	connect := mqttString("MQTT") + "\x04\xc2\x00\x3c" + mqttString("test") + mqttString(out.Username) +
 		mqttString(out.Password)
 	return map[string]string{
@@ -86,6 +88,8 @@ func requireProtocols(t *testing.T, out, initial topology.Outputs) {
 	if out.HasTLS() {
 		config = tlsConfig(t, out)
 	}
+	// The expected responses are an MQTT CONNACK, a STOMP CONNECTED frame, and the stream protocol's response
+	// to the request for peer properties.
 	for name, want := range map[string]string{
 		"mqtt": "\x20\x02\x00\x00", "stomp": "CONNECTED", "stream": "\x80\x11",
 	} {

@@ -67,9 +67,9 @@ func eventually(t *testing.T, goal string, condition func() bool) {
 	t.Logf("%s: after %.0f s", goal, time.Since(start).Seconds())
 }
 
-// underTraffic keeps messages flowing over all paths while it calls do, and asserts that none is lost. It
-// also leaves some messages unconsumed in a second queue until the end, to check that stored messages
-// survive.
+// underTraffic keeps messages flowing through the load balancer and directly to the nodes while it calls
+// do, and asserts that none is lost. It also leaves some messages unconsumed in a second queue until the
+// end, to check that stored messages survive.
 func underTraffic(t *testing.T, c *cluster.Cluster, queue string, do func()) {
 	t.Helper()
 	q := traffic.Queue{Name: queue, Type: topology.QuorumQueue, Replicas: 3}
@@ -202,7 +202,8 @@ func (d disk) glob(t *testing.T, pattern string) []string {
 	return paths
 }
 
-// webhook records the notifications of an ordinary receiver, and the heartbeats of a dead man's switch.
+// webhook is an HTTP server that stands in for two Alertmanager receivers. It records the alerts sent to an
+// ordinary receiver, and the heartbeats (the always-firing Watchdog alert) sent to a dead man's switch.
 type webhook struct {
 	// receivers is the value of warren:alertReceivers.
 	receivers string

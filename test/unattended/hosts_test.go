@@ -27,7 +27,7 @@ import (
 	"warren/topology"
 )
 
-// site is a stack with TLS and monitoring on three hosts, each with a data disk.
+// site is a stack with monitoring on three simulated hosts, each with a data disk.
 type site struct {
 	lab     *hosts.Lab
 	disks   []disk
@@ -84,6 +84,7 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 	c := s.cluster
 	fillClassicQueues(t, c)
 	s.stack.UpExpectingNoChanges()
+	// The renewal must also cover the certificates that the Alertmanagers use between themselves.
 	assert.Contains(t, runWarren(t, s.stack, "renew"), "alertmanager-h2, to its peer")
 	underTraffic(t, c, "power", func() {
 		for i, host := range s.lab.Hosts {
@@ -228,8 +229,8 @@ func TestMaintenanceOfEveryHost(t *testing.T) {
 	assert.Equal(t, []string{"LoadBalancerDown haproxy-h1"}, s.webhook.notifications())
 }
 
-// awaitSilenced waits until the alerts are firing and are suppressed by the silence for a stopped node. It
-// then waits for as long as Alertmanager would take to send them.
+// awaitSilenced waits until the alerts are firing, and are suppressed by the Alertmanager silence that
+// `warren stop` created for the node. It then waits for as long as Alertmanager would take to send them.
 func (s site) awaitSilenced(t *testing.T, node topology.NodeOutput, alerts ...string) {
 	t.Helper()
 	alertmanagers, err := prometheus.AlertmanagersOf(s.cluster.Outputs())

@@ -28,6 +28,8 @@ func TestTheWholeClusterStopsQuickly(t *testing.T) {
 		output, err := s.Warren(args...).CombinedOutput()
 		require.NoErrorf(t, err, "%s", output)
 	}
+	// measure stops and starts the cluster the given number of times. Every node must exit cleanly, and the
+	// slowest stop must take less than three times the median.
 	measure := func(name string, times int, stop func(round int)) {
 		var durations []time.Duration
 		for round := range times {
@@ -63,6 +65,7 @@ func TestTheWholeClusterStopsQuickly(t *testing.T) {
 		runWarren(t, s, "stop", "--all", "--yes")
 		log, err := c.Docker().Logs(t.Context(), c.Nodes()[0].Container, 1)
 		require.NoError(t, err)
+		// The last log line must report a stop that took less than 100 seconds.
 		assert.Regexp(t, `stopped after=\d?\d(\.\d)?s`, log)
 		requireRefused(t, s, "cannot serve without a majority", "start", "rabbit1")
 		runWarren(t, s, "start", "--all")

@@ -27,8 +27,8 @@ import (
 	"warren/topology/certificate"
 )
 
-// TestTimersAndAlerts runs the commands of the systemd units on a stack whose certificates expire within
-// minutes.
+// TestTimersAndAlerts runs the commands of the systemd units that `warren timers` writes, on a stack whose
+// certificates expire within minutes.
 func TestTimersAndAlerts(t *testing.T) {
 	const lifetime = 3 * time.Minute
 	rules := filepath.Join(t.TempDir(), "rules.yml")
@@ -58,6 +58,7 @@ func TestTimersAndAlerts(t *testing.T) {
 		"--key", filepath.Join(t.TempDir(), "100% $ecret key"))
 	files, err := filepath.Glob(filepath.Join(units, "*"))
 	require.NoError(t, err)
+	// There is a service and a timer for each of three tasks: renewal, backup and backup check.
 	require.Len(t, files, 6)
 	output, err := exec.CommandContext(t.Context(), "systemd-analyze", append([]string{"verify"}, files...)...).
 		CombinedOutput()
@@ -89,6 +90,8 @@ func TestTimersAndAlerts(t *testing.T) {
 	})
 	assert.GreaterOrEqual(t, renewals, 6)
 	assert.Equal(t, containers, startTimes(t, s), "nothing was restarted")
+	// Only the queue "slow" may cause alerts: the built-in backlog alert, and the custom alert "Own". The
+	// webhook joins the node and queue labels of an alert without a separator.
 	assert.ElementsMatch(t, []string{"QueueBacklog slow", "Own " + customAlertNode(t, c) + "slow"},
 		hook.notifications())
 	client, err := prometheus.NewClient(c.Outputs())
@@ -260,6 +263,8 @@ func TestCertbotHook(t *testing.T) {
 	})
 	s.SetSecret("warren:tlsKey", first.Key)
 	c := livetest.Connect(t, s.MustUp())
+	// runDeployHook passes a certificate to `warren renew` as certbot does, in the directory that
+	// RENEWED_LINEAGE names.
 	hook := func(renewed certificate.Pair) ([]byte, error) {
 		lineage := t.TempDir()
 		require.NoError(t, os.WriteFile(filepath.Join(lineage, "fullchain.pem"), []byte(renewed.Chain), 0o600))

@@ -114,12 +114,15 @@ type workload struct {
 	cancel     context.CancelFunc
 	goroutines sync.WaitGroup
 
-	mu          sync.Mutex
+	mu sync.Mutex
+	// confirmed and received contain message IDs.
 	confirmed   map[string]bool
 	received    map[string]bool
 	lastConfirm time.Time
-	longest     time.Duration
-	failed      atomic.Int64
+	// maxGap is the longest time between two confirms since the last call to longestGap.
+	longest time.Duration
+	// failedPublishes counts the messages that were not confirmed.
+	failed atomic.Int64
 }
 
 // startWorkload starts to publish and consume messages as the application's user.

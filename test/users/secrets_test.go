@@ -88,6 +88,7 @@ func caKeyLine(t *testing.T, s *livestack.Stack) string {
 	}
 	require.NoError(t, json.Unmarshal(text, &state))
 	for _, r := range state.Deployment.Resources {
+		// The CA is kept in a Stash, which is a Pulumi resource that stores a value in the state.
 		if strings.HasSuffix(r.URN, "Stash::ca") {
 			// The value is JSON nested in JSON, so each newline is preceded by several backslashes.
 			match := regexp.MustCompile(`PRIVATE KEY-----\\+n([A-Za-z0-9+/]+)`).FindSubmatch(r.Outputs)
@@ -105,6 +106,7 @@ func reportFiles(t *testing.T, c *cluster.Cluster) map[string]string {
 	t.Helper()
 	faults, err := scenario.Select(fault.Standard(), []string{"follower-killed"})
 	require.NoError(t, err)
+	// The rig provides the queue and the traffic for the scenario.
 	rig := scenario.ClusterRig{
 		Cluster: c,
 		Queue:   traffic.Queue{Type: topology.QuorumQueue},

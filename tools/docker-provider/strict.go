@@ -97,7 +97,7 @@ func readingAll(do operation) operation {
 		for _, l := range found.HostConfig.Ulimits {
 			limits = append(limits, map[string]any{"name": l.Name, "soft": int(l.Soft), "hard": int(l.Hard)})
 		}
-		// #888, #947: The engine's defaults end up in the state.
+		// #888, #947: v3.8.0 stores the engine's default log options and ulimits in the state.
 		read := map[string]any{"log_opts": found.HostConfig.LogConfig.Config, "ulimit": limits}
 		if !found.State.Running {
 			// #842: v3.8.0 reports no ports for a stopped container.

@@ -99,7 +99,7 @@ func ReadAuthority(pair Pair) (*Authority, error) {
 type Subject struct {
 	// Name is unique within the stack, such as "rabbit1".
 	Name string
-	// Names are the host names and IP addresses that clients use to reach the server.
+	// AltNames are the host names and IP addresses that clients use to reach the server.
 	Names []string
 	// Peer makes the certificate valid as a client certificate too. Nodes need this to connect to each other.
 	Peer bool

@@ -20,12 +20,13 @@ import (
 )
 
 var (
+	// now is a fixed time at which the tests create their CAs.
 	now     = time.Date(2026, 11, 26, 10, 0, 0, 0, time.UTC)
 	rabbit1 = Subject{Name: "rabbit1", Names: []string{"rabbit1", "haproxy", "localhost", "127.0.0.1", "::1"}}
 )
 
 // renewalPeriod is how long the CA keeps issuing the same certificate for a subject before it issues a new
-// one.
+// one. It is 45 % of a certificate's lifetime.
 const renewalPeriod = Lifetime / 20 * 9
 
 func newAuthority(t *testing.T) *Authority {
@@ -51,6 +52,8 @@ func issue(t *testing.T, a *Authority, s Subject, renewal string, at time.Time) 
 func TestCertificatesAreTheSameUntilTheyAreRenewed(t *testing.T) {
 	a := newAuthority(t)
 	first, _ := issue(t, a, rabbit1, "", now)
+	// The period begins an hour before now to allow for clock skew, so two hours are subtracted to stay inside
+	// it.
 	second, _ := issue(t, a, rabbit1, "", now.Add(renewalPeriod-2*time.Hour))
 	assert.Equal(t, first, second)
 	for name, other := range map[string]func() (Pair, *x509.Certificate){
@@ -101,6 +104,7 @@ func TestHowLongCertificatesLast(t *testing.T) {
 	for _, caAge := range []time.Duration{0, renewalPeriod - time.Second, renewalPeriod, 5*renewalPeriod +
 		time.Hour} {
 		_, leaf := issue(t, a, rabbit1, "", now.Add(caAge))
+		// The shortest remaining validity is 55 % of the lifetime of 397 days, or about 218 days.
 		assert.Greater(t, leaf.NotAfter.Sub(now.Add(caAge)), 216*24*time.Hour, caAge)
 		assert.False(t, leaf.NotBefore.After(now.Add(caAge)), caAge)
 	}
@@ -145,9 +149,11 @@ func TestCustomCertificates(t *testing.T) {
 	der, err := x509.MarshalECPrivateKey(otherKey)
 	require.NoError(t, err)
 	for name, test := range map[string]struct {
+		// change breaks a copy of the valid certificate, which is then checked at the time at.
 		change func(*Custom)
 		at     time.Time
-		want   []string
+		// want contains substrings of the expected problems.
+		want []string
 	}{
 		"no key": {func(o *Custom) { o.Key = "" }, now, []string{"tlsKey is missing"}},
 		"no CA":  {func(o *Custom) { o.Authority = "" }, now, []string{"tlsCaCertificate is missing"}},

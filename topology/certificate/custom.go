@@ -31,16 +31,17 @@ func (custom Custom) IsSet() bool { return custom != Custom{} }
 // Pair returns the certificate and its key.
 func (custom Custom) Pair() Pair { return Pair{Chain: custom.Certificate, Key: custom.Key} }
 
-// The names of the settings that contain the parts of a [Custom] certificate.
+// These are the names of the stack settings that contain the certificate, the private key and the CA
+// certificate of a [Custom].
 const (
 	CertificateKey = "tlsCertificate"
 	KeyKey         = "tlsKey"
 	AuthorityKey   = "tlsCaCertificate"
 )
 
-// HAProxyLimit is the maximum combined size of a certificate and its key, in bytes. HAProxy receives a new
-// certificate in a single command, which is limited to 16 KiB (tune.bufsize). The same limit applies to the
-// CA certificate that HAProxy uses to verify the nodes.
+// MaxHAProxyPEMBytes is the maximum combined size of a certificate and its key, in bytes. HAProxy receives
+// a new certificate in a single command, which is limited to 16 KiB (tune.bufsize). The same limit applies
+// to the CA certificate that HAProxy uses to verify the nodes.
 const HAProxyLimit = 15 << 10
 
 // Check returns every problem that would prevent clients from using the certificate: missing or unreadable
@@ -53,8 +54,7 @@ func (custom Custom) Check(names []string, now time.Time) topology.Problems {
 	authorities := custom.readCertificates(AuthorityKey, custom.Authority, add)
 	key := custom.readKey(add)
 
-	for setting,
-	text := range map[string]string{CertificateKey: custom.Certificate, AuthorityKey: custom.Authority} {
+	for setting, text := range map[string]string{CertificateKey: custom.Certificate, AuthorityKey: custom.Authority} {
 		if strings.Contains(text, "PRIVATE KEY") {
 			add(setting, "contains a private key, but Warren treats this setting as public",
 				"generate a new key, and put only certificates in this setting")
@@ -122,6 +122,7 @@ const minRSABits = 2048
 // reportFunc records a problem with a setting.
 type reportFunc func(setting, description, remedy string)
 
+// readCertificates parses the PEM text of a setting, and reports a problem if it is missing or invalid.
 func (custom Custom) readCertificates(setting, text string, add reportFunc) []*x509.Certificate {
 	certificates, err := Parse(text)
 	switch {
@@ -138,6 +139,7 @@ func (custom Custom) readCertificates(setting, text string, add reportFunc) []*x
 	return certificates
 }
 
+// readKey parses the private key. If the key is missing or invalid, it reports a problem and returns nil.
 func (custom Custom) readKey(add reportFunc) crypto.Signer {
 	if custom.Key == "" {
 		add(KeyKey, "is missing", fmt.Sprintf("set %s, %s and %s together, or none of them",

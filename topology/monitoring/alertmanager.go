@@ -20,6 +20,7 @@ type alertmanagerFile struct {
 	TimeIntervals []yaml.Node `yaml:"time_intervals,omitempty"`
 }
 
+// route is an entry in Alertmanager's routing tree.
 type route struct {
 	Receiver       string   `yaml:"receiver"`
 	GroupBy        []string `yaml:"group_by,flow"`
@@ -37,7 +38,8 @@ type receiver struct {
 type inhibitRule struct {
 	Source []string `yaml:"source_matchers,flow"`
 	Target []string `yaml:"target_matchers,flow"`
-	Equal  []string `yaml:"equal,omitempty,flow"`
+	// Equal lists the labels that must have the same values in the source and the target alert.
+	Equal []string `yaml:"equal,omitempty,flow"`
 }
 
 // inhibitions returns the inhibit rules for all alerts. Alerts that inhibit the same targets share a rule.
@@ -95,6 +97,7 @@ func AlertmanagerConf(receivers string) (string, error) {
 		}
 	}
 	if defaultReceiver == "" {
+		// The operator has no receiver, so add one that sends no notifications.
 		defaultReceiver = "page"
 		file.Receivers = append(file.Receivers, yamlNode(receiver{defaultReceiver}))
 	}
@@ -113,8 +116,9 @@ func AlertmanagerConf(receivers string) (string, error) {
 	return renderYAML(file), nil
 }
 
-// watchdogRoute sends a heartbeat about once a minute. Alertmanager repeats a notification only at a
-// multiple of the group interval.
+// watchdogRoute sends the watchdog alert, which always fires to show that alerting works, about once a
+// minute. Alertmanager repeats a notification only at a multiple of the group interval, so the 50 s become
+// 60 s.
 var watchdogRoute = route{
 	Receiver: topology.WatchdogReceiver, Matchers: alertNameMatchers([]string{Watchdog}),
 	GroupBy:   []string{"alertname"},

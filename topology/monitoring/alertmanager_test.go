@@ -50,6 +50,7 @@ inhibit_rules: [{source_matchers: [a=b], target_matchers: [c=d]}]
 	assert.Len(t, route["routes"], 2)
 }
 
+// The receivers may contain secrets, for which "hunter2" stands here.
 func TestParseErrorsDoNotQuoteReceivers(t *testing.T) {
 	for _, text := range []string{"hunter2", "receivers: [hunter2]", "receivers: {a: hunter2}"} {
 		_, err := AlertmanagerConf(text)
@@ -68,6 +69,8 @@ func TestAlertsInhibitWhatTheyExplain(t *testing.T) {
 	})
 }
 
+// The watchdog alert always fires, to show that alerting works. Its route must come first and must not
+// continue to the operator's routes, or the operator would be notified constantly.
 func TestTheWatchdogReachesOnlyItsOwnReceiver(t *testing.T) {
 	_, file := alertmanagerConf(t, "receivers: [{name: watchdog}, {name: ops}]\n"+
 		"route: {routes: [{receiver: ops, continue: true}]}")

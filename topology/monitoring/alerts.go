@@ -43,8 +43,8 @@ func nodeRules(s Stack) []Rule {
 			Inhibits: []string{"NodeDown", "NothingConfirmed", "NoServers", "QueueWithoutLeader", "QueueDown"},
 		},
 		{
-			// Compare the number of links with the number of running nodes, so that a stopped peer does not count as
-			// a partition.
+			// Compare the number of a node's connections to its peers (state 3 means "up") with the number of
+			// running nodes, so that a stopped peer does not count as a partition.
 			Name: "NodesSeparated",
 			When: "a node is not connected to all running peers",
 			Expr: `(count by (node, container) (erlang_vm_dist_node_state{job="rabbitmq",peer=~"rabbit@.*"} == 3)` +
@@ -91,9 +91,9 @@ func resourceRules(s Stack) []Rule {
 			Inhibits:    []string{"NothingConfirmed"},
 		},
 		{
-			// Require half an hour of samples, so that the first minutes after a start do not produce a prediction.
-			// Also require that the trend holds over the last ten minutes, because writing a single large file, such
-			// as a container image, looks like a steep trend for a whole hour.
+			// Require half an hour of samples (360 scrapes), so that the first minutes after a start do not produce
+			// a prediction. Also require that the trend holds over the last ten minutes, because writing a single
+			// large file, such as a container image, looks like a steep trend for a whole hour.
 			Name: "DiskFillsUp",
 			When: "a disk will reach its limit within 24 hours if the last hour's trend continues",
 			Expr: diskFullWithinADay("1h") + ` and ` + diskFullWithinADay("10m") +
@@ -331,7 +331,8 @@ func balancerRules(s Stack) []Rule {
 	}
 }
 
-// jobAgents is the name of the Prometheus job that scrapes the agents.
+// jobAgents is the name of the Prometheus job that scrapes the agents, Warren's helper processes in the
+// nodes' containers.
 const jobAgents = "warren"
 
 // Normally a single agent exports the cluster-wide metrics, and another agent takes over when the first

@@ -76,6 +76,7 @@ func TestExternalPrometheusKeepsStacksApart(t *testing.T) {
 	for _, d := range Dashboards(s) {
 		text += Grafana(s, d)
 	}
+	// Every job name in the rules and dashboards must have the stack's prefix.
 	assert.NotContains(t, text, `job="rabbitmq`)
 	assert.NotContains(t, text, `job="haproxy`)
 	assert.NotContains(t, text, `job="warren"`)

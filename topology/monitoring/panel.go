@@ -28,8 +28,9 @@ type Query struct {
 	Legend string `json:"legend"`
 }
 
-// Over returns the expression with its 30-second rate window replaced by window. A plot whose points are
-// more than 30 seconds apart needs a longer window, or it would miss what happens between the points.
+// WithRateWindow returns the expression with its 30-second rate window replaced by window. A plot whose
+// points are more than 30 seconds apart needs a longer window, or it would miss what happens between the
+// points.
 func (q Query) Over(window string) string { return strings.ReplaceAll(q.Expr, "[30s]", "["+window+"]") }
 
 // Unit is the unit of a panel's values.

@@ -67,6 +67,8 @@ func TestPanelsCountAllClients(t *testing.T) {
 		Labels string  `json:"labels"`
 		Value  float64 `json:"value"`
 	}
+	// The two load balancers have four client proxies in total, which gives 4 × 3 sessions, 2 connections per
+	// second for each load balancer, and 4 × 100 bytes per second.
 	want := map[string][]sample{
 		"Sessions":        {{`{server="rabbit1"}`, 12}},
 		"New connections": {{`{balancer="haproxy-h1"}`, 2}, {`{balancer="haproxy-h2"}`, 2}},
@@ -120,6 +122,7 @@ func TestRatesFollowTheRange(t *testing.T) {
 	for _, d := range Dashboards(testStack(t)) {
 		for _, p := range d.Panels {
 			for _, q := range p.Queries {
+				// Every "[" starts a rate window, so all of them must have become "[1h]".
 				assert.Equal(t, strings.Count(q.Expr, "["), strings.Count(q.Over("1h"), "[1h]"), q.Expr)
 			}
 		}

@@ -51,6 +51,7 @@ func checkWithPromtool(t *testing.T, s Stack) {
 }
 
 func TestPasswordHashIsValidBcrypt(t *testing.T) {
+	// The last password has 71 bytes, so that its terminating zero byte just fits in bcrypt's limit of 72.
 	for _, password := range []string{"x", testSecrets.StatsPassword, strings.Repeat("long", 18)[:71]} {
 		hash := passwordHash("admin", topology.Secrets{StatsPassword: password, ErlangCookie: "COOKIE"})
 		require.NoError(t, bcrypt.CompareHashAndPassword([]byte(hash), []byte(password)))
@@ -106,6 +107,7 @@ func TestEveryNodeAndLoadBalancerIsScraped(t *testing.T) {
 			var file prometheusFile
 			require.NoError(t, yaml.Unmarshal([]byte(PrometheusConf(FromFirstHost(cluster.Outputs(topology.Secrets{})))), &file))
 			var targets []string
+			// The first three jobs scrape the nodes, the load balancers and the nodes' agents.
 			for _, job := range file.ScrapeConfigs[:3] {
 				for _, target := range job.Targets {
 					targets = append(targets, target.Targets[0]+target.Labels["__metrics_path__"])

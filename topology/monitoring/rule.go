@@ -58,8 +58,8 @@ const (
 	// afterThreeScrapes tolerates a failed scrape, and the few seconds that the parts of a cluster need to
 	// notice the same failure.
 	afterThreeScrapes = 3 * scrapeInterval
-	// afterTwoObservations tolerates a single observation that happened to catch an election. The agent
-	// observes the queues every 15 seconds.
+	// afterTwoObservations tolerates a single observation that happened to catch an election. The agent,
+	// Warren's helper process in a node's container, observes the queues every 15 seconds.
 	afterTwoObservations = 30 * time.Second
 	// afterRestart is longer than the restart of a node, so a restart does not fire the alert.
 	afterRestart = 2 * time.Minute
@@ -111,6 +111,7 @@ type alertRule struct {
 
 // The annotations and labels of an alert.
 const (
+	// These annotations contain the Summary, Description and Fix of a [Rule].
 	AnnotationSummary     = "summary"
 	AnnotationDescription = "description"
 	AnnotationFix         = "fix"

@@ -91,6 +91,7 @@ func promtoolTestFile(t *testing.T, selected []scenario) []byte {
 			testCase.Series = append(testCase.Series, series{name, all[name]})
 		}
 		for _, evalTime := range slices.Sorted(maps.Keys(s.firing)) {
+			// This query returns a series with the value 1 for the name of each alert that is firing.
 			firing := query{Expr: `count by (alertname) (ALERTS{alertstate="firing"}) > bool 0`, EvalTime: evalTime.String()}
 			for _, alert := range s.firing[evalTime] {
 				firing.Samples = append(firing.Samples, sample{fmt.Sprintf(`{alertname="%s"}`, alert), 1})

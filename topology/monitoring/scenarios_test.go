@@ -38,7 +38,8 @@ func nodeSeries(metric, node, labels string) string {
 		metric, node, node, node, labels)
 }
 
-// agentSeries returns the name of a series that a node's agent exports.
+// agentSeries returns the name of a series that is exported by an agent, Warren's helper process in a
+// node's container.
 func agentSeries(metric, agent, labels string) string {
 	return fmt.Sprintf(`%s{job="warren",agent="%s",container="warren-test-%s"%s}`, metric, agent, agent, labels)
 }
@@ -88,6 +89,7 @@ func serverUp(node string) string {
 		`proxy="amqp",server="%s",state="UP"}`, node)
 }
 
+// These are the series that the monitors and the load balancer export.
 const (
 	ruleFailures        = `prometheus_rule_evaluation_failures_total{job="prometheus"}`
 	prometheusUp        = `up{job="prometheus",instance="prometheus-h2"}`
@@ -124,6 +126,7 @@ func healthySeries() map[string]string {
 	series[queueSeries("messages")] = always("3")
 	series[queueSeries("process_reductions_total")] = always("1000+100")
 	for _, host := range []string{"rabbit1", "haproxy"} {
+		// Times are in seconds since the start of the scenario, so the certificates expire in about a year.
 		series[certificateExpiry(host)] = always("30000000")
 		series[certificateWarning(host)] = always("27000000")
 	}
@@ -195,7 +198,8 @@ var scenarios = []scenario{
 		firing: map[time.Duration][]string{time.Minute: nil, 5 * time.Minute: nil},
 	},
 	{
-		name:       "a node restarts",
+		name: "a node restarts",
+		// The node returns 15 seconds before the two minutes after which NodeDown would fire.
 		changes:    nodesDown(samplesIn2Min-3, "rabbit2"),
 		firing:     map[time.Duration][]string{2 * time.Minute: nil, 3 * time.Minute: nil, 5 * time.Minute: nil},
 		nearMisses: []string{"NodeDown", "ServerDown", "NodesSeparated"},
@@ -273,6 +277,7 @@ var scenarios = []scenario{
 	{
 		name: "a disk with 50 GB free fills up by 3 GB per hour",
 		changes: map[string]string{
+			// 3 GB per hour is 4,166,666 bytes per scrape.
 			nodeSeries("rabbitmq_disk_space_available_bytes", "rabbit1", ""): fmt.Sprintf("50000000000-4166666x%d",
 				samplesIn1Hour+2*samplesIn10Min),
 		},
@@ -283,6 +288,7 @@ var scenarios = []scenario{
 	{
 		name: "a disk with 50 GB free fills up by only 1 GB per hour",
 		changes: map[string]string{
+			// 1 GB per hour is 1,388,888 bytes per scrape.
 			nodeSeries("rabbitmq_disk_space_available_bytes", "rabbit1", ""): fmt.Sprintf("50000000000-1388888x%d",
 				samplesIn1Hour+2*samplesIn10Min),
 		},
@@ -345,14 +351,16 @@ var scenarios = []scenario{
 		nearMisses: []string{"QueueWithoutLeader"},
 	},
 	{
-		name:    "elections keep repeating",
+		name: "elections keep repeating",
+		// Each of the three nodes counts 1,300 elections per scrape, for 2,000 Raft groups.
 		changes: onEveryNode("warren_raft_elections", "", stepAfterOneMinute("700", "2000+1300")),
 		firing: map[time.Duration][]string{
 			time.Minute + 30*time.Second: nil, 2 * time.Minute: {"ElectionsRepeat"},
 		},
 	},
 	{
-		name:       "every queue has three elections and then settles",
+		name: "every queue has three elections and then settles",
+		// Each of the three nodes counts 2,000 more elections, for 2,000 Raft groups.
 		changes:    onEveryNode("warren_raft_elections", "", stepAfterOneMinute("700", "2700")),
 		firing:     map[time.Duration][]string{time.Minute + 45*time.Second: nil},
 		nearMisses: []string{"ElectionsRepeat"},
@@ -428,6 +436,7 @@ var scenarios = []scenario{
 	{
 		name: "a certificate that is valid for a year expires in 29 days",
 		changes: map[string]string{
+			// The values are in seconds. The warning period began a day ago.
 			certificateExpiry("rabbit1"): always("2505600"), certificateWarning("rabbit1"): always("-86400"),
 		},
 		firing: map[time.Duration][]string{10 * time.Second: nil, 20 * time.Second: {"CertificateEnds"}},
@@ -435,6 +444,8 @@ var scenarios = []scenario{
 	{
 		name: "a certificate that is valid for six days expires in three",
 		changes: map[string]string{
+			// The values are in seconds. The warning period begins in 1.8 days, when a fifth of the lifetime is
+			// left.
 			certificateExpiry("rabbit1"): always("259200"), certificateWarning("rabbit1"): always("155520"),
 		},
 		firing:     map[time.Duration][]string{time.Minute: nil},

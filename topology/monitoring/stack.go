@@ -29,16 +29,17 @@ type Stack struct {
 	Prefix string
 	// Queues are regular expressions for the names of the queues that are monitored individually.
 	Queues []string
-	// Backlogs are the backlog alerts.
+	// Backlogs defines alerts for queues that contain too many messages.
 	Backlogs []topology.Backlog
 	// Applications are the addresses of applications that export their own metrics.
 	Applications []string
 	// ServerName is a name or address that all of the stack's certificates are valid for. It is empty without
 	// TLS.
 	ServerName string
-	Nodes      []Target
-	Balancers  []Target
-	// Agents are the nodes' agents.
+	// Nodes and Balancers are the metrics endpoints of the RabbitMQ nodes and of the load balancers.
+	Nodes     []Target
+	Balancers []Target
+	// Agents are the metrics endpoints of Warren's helper processes in the nodes' containers.
 	Agents []Target
 	// Prometheuses and Alertmanagers are the stack's own monitoring servers.
 	Prometheuses, Alertmanagers []Target

@@ -68,6 +68,7 @@ func passwordHash(username string, s topology.Secrets) string {
 		blowfish.ExpandKey(key, cipher)
 		blowfish.ExpandKey(salt, cipher)
 	}
+	// bcrypt is defined as encrypting this fixed text 64 times.
 	hash := []byte("OrpheanBeholderScryDoubt")
 	for block := 0; block < len(hash); block += blowfish.BlockSize {
 		for range 64 {

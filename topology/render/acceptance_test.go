@@ -44,6 +44,7 @@ var imageOfSeries = map[topology.Series]string{
 }
 
 const (
+	// bootDeadline is the timeout for a node to start, or to respond to rabbitmqctl.
 	bootDeadline = 6 * time.Minute
 	// startupMessage is part of the startup banner, which is printed at every log level.
 	startupMessage = " completed with "
@@ -87,7 +88,8 @@ func TestNodesBootWithTheGoldenFiles(t *testing.T) {
 			node, err := docker.bootNode(t, image, cluster, readGoldenFiles(t, dir))
 			require.NoError(t, err)
 
-			// Create the administrator through the management API, as a join job does.
+			// Create the administrator through the management API, as a deployment does. The request logs in as the
+			// user of Warren's agent, which the boot definitions have created.
 			agentPassword := sampleSecrets.AgentPassword()
 			administrator, err := os.ReadFile(filepath.Join(dir, "administrator.json"))
 			require.NoError(t, err)
@@ -125,6 +127,7 @@ func TestNodesApplyTheRenderedLimits(t *testing.T) {
 			require.NoError(t, err)
 			const limits = `{vm_memory_monitor:get_vm_memory_high_watermark(), ` +
 				`vm_memory_monitor:get_memory_limit(), rabbit_disk_monitor:get_disk_free_limit()}.`
+			// Expect the watermark of 1.0, the default memory limit of 1 GiB, and the disk free limit of 1.5 GB.
 			assert.Equal(t, "{1.0,1073741824,1500000000}", node.eval(t, limits))
 			idle, err := strconv.Atoi(node.eval(t, `element(1, vm_memory_monitor:get_memory_use(bytes)).`))
 			require.NoError(t, err)
@@ -181,6 +184,7 @@ func wantEffectiveSettings(c *topology.Cluster) string {
 	if d := render.DetectionOf(c); d.UserTimeout > 0 {
 		ms := d.UserTimeout.Milliseconds()
 		ticktime = int(d.NetTickTime.Seconds())
+		// This is the socket option TCP_USER_TIMEOUT (protocol 6, option 18), as a little-endian 32-bit number.
 		options = fmt.Sprintf("{ok,[{raw,6,18,<<%d,%d,0,0>>}]}", ms&0xff, ms>>8)
 	}
 	connections := "{ok,infinity}"
@@ -361,6 +365,8 @@ func (n *bootedNode) eval(t *testing.T, expression string) (answer string) {
 // send sends a request to the node's management API as the agent's user, and returns the HTTP status.
 func (n *bootedNode) send(t *testing.T, method, path, password, body string) string {
 	t.Helper()
+	// The request is written with bash's /dev/tcp. The arguments are the port, method, path, credentials and
+	// body.
 	const request = `exec 3<>/dev/tcp/127.0.0.1/"$0"
 		printf '%s %s HTTP/1.0\r\nAuthorization: Basic %s\r\n' "$1" "$2" "$3" >&3
 		printf 'Content-Type: application/json\r\nContent-Length: %s\r\n\r\n%s' "${#4}" "$4" >&3

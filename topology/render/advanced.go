@@ -15,8 +15,10 @@ import (
 func AdvancedConfig(c *topology.Cluster, node topology.Node) string {
 	return render("advanced.config.tmpl", struct {
 		detection
+		// NodeName is the Erlang node name.
 		NodeName string
-		WALSize  int64
+		// WALSize is the size limit of the write-ahead log in bytes, or 0 for RabbitMQ's default.
+		WALSize int64
 		// Custom contains all of the operator's settings, by Erlang application. CustomOnly contains the subset
 		// for applications that Warren does not configure itself.
 		Custom, CustomOnly map[string]string
@@ -58,14 +60,17 @@ func ErlangArgs(c *topology.Cluster) string {
 	return strings.Join(append(args, InterNodeArgs(c)...), " ")
 }
 
-// ErlangModules renders [topology.ModulesVariable], which lists the Erlang modules that a node starts and
-// their arguments. It omits the modules that have failed the self-test.
+// ErlangModules renders [topology.ModulesVariable], which lists the Erlang modules of Warren that a node
+// starts, and their arguments. It omits the modules that have failed the self-test, which checks them
+// against the RabbitMQ version in the image.
 func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 	modules := map[string]any{erlang.QuietLogins: topology.AgentUsername}
 	if selfTest.Check(topology.FeaturePulse) == nil {
+		// This module sends health reports, called pulses, to the port of Warren's agent.
 		modules[erlang.NodePulse] = topology.AgentPort
 	}
 	if detectionOf(c).PromptElection && selfTest.Check(topology.FeaturePromptElection) == nil {
+		// This module starts Raft elections as soon as a leader's node is down.
 		modules[erlang.PromptElection] = nil
 	}
 	if selfTest.Check(topology.FeatureQuickShutdown) == nil {

@@ -12,6 +12,8 @@ import (
 
 const administratorTag = "administrator"
 
+// bootDefinitions is a definitions file in RabbitMQ's import format, limited to what Warren's own users
+// need.
 type bootDefinitions struct {
 	Users       []userDefinition       `json:"users"`
 	VHosts      []vhostDefinition      `json:"vhosts,omitempty"`

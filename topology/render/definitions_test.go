@@ -19,6 +19,7 @@ func hashMatches(t *testing.T, hash, password string) bool {
 	t.Helper()
 	decoded, err := base64.StdEncoding.DecodeString(hash)
 	require.NoError(t, err)
+	// A hash consists of a 4-byte salt and the SHA-256 digest of the salt and the password.
 	require.Len(t, decoded, 4+sha256.Size)
 	sum := sha256.Sum256(append(append([]byte{}, decoded[:4]...), password...))
 	return string(sum[:]) == string(decoded[4:])
@@ -30,6 +31,7 @@ func TestPasswordHash(t *testing.T) {
 	assert.False(t, hashMatches(t, hash, "Secret"))
 	assert.Equal(t, hash, render.PasswordHash("admin", "secret"),
 		"the hash must be stable, or every deployment would replace the nodes")
+	// The first five base64 characters of a hash encode only its salt.
 	assert.NotEqual(t, hash[:5], render.PasswordHash("operator", "secret")[:5],
 		"users with the same password must not share a salt")
 	assert.NotEqual(t, hash[:5], render.PasswordHash("admin", "secret2")[:5])
@@ -80,8 +82,9 @@ func TestDefinitionsContainOnlyManagedUsers(t *testing.T) {
 	assert.Equal(t, []render.VHostDefinition{{Name: "/"}}, boot.VHosts)
 }
 
-// The tag must change when the username or password changes, and only then, so that an unchanged
-// administrator is not imported again.
+// The password tag is a user tag that records which credentials Warren last assigned to the administrator.
+// It must change when the username or password changes, and only then, so that an unchanged administrator
+// is not imported again.
 func TestPasswordTagChangesWithTheCredentials(t *testing.T) {
 	secrets := sampleSecrets
 	before := secrets.PasswordTag("admin")

@@ -57,6 +57,7 @@ type detection struct {
 	ConnectTimeout time.Duration
 }
 
+// detections contains the values for each setting of warren:failureDetection.
 var detections = map[topology.FailureDetection]detection{
 	topology.DetectFast: {
 		// Two seconds allow ten retransmissions on a LAN, where the retransmission timer starts at 200 ms and a

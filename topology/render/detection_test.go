@@ -19,6 +19,7 @@ const longestPause = 2 * time.Second
 func TestPausesAreNotTreatedAsFailures(t *testing.T) {
 	for mode, d := range render.Detections {
 		if d.NetTickTime > 0 {
+			// Erlang considers a silent node to be down after three quarters of net_ticktime at the earliest.
 			assert.Greater(t, d.NetTickTime*3/4, longestPause+time.Second,
 				"%s: Erlang's lower bound must exceed the pause by a margin", mode)
 			assert.Zero(t, d.NetTickTime%time.Second, "%s: net_ticktime is in whole seconds", mode)
@@ -34,6 +35,8 @@ func TestFastDetectionIsFast(t *testing.T) {
 	d := render.Detections[topology.DetectFast]
 	assert.LessOrEqual(t, d.CheckInterval+time.Duration(d.Fall-1)*d.FastInterval, time.Second,
 		"a dead node must be detected within a second")
+	// On an idle connection, Erlang sends a tick every quarter of net_ticktime. The TCP timeout starts only
+	// then.
 	assert.LessOrEqual(t, d.UserTimeout+d.NetTickTime/4, 4*time.Second,
 		"an isolated node must be detected within four seconds, even if only ticks are sent")
 }
@@ -47,7 +50,9 @@ func TestRelaxedDetectionIsSlowerThroughout(t *testing.T) {
 	assert.Greater(t, relaxed.ConnectTimeout, fast.ConnectTimeout)
 }
 
-// With relaxed or stock detection, a node that returns within the random election wait keeps its leaders.
+// Fast detection starts Raft elections as soon as a leader's node is down (the module prompt_election). The
+// other modes keep Raft's random wait before an election, so that a node that returns quickly keeps its
+// leaders.
 func TestOnlyFastDetectionElectsPromptly(t *testing.T) {
 	for mode, d := range render.Detections {
 		assert.Equal(t, mode == topology.DetectFast, d.PromptElection, mode)
@@ -62,6 +67,7 @@ func TestNodesDoNotStartModulesThatFailedTheSelfTest(t *testing.T) {
 	cluster, err := stackconfig.New("test", topology.Config{})
 	require.NoError(t, err)
 	var selfTest topology.SelfTest
+	// The JSON maps each of Warren's Erlang modules that a node starts to the module's argument.
 	assert.JSONEq(t, `{"quiet_logins": "warren-agent", "node_pulse": 15700, "prompt_election": null,
 		"peer_addresses": ["rabbit1", "rabbit2", "rabbit3"], "quick_shutdown": null}`,
 		render.ErlangModules(cluster, selfTest))

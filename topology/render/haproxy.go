@@ -91,8 +91,11 @@ func (d haproxyData) TLSPort(n topology.Node) int {
 // relay is an additional listener of the load balancer. It forwards connections to the nodes that pass the
 // AMQP health check.
 type relay struct {
+	// Title is the comment above the listener in haproxy.cfg, Name is the name of its section, and Balance is
+	// its load balancing algorithm.
 	Title, Name, Balance string
-	Port                 int
+	// Port is the port that HAProxy listens on inside its container.
+	Port int
 	// NodePort returns the port at which the load balancer reaches a node.
 	NodePort func(topology.Node) int
 }

@@ -74,6 +74,7 @@ func TestHAProxyReachesOtherHostsOverTLS(t *testing.T) {
 	servers := regexp.MustCompile(`(?m)^    server \S+ 192\.0\.2\.2:(\d+)(.*)$`).FindAllStringSubmatch(conf, -1)
 	require.Len(t, servers, 5, "two servers each for AMQP and management, and one for the connection probe")
 	for _, server := range servers {
+		// 15772 and 5772 are the published TLS ports for management and AMQP.
 		if server[1] == "15772" {
 			assert.Contains(t, server[2], " verify required ca-file /var/lib/warren/ca.pem sni str(mq.example.com) ")
 		} else {

@@ -18,6 +18,7 @@ func (d rabbitmqConfData) TLSListeners() []tlsListener {
 
 // tlsListener describes a TLS listener in rabbitmq.conf.
 type tlsListener struct {
+	// Title describes the listener in a comment in rabbitmq.conf.
 	Title string
 	// PortKey is the rabbitmq.conf key of the listener's port, and Options is the prefix of the keys of its
 	// TLS options.
@@ -45,7 +46,8 @@ var (
 // connecting side also verifies the node's host name.
 func InterNodeOptions() string { return render("inter_node_tls.config.tmpl", nil) }
 
-// Reach renders the [topology.Reach] for the agents on a host as JSON.
+// Reach renders a [topology.Reach] as JSON. It describes how Warren's agents on the given host connect to
+// the nodes.
 func Reach(c *topology.Cluster, host string) string {
 	text, err := json.Marshal(c.ReachFrom(host))
 	if err != nil {

@@ -31,6 +31,8 @@ func checkAdvancedConfig(c checker, config map[string]string) {
 				"use the name of an Erlang application, such as rabbit or rabbitmq_auth_backend_ldap")
 			continue
 		}
+		// Remove the comments, and replace each string and quoted atom with "x", so that their contents are not
+		// mistaken for brackets or keys.
 		stripped := strings.TrimSpace(literalOrCommentPattern.ReplaceAllStringFunc(terms, func(text string) string {
 			switch {
 			case strings.HasPrefix(text, "%"):

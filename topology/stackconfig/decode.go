@@ -33,7 +33,8 @@ func Decode(raw map[string]string) (topology.Config, topology.Problems) {
 			problems.Add(name, "is written as "+strconv.Quote(key), "begin the key with "+strconv.Quote(Namespace))
 		case !known:
 			c.reportUnknownKey(key, fields)
-		case !field.IsValid(): // The setting is a secret.
+		// Secret settings have no field in a Config, so there is nothing to set.
+		case !field.IsValid():
 		case field.Kind() == reflect.String: // Pulumi stores strings without JSON quotes.
 			field.SetString(raw[key])
 		default:

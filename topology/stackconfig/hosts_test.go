@@ -82,6 +82,7 @@ func TestInvalidHostsAreReported(t *testing.T) {
 		return fmt.Sprintf(`[{"name":"a","host":%q},{"name":"b","host":%q},{"name":"c"}]`, first, second)
 	}
 	for name, test := range map[string]struct {
+		// raw must cause exactly one problem, which is about the setting key and contains the text want.
 		raw  rawSettings
 		key  string
 		want string
@@ -155,6 +156,7 @@ func TestInvalidHostsAreReported(t *testing.T) {
 		"duplicate load balancer port": {rawSettings{"hosts": threeHosts, "ports": `{"stats":5671}`}, "ports",
 			"assigns port 5671 to AMQP of the load balancer and to statistics of the load balancer"},
 		"TLS port collides with an inter-host port": {rawSettings{"hosts": threeHosts, "tls": "required",
+			// The offset moves the AMQP port 5672 to 15691, which serves the nodes' metrics over TLS.
 			"ports": `{"tlsOffset":10019}`}, "ports", "assigns AMQP over TLS of the nodes port 15691"},
 		"an IPv6 address": {rawSettings{"hosts": hostsWith(func(h *topology.Host) { h.Address = "2001:db8::2" })},
 			"hosts[1].address", "use an IPv4 address"},

@@ -169,7 +169,8 @@ func TestLoadBalancerLimitCoversAllNodes(t *testing.T) {
 func TestManagementAndStatisticsHaveReservedConnections(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c, err := Parse("dev", map[string]string{
-			"nodes":         strconv.Itoa(rapid.IntRange(minNodes, maxNodes).Draw(t, "nodes")),
+			"nodes": strconv.Itoa(rapid.IntRange(minNodes, maxNodes).Draw(t, "nodes")),
+			// 520,192 is the highest accepted limit. It needs exactly the kernel's maximum of 2^20 open files.
 			"connectionMax": strconv.Itoa(rapid.IntRange(minConnectionMax, 520_192).Draw(t, "connectionMax")),
 		})
 		require.NoError(t, err)
@@ -184,8 +185,10 @@ func TestManagementAndStatisticsHaveReservedConnections(t *testing.T) {
 		require.GreaterOrEqual(t, management, 100)
 		require.GreaterOrEqual(t, statistics, 10)
 		all := numberIn(t, conf, "listen amqp", "maxconn") + management + statistics
+		// HAProxy needs two descriptors for each connection, and some for itself.
 		require.GreaterOrEqual(t, descriptors, 2*all+100)
-		memory := int64(32<<20 + all*(9<<10)) // An idle connection was measured at 9 KiB.
+		// Allow 32 MiB for HAProxy itself, and the 9 KiB that was measured for each idle connection.
+		memory := int64(32<<20 + all*(9<<10))
 		require.GreaterOrEqual(t, c.LoadBalancerMemory(), memory)
 	})
 }

@@ -19,8 +19,9 @@ const (
 	// maxNodes limits the cluster size. Additional nodes slow a cluster down, because every node connects to
 	// every other node and stores all metadata.
 	maxNodes = 15
-	// minDiscNodes is the minimum number of disc nodes among the seeds. A single disc node would be a single
-	// point of failure, because RAM nodes load all their metadata from the disc nodes.
+	// minDiscNodes is the minimum number of disc nodes among the seeds, which are the first three nodes. A
+	// single disc node would be a single point of failure, because RAM nodes load all their metadata from the
+	// disc nodes.
 	minDiscNodes = 2
 	// maxHostName is the maximum length of a label in a host name (RFC 1035).
 	maxHostName = 63

@@ -10,7 +10,8 @@ import (
 // monitorCount is the number of hosts that run Prometheus and Alertmanager in a multi-host stack.
 const monitorCount = 2
 
-// assignHosts assigns the nodes, load balancers and monitors to hosts.
+// assignHosts assigns the nodes, the load balancers and the monitors (each a Prometheus with an
+// Alertmanager) to hosts.
 func assignHosts(c *topology.Cluster) {
 	if !c.HasHosts() {
 		c.LoadBalancerHosts = []string{""}

@@ -22,8 +22,10 @@ func hostsInZones(zones ...string) []topology.Host {
 func TestSpread(t *testing.T) {
 	for name, c := range map[string]struct {
 		hosts []topology.Host
-		pins  []string
-		want  []string
+		// pins has one entry for each member to place: the host that the member must use, or "" for any host.
+		pins []string
+		// want is the expected host of each member, or "" if the member cannot be placed.
+		want []string
 	}{
 		"one zone, in order": {hostsInZones("", "", ""), []string{"", "", ""}, []string{"h1", "h2", "h3"}},
 		"zones first, then hosts": {hostsInZones("a", "a", "b", "c"), []string{"", "", ""},
@@ -43,6 +45,7 @@ func TestSpread(t *testing.T) {
 	}
 }
 
+// A zone is critical if the members in the other zones do not form a majority.
 func TestCriticalZones(t *testing.T) {
 	threeZones := hostsInZones("a", "b", "c")
 	assert.Empty(t, criticalZonesAmong(threeZones, []string{"h1", "h2", "h3"}))

@@ -10,7 +10,8 @@ type reservation struct {
 	// keys lists the rabbitmq.conf keys, each of which also covers the keys below it. terms lists the
 	// corresponding advanced.config settings, as application.key.
 	keys, terms []string
-	// effect describes what changing the setting would do. remedy suggests an alternative, if there is one.
+	// effect describes what changing the setting would do, and follows "which" in the error message. remedy
+	// suggests an alternative, if there is one.
 	effect, remedy string
 }
 
@@ -19,7 +20,7 @@ type reservation struct {
 // A key that Warren renders into rabbitmq.conf is protected even without an entry here, unless it is in
 // OverridableKeys. An entry is useful if it gives a better explanation, or if the key is not rendered for
 // every cluster. A setting that fails even on a single node, such as one that locks out Warren's agent,
-// needs no entry either, because the trial node detects the failure.
+// needs no entry either, because Warren first boots new settings on a separate trial node.
 var reservations = []reservation{
 	{
 		keys:   []string{"cluster_formation"},

@@ -170,6 +170,7 @@ var invalidConfigs = map[string]struct {
 		"use a host and port"},
 	"target with a path": {rawSettings{"monitoring": `{"targets":["orders/metrics:9100"]}`}, "monitoring.targets[0]",
 		"use a host and port"},
+	// With the ten bytes that anchor it, the pattern is one byte longer than RabbitMQ's limit of 2,000.
 	"too many queues": {rawSettings{"monitoring": `{"queues":["` + strings.Repeat("q", 1_991) + `"]}`},
 		"monitoring.queues", "use fewer"},
 	"remote as a name": {rawSettings{"monitoring": `{"remote":"prometheus"}`}, "monitoring.remote", "use the URL"},
@@ -366,6 +367,7 @@ func TestAllProblemsOfOneSettingAreReported(t *testing.T) {
 	})
 	var problems topology.Problems
 	require.ErrorAs(t, err, &problems)
+	// There are four problems with the nodes, three with rabbitmqConf and two with the plugins.
 	assert.Len(t, problems, 4+3+2, "%v", err)
 }
 

@@ -39,6 +39,7 @@ func SettingsSchema() *topology.Schema {
 		case nested:
 			schema = all.Properties[outer]
 			if schema.AnyOf != nil {
+				// The outer setting is either a boolean or an object. Nested settings belong to the object.
 				schema = schema.AnyOf[1]
 			}
 			schema = schema.Properties[inner]

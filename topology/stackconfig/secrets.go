@@ -47,10 +47,10 @@ func ValidateSecrets(s topology.Secrets) error {
 	return problems.Err()
 }
 
-// ReceiversKey is the setting that configures the receivers of alerts. Its value is a secret.
+// ReceiversSetting is the setting that configures the receivers of alerts. Its value is a secret.
 const ReceiversKey = "alertReceivers"
 
-// receiversExample is the remedy for an unusable value of ReceiversKey.
+// receiversExample is the remedy for an unusable value of ReceiversSetting.
 const receiversExample = "define receivers and a route in Alertmanager's format, such as " +
 	`{receivers: [{name: ops, webhook_configs: [{url: "https://example.com/alerts"}]}], route: {receiver: ops}}`
 

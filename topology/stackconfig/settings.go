@@ -220,11 +220,13 @@ type section struct {
 
 // setting is one key of a stack's configuration.
 type setting struct {
+	// key is the setting's name without the namespace, such as "ports.amqp".
 	key string
 	// field is the Config field that stores the setting's value, and defaultValue is its default. For a
 	// secret, both are the zero reflect.Value.
 	field, defaultValue reflect.Value
-	check               func(checker)
+	// check applies the setting's validation rules. It is nil for a secret.
+	check func(checker)
 	// description and defaultText are Markdown. defaultText describes a default that is not a fixed value.
 	description, defaultText string
 }
@@ -253,7 +255,7 @@ func secret(key, defaultText, description string) setting {
 }
 
 // withDefaultText returns the setting with a description of its default for the documentation. It is used
-// for defaults that depend on other settings, whose values the function derive fills in.
+// for defaults that depend on other settings. The function [derive] computes such defaults.
 func (s setting) withDefaultText(text string) setting {
 	s.defaultText = text
 	return s

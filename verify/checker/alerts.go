@@ -54,8 +54,8 @@ const (
 	// Soon is for rules that wait for 15 s. These were measured to fire after 13 to 27 s, which includes the
 	// time that the cluster takes to detect the failure.
 	Soon = 60 * time.Second
-	// AfterTwoPolls is for the rule that waits for two polls of the queues. That rule was measured to fire
-	// after 48 s.
+	// AfterTwoPolls is for the rule that waits until the agents have polled the state of the queues twice.
+	// That rule was measured to fire after 48 s.
 	AfterTwoPolls = 90 * time.Second
 	// AfterRestart is for rules that allow two minutes for a node to restart. These were measured to fire
 	// after 125 to 133 s.

@@ -38,6 +38,8 @@ func violationKinds(violations []Violation) []Kind {
 }
 
 func TestCheckAlerts(t *testing.T) {
+	// The fault "broken" requires NoMajority within 30 s of taking effect, that is, by 40 s. It also allows
+	// NodeDown. The fault "harmless" has no entry, so it expects no alerts.
 	expected := map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec, "NodeDown")}
 	for name, tc := range map[string]struct {
 		fault string
@@ -96,6 +98,7 @@ func TestAlternativeAlertSatisfiesRequirement(t *testing.T) {
 	assert.True(t, expected["broken"].SatisfiedBy(fired[:1]))
 	outcomes, violations := CheckAlerts(historyWithAlertFault("broken"), fired, expected)
 	assert.Empty(t, violations)
+	// The fields are the fault, the alert, the time until it fired, whether it fired, and its deadline.
 	assert.Equal(t, []AlertOutcome{
 		{"broken", "ServerDown", 30 * sec, true, 60 * sec}, {"broken", "NodeDown", 80 * sec, true, 0},
 	}, outcomes)
@@ -108,6 +111,8 @@ func TestAlternativeAlertSatisfiesRequirement(t *testing.T) {
 func TestSlowMachinesGetMoreTime(t *testing.T) {
 	expected := map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec)}
 	h := historyWithAlertFault("broken")
+	// check evaluates the alerts on a machine on which a node takes the given time to restart. Deadlines are
+	// written for 15 s, and are doubled at 30 s.
 	check := func(restart time.Duration, fired ...FiredAlert) []Kind {
 		h.Speed.Restart = restart
 		_, violations := CheckAlerts(h, fired, expected)
@@ -144,6 +149,7 @@ func TestAlertOutcomesAreTimedFromTheInjection(t *testing.T) {
 	outcomes, _ := CheckAlerts(historyWithAlertFault("broken"),
 		[]FiredAlert{fires("NodeDown", 90*sec, 95*sec), fires("NoMajority", 35*sec, 100*sec)},
 		map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec, "NodeDown")})
+	// The fields are the fault, the alert, the time until it fired, whether it fired, and its deadline.
 	assert.Equal(t, []AlertOutcome{
 		{"broken", "NoMajority", 25 * sec, true, 30 * sec}, {"broken", "NodeDown", 80 * sec, true, 0},
 	}, outcomes)

@@ -61,8 +61,8 @@ func unexplainedLosses(h history.History, g Guarantee, lossyFaults []lossyFault)
 //
 // Any message that was published before the fault was healed may still have been in the queue. That is true
 // even if later messages were delivered, because the message may have been sent on a broken connection and
-// never acknowledged. A fault that spares the main queue's node can explain only losses on the
-// history.Stored path, whose queue may be on another node.
+// never acknowledged. A fault that spares the main queue's node can explain only the loss of history.Stored
+// messages. These wait in a separate queue until the end of the run, and that queue may be on another node.
 func (f lossyFault) explainsUnreplicatedLoss(p history.Publish) bool {
 	return p.At <= f.healedAt() && (f.spares != QueueNode || p.Path == history.Stored)
 }

@@ -62,9 +62,10 @@ func gaps(moments []time.Duration, traffic history.Span) []history.Span {
 	return append(spans, history.Span{From: last, To: traffic.To})
 }
 
-// serviceGaps contains the gaps between confirms and between deliveries, by path. The key "" stands for all
-// paths together. Confirms on the history.Stored path are excluded, because they could hide an outage: that
-// path uses a separate queue, whose leader may be on a node that the fault does not affect.
+// serviceGaps contains the gaps between confirms and between deliveries, by path. A path is a way for
+// clients to connect, such as through the load balancer. The key "" stands for all paths together. Confirms
+// on the history.Stored path are excluded, because they could hide an outage: that path uses a separate
+// queue, whose leader may be on a node that the fault does not affect.
 type serviceGaps struct {
 	confirms, deliveries map[string][]history.Span
 }

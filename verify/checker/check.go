@@ -72,8 +72,9 @@ func checkEvidence(h history.History, result Result) []Violation {
 	return violations
 }
 
-// pathsWithoutConfirms returns the paths on which no message was confirmed, in the order in which the
-// history lists them. The history.Stored path is included if any message was published on it.
+// pathsWithoutConfirms returns the paths (the ways in which clients connect) on which no message was
+// confirmed, in the order in which the history lists them. The history.Stored path is included if any
+// message was published on it.
 func pathsWithoutConfirms(h history.History) []string {
 	confirmed := map[string]bool{}
 	paths := slices.Clone(h.Paths)

@@ -13,9 +13,10 @@ import (
 
 const ms = time.Millisecond
 
-// healthyHistory returns a history without any violations. It has two paths, each with one producer and one
-// consumer. Each producer publishes a message every 100 ms for ten seconds, which is confirmed after 5 ms
-// and delivered after 8 ms. Each test breaks this history in one way.
+// healthyHistory returns a history without any violations. It has two paths (ways for clients to connect),
+// each with one producer and one consumer. Each producer publishes a message every 100 ms for ten seconds,
+// which is confirmed after 5 ms and delivered after 8 ms. The 200 messages alternate between the paths, and
+// Deliveries[i] is the delivery of Publishes[i]. Each test breaks this history in one way.
 func healthyHistory() history.History {
 	h := history.History{
 		Scenario: "test",
@@ -205,7 +206,8 @@ func TestRunWithoutConfirmsIsInconclusive(t *testing.T) {
 }
 
 // A path on which nothing was confirmed cannot reveal a lost message. That includes the history.Stored
-// path, although History.Paths does not list it.
+// path, whose messages wait in a separate queue until the end of the run, although History.Paths does not
+// list it.
 func TestPathWithoutConfirmsIsInconclusive(t *testing.T) {
 	silent := withOutage(healthyHistory(), history.LoadBalancer, history.Span{To: time.Hour})
 	require.NotEmpty(t, pathsWithoutConfirms(silent))
@@ -225,6 +227,7 @@ func TestPathWithoutConfirmsIsInconclusive(t *testing.T) {
 
 func TestUndrainedRunIsInconclusive(t *testing.T) {
 	h := healthyHistory()
+	// The run ended before the consumers had emptied the queue.
 	h.Drained = false
 	h.Deliveries = h.Deliveries[:100]
 	result := Check(h, nil)

@@ -58,10 +58,10 @@ func wasDisrupted(h history.History, consumer string, within history.Span) bool 
 // hasPriority reports whether a message was published with a priority.
 func hasPriority(p history.Publish) bool { return p.Priority > 0 }
 
-// checkPrioritiesFirst checks the order of the stored messages, which accumulate in a queue and are then
-// consumed all at once. As long as high-priority messages remain in the queue, at least half of the
-// messages delivered so far must be high-priority messages. A queue that ignores priorities fails this
-// check, because most messages are sent without a priority.
+// checkPrioritiesFirst checks the order of the stored messages, which accumulate in a separate queue and
+// are consumed all at once at the end of the run. As long as high-priority messages remain in the queue, at
+// least half of the messages delivered so far must be high-priority messages. A queue that ignores
+// priorities fails this check, because most messages are sent without a priority.
 func checkPrioritiesFirst(h history.History) []Violation {
 	stored := map[string]history.Publish{}
 	priorityRemaining := 0 // messages with a priority that have not been delivered yet

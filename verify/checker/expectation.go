@@ -32,9 +32,10 @@ type Expectation struct {
 	// Grace is how long after the fault took effect confirms may still arrive despite NoConfirms. Zero means
 	// defaultGrace.
 	Grace time.Duration `json:"grace,omitempty"`
-	// MaxOutage limits the longest time without a confirm, by path, while the fault is being injected, in
-	// effect, or being healed. Deliveries may pause for twice as long. The key "" stands for all paths
-	// together. A path that is not listed has no limit.
+	// MaxOutage limits the longest time without a confirm while the fault is being injected, in effect, or
+	// being healed. Deliveries may pause for twice as long. The key is a path, which is a way for clients to
+	// connect, such as history.LoadBalancer. The key "" stands for all paths together. A path that is not
+	// listed has no limit.
 	MaxOutage map[string]time.Duration `json:"maxOutage,omitempty"`
 	// SlowOnset is true if the cluster is degraded for an unknown time before the fault takes effect.
 	// MaxOutage then applies only from the moment that it takes effect.

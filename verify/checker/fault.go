@@ -48,8 +48,9 @@ func longestWithin(gaps []history.Span, span history.Span) time.Duration {
 	return longest
 }
 
-// checkFault checks the result of one fault against its expectation. With a single active consumer, the
-// delivery limit applies only to all paths together, because an individual path may get no deliveries.
+// checkFault checks the result of one fault against its expectation, for each path (each way in which
+// clients connect). With a single active consumer, the delivery limit applies only to all paths together,
+// because an individual path may get no deliveries.
 func checkFault(h history.History, f FaultResult, e Expectation, g Guarantee) []Violation {
 	var violations []Violation
 	if f.Healed == 0 {

@@ -21,8 +21,8 @@ type Guarantee struct {
 	// Unsynced is true if messages are confirmed before they are synced to disk. Messages may then be lost if
 	// a majority of the nodes lose their unsynced data.
 	Unsynced bool
-	// FanOut is true if the consumer on each path receives every message, rather than sharing the messages
-	// with the other consumers. After losing its connection, a consumer resumes at its offset.
+	// FanOut is true if every consumer receives every message, rather than sharing the messages with the other
+	// consumers. After losing its connection, a consumer resumes at its offset.
 	FanOut bool
 	// Ordered is true if the messages of each producer must arrive in the order in which they were sent,
 	// except for messages that the broker marks as redelivered. Producers then wait for each confirm before
@@ -209,9 +209,10 @@ func finishedMessages(h history.History) map[string]bool {
 	return ids
 }
 
-// checkFanOut finds the consumers that missed a confirmed message that another consumer received. If there
-// are lossy faults, a missed message counts only if the consumer had already received a later message from
-// the same producer before the first lossy fault started.
+// checkFanOut finds the consumers that missed a confirmed message that another consumer received. There is
+// one consumer on each path (each way in which clients connect). If there are lossy faults, during which
+// the workload may lose messages, a missed message counts only if the consumer had already received a later
+// message from the same producer before the first lossy fault started.
 func checkFanOut(h history.History, lossyFaults []lossyFault) []Violation {
 	firstLossyFault := time.Duration(math.MaxInt64)
 	for _, f := range lossyFaults {

@@ -42,6 +42,8 @@ func workloadHistory(workload string) history.History {
 			h.Deliveries = append(h.Deliveries, d)
 		}
 	case "declarations":
+		// Calls 0 to 4 are on an exchange, 5 to 7 on a queue, and 8 to 10 on a policy. Tests refer to them by
+		// index. For a queue or a policy, the "type" is its maximum length.
 		h.Declarations = []history.Declaration{
 			declaration("a", history.Declare, "direct", 1, history.Done),
 			declaration("b", history.Inspect, "", 4, history.Done),
@@ -75,8 +77,9 @@ func onResource(resource history.Resource, d history.Declaration) history.Declar
 	return d
 }
 
-// addBacklog adds 40 stored messages that are consumed all at once. One in four has a priority. If
-// prioritized is true, the messages with a priority are delivered first.
+// addBacklog adds 40 stored messages, which wait in a separate queue and are consumed all at once after the
+// traffic has ended. One in four has a priority. If prioritized is true, the messages with a priority are
+// delivered first.
 func addBacklog(h history.History, prioritized bool) history.History {
 	var front, back []history.Delivery
 	for i := range 40 {
@@ -110,6 +113,7 @@ func TestEachWorkloadCanFail(t *testing.T) {
 		}
 		h.Deliveries = kept
 	}
+	// A mutation breaks a valid history, so that the checker must report one violation of the given kind.
 	type mutation struct {
 		name  string
 		apply func(*history.History)
@@ -278,6 +282,8 @@ func TestPowerLossDoesNotExplainEarlierLoss(t *testing.T) {
 // balancer or another node. The queue of stored messages may be on that other node, so it must keep its
 // messages only if all nodes are spared.
 func TestClassicQueueKeepsMessagesWhileItsNodeIsSpared(t *testing.T) {
+	// flowing is the expected result of losing a message from the main queue, and stored that of losing a
+	// stored message.
 	for spared, want := range map[Spared]struct{ flowing, stored []Kind }{
 		"":        {nil, nil},
 		QueueNode: {[]Kind{Lost}, nil},
@@ -401,7 +407,9 @@ func TestDeletedExchangeMayStayVisibleBriefly(t *testing.T) {
 // RabbitMQ silently ignores the declaration of an exchange that is being deleted.
 func TestDeclarationMayBeIgnoredWhileExchangeIsDeleted(t *testing.T) {
 	for name, c := range map[string]struct {
-		resource    history.Resource
+		resource history.Resource
+		// deletionEnd is the second at which the deletion finishes. It starts at 1 s, and the declaration that
+		// may be ignored starts at 5 s.
 		deletionEnd time.Duration
 		want        []Kind
 	}{

@@ -39,9 +39,11 @@ func TestOutageLimitAppliesToEachQueue(t *testing.T) {
 		"kill": {MaxOutage: map[string]time.Duration{history.LoadBalancer: 10 * time.Second}},
 	}
 	for name, test := range map[string]struct {
+		// confirms reports whether a queue confirms the message that is sent at the given second.
 		confirms func(queue, second int) bool
-		pause    time.Duration
-		want     []Kind
+		// pause is the expected longest pause of any queue. The limit is 10 s plus PlainConfirmTimeout.
+		pause time.Duration
+		want  []Kind
 	}{
 		"all queues pause briefly": {func(_, s int) bool { return s < 16 || s >= 19 }, 3005 * ms, nil},
 		"one queue pauses for too long": {func(q, s int) bool { return q > 0 || s < 16 || s >= 40 }, 24005 * ms,

@@ -87,6 +87,8 @@ type Result struct {
 	Scenario string `json:"scenario"`
 	Workload string `json:"workload,omitempty"`
 
+	// Attempted counts all publishes. The next five fields divide them by history.Outcome, and Acknowledged
+	// counts the confirmed ones.
 	Attempted    int `json:"attempted"`
 	Acknowledged int `json:"acknowledged"`
 	Nacked       int `json:"nacked"`
@@ -98,7 +100,8 @@ type Result struct {
 	Deliveries int `json:"deliveries"`
 
 	// Lost messages are a violation unless the workload's Guarantee allows them.
-	Lost       Messages `json:"lost"`
+	Lost Messages `json:"lost"`
+	// The package documentation defines unexpected, duplicated and recovered messages.
 	Unexpected Messages `json:"unexpected"`
 	Duplicated Messages `json:"duplicated"`
 	Recovered  Messages `json:"recovered"`
@@ -106,7 +109,8 @@ type Result struct {
 	// as redelivered by the broker.
 	Reordered Messages `json:"reordered"`
 
-	// Overall describes all paths together. The cluster counts as available whenever any path is.
+	// Overall describes all paths together. A path is a way for clients to connect, such as through the load
+	// balancer. The cluster counts as available whenever any path is.
 	Overall PathResult `json:"overall"`
 	// Paths contains the result of each path, in the order in which the history lists them.
 	Paths  []PathResult  `json:"paths"`
@@ -121,11 +125,13 @@ func (r Result) Passed() bool { return len(r.Violations) == 0 }
 // PathResult describes the availability and latency of one path.
 type PathResult struct {
 	// Path is the name of the path in the history. It is empty for all paths together.
-	Path         string       `json:"path"`
-	Attempted    int          `json:"attempted"`
-	Acknowledged int          `json:"acknowledged"`
-	Confirms     Availability `json:"confirms"`
-	Deliveries   Availability `json:"deliveries"`
+	Path string `json:"path"`
+	// Attempted and Acknowledged count the messages that were published and confirmed on the path.
+	Attempted    int `json:"attempted"`
+	Acknowledged int `json:"acknowledged"`
+	// Confirms and Deliveries summarize the pauses between confirms and between deliveries.
+	Confirms   Availability `json:"confirms"`
+	Deliveries Availability `json:"deliveries"`
 	// ConfirmLatency is the time from publishing a message until it is confirmed.
 	ConfirmLatency Latency `json:"confirmLatency"`
 }

@@ -10,6 +10,8 @@ import (
 )
 
 func TestLimitsScaleWithMachineSpeed(t *testing.T) {
+	// The limit is written for a machine on which a node restarts in 15 s. It grows in proportion to the
+	// restart time, and by four times the amount by which Gap exceeds 100 ms.
 	const baseLimit = 5 * time.Second
 	for name, test := range map[string]struct {
 		speed history.Speed
@@ -48,6 +50,7 @@ func TestOutageCanBeTooLongOnAnyMachine(t *testing.T) {
 // Even a client that never fails over resumes once the fault is healed. To expose such a client, the fault
 // must last longer than the outage limit, which is extended on a slow machine.
 func TestFaultsStayLongerOnSlowMachines(t *testing.T) {
+	// This machine is three times slower than the reference machine, on which a restart takes 15 s.
 	slow := history.Speed{Restart: 45 * time.Second}
 	e := Expectation{MaxOutage: map[string]time.Duration{"": 5 * time.Second}}
 	assert.Equal(t, 6*time.Second, e.ScaleHold(6*time.Second, history.Speed{}))
@@ -56,6 +59,7 @@ func TestFaultsStayLongerOnSlowMachines(t *testing.T) {
 	assert.Equal(t, 6*time.Second, Expectation{}.ScaleHold(6*time.Second, slow),
 		"the expectation has no time limits")
 	assert.Equal(t, 10*time.Minute, e.ScaleHold(10*time.Minute, slow), "the fault already outlasts the limit")
+	// Only the first 30 s of a hold time are scaled, so the result is three times 30 s.
 	assert.Equal(t, 90*time.Second, e.ScaleHold(time.Minute, slow))
 
 	noConfirms := Expectation{NoConfirms: true}
@@ -79,5 +83,6 @@ func TestTypicalGap(t *testing.T) {
 // A busy machine gets extra time, but an idle machine does not.
 func TestSlack(t *testing.T) {
 	assert.Zero(t, Slack(50*ms))
+	// The slack is four times the amount by which the typical gap exceeds 100 ms.
 	assert.Equal(t, 1600*ms, Slack(500*ms))
 }

@@ -24,6 +24,7 @@ func TestReloadIsDetectedByNewHAProxyProcess(t *testing.T) {
 		Handlers: map[string]http.HandlerFunc{
 			"GET /containers/{name}/top": func(w http.ResponseWriter, r *http.Request) {
 				assert.Equal(t, "-eo pid,comm", r.URL.Query().Get("ps_args"))
+				// The PID of the HAProxy worker changes with each reload. The PID of sleep changes with each listing.
 				fmt.Fprintf(w, `{"Titles": ["PID", "COMMAND"], "Processes": [["1", "sh"], ["7", "haproxy"], `+
 					`["%d", "haproxy"], ["%d", "sleep"]]}`, 1000+workers.Load(), 2000+listCalls.Add(1))
 			},

@@ -23,6 +23,7 @@ import (
 
 // These files and settings exist in a node's container while the node has a fake clock.
 const (
+	// clockLibrary is the path of libfaketime.
 	clockLibrary = "/usr/local/lib/warren-clock.so"
 	// clockSetting is the file that contains the offset and speed of the clock. libfaketime reads it every
 	// second.

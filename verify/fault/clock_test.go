@@ -31,6 +31,7 @@ func TestNodeWithFakeClockIsRestarted(t *testing.T) {
 	var commands []string
 	engine := enginetest.Fake{
 		Handlers: map[string]http.HandlerFunc{
+			// Cancel once the container is started, because the fake node will never serve clients.
 			"POST /containers/{name}/start": func(http.ResponseWriter, *http.Request) { cancel() },
 		},
 		Run: func(command []string) (string, int) {

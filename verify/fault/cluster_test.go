@@ -67,6 +67,7 @@ func awaitProblem(ctx context.Context, c *cluster.Cluster) error {
 
 func TestFaultWithoutEffectIsAnError(t *testing.T) {
 	c := livetest.Open(t)
+	// Both helpers, from export_test.go, inject a fault that deliberately has no effect.
 	_, err := fault.CutNothing(t.Context(), c)
 	assert.ErrorContains(t, err, "rabbit1 still reaches")
 	_, err = fault.RaiseNoAlarm(t.Context(), c)

@@ -10,8 +10,9 @@ import (
 	"warren/topology"
 )
 
-// The marker file of the cookie fault doubles as the backup of the original cookie. Cookies are passed only
-// in files, so they never leave the node or appear in its process list.
+// A fault creates a marker file in each node that it changes, so that a later run can find and undo the
+// change. The marker file of the cookie fault doubles as the backup of the original Erlang cookie. Cookies
+// are passed only in files, so they never leave the node or appear in its process list.
 const (
 	cookieMarker    = "cookie"
 	cookieFile      = topology.DataCookiePath

@@ -34,9 +34,10 @@ type Fault struct {
 	// StaysHealthy is true if the cluster may be reported as healthy during the fault, either because it is
 	// only degraded or because the fault is over when Inject returns.
 	StaysHealthy bool
-	// Overlap allows a plan to inject the fault at the same time as other faults. The zero value forbids that.
+	// Overlap allows the fault to be scheduled at the same time as other faults, in a randomly generated plan.
+	// The zero value forbids that.
 	Overlap Overlap
-	// FaultyDisks is true if the nodes must be on faulty disks. See UseFaultyDisks.
+	// FaultyDisks is true if the nodes' volumes must be on simulated disks that can fail. See UseFaultyDisks.
 	FaultyDisks bool
 	// Requires returns an error if the fault cannot be injected into a cluster. A nil Requires accepts any
 	// cluster.

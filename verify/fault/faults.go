@@ -10,9 +10,10 @@ import (
 
 // This file defines all faults, each as a single value.
 
-// expectWithin limits the pause in confirms. At least one path must confirm again within anyPathLimit. The
-// two paths that can fail over, history.LoadBalancer and history.AnyNode, must each confirm again within
-// failoverLimit.
+// expectWithin limits the pause in publisher confirms. A path is a way for clients to connect: through the
+// load balancer, to any node, or to one particular node. At least one path must confirm again within
+// anyPathLimit. The two paths that can fail over, history.LoadBalancer and history.AnyNode, must each
+// confirm again within failoverLimit.
 //
 // The limits assume that nodes detect each other's failure quickly, as they do by default, and include a
 // margin. They are extended on a slow machine. See checker.ScaleLimit.
@@ -42,7 +43,8 @@ func expectOnHosts(withFailover, virtualAddress time.Duration) checker.Expectati
 	}}
 }
 
-// These alert expectations are shared by several faults.
+// These alert expectations are shared by several faults. MustFire takes the required alert, its deadline,
+// and then any other alerts that may also fire.
 var (
 	nodeDown    = checker.MustFire("NodeDown", checker.AfterRestart)
 	partitioned = checker.MustFire("NodesSeparated", checker.Soon, "ServerDown")

@@ -165,7 +165,7 @@ type filter struct {
 	Rule  filterRule
 }
 
-// Apply installs the filter using the node's sidecar.
+// Apply installs the filter using the node's sidecar, a helper container in the node's network namespace.
 func (f filter) Apply(ctx context.Context, s *sidecar) error {
 	ipv4, ipv6 := rulesFor(f.Rule, f.Peers)
 	if ipv4 == "" && ipv6 == "" {

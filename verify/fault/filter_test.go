@@ -72,6 +72,8 @@ func TestScriptsPassShellcheck(t *testing.T) {
 // address fails locally, which does not.
 func TestProbeDistinguishesRefusalFromLocalFailure(t *testing.T) {
 	for address, want := range map[string]string{"127.0.0.1": `^\d+\n$`, "255.255.255.255": "^silent\n$"} {
+		// The script's arguments are the address, port 1 and a timeout of one second. It prints the response time
+		// in microseconds, or "silent".
 		output, err := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", probeScript, "warren",
 			address, "1", "1").Output()
 		require.NoError(t, err)

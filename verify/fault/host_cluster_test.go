@@ -35,6 +35,7 @@ func bareHosts(t *testing.T) (*hosts.Lab, *cluster.Cluster) {
 	var hosts []topology.Host
 	for i, h := range l.Hosts {
 		hosts = append(hosts, topology.Host{
+			// The first two hosts are in zone "a", and the third is in zone "b".
 			Name: h.Name, Engine: h.Engine, Address: h.Address.String(), Zone: string(rune('a' + i/2)),
 		})
 	}

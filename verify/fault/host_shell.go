@@ -139,7 +139,8 @@ for table in raw mangle; do
 	done || true
 done` + hostFindScript
 
-// hostCutScript drops all packets to and from the given addresses.
+// hostCutScript drops all packets to and from some addresses. Its arguments are the iptables comment for
+// the rules, followed by the addresses.
 const hostCutScript = `
 mark=$1; shift
 for address; do
@@ -147,8 +148,9 @@ for address; do
 	iptables -w -t mangle -I POSTROUTING -d "$address" -m comment --comment "$mark" -j DROP
 done`
 
-// hostDelayScript delays all packets to the given addresses. If netfault is not running, packets pass
-// without delay.
+// hostDelayScript delays all packets to some addresses by passing them to the netfault command. Its
+// arguments are the iptables comment for the rules, the netfilter queue number, the delay and the
+// addresses. If netfault is not running, packets pass without delay.
 const hostDelayScript = `
 mark=$1 queue=$2 delay=$3; shift 3
 for address; do

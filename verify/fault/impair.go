@@ -22,8 +22,8 @@ type impairment struct {
 	probe    probe
 }
 
-// A probe sends packets from a sidecar to a peer, and returns an error if they are not impaired as
-// expected.
+// A probe sends packets to a peer from a sidecar, a helper container in a node's network namespace. It
+// returns an error if the packets are not impaired as expected.
 type probe func(context.Context, *sidecar, endpoint) error
 
 // toNetfault is the iptables target that passes packets through a netfilter queue to netfault, which runs
@@ -169,6 +169,7 @@ func limitBandwidth(kib int) impairment {
 			return []string{fmt.Sprintf("-d %s -m hashlimit --hashlimit-name warren --hashlimit-mode dstip "+
 				"--hashlimit-above %db/s --hashlimit-burst %[2]db -j DROP", peer, kib<<10)}
 		},
+		// The probe sends four seconds' worth of 1 KiB packets at once.
 		probe: dropProbe(4*kib, "the bandwidth is not limited"),
 	}
 }

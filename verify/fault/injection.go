@@ -24,7 +24,8 @@ type Target struct {
 	VHost, Queue string
 	// Seed is the seed for any random choices that the fault makes.
 	Seed uint64
-	// Node is the node that a plan has chosen, for a fault with Overlap.OnNode.
+	// Node is the node to impair, for a fault with Overlap.OnNode. It is chosen by the plan of overlapping
+	// faults.
 	Node topology.NodeOutput
 }
 

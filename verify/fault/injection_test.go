@@ -71,6 +71,8 @@ func TestAwaitReportsLastError(t *testing.T) {
 }
 
 func TestAwaitWaitsLongerOnASlowMachine(t *testing.T) {
+	// The key is the measured duration of a node restart, or 0 if it was not measured. The timeout grows in
+	// proportion once a restart takes longer than 15 seconds, up to a factor of ten.
 	for restart, want := range map[time.Duration]time.Duration{
 		0: effectTimeout, 10 * time.Second: effectTimeout, 45 * time.Second: 3 * effectTimeout,
 		time.Hour: 10 * effectTimeout,

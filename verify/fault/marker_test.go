@@ -30,7 +30,9 @@ func TestAnInterruptDoesNotCutAnInjectionShort(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// A run that is killed while it changes a cookie leaves the new cookie in a file next to the marker.
+// A marker is a file in a node that records which change a fault has made there. A run that is killed while
+// it changes a cookie leaves the new cookie in a file next to the marker. That file must not be listed as a
+// marker.
 func TestAuxiliaryFilesAreNotMarkers(t *testing.T) {
 	engine := enginetest.Fake{Run: func([]string) (string, int) { return "cookie\ncookie.new\n", 0 }}
 	engine.Start(t)

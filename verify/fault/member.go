@@ -218,9 +218,10 @@ func isMember(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput)
 	return false, fmt.Errorf("no peer of %s responds: %w", node.Name, errors.Join(failures...))
 }
 
-// runJoinJob reruns the node's join job, unless its container was pruned. After a node loses its data, the
-// cluster keeps a record of the node's replicas until the join job has seen them come back. Without this
-// run, the next deployment would have work to do.
+// runJoinJob reruns the node's join job, the container that adds the node to the cluster during a
+// deployment, unless that container was pruned. After a node loses its data, the cluster keeps a record of
+// the node's replicas until the join job has seen them come back. Without this run, the next deployment
+// would have work to do.
 func runJoinJob(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	state, err := c.State(ctx, node.JoinJob)
 	if err != nil {

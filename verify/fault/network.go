@@ -16,7 +16,8 @@ import (
 	"warren/topology"
 )
 
-// An effectCheck uses a node's sidecar to wait until a filter is observed to be in effect.
+// An effectCheck waits until a filter is observed to be in effect. It uses the node's sidecar, a helper
+// container in the node's network namespace.
 type effectCheck = func(context.Context, *sidecar, filter) error
 
 // injectFilters installs packet filters and verifies their effect. Healing the returned Injection removes

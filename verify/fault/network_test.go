@@ -17,8 +17,9 @@ import (
 )
 
 // A node that has exited has no packet filters, so it counts as healed even if it exits while its filters
-// are being removed. The fake engine refuses to start any sidecar. The first refusal fails the injection.
-// The second happens during healing, and the engine then reports the node as exited.
+// are being removed. The fake engine refuses to start any sidecar (the helper container that changes a
+// node's filters). The first refusal fails the injection. The second happens during healing, and the engine
+// then reports the node as exited.
 func TestNodeThatExitsDuringHealingIsHealed(t *testing.T) {
 	var sidecarStarts atomic.Int64
 	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
@@ -63,6 +64,7 @@ func TestFaultEndedByNodeRestartIsReported(t *testing.T) {
 				if filtered.Load() {
 					return "silent", 0
 				}
+				// The peer responded after 100 microseconds.
 				return "100", 0
 			// The script lists the filters.
 			case strings.HasSuffix(script, `echo "$found"`):

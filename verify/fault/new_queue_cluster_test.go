@@ -30,6 +30,7 @@ func TestQueuesThatWereJustDeclared(t *testing.T) {
 		queuesPerAge = 4
 		safeAge      = 5 * time.Second
 	)
+	// ages lists how long before the crash the queues are declared, oldest first.
 	ages := []time.Duration{safeAge, 2 * time.Second, time.Second, 500 * time.Millisecond, 0}
 	c := livetest.Open(t)
 	crash, err := fault.Find("all-nodes-killed")

@@ -16,6 +16,9 @@ import (
 
 func TestThrottledLimitEncodesOriginalLimit(t *testing.T) {
 	noLimit := container.Resources{CPUPeriod: 100_000, CPUQuota: -1}
+	// A throttled limit stores the original limit, in hundredths of a CPU, in its last digits. NanoCPUs
+	// 100_000_050 means 0.1 CPUs now and 0.50 originally. CPUPeriod 100_251 means 0.25 CPUs originally, and
+	// its final digit 1 marks it as set by a fault.
 	for name, test := range map[string]struct{ original, throttled, restored container.Resources }{
 		"no limit": {container.Resources{}, container.Resources{CPUPeriod: 100_001, CPUQuota: 10_000}, noLimit},
 		"a limit that was removed": {noLimit,
@@ -46,6 +49,8 @@ func TestThrottledLimitEncodesOriginalLimit(t *testing.T) {
 }
 
 func TestLimitsThatCannotBeRestoredAreRejected(t *testing.T) {
+	// The first two limits are 0.125 CPUs, which is not a multiple of 0.01. The third, 1000 CPUs, is too large
+	// to encode.
 	for _, limit := range []container.Resources{{NanoCPUs: 125_000_000}, {CPUQuota: 12_500}, {NanoCPUs: 1e12}} {
 		assert.False(t, isRestorable(limit), "%+v", limit)
 	}

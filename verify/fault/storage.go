@@ -77,7 +77,8 @@ func needsFaultyDisks(nodes int) func(*cluster.Cluster) error {
 // These patterns match a node's files by their path in its volume.
 const (
 	// walFiles matches the write-ahead log (WAL) of the quorum queues.
-	walFiles      = `.*/quorum/[^/]*/[^/]*\.wal`
+	walFiles = `.*/quorum/[^/]*/[^/]*\.wal`
+	// segmentFiles and snapshotFiles match the Raft log segments and the snapshots of the quorum queues.
 	segmentFiles  = `.*/quorum/.*\.segment`
 	snapshotFiles = `.*/quorum/.*/snapshots/.*`
 	// metadataFiles matches the files of the metadata store.

@@ -26,6 +26,7 @@ import (
 // these faults only take effect when a node writes to its disk.
 func TestFaultyDisksUnderTraffic(t *testing.T) {
 	c := livetest.Open(t)
+	// The rig declares the test queue and generates the traffic for each scenario.
 	rig := scenario.ClusterRig{
 		Cluster: c,
 		Queue:   traffic.Queue{Type: "quorum"},

@@ -54,8 +54,9 @@ func TestPowerIsCutWhileWALIsUnsynced(t *testing.T) {
 // lost then, so the fault must restore the power and try again.
 func TestPowerIsCutAgainIfWALWasSynced(t *testing.T) {
 	for _, test := range []struct {
-		name    string
-		inTime  int // which cut happens while the WAL is unsynced, or 0 for none
+		name string
+		// inTime is the number of the power cut that finds the WAL unsynced, or 0 if none does.
+		inTime  int
 		cuts    int
 		wantErr string
 	}{
@@ -74,6 +75,7 @@ func TestPowerIsCutAgainIfWALWasSynced(t *testing.T) {
 							commands = append(commands, name)
 						}
 					}
+					// At all power cuts except inTime, only the node's log file is unsynced.
 					if strings.Contains(sent, `"do":"cut"`) && strings.Count(strings.Join(commands, " "), "cut") != test.inTime {
 						unsynced = "rabbit.log"
 					}
@@ -130,6 +132,7 @@ func flipInWAL(t *testing.T, seed uint64, n int) (evidence string, flips []strin
 }
 
 func TestSameSeedFlipsTheSameBits(t *testing.T) {
+	// The arguments are the seed, and the number of the flipped bit that the node reads.
 	_, flips, err := flipInWAL(t, 7, 2)
 	require.NoError(t, err)
 	require.Len(t, flips, 2)
@@ -143,8 +146,9 @@ func TestSameSeedFlipsTheSameBits(t *testing.T) {
 // A flipped bit that is never read has no effect, so the fault flips another bit, and eventually fails.
 func TestFlippedBitMustBeRead(t *testing.T) {
 	for _, test := range []struct {
-		name    string
-		readAt  int // which flipped bit the node reads, or 0 for none
+		name string
+		// readAt is the number of the flipped bit that the node reads, or 0 if it reads none.
+		readAt  int
 		flips   int
 		wantErr string
 	}{

@@ -93,7 +93,7 @@ func majority(ctx context.Context, c *cluster.Cluster, target Target) (victims, 
 	if err != nil {
 		return victims{}, err
 	}
-	// A queue with n replicas needs n/2+1 of them, so leave it one fewer.
+	// A queue with n replicas needs n/2+1 of them for a quorum, so leave only n/2 unaffected.
 	return nodeVictims("a majority of the replicas of "+target.Queue, nodes[:len(nodes)-len(nodes)/2]...), nil
 }
 

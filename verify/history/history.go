@@ -51,10 +51,12 @@ type Publish struct {
 
 // Delivery is one message that reached a consumer.
 type Delivery struct {
-	ID       string        `json:"id"`
-	Consumer string        `json:"consumer"`
-	Path     string        `json:"path"`
-	At       time.Duration `json:"at"`
+	// ID is the message ID, as in Publish.ID.
+	ID       string `json:"id"`
+	Consumer string `json:"consumer"`
+	// Path is the route by which the consumer is connected, as in Publish.Path.
+	Path string        `json:"path"`
+	At   time.Duration `json:"at"`
 	// Redelivered is the broker's flag for a message that may have been delivered before.
 	Redelivered bool `json:"redelivered,omitempty"`
 	// Unfinished is true if the consumer rejected the message or disconnected without acknowledging it.
@@ -123,7 +125,8 @@ func (s Span) Length() time.Duration { return s.To - s.From }
 // Overlaps reports whether the two spans have a moment in common.
 func (s Span) Overlaps(o Span) bool { return s.From < o.To && o.From < s.To }
 
-// These are the names of the paths that do not lead to one specific node.
+// A path is a route by which clients connect to the cluster. These are the names of the paths that do not
+// lead to one specific node.
 const (
 	// LoadBalancer is the path through the load balancer.
 	LoadBalancer = "load balancer"
@@ -170,6 +173,7 @@ type History struct {
 	// did not recover.
 	Error string `json:"error,omitempty"`
 
+	// These records are saved as separate lines after the header. See Write.
 	Publishes    []Publish     `json:"-"`
 	Deliveries   []Delivery    `json:"-"`
 	Events       []Event       `json:"-"`

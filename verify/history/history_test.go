@@ -23,6 +23,7 @@ func TestRecorderIsSafeForConcurrentUse(t *testing.T) {
 		wg.Go(func() {
 			for m := range messages {
 				id := fmt.Sprintf("p%d-%d", c, m)
+				// The arguments are the producer, its path (the way in which it connects) and the message ID.
 				a := r.Attempt(fmt.Sprintf("p%d", c), LoadBalancer, id)
 				if m%2 == 0 {
 					a.Done(Confirmed, nil)
@@ -79,6 +80,7 @@ func TestMissingCountsConfirmedButUndelivered(t *testing.T) {
 }
 
 func TestSilentPathsLackAConfirmOrADelivery(t *testing.T) {
+	// The recorder has three paths. Only "a" gets both a confirm and a delivery.
 	r := NewRecorder("test", "a", "b", "c")
 	r.Attempt("p", "a", "1").Done(Confirmed, nil)
 	r.Attempt("p", "b", "2").Done(Confirmed, nil)
@@ -100,6 +102,7 @@ func TestTrafficStopsOnce(t *testing.T) {
 }
 
 func TestMissingDependsOnTheAudience(t *testing.T) {
+	// The audience determines whether a message must reach the consumer on any path or on every path.
 	for audience, wantCounts := range map[Audience][]int{
 		Anyone: {1, 0, 0}, Everyone: {1, 1, 0}, SingleActiveConsumer: {1, 0, 0},
 	} {
@@ -118,6 +121,7 @@ func TestMissingDependsOnTheAudience(t *testing.T) {
 		r.Received(Delivery{ID: "1", Path: "b"})
 		assert.Equal(t, wantCounts, append(missingCounts, r.Missing()), "%v", audience)
 
+		// Stored messages wait in a separate queue until the end of the run.
 		r.Attempt("p", Stored, "3").Done(Confirmed, nil)
 		assert.Equal(t, 1, r.Missing())
 		r.Received(Delivery{ID: "3", Path: Stored})

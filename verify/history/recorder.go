@@ -10,14 +10,17 @@ import (
 type Recorder struct {
 	start time.Time
 
-	mu        sync.Mutex
-	history   History
+	mu sync.Mutex
+	// history contains everything that has been recorded, except for the publishes.
+	history History
+	// publishes contains pointers, so that an Attempt can fill in its outcome later.
 	publishes []*Publish
 	counts    Counts
 	messages  map[string]messageState // keyed by message ID
-	activity  map[string]pathActivity // keyed by path name
-	missing   int                     // the number of confirmed messages that have not been delivered
-	audience  Audience
+	// activity is keyed by the name of a path, which is a route by which clients connect to the cluster.
+	activity map[string]pathActivity
+	missing  int // the number of confirmed messages that have not been delivered
+	audience Audience
 	// pathIndexes maps each path to its bit in messageState.receivers. It is set only if the audience is
 	// Everyone.
 	pathIndexes map[string]int
@@ -26,7 +29,8 @@ type Recorder struct {
 // Audience specifies which consumers should receive each message.
 type Audience int
 
-// These are the audiences. A stored message is always for a single consumer, regardless of the audience.
+// These are the audiences. A message on the Stored path is always for a single consumer, regardless of the
+// audience.
 const (
 	// Anyone means that each message goes to one consumer, and that every consumer receives some messages.
 	Anyone Audience = iota
@@ -265,8 +269,8 @@ func (r *Recorder) Counts() Counts {
 	return r.counts
 }
 
-// Missing returns the number of confirmed messages that have not been delivered yet. A drain waits for it
-// to reach zero.
+// Missing returns the number of confirmed messages that have not been delivered yet. At the end of a run,
+// the consumers keep running until it reaches zero or they give up.
 func (r *Recorder) Missing() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

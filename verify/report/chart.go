@@ -24,6 +24,7 @@ type Chart struct {
 	Median []time.Duration `json:"median"`
 	Max    []time.Duration `json:"max"`
 
+	// Traffic is the period during which the producers were publishing.
 	Traffic history.Span          `json:"traffic"`
 	Faults  []history.FaultWindow `json:"faults"`
 	Phases  []Phase               `json:"phases"`
@@ -36,7 +37,8 @@ type Phase struct {
 	history.Span
 }
 
-// Lane lists the outages of one path.
+// Lane is one row of the availability plot. It lists the outages of confirms and of deliveries on one path,
+// which is a way for clients to connect. An empty Path stands for all paths together.
 type Lane struct {
 	Path       string         `json:"path"`
 	Confirms   []history.Span `json:"confirmOutages"`

@@ -57,6 +57,7 @@ func (r Run) MemorySVG() template.HTML {
 		bottom+34+memoryLegend)
 	for _, s := range r.Scenarios {
 		from := s.Started.Sub(r.Started)
+		// The CSS class "coming" is a light shade.
 		d.rect("coming", x(from), memoryTop, max(1, x(from+s.Took)-x(from)), memoryHeight, s.Name)
 	}
 	for _, share := range []float64{0, 0.5, 1} {

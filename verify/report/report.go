@@ -60,6 +60,7 @@ type Scenario struct {
 	// Recovery is the time from when the last fault was healed until the cluster was fully healthy.
 	Recovery time.Duration `json:"recovery"`
 
+	// Verdict is the checker's evaluation of the scenario's history.
 	Verdict checker.Result `json:"verdict"`
 	// Alerts lists the alerts that fired or should have fired. It is empty if the stack has no Prometheus.
 	Alerts []checker.AlertOutcome `json:"alerts,omitempty"`
@@ -67,8 +68,10 @@ type Scenario struct {
 	Chart  *Chart                 `json:"chart,omitempty"`
 	// HistoryFile is the path of the saved history, relative to the report's directory.
 	HistoryFile string `json:"historyFile,omitempty"`
-	Logs        []Log  `json:"logs,omitempty"`
-	// Smallest describes the smallest subset of the faults that still failed, if the plan was shrunk.
+	// Logs contains the output of the containers during the scenario.
+	Logs []Log `json:"logs,omitempty"`
+	// Smallest describes the smallest subset of the faults that still failed. It is set only if a failed plan
+	// of overlapping faults was rerun with fewer faults.
 	Smallest string `json:"smallest,omitempty"`
 }
 
@@ -182,7 +185,8 @@ func (r Run) Totals() (acknowledged, lost, unexpected int) {
 	return acknowledged, lost, unexpected
 }
 
-// Paths returns the paths used by any scenario, in order of first appearance.
+// Paths returns the paths (the ways in which clients connect) used by any scenario, in order of first
+// appearance.
 func (r Run) Paths() []string {
 	var paths []string
 	seen := map[string]bool{}

@@ -21,9 +21,9 @@ import (
 
 const ms = time.Millisecond
 
-// sampleScenario returns a realistic scenario with a fault from 9 s to 17 s. The path to the leader is down
-// for the whole fault, and the other paths only briefly. The drop function selects the confirmed messages
-// that are lost.
+// sampleScenario returns a realistic scenario with a fault from 9 s to 17 s. It has five paths, which are
+// ways for clients to connect. The path to the leader, rabbit2, is down for the whole fault, and the other
+// paths only briefly. The drop function selects the confirmed messages that are lost.
 func sampleScenario(name string, drop func(i int) bool) Scenario {
 	random := rand.New(rand.NewPCG(1, 2))
 	h := history.History{
@@ -120,6 +120,7 @@ func readFile(t *testing.T, dir, name string) string {
 
 func TestPageIsSelfContained(t *testing.T) {
 	page := readFile(t, writeReport(t, sampleRun()), HTMLFile)
+	// These patterns match anything that would load an external resource or run a script.
 	for _, pattern := range []string{`(?i)<(link|script|img|iframe|object|embed)\b`, `(?i)\bsrc\s*=`,
 		`(?i)url\(`, `@import`,
 		`(?i)href\s*=\s*"[^#]`, `(?i)\son\w+\s*=\s*"`} {

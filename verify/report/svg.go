@@ -31,8 +31,8 @@ type drawing struct {
 	chart *Chart
 }
 
-// SVG draws the chart. It shows message rates, confirm latencies and the outages of each path, on a shared
-// time axis.
+// SVG draws the chart. It shows message rates, confirm latencies and the outages of each path (each way in
+// which clients connect), on a shared time axis.
 func (c *Chart) SVG() template.HTML {
 	d := &drawing{chart: c}
 	bottom := laneTop + laneHeight*float64(len(c.Lanes))
@@ -86,6 +86,7 @@ func (d *drawing) faults(bottom float64) {
 		if injected == 0 {
 			injected = healing
 		}
+		// The CSS class "coming" is the lighter shade.
 		d.rect("coming", d.x(f.Begun), rateTop, d.x(healed)-d.x(f.Begun), bottom-rateTop, "")
 		d.rect("fault", d.x(injected), rateTop, max(1, d.x(healing)-d.x(injected)), bottom-rateTop, "")
 	}

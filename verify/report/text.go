@@ -194,7 +194,8 @@ func (s Scenario) recovery() string {
 	return Duration(s.Recovery)
 }
 
-// pause formats the longest pause on a path, or returns "-" if the path had no traffic.
+// pause formats the longest pause on a path, or returns "-" if the path had no traffic. A path is a way for
+// clients to connect, and "" stands for all paths together. The kind is confirmPause or deliveryPause.
 func (s Scenario) pause(path string, kind int) string {
 	p, ok := s.path(path)
 	switch {

@@ -62,8 +62,8 @@ type cell struct {
 	Text, Class string
 }
 
-// cell returns the table cell for the longest pause on a path. The availability function selects either
-// confirms or deliveries.
+// cell returns the table cell for the longest pause on a path, which is a way for clients to connect. The
+// availability function selects either confirms or deliveries.
 func (s Scenario) cell(path string, availability func(checker.PathResult) checker.Availability) cell {
 	p, ok := s.path(path)
 	if !ok {

@@ -73,6 +73,7 @@ func TestFaultsNameExistingAlerts(t *testing.T) {
 		alerts[r.Name] = r
 	}
 	for _, f := range fault.All() {
+		// Lenient().May lists every alert that the fault requires or allows.
 		for _, alert := range f.Alerts.Lenient().May {
 			assert.Contains(t, alerts, alert, f.Name)
 		}

@@ -26,6 +26,8 @@ import (
 	"warren/verify/traffic"
 )
 
+// newClusterRig returns a rig, which sets up the queue and the traffic for a scenario. It uses a quorum
+// queue, and publishes on every path (every way in which clients can connect).
 func newClusterRig(c *cluster.Cluster) ClusterRig {
 	return ClusterRig{
 		Cluster: c,
@@ -80,6 +82,7 @@ func TestShortSelectionPasses(t *testing.T) {
 		slices.Values(WithCalibration(OnePerFault(faults, 0), topology.QuorumQueue)))
 	require.NoError(t, err)
 	t.Log(run.SpeedNote())
+	// WithCalibration adds a first scenario that measures the speed of the machine.
 	require.Len(t, run.Scenarios, len(faults)+1)
 	for _, result := range run.Scenarios {
 		t.Run(result.Name, func(t *testing.T) {
@@ -90,6 +93,7 @@ func TestShortSelectionPasses(t *testing.T) {
 			assert.NotZero(t, result.Recovery)
 			h, err := history.Load(filepath.Join(dir, result.HistoryFile))
 			require.NoError(t, err)
+			// Count the stored messages, which wait in a separate queue until the end of the run.
 			stored := 0
 			for _, p := range h.Publishes {
 				if p.Path == history.Stored && p.Outcome == history.Confirmed {

@@ -27,9 +27,9 @@ type Plan struct {
 	ReplayCommand string
 }
 
-// Overlapping returns a scenario with a random plan of overlapping faults. The plan uses the faults that
-// are available on the rig's cluster, and impairs at most maxImpaired nodes at once. The same seed and
-// cluster give the same plan.
+// Overlapping returns a scenario with a random plan of overlapping faults. The rig provides the cluster and
+// the traffic settings. The plan uses the faults that are available on that cluster, and impairs at most
+// maxImpaired nodes at once. The same seed and cluster give the same plan.
 func Overlapping(
 	ctx context.Context, rig ClusterRig, maxImpaired int, length time.Duration, seed uint64,
 ) (Scenario, error) {

@@ -25,7 +25,7 @@ import (
 )
 
 // twoFaultPlan returns a scenario of two overlapping faults, "first" and "second", which are injected by
-// the given functions.
+// the given functions. The tests run it on a fakeRig, which stands in for the cluster and its traffic.
 func twoFaultPlan(injections map[string]func() (*fault.Injection, error)) Scenario {
 	s := FromSchedule("overlap", Schedule{
 		{Fault: "first", From: 0, To: 60 * time.Millisecond},
@@ -153,7 +153,8 @@ func TestInterruptHealsOverlappingFaults(t *testing.T) {
 	}
 }
 
-// A plan that fails because of one of its faults is shrunk to that fault.
+// When a plan fails, the suite shrinks it by rerunning subsets of its faults. A plan that fails because of
+// one fault is shrunk to that fault.
 func TestSuiteShrinksAPlanThatFails(t *testing.T) {
 	failing := twoFaultPlan(map[string]func() (*fault.Injection, error){
 		"first":  injecting(&fakeInjection{}),
@@ -166,6 +167,7 @@ func TestSuiteShrinksAPlanThatFails(t *testing.T) {
 		require.Len(t, run.Scenarios, 1)
 		require.Equal(t, report.Failed, run.Scenarios[0].Status())
 		if shrink {
+			// The times are rounded to 100 ms, so the 20 ms of "second" appear as "0s to 0s".
 			assert.Equal(t, "1 of 2 faults still fail (2 attempts): 0s to 0s: second", run.Scenarios[0].Smallest)
 		} else {
 			assert.Empty(t, run.Scenarios[0].Smallest)
@@ -214,6 +216,7 @@ func TestSameSeedSamePlanOnABusyEngine(t *testing.T) {
 		}}
 		engine.Start(t)
 		rig := ClusterRig{Cluster: enginetest.Open(t, topology.Config{})}
+		// The plan impairs at most two nodes at once, lasts five minutes, and has the seed 9.
 		s, err := Overlapping(t.Context(), rig, 2, 5*time.Minute, 9)
 		require.NoError(t, err)
 		plans = append(plans, s.Plan.String())
@@ -243,7 +246,8 @@ func TestReportIncludesReplayCommand(t *testing.T) {
 	assert.Contains(t, generated.Plan.ReplayCommand, "--queues 250")
 }
 
-// Faults in the same group never overlap, even if healing one of them takes longer than planned.
+// Faults in the same Overlap.Group need the same resource. They never overlap, even if healing one of them
+// takes longer than planned.
 func TestFaultsOfAGroupWaitForEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
@@ -296,6 +300,7 @@ func startFakeNode(t *testing.T, name string) *fakeNode {
 				return
 			}
 			if n.serves.Load() {
+				// Read the client's 8-byte protocol header.
 				_, _ = client.Read(make([]byte, 8))
 				_, _ = client.Write([]byte{1}) // the frame type of Connection.Start
 			}
@@ -331,7 +336,8 @@ func TestNodeIsImpairedUntilItServes(t *testing.T) {
 					// rabbit1 takes a second to serve clients again, although its fault is healed after 20 ms.
 					time.AfterFunc(time.Second, func() { first.serves.Store(true) })
 				} else {
-					assert.Equal(t, wantServing, first.serves.Load(), "at most %d", maxImpaired)
+					assert.Equal(t, wantServing, first.serves.Load(),
+						"whether rabbit1 serves, with MaxImpaired %d", maxImpaired)
 				}
 				return new(fakeInjection).injection(), nil
 			}}, nil

@@ -32,8 +32,9 @@ import (
 // recovering.
 const remoteStallTimeout = 5 * time.Minute
 
-// RemoteRig runs scenarios on a cluster that Warren did not create. It needs only the cluster's AMQP
-// addresses. Faults are injected by commands that the user provides. See CommandFault.
+// RemoteRig is a Rig, the environment in which scenarios run, for a cluster that Warren did not create. It
+// needs only the cluster's AMQP addresses. Faults are injected by commands that the user provides. See
+// CommandFault.
 type RemoteRig struct {
 	// URIs contains an AMQP URI for each node or load balancer. They include credentials, so never print them.
 	URIs []string
@@ -48,8 +49,9 @@ type RemoteRig struct {
 
 var _ Rig = RemoteRig{}
 
-// Validate checks the URIs. An address must not appear twice, because message IDs are derived from the path
-// name, and two paths with the same name would hide each other's losses.
+// Validate checks the URIs. An address must not appear twice. Each address becomes a path (a route with its
+// own producer and consumer), and message IDs are derived from the path's name, so two paths with the same
+// name would hide each other's losses.
 func (r RemoteRig) Validate() error {
 	var problems []error
 	seen := map[string]int{} // the position of each address in the list, starting at 1
@@ -94,6 +96,7 @@ func (r RemoteRig) Available() error {
 		return fmt.Errorf("workload %s needs a Warren stack and its faults: choose another workload, or "+
 			"leave out --url and --no-faults", r.Workload.Name)
 	}
+	// Skip the first path, which combines all addresses.
 	for _, path := range r.paths()[1:] {
 		connection, err := r.connect(path.Endpoints[0])
 		if errors.Is(err, amqp.ErrCredentials) {

@@ -18,7 +18,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// A cluster can be verified using only its addresses and a pair of commands.
+// A cluster can be verified using only its addresses and a pair of shell commands that inject and heal a
+// fault. RemoteRig sets up the queues and the traffic for such a cluster.
 func TestClusterIsBrokenByACommand(t *testing.T) {
 	c := livetest.Open(t)
 	rig := RemoteRig{URIs: c.Outputs().AMQPURLs, TLS: c.TLS(), Rate: 50, Size: 256,
@@ -54,6 +55,7 @@ func TestAMissingPermissionIsReported(t *testing.T) {
 	}
 	run("rabbitmqctl", "add_user", "reader", "for-a-test")
 	defer run("rabbitmqctl", "delete_user", "reader")
+	// The user may read everything, but may not configure or write anything.
 	run("rabbitmqctl", "set_permissions", "reader", "^$", "^$", ".*")
 	uri, err := amqp.ParseURI(c.Outputs().AMQPURLs[0])
 	require.NoError(t, err)
@@ -84,6 +86,8 @@ func TestQueuesOfAKilledRunAreDeleted(t *testing.T) {
 	}
 	_, err = killedRun.Prepare(t.Context(), "command")
 	require.NoError(t, err)
+	// The dead-letters workload has a main queue, a dead-letter queue, and a queue that stores messages until
+	// the end of the run.
 	require.Len(t, testQueues(), 3)
 	target, err := nextRun.Prepare(t.Context(), "no-fault")
 	require.NoError(t, err)

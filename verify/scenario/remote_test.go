@@ -105,7 +105,8 @@ func TestAddressesAreValidated(t *testing.T) {
 	assert.NotContains(t, err.Error(), "secret")
 }
 
-// Message IDs are derived from the path name, so two paths with the same name would send the same IDs.
+// Each address becomes a path, which is a route with its own producer and consumer. Message IDs are derived
+// from the path's name, so two paths with the same name would send the same IDs.
 func TestDuplicateAddressIsRejected(t *testing.T) {
 	rig := RemoteRig{URIs: []string{"amqp://u:secret@lb", "amqp://u:secret@other", "amqp://u:secret@lb:5672/"}}
 	assert.EqualError(t, rig.Validate(), "URL 3 has the same address as URL 1 (lb:5672): remove one of them")

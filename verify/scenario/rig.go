@@ -23,7 +23,8 @@ import (
 // can be found and deleted.
 const QueuePrefix = "warren-verify-"
 
-// ClusterRig runs scenarios on a running Warren stack.
+// ClusterRig is a Rig, the environment in which scenarios run, for a running Warren stack. It manages the
+// queues and the traffic, and checks and heals the cluster.
 type ClusterRig struct {
 	Cluster *cluster.Cluster
 	// Queue is a template for the queue that carries the traffic. Its Name is ignored, because every scenario
@@ -96,7 +97,8 @@ func (r ClusterRig) UseFaultyDisks(ctx context.Context) error {
 // Paths implements Rig.
 func (r ClusterRig) Paths() []string { return traffic.PathNames(r.Traffic.Paths) }
 
-// Prepare implements Rig. It creates the queue for the traffic, and its companion queues.
+// Prepare implements Rig. It creates the queue for the traffic, and its companions: the queue that stores
+// messages until the end of the run, and any dead-letter queue.
 func (r ClusterRig) Prepare(ctx context.Context, scenario string) (fault.Target, error) {
 	target := fault.Target{
 		VHost: traffic.VHost,

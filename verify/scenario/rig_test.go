@@ -28,6 +28,7 @@ func TestQuorumQueuesHaveAReplicaOnEachNode(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	rig := ClusterRig{Cluster: c, Queue: traffic.Queue{Type: topology.QuorumQueue, DeadLetters: true}}
+	// The family consists of the main queue, the queue for stored messages and the dead-letter queue.
 	family := rig.queue("x").Family()
 	require.Len(t, family, 3)
 	for _, q := range family {
@@ -47,8 +48,9 @@ func TestUnreachableHostDoesNotPreventHealingOthers(t *testing.T) {
 	assert.Contains(t, engine.Requests(), "POST /containers/"+c.Nodes()[0].Container+"/start")
 }
 
-// slowRig is a rig whose HealAll takes three minutes, which is longer than the stall timeout of Heal. If
-// HealAll is canceled, it reports that the nodes were left down.
+// slowRig is a fake Rig (the environment in which scenarios run) whose HealAll takes three minutes. That is
+// longer than the minute for which Heal tolerates an unchanging error. If HealAll is canceled, it reports
+// that the nodes were left down.
 type slowRig struct {
 	fakeRig
 	attemptsNeeded int // the number of attempts until healing succeeds
@@ -92,7 +94,8 @@ func TestASuiteStartsIfHealingFailsOnce(t *testing.T) {
 	})
 }
 
-// interruptedRig triggers an interrupt during the nth call to HealAll.
+// interruptedRig triggers an interrupt during the call to HealAll whose number is interruptAtCall, counting
+// from 1.
 type interruptedRig struct {
 	fakeRig
 	interruptAtCall int

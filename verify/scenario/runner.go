@@ -20,10 +20,11 @@ import (
 // Limits contains the durations and timeouts of the phases of a scenario.
 type Limits struct {
 	// Healthy is the timeout for the cluster to become fully healthy, before and after a fault. It only
-	// matters if the cluster's state keeps changing, because the rig gives up earlier on a cluster that makes
-	// no progress.
+	// matters if the cluster's state keeps changing, because Rig.WaitHealthy gives up earlier on a cluster
+	// that makes no progress.
 	Healthy time.Duration
-	// Flow is the timeout for traffic to start flowing on every path.
+	// Flow is the timeout for traffic to start flowing on every path, that is, on every route by which clients
+	// connect.
 	Flow time.Duration
 	// WarmUp and CoolDown are how long traffic runs undisturbed before the first fault and after the recovery.
 	WarmUp, CoolDown time.Duration
@@ -34,9 +35,10 @@ type Limits struct {
 	Clear time.Duration
 	// Settle is how long stopped producers wait for the outcome of the messages that they have published.
 	Settle time.Duration
-	// Drain is how long the final drain waits for another message before it gives up on the missing ones.
-	// RabbitMQ keeps messages assigned to a consumer until it detects that the connection is dead, which takes
-	// several heartbeats. The workload's Guarantee.ExtraDeliveryPause is added to this time.
+	// Drain is how long the consumers wait for another message at the end of a scenario, before the runner
+	// gives up on the missing ones. RabbitMQ keeps messages assigned to a consumer until it detects that the
+	// connection is dead, which takes several heartbeats. The workload's Guarantee.ExtraDeliveryPause is added
+	// to this time.
 	Drain time.Duration
 }
 
@@ -68,9 +70,11 @@ func (l Limits) scaledTo(speed history.Speed) Limits {
 
 // Runner runs scenarios against one cluster.
 type Runner struct {
+	// Cluster is the stack into which faults are injected. It is nil for a cluster that Warren did not create.
 	Cluster *cluster.Cluster
-	Rig     Rig
-	Limits  Limits
+	// Rig manages the queues and the traffic, and checks the cluster's health.
+	Rig    Rig
+	Limits Limits
 	// Seed is the seed of the run, from which all random choices of faults are derived.
 	Seed uint64
 	// Speed is the speed of the machine, which scales the outage limits. If it is zero, the standard limits

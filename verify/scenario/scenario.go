@@ -29,7 +29,8 @@ type Scenario struct {
 	Steps       []Step
 	// Plan, if set, is run instead of Steps.
 	Plan *Plan
-	// Rig, if set, is used instead of the runner's rig.
+	// Rig is the environment in which the scenario runs, including its queues and traffic. If it is nil, the
+	// runner's Rig is used.
 	Rig Rig
 	// measuresSpeed is true if the scenario measures the speed of the machine. See WithCalibration.
 	measuresSpeed bool

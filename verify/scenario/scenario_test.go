@@ -28,7 +28,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/golang/glog.(*fileSink).flushDaemon"))
 }
 
-// fakeRig is a Rig whose traffic always flows. It records the calls that it receives.
+// fakeRig stands in for the cluster and the traffic that a scenario runs against. Its traffic always flows,
+// and it records the calls that it receives.
 type fakeRig struct {
 	healthErr  error // returned by WaitHealthy, except for the first call
 	dropsFirst bool  // if true, the first message is never delivered
@@ -404,6 +405,7 @@ func TestSuiteKeepsAReportAndHistories(t *testing.T) {
 	}))
 	require.NoError(t, err)
 	assert.Equal(t, []string{"one", "ram", "two"}, done)
+	// One scenario passed, one was skipped, and one failed.
 	assert.Equal(t, []int{1, 1, 1},
 		[]int{run.Count(report.Passed), run.Count(report.Skipped), run.Count(report.Failed)})
 	assert.Equal(t, "heal all", rig.calls[0], "faults from an earlier run are healed first")
@@ -486,6 +488,7 @@ func TestSuitePutsNodesOnFaultyDisksAndTakesThemOff(t *testing.T) {
 	standard := Single(fakeFault("standard", &fakeInjection{}, nil), shortHold)
 	faulty := Single(fakeFault("faulty", &fakeInjection{}, nil), shortHold)
 	faulty.Steps[0].Fault.FaultyDisks = true
+	// Each key is the expected sequence of calls. "heal all" also takes the nodes off their faulty disks.
 	for want, scenarios := range map[string][]Scenario{
 		"heal all, heal all":                                       {standard},
 		"heal all, faulty disks, faulty disks, heal all":           {faulty, faulty},
@@ -516,6 +519,7 @@ func TestSuiteDoesNotStartOnALeftoverThatCannotBeHealed(t *testing.T) {
 }
 
 func TestRandomIsReproducible(t *testing.T) {
+	// The arguments are the faults, the number of steps, the seed, and 0 for no fixed length.
 	one := Random(someFaults(), 20, 7, 0)
 	same := Random(someFaults(), 20, 7, 0)
 	other := Random(someFaults(), 20, 8, 0)

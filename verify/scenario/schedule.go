@@ -17,7 +17,7 @@ type Entry struct {
 	Node string        `json:"node,omitempty"`
 	From time.Duration `json:"from"`
 	To   time.Duration `json:"to"`
-	// group is the fault's Overlap.Group.
+	// group is the fault's Overlap.Group, a resource that only one fault can use at a time.
 	group string
 }
 

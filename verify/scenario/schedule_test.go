@@ -128,7 +128,8 @@ func TestPlansOverlap(t *testing.T) {
 	assert.Greater(t, overlaps, 10, "%s", plan)
 }
 
-// If a failure needs a particular set of faults, the schedule is shrunk to exactly that set.
+// Shrinking reruns subsets of a failing schedule. If the failure needs a particular set of faults, the
+// schedule is shrunk to exactly that set.
 func TestShrinkFindsTheCause(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		args := genScheduleArgs(t)
@@ -163,6 +164,7 @@ func TestShrinkFindsTheCause(t *testing.T) {
 		// Either the schedule starts at 0, or no fault was removed from it.
 		assert.Zero(t, min(smallest[0].From, time.Duration(len(plan)-len(smallest))),
 			"a shrunk schedule starts immediately")
+		// The number of attempts is at most quadratic in the number of faults.
 		assert.LessOrEqual(t, tries, len(plan)*len(plan)+3*len(plan)+2)
 	})
 }
@@ -179,5 +181,6 @@ func TestShrinkEndsWithTheSmallestSoFar(t *testing.T) {
 		return true, nil
 	})
 	assert.ErrorIs(t, err, errInterrupted)
+	// Only the first subset, which is half of the plan, was tested before the interrupt.
 	assert.Len(t, smallest, len(plan)/2)
 }

@@ -42,9 +42,11 @@ func TestSlowMachines(t *testing.T) {
 			require.NoError(t, err)
 		}
 	}
+	// A quota of -1 removes the CPU limit.
 	t.Cleanup(func() { setCPUQuota(context.Background(), -1) })
 	for _, quota := range []int64{period / 2, period / 4} {
 		setCPUQuota(t.Context(), quota)
+		// The rig sets up the queue and the traffic for each scenario.
 		rig := newClusterRig(c)
 		suite := Suite{
 			Runner: Runner{Cluster: c, Rig: rig, Limits: busyMachineLimits()}, Run: NewRun(rig, 0), Dir: t.TempDir(),

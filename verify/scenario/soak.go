@@ -15,7 +15,8 @@ import (
 )
 
 // A soak test runs one plan of overlapping faults after another for a configurable time, and checks that
-// the memory usage of the nodes and clients does not keep growing.
+// the memory usage of the nodes and clients does not keep growing. Each plan is called a round. A long soak
+// test ends with calm rounds, in which no container is restarted.
 
 // SoakConfig configures a soak test.
 type SoakConfig struct {

@@ -22,8 +22,8 @@ import (
 )
 
 // Each case introduces a deliberate bug that loses messages. The loss must be found under overlapping
-// faults, and the plan must be shrunk to the fault that triggers it. The plans are short and start with
-// that fault, so that shrinking needs few runs.
+// faults, and the plan must be shrunk, by rerunning subsets of it, to the fault that triggers the loss. The
+// plans are short and start with that fault, so that shrinking needs few runs.
 func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 	c := livetest.Open(t)
 	victim, other := c.Nodes()[1], c.Nodes()[2]
@@ -36,7 +36,9 @@ func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 		}
 	}
 	for name, bug := range map[string]struct {
-		seed    func(*ClusterRig)
+		// seed introduces the bug into the ClusterRig, which configures the queue and the traffic.
+		seed func(*ClusterRig)
+		// trigger is the name of the fault that makes the bug lose messages.
 		trigger string
 	}{
 		"a producer that does not wait for confirms": {func(r *ClusterRig) {
@@ -105,6 +107,7 @@ func TestRoundsLoseNothing(t *testing.T) {
 			Done: func(s report.Scenario) {
 				t.Logf("%s: %s%s, in %s", s.Name, s.Status(), s.Summary(), s.Took.Round(time.Second))
 				completed++
+				// Stop after the scenario that measures the machine's speed, and one round for each workload.
 				if completed == 1+len(workloads) {
 					cancel()
 				}

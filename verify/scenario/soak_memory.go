@@ -188,8 +188,8 @@ func describeUnchecked(series []report.Memory) string {
 }
 
 // checkMemory returns the problems with memory usage, and notes that do not fail the run. A process that
-// could not be checked is a problem if hadEnoughTime is true, which means that the calm rounds lasted long
-// enough to check every process. Otherwise it is only a note.
+// could not be checked is a problem if hadEnoughTime is true, which means that the soak test ran without
+// restarts for long enough to check every process. Otherwise it is only a note.
 func checkMemory(series []report.Memory, hadEnoughTime bool) (problems, notes []string) {
 	hasNoSamples := func(m report.Memory) bool { return m.Name != harnessName && len(m.Samples) == 0 }
 	sampled := slices.DeleteFunc(slices.Clone(series), hasNoSamples)

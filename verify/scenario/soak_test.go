@@ -32,6 +32,8 @@ func TestGrowth(t *testing.T) {
 		memorySeries("rabbit3", func(i int) int { return min(100+20*i, 600) }),
 		memorySeries("harness", func(i int) int { return 100 + i/2 }),
 	}))
+	// These series leak. findGrowth compares the minimum of samples 25 to 49 with the minimum of samples 75 to
+	// 99.
 	assert.Equal(t, []string{
 		"The memory of rabbit1 grew from 225 MiB to 475 MiB.",
 		"The memory of harness grew from 100 MiB to 300 MiB.",
@@ -53,6 +55,7 @@ func TestPeriodsBetweenRestartsAreCheckedSeparately(t *testing.T) {
 		}
 		return m
 	}
+	// The node's usage rises from 150 to 450 MiB after each boot, and the node restarts at sample 45.
 	restarted := withRestart(memorySeries("rabbit1", func(i int) int {
 		if i >= 45 {
 			i -= 45
@@ -98,6 +101,8 @@ func TestMissingMemoryStatsAreOnlyANote(t *testing.T) {
 	assert.Equal(t, []string{"The Docker engine does not report the memory usage of its containers."}, notes)
 }
 
+// A long soak test ends with calm rounds, in which no container is restarted, so that a memory leak can
+// show. They take up the last quarter of the test, but at least 15 minutes.
 func TestLongSoaksEndWithCalmRounds(t *testing.T) {
 	for length, calmFrom := range map[time.Duration]time.Duration{
 		30 * time.Minute: 15 * time.Minute, time.Hour: 45 * time.Minute, 8 * time.Hour: 6 * time.Hour,

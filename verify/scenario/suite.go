@@ -38,7 +38,8 @@ type Suite struct {
 	Shrink bool
 }
 
-// NewRun returns a report that describes a rig and has no scenarios yet.
+// NewRun returns a report that describes the cluster, the queue and the traffic of a ClusterRig, and has no
+// scenarios yet.
 func NewRun(rig ClusterRig, seed uint64) report.Run {
 	outputs := rig.Cluster.Outputs()
 	run := report.Run{
@@ -68,7 +69,7 @@ func (s Suite) RunAll(ctx context.Context, scenarios iter.Seq[Scenario]) (run re
 	if interrupted(ctx) {
 		return run, fmt.Errorf("the run ended before its first scenario: %w", context.Cause(ctx))
 	}
-	// The final healing also removes faulty disks and sidecars.
+	// The final healing also removes the faulty disks and the helper containers of faults.
 	defer func() { err = errors.Join(err, s.Runner.healAll(ctx)) }()
 
 	onFaultyDisks := false

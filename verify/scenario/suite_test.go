@@ -63,6 +63,7 @@ func TestMachineIsMeasuredBeforeTheFirstLimit(t *testing.T) {
 		}
 		return names
 	}
+	// "node-restarted" is the scenario that WithCalibration inserts to measure the machine's speed.
 	assert.Equal(t, []string{"free", "node-restarted", "limited", "limited"},
 		names("quorum", withoutLimits, scenarioWithOutageLimit(), scenarioWithOutageLimit()))
 	assert.Equal(t, []string{"node-restarted", "plan"}, names("quorum", FromSchedule("plan", nil)))

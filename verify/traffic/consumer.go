@@ -14,11 +14,13 @@ import (
 	"warren/verify/history"
 )
 
-// storedPrefetch is a large prefetch for draining the stored messages quickly.
+// storedPrefetch is a large prefetch for quickly consuming the stored messages, which accumulate in a
+// separate queue until the end of the run.
 const storedPrefetch = 500
 
-// startConsumer starts a consumer for a queue on the given path. In a dead-letter workload, that consumer
-// rejects every message, and a second consumer reads the messages from the dead-letter queue.
+// startConsumer starts a consumer for a queue, which connects by the given path (route to the cluster). In
+// a dead-letter workload, that consumer rejects every message, and a second consumer reads the messages
+// from the dead-letter queue.
 func (t *Traffic) startConsumer(path Path, queue string) error {
 	name := "consumer " + path.Name
 	if !t.config.Workload.Queue.DeadLetters || path.Name == history.Stored {

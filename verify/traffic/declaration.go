@@ -23,8 +23,8 @@ import (
 	"warren/verify/history"
 )
 
-// declare performs a call on an exchange or a queue. It returns the classified response and the original
-// error.
+// declare performs a call (a declaration, an inspection or a deletion) on an exchange or a queue. It
+// returns the classified response and the original error.
 func (conn *plainConn) declare(d history.Declaration) (history.Answer, error) {
 	if d.Resource == history.Queue {
 		return classifyAnswer(conn.declareQueue(d))
@@ -81,8 +81,8 @@ func classifyAnswer(err error) (history.Answer, error) {
 	return history.NoAnswer, err
 }
 
-// declarePolicy performs a call on a policy, through the management API of the path's node. For Inspect, it
-// also returns the policy's max-length. An error means that the outcome is unknown.
+// declarePolicy performs a call on a policy, through the management API of the node that the path connects
+// to. For Inspect, it also returns the policy's max-length. An error means that the outcome is unknown.
 func (t *Traffic) declarePolicy(ctx context.Context, path Path, d history.Declaration) (
 	answer history.Answer, maxLength string, err error,
 ) {
@@ -135,8 +135,8 @@ func deletePolicy(ctx context.Context, c *cluster.Cluster, name string) error {
 const (
 	// contenders is the number of clients that concurrently declare and delete the same resources.
 	contenders = 3
-	// maxContests limits how many contests are started through one address, which is one for each connection.
-	// Further connections to that address declare nothing.
+	// maxContests limits how many contests (sets of resources that clients compete for) are started through
+	// one address, which is one for each connection. Further connections to that address declare nothing.
 	maxContests = 10
 	// declareInterval is the delay between two calls of a client.
 	declareInterval = 100 * time.Millisecond
@@ -154,7 +154,8 @@ var variants = map[history.Resource][]string{
 // concurrently. All these clients must be connected to the same node, because different nodes can
 // temporarily disagree.
 type contest struct {
-	path   Path
+	path Path
+	// number distinguishes the contests of one path, starting at 0.
 	number int
 }
 

@@ -78,10 +78,12 @@ func TestPolicyIsDeclaredOverTheManagementAPI(t *testing.T) {
 			history.Declaration{Name: "p", Call: call, Type: kind})
 	}
 	for _, step := range []struct {
-		call   history.Call
+		call history.Call
+		// kind is the max-length to declare.
 		kind   string
 		answer history.Answer
-		found  string
+		// found is the max-length that Inspect must return.
+		found string
 	}{
 		{history.Inspect, "", history.NotFound, ""},
 		{history.Declare, "3", history.Done, ""},
@@ -143,6 +145,8 @@ func (l *fakeLoadBalancer) serve(connection net.Conn, node int) {
 	// Send connection.start.
 	send([]byte{0, 0}, 10<<16|10, "\x00\x09\x00\x00\x00\x00\x00\x00\x00\x05PLAIN\x00\x00\x00\x05en_US")
 	for calls := 0; calls < callsPerNode; {
+		// A frame header contains the type (1 byte), the channel (2) and the payload size (4). The payload is
+		// followed by one frame-end byte.
 		header := make([]byte, 7)
 		if _, err := io.ReadFull(connection, header); err != nil {
 			return
@@ -174,6 +178,7 @@ func (l *fakeLoadBalancer) serve(connection net.Conn, node int) {
 		}
 		if slices.Contains([]uint32{exchangeDeclare, exchangeDelete, queueDeclare, queueDelete}, method) {
 			calls++
+			// The name follows the method (4 bytes), a reserved field (2) and the name's length (1).
 			name := string(body[7 : 7+body[6]])
 			l.mu.Lock()
 			if l.nodes[name] == nil {
@@ -186,8 +191,9 @@ func (l *fakeLoadBalancer) serve(connection net.Conn, node int) {
 	}
 }
 
-// Each node answers from its own copy of the metadata, and an address may be a load balancer. Each
-// contested resource must therefore be used on only one node, even after a reconnect.
+// Each node answers from its own copy of the metadata, and an address may be a load balancer. Each resource
+// that clients concurrently declare and delete must therefore be used on only one node, even after a
+// reconnect.
 func TestContestedResourcesAreDeclaredOnOneNode(t *testing.T) {
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)

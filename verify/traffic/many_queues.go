@@ -20,7 +20,7 @@ import (
 // divided among.
 const maxManyQueuesConnections = 20
 
-// ManyQueues returns the workload that spreads the message rate of one path over n quorum queues.
+// ManyQueues returns the workload that spreads the configured message rate over n quorum queues.
 func ManyQueues(n int) Workload {
 	return Workload{
 		Name: "many-queues",
@@ -92,7 +92,8 @@ func runForEachQueue(
 // pacedQueue is the publishing schedule of a queue that gets one message per interval. The schedule is
 // preserved across reconnects.
 type pacedQueue struct {
-	queue    string
+	queue string
+	// due is when the next message is to be published.
 	due      time.Time
 	interval time.Duration
 	sent     int

@@ -63,9 +63,9 @@ func (conn *plainConn) abort() {
 	conn.close() // release amqp091-go's resources
 }
 
-// runWithReconnect starts a goroutine that connects to the path and calls work. Whenever work returns, it
-// reconnects to the next endpoint, until ctx is done. It then closes the connection, which interrupts any
-// pending call.
+// runWithReconnect starts a goroutine that connects to one of the path's endpoints and calls work. Whenever
+// work returns, it reconnects to the next endpoint, until ctx is done. It then closes the connection, which
+// interrupts any pending call.
 func (t *Traffic) runWithReconnect(
 	ctx context.Context, running *sync.WaitGroup, name string, path Path, work func(*plainConn) error,
 ) {

@@ -12,7 +12,7 @@ import (
 )
 
 // startClosingServer starts a server that never responds and closes each connection after the given delay.
-// It returns a path to the server and a connection counter.
+// It returns a Path whose only endpoint is that server, and a connection counter.
 func startClosingServer(t *testing.T, after time.Duration) (path Path, connections *atomic.Int64) {
 	t.Helper()
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -45,7 +45,8 @@ func TestSlowHandshakeIsWaitedFor(t *testing.T) {
 func TestDeletingDeclaredResourcesIsRetried(t *testing.T) {
 	path, connections := startClosingServer(t, 0)
 	traffic := Traffic{
-		config:        Config{Paths: []Path{path}, Workload: Workload{Declaring: true}},
+		config: Config{Paths: []Path{path}, Workload: Workload{Declaring: true}},
+		// StopProducers deletes the declared resources only if publishers is not nil.
 		stopProducers: func() {}, publishers: []publisher{},
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 4*retryInterval)

@@ -19,7 +19,8 @@ import (
 	"warren/verify/history"
 )
 
-// startProducer starts a producer that publishes to a queue on the given path until ctx is done.
+// startProducer starts a producer that connects by the given path (route to the cluster), and publishes to
+// a queue until ctx is done.
 func (t *Traffic) startProducer(ctx context.Context, path Path, queue string) error {
 	name := "producer " + path.Name
 	p, err := t.newPublisher(name, path)
@@ -155,7 +156,8 @@ type unconfirmedPublisher struct {
 	tls         *tls.Config
 	recordState func(state string, err error)
 
-	next        int // the index of the next endpoint
+	next int // the index of the next endpoint
+	// nextAttempt is the earliest time at which to try to connect again.
 	nextAttempt time.Time
 	conn        *plainConn // nil while not connected
 }

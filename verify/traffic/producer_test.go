@@ -52,6 +52,7 @@ func TestAtRateSkipsMissedTicks(t *testing.T) {
 				stop()
 			}
 		}
+		// The times are in milliseconds. After the outage, the values continue 10 ms apart, without a burst.
 		assert.Equal(t, []time.Duration{0, 10, 20, 1020, 1030, 1040}, times)
 		for range atRate(ctx, 0) {
 			t.Fatal("atRate yielded a value after its context was cancelled")

@@ -21,14 +21,17 @@ type Summary struct {
 	Requested int64 `json:"asked"`
 	clients.ProducerStats
 	// NotPublished is the number of messages that were never attempted because the run was interrupted.
-	NotPublished int64   `json:"notPublished"`
-	Seconds      float64 `json:"seconds"`
+	NotPublished int64 `json:"notPublished"`
+	// Seconds is how long the run took.
+	Seconds float64 `json:"seconds"`
 	// Latency summarizes the time from publishing to the confirm, in nanoseconds, for the confirmed messages.
 	Latency checker.Latency `json:"confirmLatency"`
 
+	// latencies contains at most maxLatencies samples.
 	latencies []time.Duration
-	slowest   time.Duration
-	firstErr  error // the error from the first message that failed
+	// slowest is the longest latency of all messages, including those that are not sampled.
+	slowest  time.Duration
+	firstErr error // the error from the first message that failed
 }
 
 // Produce publishes count messages at the given rate, waits for their outcomes, and returns a summary. It

@@ -15,6 +15,7 @@ func TestProducerSummaryAddsUp(t *testing.T) {
 		s.add(nil, time.Duration(i+1)*time.Millisecond)
 	}
 	s.add(clients.ErrNacked, 0)
+	// Of 110 requested messages, 101 were published.
 	s.finalize(110, clients.ProducerStats{Accepted: 101, Confirmed: 100, Nacked: 1})
 	require.EqualValues(t, 9, s.NotPublished)
 	require.Equal(t, s.Requested,

@@ -1,5 +1,6 @@
-// Package traffic sends a steady flow of messages through a cluster, over several paths at once, and
-// records the outcome of each message in a history.
+// Package traffic sends a steady flow of messages through a cluster, and records the outcome of each
+// message in a history. It uses several paths at once. A path is a route by which clients connect, such as
+// through the load balancer or directly to one node.
 package traffic
 
 import (
@@ -28,8 +29,8 @@ type Config struct {
 	Workload Workload
 	// Paths lists the routes to the cluster. Each path gets one producer and one consumer.
 	Paths []Path
-	// Stored optionally names a queue whose messages are not consumed until the drain, so that the cluster
-	// holds data that it could lose.
+	// Stored optionally names a queue whose messages are not consumed until Drain is called at the end of the
+	// run, so that the cluster holds data that it could lose.
 	Stored Stored
 	// TLS is the clients' TLS configuration, or nil if the stack does not use TLS.
 	TLS *tls.Config

@@ -34,6 +34,7 @@ func TestMessageCarriesItsID(t *testing.T) {
 	m := newMessage("q", "any-node/000001", 64)
 	assert.Len(t, m.Body, 64)
 	assert.Equal(t, "q", m.RoutingKey)
+	// historyID returns the message's ID only if the body matches that ID.
 	assert.Equal(t, "any-node/000001", historyID(m))
 	assert.Equal(t, "any-node/000001", historyID(newMessage("q", "any-node/000001", 0)),
 		"the size is smaller than the ID")
@@ -68,6 +69,7 @@ func TestOutcomeOfAPublish(t *testing.T) {
 		{errors.Join(clients.ErrNacked, clients.ErrUnconfirmed), history.Unknown},
 		{clients.ErrClosed, history.Unknown},
 		{&clients.PublishError{Attempts: 2, Err: clients.ErrUnconfirmed, Unknown: true}, history.Unknown},
+		// This error has no attempts, so the message was never written to a connection.
 		{fmt.Errorf("publish: %w", &clients.PublishError{Err: clients.ErrUnconfirmed}), history.Unsent},
 	} {
 		assert.Equal(t, c.want, classifyOutcome(c.err), "%v", c.err)

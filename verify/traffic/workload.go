@@ -13,8 +13,8 @@ import (
 // Workload is a pattern of using a queue. Package checker defines its guarantees under the same name.
 type Workload struct {
 	Name string
-	// Description is a sentence that describes what the clients do. It is empty for the basic workloads, which
-	// Config.String describes.
+	// Description is a sentence that describes what the clients do. It is empty for the "quorum" and "classic"
+	// workloads, in which they only publish and consume.
 	Description string
 	// Queue is the template for the queue. Its Name is empty.
 	Queue Queue

@@ -23,7 +23,8 @@ const closeTimeout = 2 * time.Second
 // properties: 8 bytes of framing and 14 bytes of header fields.
 const FrameOverhead = 8 + 14
 
-// Conn is a connection to an endpoint. A failed Conn is never repaired, only replaced.
+// Conn is a connection to an endpoint. Several users (producers, consumers and requesters) can share it,
+// each with its own channel. A failed Conn is never repaired, only replaced.
 type Conn struct {
 	Endpoint Endpoint
 
@@ -48,11 +49,12 @@ type Conn struct {
 // Blocking describes whether the broker has stopped reading from a connection because it is low on memory
 // or disk space.
 type Blocking struct {
-	Active bool
-	Reason string
+	Active bool   // whether the connection is currently blocked
+	Reason string // the reason that the broker gave, such as "low on memory"
 }
 
 func newConn(e Endpoint, conn *amqp.Connection, s *socket, cfg Config) *Conn {
+	// The handshake is complete, so stop recording the time of each read.
 	s.lastRead.Store(nil)
 	c := &Conn{
 		Endpoint: e, amqp: conn, socket: s, shared: cfg.Shared, limit: cfg.Channels,

@@ -12,10 +12,11 @@ import (
 
 // Config contains the settings for a connection.
 type Config struct {
-	Name      string      // shown in the management UI
-	TLS       *tls.Config // for amqps endpoints
-	Heartbeat time.Duration
-	// Shared is true if users can come and go, and the connection stays open while it has none.
+	Name      string        // shown in the management UI
+	TLS       *tls.Config   // for amqps endpoints
+	Heartbeat time.Duration // the AMQP heartbeat interval
+	// Shared is true if several producers and consumers can use the connection. Such a connection stays open
+	// even while nothing uses it.
 	Shared bool
 	// Timeout is how long an endpoint can be silent before an attempt to connect fails. Zero means no timeout.
 	Timeout time.Duration
@@ -155,6 +156,7 @@ func dialOnce(ctx context.Context, e Endpoint, cfg Config, lastRead *Timestamp) 
 			return s, nil
 		},
 	})
+	// stop returns false if ctx is done and the socket has therefore been closed.
 	if !stop() {
 		if err == nil {
 			c := newConn(e, conn, s, cfg)

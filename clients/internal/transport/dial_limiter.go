@@ -33,7 +33,7 @@ var processLimiter DialLimiter
 
 // dialQueue tracks the attempts to connect to one endpoint.
 type dialQueue struct {
-	active      int
+	active      int             // the number of slots in use
 	waiting     []chan struct{} // oldest first; a channel is closed to grant a slot
 	lastSuccess time.Time       // when an attempt last succeeded
 }

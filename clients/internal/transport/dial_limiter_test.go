@@ -36,6 +36,7 @@ func TestDialLimiterBoundsAttempts(t *testing.T) {
 		require.EqualValues(t, clients, connected.Load(),
 			"attempts must wait beyond their timeout while other attempts succeed")
 		require.LessOrEqual(t, peak.Load(), int32(maxHandshakes))
+		// The clients connect in batches of maxHandshakes, and each batch takes 10 ms.
 		require.Equal(t, (clients+maxHandshakes-1)/maxHandshakes*10*time.Millisecond, time.Since(began))
 		require.Empty(t, limiter.queues)
 	})
@@ -61,6 +62,8 @@ func TestDialLimiterWithADeadEndpoint(t *testing.T) {
 			})
 		}
 		wg.Wait()
+		// A slot is released after maxSlotTime, so fewer than 100 of the 500 attempts get a slot within the
+		// timeout.
 		require.Greater(t, timedOut.Load(), int32(400))
 		require.LessOrEqual(t, time.Since(began), 2*time.Second)
 		require.Empty(t, limiter.queues)

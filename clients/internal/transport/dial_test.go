@@ -165,6 +165,7 @@ func TestSlowStepsAreWaitedFor(t *testing.T) {
 		Name: "test", Heartbeat: time.Minute, Timeout: time.Duration(timeout),
 	})
 	require.ErrorIs(t, err, timeout)
+	// Dial must give up one timeout after the last part has arrived. Allow half a pause of tolerance.
 	require.Greater(t, time.Since(began), steps*pause+time.Duration(timeout)-pause/2)
 	_ = listener.Close()
 }

@@ -11,7 +11,8 @@ import (
 // only if the kernel's buffer is full because the peer has stopped reading or is gone.
 const writeTimeout = 5 * time.Second
 
-// corkSize is the maximum number of bytes that a corked socket buffers.
+// corkSize is the maximum number of bytes that a socket buffers while it is corked, that is, while it
+// collects writes instead of sending them.
 const corkSize = 32 << 10
 
 // socket is a network connection with a write deadline, which amqp091-go does not set. The deadline is
@@ -25,12 +26,12 @@ type socket struct {
 	lastRead atomic.Pointer[Timestamp] // updated on every read during the handshake; nil afterwards
 
 	mu            sync.Mutex
-	blocked       bool
+	blocked       bool      // whether the broker has blocked the connection
 	deadlineSetAt time.Time // when the current write deadline was set; zero if there is none
 
 	writeMu sync.Mutex // held while writing
 	corks   int        // the number of senders that have corked the socket
-	buffer  []byte
+	buffer  []byte     // the data collected while the socket is corked
 }
 
 // Read reads from the connection and, during the handshake, records when data arrived.

@@ -64,8 +64,8 @@ func run(ctx context.Context, stop context.CancelFunc, queue string, limit int64
 	return err
 }
 
-// handle ships an order. Returning nil acknowledges the order, an error retries it after a delay, and
-// ErrDeadLetter sends it to the dead-letter queue.
+// handle stands in for shipping an order, and only validates it. Returning nil acknowledges the order,
+// returning ErrDeadLetter sends it to the dead-letter queue, and any other error retries it after a delay.
 func handle(_ context.Context, d clients.Delivery) error {
 	var order struct {
 		Order *int `json:"order"`

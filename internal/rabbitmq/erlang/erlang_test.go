@@ -51,6 +51,8 @@ func TestCommentsDoNotChangeTheVersionOfAModule(t *testing.T) {
 }
 
 func TestAModuleThatFailsTurnsOffItsFeatures(t *testing.T) {
+	// The fake node reports that the module warren_transfer failed its test, with the reason "why". Moving
+	// messages and backups both depend on that module.
 	node := fakeEvaluator(`{"result": {"otp": 27, "failures": {"warren_transfer": "why"}}}`)
 	result, err := SelfTest(t.Context(), node, topology.NewestSeries)
 	require.NoError(t, err)

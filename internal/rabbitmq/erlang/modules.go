@@ -63,7 +63,8 @@ func BootSandbox() Call {
 
 // These modules run inside a node for its whole lifetime. Each exports a function named start.
 const (
-	// NodePulse reports the node's state to its agent. Its argument is the agent's UDP port.
+	// NodePulse reports the node's state to its agent, which is Warren's process in the node's container. Its
+	// argument is the agent's UDP port.
 	NodePulse = "node_pulse"
 	// PromptElection triggers elections as soon as a leader's node goes down. It takes no argument.
 	PromptElection = "prompt_election"
@@ -76,6 +77,7 @@ const (
 	QuickShutdown = "quick_shutdown"
 )
 
+// residentModules returns, by name, the modules that run for the whole lifetime of a node.
 func residentModules() map[string]module {
 	return map[string]module{
 		NodePulse:      {NodePulse, pulseSource},

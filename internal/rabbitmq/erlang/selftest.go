@@ -13,7 +13,8 @@ import (
 //go:embed warren_self_test.erl
 var selfTestSource string
 
-// testedModule is a module together with the features that depend on it.
+// testedModule is an Erlang module together with the features of Warren that depend on it. modules.go
+// describes what each module does.
 type testedModule struct {
 	module
 	features []topology.Feature
@@ -64,8 +65,9 @@ func SelfTest(ctx context.Context, evaluate Evaluator, series topology.Series) (
 	call.argument = names
 
 	var answer struct {
-		RabbitMQ     string
-		OTP          int
+		RabbitMQ string
+		OTP      int
+		// Failures maps the name of each module that failed to the reason.
 		Failures     map[string]string
 		Milliseconds int
 	}

@@ -8,8 +8,9 @@ import "time"
 const (
 	// MountType is the file system type of a faulty disk in the mount table.
 	MountType = "fuse.faultydisk"
-	// Graveyard is a directory in the root of the backing directory. It contains deleted files whose deletion
-	// is not yet durable. It is not visible through the disk.
+	// DeletedFilesDir is a directory in the root of the backing directory, which is the real directory that
+	// stores the disk's contents. It keeps deleted files whose deletion is not yet durable, and is not visible
+	// through the disk.
 	Graveyard = ".warren-faulty-disk"
 )
 
@@ -34,12 +35,12 @@ type Command struct {
 const (
 	// Status only returns a report.
 	Status = "status"
-	// Cut cuts the power. Operations then block until Lose or Clear.
+	// CutPower cuts the power. Operations then block until DiscardUnsynced or Clear.
 	Cut = "cut"
 	// Tear cuts the power in the middle of the next write to one of Files, so that only the first half is
-	// written. That half, and everything written to the file earlier, survives Lose.
+	// written. That half, and everything written to the file earlier, survives DiscardUnsynced.
 	Tear = "tear"
-	// Lose discards all unsynced changes and restores the power. It fails while files are open.
+	// DiscardUnsynced discards all unsynced changes and restores the power. It fails while files are open.
 	Lose = "lose"
 	// Flip flips a bit in one of Files, in a region that is not all zeros.
 	Flip = "flip"
@@ -51,8 +52,8 @@ const (
 	Fail = "fail"
 	// Full limits the available space to Free bytes.
 	Full = "full"
-	// Strict makes directory entries durable only when their directory is synced. It applies until Lose or
-	// Clear.
+	// Strict makes directory entries durable only when their directory is synced, as on a PosixOnly disk. It
+	// applies until DiscardUnsynced or Clear.
 	Strict = "strict"
 	// Clear cancels Slow, Hang, Fail and Full, and restores flipped bits that have not been overwritten. It
 	// also restores the power, without losing any data.
@@ -63,7 +64,7 @@ const (
 type Report struct {
 	// Error is the reason why the command failed. It is empty on success.
 	Error string `json:"error,omitempty"`
-	// Power is false while the power is cut.
+	// PowerOn is false while the power is cut.
 	Power bool `json:"power"`
 	// OpenFiles is the number of open files.
 	OpenFiles int `json:"openFiles"`
@@ -73,14 +74,14 @@ type Report struct {
 	Writes   int64 `json:"writes"`
 	Syncs    int64 `json:"syncs"`
 	DirSyncs int64 `json:"dirSyncs"`
-	// Hit counts the operations affected by a rule, a power cut or a lack of space since the last Clear or
-	// Lose.
+	// AffectedOps counts the operations that were delayed, blocked or failed by an injected fault since the
+	// last Clear or DiscardUnsynced.
 	Hit int64 `json:"hit"`
 	// Torn is the path of the file in which a write was torn, if any.
 	Torn string `json:"torn,omitempty"`
 	// Unsynced lists the files and directories that have unsynced changes.
 	Unsynced []string `json:"unsynced,omitempty"`
-	// Lost describes what the last Lose command discarded.
+	// Lost describes what the last DiscardUnsynced command discarded.
 	Lost *Loss `json:"lost,omitempty"`
 	// Flips lists the bits that are currently flipped or were overwritten since they were flipped.
 	Flips []FlippedBit `json:"flips,omitempty"`
@@ -88,11 +89,11 @@ type Report struct {
 
 // Loss describes the changes that were lost in a power failure.
 type Loss struct {
-	// Files lists the files that were reverted to their synced contents. Bytes is the amount of data that had
-	// been written to them since they were last synced.
+	// RevertedFiles lists the files that were reverted to their synced contents. Bytes is the amount of data
+	// that had been written to them since they were last synced.
 	Files []string `json:"files,omitempty"`
 	Bytes int64    `json:"bytes"`
-	// Names lists the directory entries that were reverted.
+	// RevertedEntries lists the paths of the directory entries that were removed or restored.
 	Names []string `json:"names,omitempty"`
 	// Torn is the file that kept half of its last write.
 	Torn string `json:"torn,omitempty"`
@@ -100,12 +101,14 @@ type Loss struct {
 
 // FlippedBit describes a flipped bit.
 type FlippedBit struct {
+	// File and Offset locate the byte that contains the bit. File is relative to the root of the disk.
 	File   string `json:"file"`
 	Offset int64  `json:"offset"`
-	Before byte   `json:"before"`
-	After  byte   `json:"after"`
-	// Read counts how often the byte has been read since the flip. Overwritten is true if the byte has been
-	// written since.
+	// Before and After are the values of the byte before and after the flip.
+	Before byte `json:"before"`
+	After  byte `json:"after"`
+	// ReadCount counts how often the byte has been read since the flip. Overwritten is true if the byte has
+	// been written since.
 	Read        int  `json:"read"`
 	Overwritten bool `json:"overwritten,omitempty"`
 }

@@ -23,7 +23,8 @@ type undoLog struct {
 	blocks map[int64][]byte
 	// written is the number of bytes written since the last sync.
 	written int64
-	// torn is true if a write to the file was torn. A power failure does not revert such a file.
+	// torn is true if the power was cut halfway through a write to the file. A power failure does not revert
+	// such a file.
 	torn bool
 }
 

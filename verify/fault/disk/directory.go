@@ -219,6 +219,7 @@ func (d *Disk) Rename(dir *Inode, entry string, newDir *Inode, newEntry string, 
 	}
 	d.dropEntry(dir, entry)
 	d.addEntry(newDir, newEntry, n)
+	// After a rename between two directories, a sync of either must make the entries of both durable.
 	if dir != newDir {
 		dir.dir.tied[newDir], newDir.dir.tied[dir] = true, true
 	}

@@ -58,9 +58,12 @@ type Disk struct {
 	// contents.
 	dirtyDirs, dirtyFiles map[*Inode]bool
 
+	// impaired contains the faults that are currently in effect.
 	impaired impairment
-	report   Report
-	flips    []*flip
+	// report contains the counters and results that Execute returns.
+	report Report
+	// flips contains the bits that have been flipped since the last Clear command.
+	flips []*flip
 }
 
 // Inode is a file, a directory or a symbolic link. Its fields are guarded by the disk's lock.
@@ -72,9 +75,12 @@ type Inode struct {
 
 	names       map[dirEntry]bool // the directory entries that currently refer to the inode
 	durableRefs int               // the number of durable directory entries that refer to the inode
-	handles     int
-	deleted     bool
+	// handles is the number of open handles of the file.
+	handles int
+	// deleted is true once the inode has been removed for good, so that a power failure cannot bring it back.
+	deleted bool
 
+	// dir is set only for a directory, and undo only for a regular file.
 	dir  *directory
 	undo *undoLog
 }
@@ -179,8 +185,8 @@ func (d *Disk) path(n *Inode) string {
 	return d.graveyardPath(n)
 }
 
-// graveyardPath returns the location of an inode that has no name, but may still be needed for an open file
-// or to undo its deletion.
+// deletedFilePath returns the location in DeletedFilesDir of an inode that has no name, but may still be
+// needed for an open file or to undo its deletion.
 func (d *Disk) graveyardPath(n *Inode) string {
 	return filepath.Join(d.backing, Graveyard, strconv.FormatUint(n.ID, 10))
 }
@@ -213,7 +219,7 @@ func (d *Disk) dropEntry(dir *Inode, entry string) {
 }
 
 // remove removes a directory entry. If this is the last name of an inode that is still needed, the inode is
-// moved to the graveyard.
+// moved to DeletedFilesDir.
 func (d *Disk) remove(dir *Inode, entry string) error {
 	n := dir.dir.entries[entry]
 	path := filepath.Join(d.path(dir), entry)
@@ -234,7 +240,7 @@ func (d *Disk) remove(dir *Inode, entry string) error {
 	return nil
 }
 
-// reap deletes an inode from the graveyard if it is no longer needed. The children of a directory survive
+// reap deletes an inode from DeletedFilesDir if it is no longer needed. The children of a directory survive
 // if they have other names or are still needed.
 func (d *Disk) reap(n *Inode) error {
 	if n.deleted || len(n.names) > 0 || n.needed() {

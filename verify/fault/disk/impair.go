@@ -26,9 +26,11 @@ const (
 
 // impairment contains the faults that are currently in effect on the disk.
 type impairment struct {
+	// powerOn is false while the power is cut.
 	power bool
 	rules []rule
-	// tear selects the files whose next write is torn. It is nil if no write is to be torn.
+	// tear selects the files whose next write is torn, which means that the power is cut halfway through it.
+	// It is nil if no write is to be torn.
 	tear *regexp.Regexp
 	// strict makes the disk behave as PosixOnly, regardless of its durability mode.
 	strict bool

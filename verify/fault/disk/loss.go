@@ -10,8 +10,8 @@ import (
 	"slices"
 )
 
-// lose simulates the effect of a power failure by discarding all unsynced changes. It fails while files are
-// open, because a process that survived the power failure would notice the change.
+// discardUnsynced simulates the effect of a power failure by discarding all unsynced changes. It fails
+// while files are open, because a process that survived the power failure would notice the change.
 func (d *Disk) lose() (Loss, error) {
 	var loss Loss
 	if d.report.OpenFiles > 0 {
@@ -28,7 +28,8 @@ func (d *Disk) lose() (Loss, error) {
 	return loss, nil
 }
 
-// revertFiles restores the synced contents of all files, except for a file with a torn write.
+// revertFiles restores the synced contents of all files, except for a file whose last write was torn (cut
+// off halfway by the power failure).
 func (d *Disk) revertFiles(loss *Loss) error {
 	for n := range maps.Clone(d.dirtyFiles) {
 		if n.undo.torn {

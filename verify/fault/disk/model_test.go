@@ -44,7 +44,7 @@ func newDirectory() *modelInode {
 func (m *model) commitEntries(synced *modelInode) {
 	switch {
 	case m.durability == Journaled:
-		// This skips directories that no longer have a name.
+		// The walk starts at the root, so it skips directories that have been removed.
 		m.walk(m.root, func(dir *modelInode) { dir.commit() })
 	case synced.isDir:
 		for dir := range tiedDirectories(synced) {
@@ -222,6 +222,7 @@ func (r *stateMachine) mkdir(t *rapid.T) {
 
 func (r *stateMachine) write(t *rapid.T) {
 	file := r.choose(t, false, "file")
+	// The offsets include both sides of the disk's block boundary at 4096 bytes.
 	offset := rapid.SampledFrom([]int{0, 1, 4095, 4096, 5000}).Draw(t, "offset")
 	data := rapid.SliceOfN(rapid.Byte(), 1, 20).Draw(t, "data")
 	h, err := r.disk.Open(r.inodes[file], syscall.O_WRONLY)
@@ -292,7 +293,8 @@ func (r *stateMachine) rmdir(t *rapid.T) {
 }
 
 // untieIfDeleted mirrors the disk's deletion of a directory in the model, by removing the directory's ties
-// to other directories. It does nothing while the disk still keeps the directory in its graveyard.
+// to other directories. It does nothing while the disk still keeps the directory in order to undo its
+// deletion.
 func (r *stateMachine) untieIfDeleted(dir *modelInode) {
 	if r.inodes[dir].deleted {
 		for other := range dir.tied {
@@ -347,7 +349,8 @@ func (r *stateMachine) rename(t *rapid.T) {
 	}
 }
 
-// enableStrictMode sends the Strict command, which applies until the next power failure.
+// enableStrictMode sends the Strict command, which makes the disk behave as PosixOnly until the next power
+// failure.
 func (r *stateMachine) enableStrictMode(t *rapid.T) {
 	require.Empty(t, r.disk.Execute(Command{Do: Strict}).Error)
 	r.model.durability = PosixOnly
@@ -385,7 +388,7 @@ func TestDiskMatchesModel(t *testing.T) {
 				require.Equal(t, r.model.tree(), readTree(t, backing))
 				remaining, err := os.ReadDir(filepath.Join(backing, Graveyard))
 				require.NoError(t, err)
-				require.Empty(t, remaining, "the graveyard must be empty after a power failure")
+				require.Empty(t, remaining, "no deleted files may be kept after a power failure")
 			})
 		})
 	}

@@ -23,8 +23,10 @@ const maxWrite = 1 << 20
 
 // Mounted is a mounted disk.
 type Mounted struct {
-	server    *fuse.Server
-	target    string
+	server *fuse.Server
+	// target is the mount point.
+	target string
+	// namespace is the path of the mount namespace that contains target, or empty for the current namespace.
 	namespace string
 }
 

@@ -17,14 +17,17 @@ import (
 	"warren/verify/fault/disk"
 )
 
-// testDisk is a disk that is mounted at a temporary directory.
+// testDisk is a simulated disk that is mounted with FUSE at the temporary directory dir. Tests access files
+// through dir, and inject faults by calling disk.Execute.
 type testDisk struct {
 	*testing.T
 	disk *disk.Disk
 	dir  string
 }
 
-// mountTestDisk mounts a disk for the duration of the test.
+// mountTestDisk mounts a simulated disk for the duration of the test. With disk.Journaled, any sync makes
+// all directory entries durable, as on ext4. With disk.PosixOnly, an entry becomes durable only when its
+// own directory is synced.
 func mountTestDisk(t *testing.T, durability disk.Durability) testDisk {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -52,6 +55,8 @@ func TestMainThreadNeverEntersANamespace(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("entering a namespace needs root")
 	}
+	// Repeat the call, because the scheduler decides which thread runs the function. On the main thread, the
+	// thread ID equals the process ID.
 	for range 200 {
 		require.NoError(t, inNamespace("/proc/self/ns/mnt", func() error {
 			assert.NotEqual(t, os.Getpid(), syscall.Gettid())
@@ -90,7 +95,8 @@ func (m testDisk) read(name string) string {
 	return string(data)
 }
 
-// lose simulates a power failure. It retries until the kernel has closed all files.
+// simulatePowerFailure makes the disk discard all unsynced changes, and returns what was discarded. The
+// disk refuses to do so while files are open, so this method retries until the kernel has closed all files.
 func (m testDisk) lose() disk.Loss {
 	m.Helper()
 	var r disk.Report
@@ -113,8 +119,11 @@ func TestOnlySyncedChangesSurvivePowerFailure(t *testing.T) {
 	assert.Equal(t, "synced,", m.read("log"))
 	assert.NoFileExists(t, m.path("new"))
 	assert.NoDirExists(t, m.path("dir"))
+	// The contents of two files were reverted, and the two directory entries that were never synced were
+	// removed.
 	assert.Equal(t, []string{"log", "new"}, loss.Files)
 	assert.Equal(t, []string{"dir", "new"}, loss.Names)
+	// The lost bytes are the two unsynced writes, "not synced" and "never synced".
 	assert.EqualValues(t, len("not syncednever synced"), loss.Bytes)
 }
 
@@ -147,6 +156,7 @@ func TestAnySyncMakesEntriesDurableOnJournaledDisk(t *testing.T) {
 	m := mountTestDisk(t, disk.Journaled)
 	m.write("next", "new", true)
 	require.NoError(t, os.Rename(m.path("next"), m.path("current")))
+	// Syncing an unrelated file also makes the rename durable.
 	m.write("another", "synced", true)
 	m.lose()
 	assert.Equal(t, "new", m.read("current"))
@@ -154,6 +164,7 @@ func TestAnySyncMakesEntriesDurableOnJournaledDisk(t *testing.T) {
 
 func TestStrictDiskNeedsDirectorySync(t *testing.T) {
 	m := mountTestDisk(t, disk.PosixOnly)
+	// The file is synced but its directory is not, so the file's directory entry is lost.
 	m.write("file", "synced", true)
 	m.lose()
 	assert.NoFileExists(t, m.path("file"))
@@ -189,28 +200,33 @@ func TestInjectedErrorsReachTheCaller(t *testing.T) {
 	require.NoError(t, err)
 	defer file.Close()
 
+	// Fail the writes to "log". Reads still work.
 	m.disk.Execute(disk.Command{Do: disk.Fail, Op: "write", Files: "log"})
 	_, err = file.WriteString("x")
 	require.ErrorIs(t, err, syscall.EIO)
 	_, err = file.ReadAt(make([]byte, 1), 0)
 	require.NoError(t, err)
 
+	// Fail the reads of all files.
 	m.disk.Execute(disk.Command{Do: disk.Clear})
 	m.disk.Execute(disk.Command{Do: disk.Fail, Op: "read"})
 	_, err = file.ReadAt(make([]byte, 1), 0)
 	require.ErrorIs(t, err, syscall.EIO)
 
+	// Failing the syncs of another file does not affect "log", but failing the syncs of all files does.
 	m.disk.Execute(disk.Command{Do: disk.Clear})
 	m.disk.Execute(disk.Command{Do: disk.Fail, Op: "fsync", Files: "other"})
 	require.NoError(t, file.Sync())
 	m.disk.Execute(disk.Command{Do: disk.Fail, Op: "fsync"})
 	require.ErrorIs(t, file.Sync(), syscall.EIO)
+	// Clear resets the counter, so only the last, failed sync is counted.
 	assert.EqualValues(t, 1, m.disk.Execute(disk.Command{Do: disk.Status}).Hit)
 }
 
 func TestFullDiskRejectsWritesUntilCleared(t *testing.T) {
 	m := mountTestDisk(t, disk.Journaled)
 	m.write("log", "text", true)
+	// Leave two bytes of free space, and use them up.
 	m.disk.Execute(disk.Command{Do: disk.Full, Free: 2})
 	m.write("log", "12", false)
 	assert.ErrorIs(t, os.WriteFile(m.path("log"), []byte(strings.Repeat("a", 100)), 0o600), syscall.ENOSPC)
@@ -232,7 +248,7 @@ func TestFlippedBitIsVisibleToReaders(t *testing.T) {
 	flip := m.disk.Execute(disk.Command{Do: disk.Status}).Flips[0]
 	assert.Equal(t, flip.After, text[flip.Offset])
 	assert.Equal(t, "some text that is long enough"[flip.Offset], flip.Before)
-	assert.Equal(t, 1, flip.Read)
+	assert.Equal(t, 1, flip.Read, "the flipped byte was read once")
 	m.write("empty", "", true)
 	assert.Contains(t, m.disk.Execute(disk.Command{Do: disk.Flip, Files: "empty"}).Error,
 		"no non-empty file")
@@ -243,6 +259,7 @@ func TestTornWriteKeepsItsFirstHalf(t *testing.T) {
 	m.write("log", "synced,", true)
 	m.write("log", "not synced,", false)
 	m.write("other", "not synced", false)
+	// Tear makes the disk cut the power halfway through the next write to "log".
 	m.disk.Execute(disk.Command{Do: disk.Tear, Files: "log"})
 	writeResult := make(chan error, 1)
 	go func() {
@@ -279,6 +296,7 @@ func TestSlowAndHangingSyncs(t *testing.T) {
 	m.disk.Execute(disk.Command{Do: disk.Hang, Op: "fsync"})
 	syncResult := make(chan error, 1)
 	go func() { syncResult <- file.Sync() }()
+	// Wait until the second sync is blocked. The two affected operations are the slow sync and this one.
 	require.Eventually(t, func() bool { return m.disk.Execute(disk.Command{Do: disk.Status}).Hit == 2 },
 		time.Minute, time.Millisecond)
 	assert.Empty(t, syncResult)
@@ -321,9 +339,10 @@ func TestDiskIsAFileSystem(t *testing.T) {
 
 	names, err := os.ReadDir(m.dir)
 	require.NoError(t, err)
-	require.Len(t, names, 2, "the graveyard must be hidden")
+	require.Len(t, names, 2, "only a and c may be listed, not the disk's internal directory for deleted files")
 	require.NoError(t, os.RemoveAll(m.path("a")))
 	require.NoError(t, os.RemoveAll(m.path("c")))
+	// The files were never synced, so a power failure does not bring them back.
 	m.lose()
 	names, err = os.ReadDir(m.dir)
 	require.NoError(t, err)
@@ -346,6 +365,7 @@ func TestCommandsOverTheSocket(t *testing.T) {
 }
 
 func TestMountsAreFoundInTheTable(t *testing.T) {
+	// The table has the format of /proc/self/mountinfo, in which \040 is an escaped space.
 	const table = `22 1 254:0 / / rw,relatime - ext4 /dev/vda rw
 91 22 0:44 / /var/lib/docker/volumes/x/_data rw,nosuid,nodev - fuse.faultydisk warren:dev:rabbit1 rw,user_id=0
 92 22 0:45 / /a\040b rw - fuse.faultydisk other rw

@@ -62,12 +62,12 @@ type pendingMessage struct {
 	// The producer sets the fields in this first group, and creates the channel done, before it passes the
 	// message to the confirmTracker.
 	outgoing
-	size       int             // the size of the properties, in bytes
-	acceptedAt time.Time       // when the application called Publish or PublishAsync
-	deadline   time.Time       // when the publish timeout expires
-	ctx        context.Context // the producer gives up on the message when ctx is done
-	hook       func(error)     // called with the outcome; may be nil
-	awaited    bool            // whether the caller is waiting in Publish
+	propertiesSize int             // the size of the properties, in bytes
+	acceptedAt     time.Time       // when the application called Publish or PublishAsync
+	deadline       time.Time       // when the publish timeout expires
+	ctx            context.Context // the producer gives up on the message when ctx is done
+	hook           func(error)     // called with the outcome; may be nil
+	callerWaits    bool            // whether the caller is waiting in Publish
 
 	done chan struct{} // closed by the producer when the outcome is known
 
@@ -77,7 +77,7 @@ type pendingMessage struct {
 
 	attempts int // the number of times that the message was sent
 	// maybeStored is true if any attempt was neither acked nor nacked, so the message may be in the queue.
-	unknown bool
+	maybeStored bool
 
 	// confirm is amqp091-go's confirmation for the latest attempt. It is nil until the message has been
 	// written. If the producer gives up on a message in flight, the message stays in the tracker until this

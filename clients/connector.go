@@ -47,9 +47,9 @@ type dialAttempt struct {
 	done     chan struct{} // closed when the attempt has finished
 
 	// These fields may be read after done is closed.
-	conn    *transport.Conn
-	err     error
-	refused bool // whether retrying is pointless until the configuration changes
+	conn      *transport.Conn
+	err       error
+	permanent bool // whether retrying is pointless until the configuration changes
 }
 
 // newConnector creates a connector for the given AMQP URIs, without connecting. A dedicated connector
@@ -109,7 +109,7 @@ func (c *connector) connect(ctx context.Context, state *stateTracker) (
 		if attempt.err != nil {
 			state.set(Disconnected, attempt.endpoint.String(), attempt.err)
 		}
-		return attempt.conn, attempt.refused, attempt.err
+		return attempt.conn, attempt.permanent, attempt.err
 	case <-ctx.Done():
 		c.abandonDial(attempt)
 		return nil, false, ctx.Err()
@@ -221,7 +221,7 @@ func (c *connector) finishLocked(attempt *dialAttempt, conn *transport.Conn, err
 		c.refusalErr = err
 	}
 	c.refusals++
-	attempt.refused = !c.authenticated && c.refusals >= len(c.endpoints)
+	attempt.permanent = !c.authenticated && c.refusals >= len(c.endpoints)
 }
 
 // lastError returns the error from the latest attempt to connect, or nil if the attempt did not fail.

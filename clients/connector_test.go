@@ -40,7 +40,7 @@ func TestAllEndpointsMustRefuse(t *testing.T) {
 	givesUpAfter := func(err error) bool {
 		d := new(dialAttempt)
 		c.finishLocked(d, nil, err)
-		return d.refused
+		return d.permanent
 	}
 	for range 3 {
 		require.False(t, givesUpAfter(refusedErr))
@@ -64,7 +64,7 @@ func TestRefusalIsRemembered(t *testing.T) {
 	c.finishLocked(d, nil, networkErr)
 	require.ErrorIs(t, d.err, networkErr)
 	require.ErrorIs(t, d.err, ErrAuthentication)
-	require.False(t, d.refused)
+	require.False(t, d.permanent)
 }
 
 // A stateTracker reports every change of state in order, and remembers the last error while reconnecting.

@@ -237,7 +237,7 @@ func (c *Consumer) subscribe(ctx context.Context, ch *transport.Channel) (*subsc
 	// The connection is not marked as healthy yet, because it could fail right after every subscription.
 	ch.Conn.Touch()
 	sub := &subscription{Channel: ch, tag: tag, deliveries: deliveries}
-	sub.touch()
+	sub.markActive()
 	return sub, nil
 }
 

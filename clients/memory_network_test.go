@@ -114,11 +114,11 @@ func (l *memoryListener) Addr() net.Addr { return l.address }
 
 // pipeBuffer is one direction of a connection.
 type pipeBuffer struct {
-	mu       sync.Mutex
-	data     []byte
-	closed   bool
-	deadline time.Time
-	changed  chan struct{} // wakes the reader
+	mu           sync.Mutex
+	data         []byte
+	closed       bool
+	readDeadline time.Time
+	changed      chan struct{} // wakes the reader
 }
 
 // update calls f with the lock held, and then wakes the reader.
@@ -138,7 +138,7 @@ func (h *pipeBuffer) read(p []byte) (int, error) {
 		n := copy(p, h.data)
 		h.data = h.data[n:]
 		closed := h.closed
-		deadline := h.deadline
+		deadline := h.readDeadline
 		h.mu.Unlock()
 		var expired <-chan time.Time
 		switch remaining := time.Until(deadline); {
@@ -192,6 +192,6 @@ func (c *memoryConn) RemoteAddr() net.Addr             { return memoryAddr("remo
 func (c *memoryConn) SetDeadline(t time.Time) error    { return c.SetReadDeadline(t) }
 func (c *memoryConn) SetWriteDeadline(time.Time) error { return nil }
 func (c *memoryConn) SetReadDeadline(t time.Time) error {
-	c.in.update(func() { c.in.deadline = t })
+	c.in.update(func() { c.in.readDeadline = t })
 	return nil
 }

@@ -116,7 +116,6 @@ func (l *ledger) addProblem(format string, args ...any) {
 type modelChannel struct {
 	unconfirmed  map[uint64]string // the IDs of the unconfirmed messages, by delivery tag
 	unresponsive bool              // whether the channel has stopped confirming
-	waiting      map[uint64]bool   // unused
 }
 
 // modelBroker is a fake broker that follows a schedule.
@@ -147,7 +146,7 @@ func (b *modelBroker) receive(c *fakeChannel, tag uint64, m published) {
 	b.mu.Lock()
 	ch := b.channels[c]
 	if ch == nil {
-		ch = &modelChannel{unconfirmed: make(map[uint64]string), waiting: make(map[uint64]bool)}
+		ch = &modelChannel{unconfirmed: make(map[uint64]string)}
 		b.channels[c] = ch
 	}
 	ch.unconfirmed[tag] = m.id
@@ -410,13 +409,13 @@ func (l *ledger) check(id string, err error) {
 			outcomes++
 		}
 	}
-	unknown := errors.Is(err, ErrUnconfirmed)
+	maybeStored := errors.Is(err, ErrUnconfirmed)
 	switch {
 	case outcomes != 1:
 		l.addProblem("%s has %d outcomes: %v", id, outcomes, err)
 	case publishErr.Attempts < received:
 		l.addProblem("%s was received %d times: %v", id, received, err)
-	case !unknown && stored:
+	case !maybeStored && stored:
 		l.addProblem("%s was reported as not stored, but it is in a queue: %v", id, err)
 	case errors.Is(publishErr.Err, ErrNacked) && !l.nacked[id]:
 		l.addProblem("%s was never nacked: %v", id, err)
@@ -479,14 +478,14 @@ func maxCopies(latency time.Duration) int {
 		copies++
 		// Mirror connector.scaleTimeout for up to three endpoints: the confirm timeout is doubled after three
 		// stalls, and multiplied by five after six.
-		limit := defaultConfirmTimeout * []time.Duration{1, 2, 5}[min(stalls/3, 2)]
+		confirmTimeout := defaultConfirmTimeout * []time.Duration{1, 2, 5}[min(stalls/3, 2)]
 		// The timeout for the first confirm grows with each attempt, up to the confirm timeout.
-		grown := float64(minFirstConfirmTimeout) * math.Pow(firstConfirmGrowth, float64(attempts))
-		wait := time.Duration(min(grown, float64(limit)))
-		if wait >= latency {
+		uncappedTimeout := float64(minFirstConfirmTimeout) * math.Pow(firstConfirmGrowth, float64(attempts))
+		firstConfirmTimeout := time.Duration(min(uncappedTimeout, float64(confirmTimeout)))
+		if firstConfirmTimeout >= latency {
 			return copies
 		}
-		if wait == limit {
+		if firstConfirmTimeout == confirmTimeout {
 			stalls++
 		}
 		attempts++

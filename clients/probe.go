@@ -51,14 +51,14 @@ func (c *Consumer) probe(ctx context.Context, sub *subscription, pool *handlerPo
 			continue
 		}
 		if sub.Conn.IsBlocked() || sub.probeChannel == nil && sub.Conn.IsFull() {
-			sub.touch() // postpone the probe
+			sub.markActive() // postpone the probe
 			continue
 		}
 
 		d, found, err := c.probeOnce(ctx, sub)
 		if c.ignoreProbeError(ctx, sub, err) {
 			c.abandonProbe(ctx, sub)
-			sub.touch()
+			sub.markActive()
 			continue
 		}
 		if err != nil {
@@ -69,7 +69,7 @@ func (c *Consumer) probe(ctx context.Context, sub *subscription, pool *handlerPo
 		c.probeTimeouts.Store(0)
 		sub.healthy.Store(true)
 		sub.Conn.MarkHealthy()
-		sub.touch()
+		sub.markActive()
 		idleProbes++
 		lastActivity = sub.lastActivity.Load()
 		if found && !c.dispatch(ctx, sub, d, pool) {

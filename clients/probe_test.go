@@ -205,7 +205,10 @@ func TestSilenceAfterASteadyFlow(t *testing.T) {
 			var reconnectedAfter time.Duration
 			b, _ := runConsumerFor(t, time.Minute, func(b *fakeBroker) {
 				began := time.Now()
-				healthy := func() bool { return b.connections() > 1 || time.Since(began) >= test.leaderReachableAt }
+				leaderReachable := func() bool {
+					return b.connections() > 1 ||
+						time.Since(began) >= test.leaderReachableAt
+				}
 				b.afterSubscribe = func(c *fakeChannel) {
 					reconnectedAfter = time.Since(began)
 					// Only the first subscription, which starts at time zero, gets the steady flow of deliveries.
@@ -222,14 +225,14 @@ func TestSilenceAfterASteadyFlow(t *testing.T) {
 				}
 				// A node that cannot reach the leader waits up to 250 ms and then reports zero consumers.
 				b.consumerCount = func() uint32 {
-					if healthy() {
+					if leaderReachable() {
 						return 1
 					}
 					time.Sleep(min(250*time.Millisecond, detectionTime-time.Since(began)))
 					return 0
 				}
 				b.onGet = func(*fakeChannel) bool {
-					assert.True(t, healthy(), "basic.get must not be sent while the leader is unreachable")
+					assert.True(t, leaderReachable(), "basic.get must not be sent while the leader is unreachable")
 					return !test.noMajority || b.connections() > 1
 				}
 			}, succeed, WithProbe(time.Second))

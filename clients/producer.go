@@ -190,14 +190,14 @@ func (p *Producer) accept(
 		return nil, &PublishError{MessageID: m.ID, Err: ErrUnconfirmed, Cause: withReason(err, p.lastError())}
 	}
 	c := &Confirmation{pendingMessage{
-		outgoing:   outgoing{destination{m.Exchange, m.RoutingKey}, !m.NotMandatory, m.toPublishing()},
-		size:       size,
-		acceptedAt: now,
-		deadline:   time.Now().Add(p.cfg.publishTimeout),
-		ctx:        ctx,
-		hook:       hook,
-		awaited:    awaited,
-		done:       make(chan struct{}),
+		outgoing:       outgoing{destination{m.Exchange, m.RoutingKey}, !m.NotMandatory, m.toPublishing()},
+		propertiesSize: size,
+		acceptedAt:     now,
+		deadline:       time.Now().Add(p.cfg.publishTimeout),
+		ctx:            ctx,
+		hook:           hook,
+		callerWaits:    awaited,
+		done:           make(chan struct{}),
 	}}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -317,12 +317,12 @@ func (p *Producer) retryAfter(m *pendingMessage, d time.Duration) *time.Timer {
 func (p *Producer) settleLocked(m *pendingMessage, outcomeErr, cause error) {
 	if outcomeErr != nil {
 		m.err = &PublishError{
-			MessageID: m.MessageId, Attempts: m.attempts, Err: outcomeErr, Cause: cause, Unknown: m.unknown,
+			MessageID: m.MessageId, Attempts: m.attempts, Err: outcomeErr, Cause: cause, Unknown: m.maybeStored,
 		}
 	}
 	m.latency = time.Since(m.acceptedAt)
 	close(m.done)
-	if m.err != nil && !m.awaited {
+	if m.err != nil && !m.callerWaits {
 		p.noteFailureLocked(m.err)
 	}
 	hook := m.hook

@@ -9,18 +9,18 @@ import (
 
 // dedup tracks the IDs of the messages that have been handled recently or are being handled now.
 type dedup struct {
-	mu   sync.Mutex
-	busy map[string]chan struct{} // each channel is closed when its handler returns
-	done map[string]struct{}      // the IDs whose handlers have succeeded recently
-	ring []string                 // a ring buffer of the keys of handled; the oldest is at index next
-	next int
+	mu         sync.Mutex
+	inProgress map[string]chan struct{} // each channel is closed when its handler returns
+	handled    map[string]struct{}      // the IDs whose handlers have succeeded recently
+	ring       []string                 // a ring buffer of the keys of handled; the oldest is at index next
+	next       int
 }
 
 func newDedup(window int) *dedup {
 	return &dedup{
-		busy: make(map[string]chan struct{}),
-		done: make(map[string]struct{}, window),
-		ring: make([]string, window),
+		inProgress: make(map[string]chan struct{}),
+		handled:    make(map[string]struct{}, window),
+		ring:       make([]string, window),
 	}
 }
 
@@ -32,13 +32,13 @@ func newDedup(window int) *dedup {
 func (d *dedup) begin(ctx context.Context, id string) (handle bool, err error) {
 	for {
 		d.mu.Lock()
-		if _, done := d.done[id]; done {
+		if _, done := d.handled[id]; done {
 			d.mu.Unlock()
 			return false, nil
 		}
-		busy, isBusy := d.busy[id]
+		busy, isBusy := d.inProgress[id]
 		if !isBusy {
-			d.busy[id] = make(chan struct{})
+			d.inProgress[id] = make(chan struct{})
 			d.mu.Unlock()
 			return true, nil
 		}
@@ -56,15 +56,15 @@ func (d *dedup) begin(ctx context.Context, id string) (handle bool, err error) {
 func (d *dedup) end(id string, handled bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	close(d.busy[id])
-	delete(d.busy, id)
+	close(d.inProgress[id])
+	delete(d.inProgress, id)
 	if !handled {
 		return
 	}
 	if oldest := d.ring[d.next]; oldest != "" {
-		delete(d.done, oldest)
+		delete(d.handled, oldest)
 	}
-	d.done[id] = struct{}{}
+	d.handled[id] = struct{}{}
 	d.ring[d.next] = id
 	d.next = (d.next + 1) % len(d.ring)
 }

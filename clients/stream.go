@@ -144,10 +144,10 @@ var errStalled = errors.New("the stream has new messages, but none are being del
 // receives no more messages (observed on 4.3.6). Streams do not support basic.get, but a passive
 // declaration queries the leader for the message count.
 func (c *Consumer) watchStream(ctx context.Context, sub *subscription) {
-	const unknown = -1
+	const unknownCount = -1
 	idle := streamCountInterval << min(c.streamStalls.Load(), maxStreamDoublings)
 	lastActivity := sub.lastActivity.Load()
-	previousCount := unknown // the message count at the previous check
+	previousCount := unknownCount // the message count at the previous check
 	pause := idle
 	leaderlessChecks := 0 // consecutive checks in which the leader was unreachable
 	for {
@@ -161,7 +161,7 @@ func (c *Consumer) watchStream(ctx context.Context, sub *subscription) {
 		pause = time.Second
 		if activity := sub.lastActivity.Load(); activity != lastActivity {
 			lastActivity = activity
-			previousCount = unknown
+			previousCount = unknownCount
 			idle = streamCountInterval
 			c.streamStalls.Store(0)
 		}
@@ -182,7 +182,7 @@ func (c *Consumer) watchStream(ctx context.Context, sub *subscription) {
 			continue
 		}
 
-		if previousCount != unknown && messages > previousCount && sub.lastActivity.Load() == lastActivity {
+		if previousCount != unknownCount && messages > previousCount && sub.lastActivity.Load() == lastActivity {
 			c.streamStalls.Add(1)
 			sub.Fail(errStalled)
 			return

@@ -36,7 +36,7 @@ type subscription struct {
 }
 
 // markActive records activity on the subscription.
-func (sub *subscription) touch() { sub.lastActivity.Touch() }
+func (sub *subscription) markActive() { sub.lastActivity.Touch() }
 
 // steadyFlowInterval is the maximum time between two deliveries that still counts as a steady flow.
 const steadyFlowInterval = 250 * time.Millisecond
@@ -46,13 +46,13 @@ func (sub *subscription) beginDelivery() {
 	sub.steadyFlow.Store(sub.lastDelivery.Since() < steadyFlowInterval)
 	sub.lastDelivery.Touch()
 	sub.unsettled.Add(1)
-	sub.touch()
+	sub.markActive()
 }
 
 // endDelivery records that a delivery has been processed.
 func (sub *subscription) endDelivery() {
 	sub.unsettled.Add(-1)
-	sub.touch()
+	sub.markActive()
 }
 
 // timeUntilIdle returns the minimum time until the subscription has been idle for the given duration. The

@@ -153,7 +153,7 @@ func (t *confirmTracker) next(limit int, now time.Time) *pendingMessage {
 		return nil
 	}
 	for m := t.queue.pop(); m != nil; m = t.queue.pop() {
-		if err := checkFits(m.size, limit); err != nil {
+		if err := checkFits(m.propertiesSize, limit); err != nil {
 			t.settle(m, ErrInvalidMessage, err)
 			continue
 		}
@@ -276,7 +276,7 @@ func (t *confirmTracker) requeue(cause error) {
 				t.settle(m, ErrChannelException, cause)
 				continue
 			}
-			m.unknown = true
+			m.maybeStored = true
 			if messageAtFault && !m.suspect {
 				m.suspect = true
 				t.suspects++
@@ -305,12 +305,12 @@ func (t *confirmTracker) giveUp(m *pendingMessage, cause error) {
 	if m.phase == phaseSettled {
 		return
 	}
-	if m.nacks > 0 && m.phase != phaseSent && !m.unknown {
+	if m.nacks > 0 && m.phase != phaseSent && !m.maybeStored {
 		t.settle(m, ErrNacked, cause)
 		return
 	}
 	if m.phase == phaseSent {
-		m.unknown = true
+		m.maybeStored = true
 		t.releaseFirstSlot(m)
 	}
 	t.settle(m, ErrUnconfirmed, withReason(cause, t.events.lastError()))

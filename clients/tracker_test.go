@@ -36,10 +36,10 @@ const testConfirmTimeout = 3 * time.Second
 
 // newTestTracker returns a tracker that allows window messages in flight, and the log of its events. Its
 // confirm timeout doubles after each of the first two sessions that time out.
-func newTestTracker(inFlight int) (*confirmTracker, *eventLog) {
+func newTestTracker(window int) (*confirmTracker, *eventLog) {
 	events := &eventLog{settled: make(map[string][]error)}
 	cfg := &producerConfig{
-		window: inFlight, confirmTimeout: testConfirmTimeout, publishTimeout: time.Hour,
+		window: window, confirmTimeout: testConfirmTimeout, publishTimeout: time.Hour,
 		nackBackoff: backoff{base: time.Second, ceiling: time.Second},
 	}
 	scale := func(timeout time.Duration, failures int) time.Duration { return timeout << min(failures, 2) }
@@ -124,7 +124,7 @@ func TestRequeuedInOrder(t *testing.T) {
 	require.Equal(t, []string{"2", "3", "4"}, messageIDs(sendAll(tr, epoch)))
 	tr.requeue(errors.New("lost"))
 	for m := range tr.window.all() {
-		require.True(t, m.unknown, m.MessageId)
+		require.True(t, m.maybeStored, m.MessageId)
 	}
 	tr.failAll(ErrClosed)
 	require.Equal(t, map[string][]error{
@@ -354,7 +354,7 @@ func TestCulpritMayBeStored(t *testing.T) {
 		tr.requeue(&amqp.Error{Code: amqp.NotFound, Server: true, Recover: true})
 	}
 	require.Equal(t, []error{ErrChannelException}, events.settled["0"])
-	require.True(t, culprit.unknown)
+	require.True(t, culprit.maybeStored)
 }
 
 // All messages in flight during a channel exception are suspected of causing it, and are resent one at a

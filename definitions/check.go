@@ -106,7 +106,8 @@ func (p *parser) checkVHostReference(e entry) {
 // checkReference reports a problem if the named exchange or queue is not defined. The relation describes
 // how the referrer uses it, such as "routes to".
 func (p *parser) checkReference(kind Kind, position Position, referrer ID, relation, name string) {
-	if kind == Exchange && Predeclared(name) || p.isDefined(ID{Kind: kind, VHost: referrer.VHost, Name: name}) {
+	if kind == Exchange && IsPredeclared(name) ||
+		p.isDefined(ID{Kind: kind, VHost: referrer.VHost, Name: name}) {
 		return
 	}
 	p.addProblem(position, referrer.String(),
@@ -136,9 +137,9 @@ func (p *parser) checkUser(e entry) {
 		p.addProblem(e.positionOf(KeyPasswordHash), subject, "has an invalid password_hash",
 			"use a hash from `rabbitmqctl hash_password` or from an export, or remove the key")
 	}
-	if hashing := e.Text(KeyHashing); hashing != "" &&
+	if hashing := e.Text(KeyHashingAlgorithm); hashing != "" &&
 		!slices.Contains(HashingAlgorithms, hashing) {
-		p.addProblem(e.positionOf(KeyHashing), subject,
+		p.addProblem(e.positionOf(KeyHashingAlgorithm), subject,
 			fmt.Sprintf("has the unknown hashing_algorithm %q", hashing),
 			suggestOneOf(HashingAlgorithms, hashing))
 	}

@@ -44,7 +44,7 @@ const (
 const passwordProperty = "password"
 
 // IncludesPassword reports whether a user's password is among the differences.
-func HasPassword(differences []Difference) bool {
+func IncludesPassword(differences []Difference) bool {
 	return slices.ContainsFunc(differences, func(d Difference) bool { return d.Property == passwordProperty })
 }
 
@@ -74,7 +74,7 @@ func (p Plan) WithVerb(verbs ...Verb) []Change {
 }
 
 // ItemsToDeclare returns the items that are to be created or updated.
-func (p Plan) Wanted() (items []Item) {
+func (p Plan) ItemsToDeclare() (items []Item) {
 	for _, change := range p.WithVerb(Create, Update) {
 		items = append(items, change.Want)
 	}
@@ -146,7 +146,8 @@ func diffUser(
 	// A Restore must come after any Update of the same user, because the request that resets the password also
 	// sets the tags.
 	var restore []Change
-	if hash := existing.Text(KeyPasswordHash); !samePassword(want, hash, existing.Text(KeyHashing), passwords) {
+	if hash := existing.Text(KeyPasswordHash); !samePassword(want, hash, existing.Text(KeyHashingAlgorithm),
+		passwords) {
 		// The hashes are not shown, because a hash is almost as sensitive as the password.
 		password := Difference{passwordProperty, "the stack's password", "a different password"}
 		if known && fingerprint != "" && fingerprint != Fingerprint(hash) {

@@ -14,9 +14,9 @@ import (
 
 // diffTarget is a cluster of the current release series with the plugins that these tests use.
 var diffTarget = definitions.Target{
-	Series:   topology.Series{Major: 4, Minor: 3},
-	Plugins:  []string{"rabbitmq_federation", "rabbitmq_shovel_management"},
-	Reserved: []string{"admin"},
+	Series:        topology.Series{Major: 4, Minor: 3},
+	Plugins:       []string{"rabbitmq_federation", "rabbitmq_shovel_management"},
+	ReservedUsers: []string{"admin"},
 }
 
 // parse parses a definitions file that is expected to be valid.

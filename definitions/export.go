@@ -39,7 +39,7 @@ func FromExport(definitions, vhosts, exchanges []byte) (*Application, error) {
 		}
 		for _, properties := range entries {
 			for _, item := range s.Normalize(Item{Properties: s.knownProperties(properties)}) {
-				if !item.Internal() {
+				if !item.IsInternal() {
 					seen[item.ID] = item
 				}
 			}
@@ -100,7 +100,7 @@ var predeclared = []string{
 }
 
 // IsPredeclared reports whether RabbitMQ creates the exchange itself.
-func Predeclared(exchange string) bool { return slices.Contains(predeclared, exchange) }
+func IsPredeclared(exchange string) bool { return slices.Contains(predeclared, exchange) }
 
 // federationPrefix is the name prefix of the internal queues and exchanges of the federation plugin.
 const federationPrefix = "federation: "
@@ -118,10 +118,11 @@ func isGeneratedName(name string) bool {
 //   - queues and exchanges whose names RabbitMQ generated
 //   - bindings whose source or destination is missing, such as the bindings of exclusive queues, which
 //     newer release series export without the queues
-func (a *Application) Portable(reserved []string, ownTag string) *Application {
+func (a *Application) Portable(reserved []string, internalUserTag string) *Application {
 	omittedUsers := map[string]bool{}
 	for _, user := range a.OfKind(User) {
-		omittedUsers[user.Name] = slices.Contains(reserved, user.Name) || slices.Contains(user.Tags(), ownTag)
+		omittedUsers[user.Name] = slices.Contains(reserved, user.Name) ||
+			slices.Contains(user.Tags(), internalUserTag)
 	}
 	var kept Application
 	for _, item := range a.Items {
@@ -139,7 +140,7 @@ func (a *Application) Portable(reserved []string, ownTag string) *Application {
 		if item.Kind == User {
 			hash, _ := item.PasswordHash()
 			item.Properties = maps.Clone(item.Properties)
-			delete(item.Properties, KeyHashing)
+			delete(item.Properties, KeyHashingAlgorithm)
 			if hash != "" {
 				delete(item.Properties, KeyPasswordHash)
 			}
@@ -155,7 +156,7 @@ func (a *Application) Portable(reserved []string, ownTag string) *Application {
 func (a *Application) hasBothEnds(binding Item) bool {
 	exists := func(kind Kind, name string) bool {
 		_, declared := a.Find(ID{Kind: kind, VHost: binding.VHost, Name: name})
-		return declared || kind == Exchange && Predeclared(name)
+		return declared || kind == Exchange && IsPredeclared(name)
 	}
 	return exists(Exchange, binding.Text("source")) &&
 		exists(Kind(binding.Text("destination_type")), binding.Text("destination"))
@@ -274,7 +275,7 @@ func keyRank(key string) int {
 // addLimits adds the limits of the named user or virtual host, if it has any, to the properties of its
 // entry.
 func addLimits(properties map[string]any, a *Application, kind Kind, name string) {
-	if limits, limited := a.Find(ID{Kind: kind, Name: name}); limited {
+	if limits, hasLimits := a.Find(ID{Kind: kind, Name: name}); hasLimits {
 		properties[KeyLimits] = limits.Object(KeyLimits)
 	}
 }

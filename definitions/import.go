@@ -131,7 +131,7 @@ func (m *importer) skip(item Item, reason string) bool {
 func (m *importer) willExist(id ID) bool {
 	_, kept := m.kept[id]
 	_, exists := m.existing.Find(id)
-	return kept || exists || id.Kind == Exchange && Predeclared(id.Name) ||
+	return kept || exists || id.Kind == Exchange && IsPredeclared(id.Name) ||
 		id == ID{Kind: VHost, Name: topology.DefaultVirtualHost}
 }
 
@@ -217,7 +217,7 @@ func (m *importer) convertUser(user *Item) bool {
 	password := user.Text("password")
 	hash, hashed := user.PasswordHash()
 	delete(properties, "password")
-	delete(properties, KeyHashing)
+	delete(properties, KeyHashingAlgorithm)
 	m.newUserNames[name] = ""
 	switch {
 	case slices.Contains(user.Tags(), topology.ManagedTag) || name == topology.AgentUsername:
@@ -235,7 +235,7 @@ func (m *importer) convertUser(user *Item) bool {
 	m.newUserNames[name] = user.Name
 	switch {
 	case detectAlgorithm(hash) != "":
-		properties[KeyHashing] = detectAlgorithm(hash)
+		properties[KeyHashingAlgorithm] = detectAlgorithm(hash)
 	case password != "":
 		delete(properties, KeyPasswordHash)
 		m.Passwords[user.Name] = password
@@ -256,9 +256,9 @@ func (m *importer) convertUserReference(item *Item) bool {
 	if item.Kind == UserLimits {
 		key = "name"
 	}
-	user, converted := m.newUserNames[item.Text(key)]
+	user, isInExport := m.newUserNames[item.Text(key)]
 	switch {
-	case !converted:
+	case !isInExport:
 		if m.willExist(ID{Kind: User, Name: item.Text(key)}) && !m.target.isReservedUser(item.Text(key)) {
 			return true
 		}

@@ -33,7 +33,7 @@ type Target struct {
 	Plugins []string
 	// ReservedUsers lists the user names that an application must not declare, which are those of the
 	// administrator and of Warren's internal users.
-	Reserved []string
+	ReservedUsers []string
 }
 
 // federationPlugin provides both exchange federation and queue federation. Since RabbitMQ 4.2, each of them
@@ -43,7 +43,7 @@ const federationPlugin = "rabbitmq_federation"
 // isReservedUser reports whether a user name belongs to the stack, so that an application must not declare
 // it.
 func (t Target) isReservedUser(user string) bool {
-	return slices.Contains(t.Reserved, user) || user == topology.AgentUsername
+	return slices.Contains(t.ReservedUsers, user) || user == topology.AgentUsername
 }
 
 // HasPlugin reports whether the features of a plugin are available on the cluster.
@@ -275,7 +275,7 @@ func (p *parser) accept(e entry) {
 		return
 	}
 	// Exports contain internal definitions, but they cannot be declared.
-	if e.Internal() {
+	if e.IsInternal() {
 		if p.lenient && e.Kind == GlobalParameter {
 			p.notes = append(p.notes, Note{Subject: e.String(), Text: "belongs to the old cluster: " + notImported})
 		}

@@ -14,9 +14,9 @@ import (
 
 // target is a cluster of the current release series with the plugins that these tests use.
 var target = definitions.Target{
-	Series:   topology.Series{Major: 4, Minor: 3},
-	Plugins:  []string{"rabbitmq_federation", "rabbitmq_shovel_management"},
-	Reserved: []string{"admin"},
+	Series:        topology.Series{Major: 4, Minor: 3},
+	Plugins:       []string{"rabbitmq_federation", "rabbitmq_shovel_management"},
+	ReservedUsers: []string{"admin"},
 }
 
 // targetOfSeries returns a target of the given release series, without plugins.

@@ -51,12 +51,12 @@ type section struct {
 
 // These property keys are used in several places.
 const (
-	KeyPasswordHash = "password_hash"
-	KeyHashing      = "hashing_algorithm"
-	KeyLimits       = "limits"
-	KeyProtected    = "protected_from_deletion"
-	keyDefinition   = "definition"
-	keyApplyTo      = "apply-to"
+	KeyPasswordHash     = "password_hash"
+	KeyHashingAlgorithm = "hashing_algorithm"
+	KeyLimits           = "limits"
+	KeyProtected        = "protected_from_deletion"
+	keyDefinition       = "definition"
+	keyApplyTo          = "apply-to"
 )
 
 var (
@@ -95,7 +95,7 @@ var sections = []section{
 	}, byName},
 	{"users", User, map[string]field{
 		"name": nameField, "tags": {Type: typeTags, Default: []any{}},
-		KeyPasswordHash: {Type: typeString, MayBeEmpty: true}, KeyHashing: {Type: typeString},
+		KeyPasswordHash: {Type: typeString, MayBeEmpty: true}, KeyHashingAlgorithm: {Type: typeString},
 		KeyLimits:  {Type: typeMap},
 		"password": {Type: typeString, MayBeEmpty: true},
 	}, byName},
@@ -282,7 +282,7 @@ func (i Item) BelongsToMigration() bool {
 
 // IsInternal reports whether the item belongs to RabbitMQ or Warren, and therefore cannot be declared by an
 // application.
-func (i Item) Internal() bool {
+func (i Item) IsInternal() bool {
 	switch i.Kind {
 	case GlobalParameter:
 		return i.Name == "cluster_name" || i.Name == "cluster_tags" || i.Name == OwnersParameter ||
@@ -291,7 +291,7 @@ func (i Item) Internal() bool {
 	case User:
 		return i.Name == topology.BackupKeyUsername
 	case Exchange:
-		return i.Name == "" || Predeclared(i.Name)
+		return i.Name == "" || IsPredeclared(i.Name)
 	default:
 		return false
 	}

@@ -116,7 +116,7 @@ func (a *Application) defaultQueueType(vhost string) string {
 // hasExchange reports whether an exchange is either defined or built in.
 func (a *Application) hasExchange(vhost, name string) bool {
 	_, declared := a.Find(ID{Kind: Exchange, VHost: vhost, Name: name})
-	return declared || name == "" || Predeclared(name)
+	return declared || name == "" || IsPredeclared(name)
 }
 
 // maxWarnings is the number of warnings that are shown in full. Further warnings are only counted.
@@ -137,7 +137,7 @@ func (a *Application) Warnings(series topology.Series, items []Item) (lines []st
 // Lint finds definitions that RabbitMQ accepts but that are probably mistakes, such as a misspelled
 // argument or a queue that drops messages.
 func (a *Application) Lint(series topology.Series, items []Item) (problems topology.Problems) {
-	all := compilePolicies(a.OfKind(Policy))
+	queuePolicies := compilePolicies(a.OfKind(Policy))
 	for _, item := range items {
 		warn := func(problem, remedy string) {
 			problems = append(problems, item.Problem(problem, remedy))
@@ -160,7 +160,8 @@ func (a *Application) Lint(series topology.Series, items []Item) (problems topol
 			warnAboutTypos(item, slices.Sorted(maps.Keys(queueArguments)), warn)
 			queueType := cmp.Or(item.QueueType(), a.defaultQueueType(item.VHost))
 			if problem,
-				remedy := a.findMessageLoss(series, item, queueType, all.match(item.ID, queueType)); problem != "" {
+				remedy := a.findMessageLoss(series, item, queueType,
+				queuePolicies.match(item.ID, queueType)); problem != "" {
 				warn(problem, remedy)
 			}
 		}
@@ -192,32 +193,32 @@ func (a *Application) findMessageLoss(
 	series topology.Series, queue Item, queueType string, policy Item,
 ) (problem, remedy string) {
 	get := func(name string) any { return effectiveSetting(queue, policy, name) }
-	exchange, deadLetters := get("dead-letter-exchange").(string)
+	exchange, hasDeadLetterExchange := get("dead-letter-exchange").(string)
 	key := Text(get("dead-letter-routing-key"))
 	_, hasQueue := a.Find(ID{Kind: Queue, VHost: queue.VHost, Name: key})
-	limit, limited := get("delivery-limit").(int64)
-	quorum := queueType == topology.QuorumQueue
+	limit, hasLimit := get("delivery-limit").(int64)
+	isQuorum := queueType == topology.QuorumQueue
 	switch {
-	case quorum && get("expires") != nil && (deadLetters || get("message-ttl") != nil):
+	case isQuorum && get("expires") != nil && (hasDeadLetterExchange || get("message-ttl") != nil):
 		remedy = "make it a classic queue, or remove the expiry"
 		if a.defaultQueueType(queue.VHost) == topology.QuorumQueue {
 			remedy += ". If your applications declare such queues, remove the vhost's default_queue_type"
 		}
 		return "can expire with delayed messages in it, because redeclaring a quorum queue does not renew its " +
 			"expiry", remedy
-	case deadLetters && !a.hasExchange(queue.VHost, exchange):
+	case hasDeadLetterExchange && !a.hasExchange(queue.VHost, exchange):
 		return fmt.Sprintf("dead-letters to the exchange %q, which is not in the definitions files", exchange),
 			"add it, or RabbitMQ will drop those messages"
-	case deadLetters && exchange == "" && key != "" && !hasQueue:
+	case hasDeadLetterExchange && exchange == "" && key != "" && !hasQueue:
 		return fmt.Sprintf("dead-letters to the queue %q, which is not in the definitions files", key),
 			"add it, or RabbitMQ will drop those messages"
 	case get("dead-letter-strategy") == "at-least-once" && get("overflow") != "reject-publish":
 		return "can lose dead-lettered messages although its dead-letter strategy is at-least-once",
 			"set overflow to reject-publish"
-	case quorum && limit < 0 && !series.LimitsDeliveries():
+	case isQuorum && limit < 0 && !series.LimitsDeliveries():
 		return "drops every message that is requeued, because its delivery limit is negative",
 			"remove the limit: RabbitMQ " + series.String() + " has none by default"
-	case quorum && !limited && !deadLetters && series.LimitsDeliveries():
+	case isQuorum && !hasLimit && !hasDeadLetterExchange && series.LimitsDeliveries():
 		return "drops a message that fails more than 20 times",
 			"give it a dead-letter exchange, or a policy with delivery-limit: -1"
 	}

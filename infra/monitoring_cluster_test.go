@@ -251,7 +251,7 @@ var metricsWithoutData = map[string]string{
 
 // prometheusClient queries a Prometheus server.
 type prometheusClient struct {
-	t   *testing.T
+	t *testing.T
 	// out provides the credentials, and url is the address of the server.
 	out topology.Outputs
 	url string

@@ -342,22 +342,22 @@ func importState(r *operator) {
 // stack with a state but without a cluster, so the step then rebuilds that stack with --lost.
 func moveAndRebuild(r *operator) {
 	t := r.t
-	old := r.Outputs()
-	next := &operator{t: t, Stack: livestack.New(t, map[string]any{
+	oldOutputs := r.Outputs()
+	newStack := &operator{t: t, Stack: livestack.New(t, map[string]any{
 		"warren:plugins":     []string{"rabbitmq_shovel_management"},
 		"warren:application": []string{},
 	})}
-	next.MustUp()
+	newStack.MustUp()
 	ca := filepath.Join(t.TempDir(), "ca.pem")
-	require.NoError(t, os.WriteFile(ca, []byte(old.CACertificate), 0o600))
+	require.NoError(t, os.WriteFile(ca, []byte(oldOutputs.CACertificate), 0o600))
 	for _, step := range [][]string{{"start", "--accept-changes", "--move-all"}, {"finish"}} {
 		run := func(context.Context) error {
-			migrate := next.Warren("migrate", "--ca", ca,
-				"--from", strings.Replace(old.ManagementURL, "://", "://"+old.Username+"@", 1),
+			migrate := newStack.Warren("migrate", "--ca", ca,
+				"--from", strings.Replace(oldOutputs.ManagementURL, "://", "://"+oldOutputs.Username+"@", 1),
 				"--amqp", fmt.Sprintf("amqps://%s:%d?server_name_indication=localhost", r.Gateway(),
-					old.LoadBalancer.AMQPPort))
+					oldOutputs.LoadBalancer.AMQPPort))
 			migrate.Args = append(migrate.Args, step...)
-			migrate.Env = append(migrate.Env, "WARREN_FROM_PASSWORD="+old.Password)
+			migrate.Env = append(migrate.Env, "WARREN_FROM_PASSWORD="+oldOutputs.Password)
 			output, err := migrate.CombinedOutput()
 			if err != nil {
 				return fmt.Errorf("%w: %s", err, output)
@@ -366,7 +366,7 @@ func moveAndRebuild(r *operator) {
 		}
 		require.NoError(t, wait.Within(t.Context(), livetest.RecoveryTimeout, time.Second, step[0], run))
 	}
-	next.consume(next.connect())
+	newStack.consume(newStack.connect())
 
 	r.runDocumented("warren export >backup.yaml",
 		"docker ps -aq --filter label=warren.stack=prod | xargs -r docker rm -f",
@@ -376,7 +376,7 @@ func moveAndRebuild(r *operator) {
 	r.requireRefused(upCommand, "--lost")
 	r.Configure(map[string]any{"warren:application": "backup.yaml"})
 	r.runDocumented(upCommand+" --lost", checkCommand)
-	assert.Equal(t, old.CACertificate, r.Outputs().CACertificate)
+	assert.Equal(t, oldOutputs.CACertificate, r.Outputs().CACertificate)
 	r.publish(r.awaitHealthy(3)) // The queue has been recreated, but it is empty.
 }
 

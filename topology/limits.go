@@ -28,7 +28,7 @@ const (
 
 	// maxOldWorkers is the number of HAProxy workers that may remain from earlier reloads. After a reload, the
 	// previous worker keeps running until its last connection closes.
-	oldWorkers = 5
+	maxOldWorkers = 5
 
 	// connectionMemory is the memory that HAProxy needs per connection. An idle connection uses 9 KiB
 	// (measured with HAProxy 3.2), plus table entries of 128 bytes each in all workers. It is not multiplied
@@ -37,7 +37,7 @@ const (
 	connectionMemory = 10 << 10
 	// balancerMemory is the memory for HAProxy's processes: the master, the current worker, the old workers,
 	// and one more during a reload. Each uses 5 MiB on 2 cores and 13 MiB on 32 (measured with HAProxy 2.6).
-	balancerMemory = (oldWorkers + 3) * (16 << 20)
+	balancerMemory = (maxOldWorkers + 3) * (16 << 20)
 	// minBalancerMemory is the lowest memory limit of HAProxy's container, in bytes.
 	minBalancerMemory = 256 << 20
 	// balancedNodes is the number of fully loaded nodes that HAProxy's memory limit is sized for. It is
@@ -86,7 +86,7 @@ func (c *Cluster) BalancerLimits() BalancerLimits {
 		StatsConnectionMax:      maxStatsConnections,
 		MetricsConnectionMax:    maxMetricsConnections,
 		DescriptorLimit:         descriptorsPerProxiedConnection*(amqp+maxOtherConnections) + balancerDescriptors,
-		OldWorkers:              oldWorkers,
+		OldWorkers:              maxOldWorkers,
 	}
 }
 

@@ -53,7 +53,7 @@ type SelfTest struct {
 	// different images under the same name.
 	Images []string `json:"images,omitempty"`
 	// ModulesVersion identifies the version of Warren's Erlang modules that was tested.
-	Version string `json:"version"`
+	ModulesVersion string `json:"version"`
 	// RabbitMQ is the RabbitMQ version in the image, such as "4.3.6". OTP is the major version of its
 	// Erlang/OTP.
 	RabbitMQ string `json:"rabbitmq"`
@@ -78,7 +78,7 @@ func (f FeatureFailure) Error() string {
 }
 
 // HasRun reports whether a self-test has been run.
-func (s SelfTest) HasRun() bool { return s.Version != "" }
+func (s SelfTest) HasRun() bool { return s.ModulesVersion != "" }
 
 // Fail records that a feature does not work, unless that is already recorded.
 func (s *SelfTest) Fail(feature Feature, reason string) {
@@ -89,14 +89,14 @@ func (s *SelfTest) Fail(feature Feature, reason string) {
 
 // Check returns a [FeatureFailure] if a feature has failed the test, and nil otherwise.
 func (s SelfTest) Check(feature Feature) error {
-	if reason, failed := s.Reason(feature); failed {
+	if reason, failed := s.FailureReason(feature); failed {
 		return FeatureFailure{feature, reason}
 	}
 	return nil
 }
 
 // FailureReason reports whether a feature has failed the test, and why.
-func (s SelfTest) Reason(feature Feature) (reason string, failed bool) {
+func (s SelfTest) FailureReason(feature Feature) (reason string, failed bool) {
 	for _, failure := range s.Failures {
 		if failure.Feature == feature {
 			return failure.Reason, true
@@ -108,12 +108,12 @@ func (s SelfTest) Reason(feature Feature) (reason string, failed bool) {
 // CheckOTPForData returns an error if data that was written with the major Erlang/OTP version dataOTP
 // cannot be used with the version nextOTP. RabbitMQ does not support downgrades, and Khepri's log contains
 // compiled functions that an older Erlang cannot load. A version of 0 means unknown and is accepted.
-func CheckOTPForData(dataOTP, next int) error {
-	if next == 0 || next >= dataOTP {
+func CheckOTPForData(dataOTP, nextOTP int) error {
+	if nextOTP == 0 || nextOTP >= dataOTP {
 		return nil
 	}
 	return fmt.Errorf("the data was written with Erlang/OTP %d, and RabbitMQ does not support going back to "+
-		"OTP %d", dataOTP, next)
+		"OTP %d", dataOTP, nextOTP)
 }
 
 // CheckOTPForRollingRestart is like [CheckOTPForData], but for a rolling restart of a cluster of the given
@@ -123,17 +123,17 @@ func CheckOTPForData(dataOTP, next int) error {
 // Erlang nodes can communicate across two major versions (https://www.erlang.org/doc/system/misc.html).
 // With Khepri, RabbitMQ 4.3 and older do not support a rolling upgrade from OTP 27 to a later version
 // (https://www.rabbitmq.com/docs/which-erlang).
-func CheckOTPForRollingRestart(running, next int, series Series) error {
+func CheckOTPForRollingRestart(runningOTP, nextOTP int, series Series) error {
 	const lastOTPBeforeBreak = 27
 	switch {
-	case running == 0 || next == 0:
+	case runningOTP == 0 || nextOTP == 0:
 		return nil
-	case next > running+2:
-		return fmt.Errorf("nodes with Erlang/OTP %d and %d cannot form a cluster", running, next)
-	case running <= lastOTPBeforeBreak && next > lastOTPBeforeBreak && series.HasKhepri() &&
+	case nextOTP > runningOTP+2:
+		return fmt.Errorf("nodes with Erlang/OTP %d and %d cannot form a cluster", runningOTP, nextOTP)
+	case runningOTP <= lastOTPBeforeBreak && nextOTP > lastOTPBeforeBreak && series.HasKhepri() &&
 		series.Compare(NewestSeries) <= 0:
 		return fmt.Errorf("RabbitMQ %s does not support a rolling upgrade from Erlang/OTP %d to %d", series,
-			running, next)
+			runningOTP, nextOTP)
 	}
-	return CheckOTPForData(running, next)
+	return CheckOTPForData(runningOTP, nextOTP)
 }

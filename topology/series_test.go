@@ -44,7 +44,7 @@ func TestSeriesAreOrderedByNumbersNotText(t *testing.T) {
 }
 
 func TestCapabilities(t *testing.T) {
-	all := []Series{{3, 10}, {3, 12}, {3, 13}, {4, 0}, {4, 1}, {4, 2}, {4, 3}, {5, 0}}
+	allSeries := []Series{{3, 10}, {3, 12}, {3, 13}, {4, 0}, {4, 1}, {4, 2}, {4, 3}, {5, 0}}
 	for name, capability := range map[string]struct {
 		// has must return true for exactly the series in the range when.
 		has  func(Series) bool
@@ -59,7 +59,7 @@ func TestCapabilities(t *testing.T) {
 		"predeclared queues":    {Series.HasPredeclaredQueues, SeriesRange{Since: Series{4, 0}}},
 		"dropped returns":       {Series.DropsReturnedMessages, SeriesRange{Until: Series{4, 3}}},
 	} {
-		for _, series := range all {
+		for _, series := range allSeries {
 			want := capability.when.Includes(series)
 			assert.Equal(t, want, capability.has(series), "%s in %s", name, series)
 		}

@@ -22,13 +22,13 @@ func CheckDataLocation() error { return checkDataLocation(topology.NodeVolumePat
 // checkDataLocation implements CheckDataLocation. If the node keeps its data in a host directory, that
 // directory is mounted at dataPath and the node's volume is mounted at volumePath. Otherwise the volume is
 // mounted at dataPath, and volumePath does not exist.
-func checkDataLocation(volume, data string) error {
-	usesHostDirectory := !isMissing(volume)
+func checkDataLocation(volumePath, dataPath string) error {
+	usesHostDirectory := !isMissing(volumePath)
 	if !usesHostDirectory {
-		volume = data
+		volumePath = dataPath
 	}
 	var location topology.DataLocation
-	text, err := os.ReadFile(filepath.Join(volume, topology.LocationFile))
+	text, err := os.ReadFile(filepath.Join(volumePath, topology.LocationFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		text = []byte("{}")
 	} else if err != nil {
@@ -46,7 +46,7 @@ func checkDataLocation(volume, data string) error {
 	}
 	// The token identifies the host directory: the directory and the record in the volume contain the same
 	// value.
-	token, err := os.ReadFile(filepath.Join(data, topology.TokenFile))
+	token, err := os.ReadFile(filepath.Join(dataPath, topology.TokenFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

@@ -226,7 +226,7 @@ func (a *Agent) awaitCertificate(ctx context.Context) bool {
 // this node's container.
 func (a *Agent) loop(desired func() plan.Desired) *reconcile.Loop {
 	return &reconcile.Loop{
-		Observer: observe.New(a.rabbit, localFirst{a}, a.desired.Names()),
+		Observer: observe.New(a.rabbit, statusReader{a}, a.desired.Names()),
 		Actor:    &reconcile.Executor{RabbitMQ: a.rabbit, Tools: a.tools, Host: a},
 		Desired:  desired,
 		Log:      a.log,
@@ -248,12 +248,12 @@ func describeRefusals(decision plan.Decision) string {
 // that.
 func (a *Agent) recordIdentity(ctx context.Context) {
 	ctx = context.WithoutCancel(ctx)
-	for pause := time.Second; wait.Sleep(ctx, pause) == nil; {
+	for delay := time.Second; wait.Sleep(ctx, delay) == nil; {
 		id, err := a.rabbit.Identity(ctx, string(a.desired.Self))
 		if err != nil {
 			continue
 		}
-		pause = identityInterval
+		delay = identityInterval
 		a.hasBooted.Store(true)
 		if err := a.data.recordIdentity(id); err != nil {
 			a.log.Warn("cannot record which cluster the node is in", "error", err)

@@ -42,7 +42,7 @@ func (a *Agent) exportClusterMetrics(ctx context.Context) {
 		if nodes == nil {
 			a.store.setMetrics(nil)
 		} else {
-			stop = a.watch(ctx, nodes)
+			stop = a.watchMetrics(ctx, nodes)
 		}
 	}
 }
@@ -50,7 +50,7 @@ func (a *Agent) exportClusterMetrics(ctx context.Context) {
 // isExporter reports whether this agent's node is the first seed that is up and has running queues.
 func (a *Agent) isExporter(ctx context.Context) bool {
 	up := func(name plan.NodeName) bool {
-		status, err := localFirst{a}.Status(ctx, name.Host())
+		status, err := statusReader{a}.Status(ctx, name.Host())
 		return err == nil && status.Phase == peer.Running && status.Node != nil &&
 			!status.Node.Booting && !status.Node.QueuesStopped
 	}
@@ -59,9 +59,9 @@ func (a *Agent) isExporter(ctx context.Context) bool {
 	return first >= 0 && names[first] == a.desired.Self
 }
 
-// watch keeps the metrics for a cluster of the given nodes up to date, until the returned function is
+// watchMetrics keeps the metrics for a cluster of the given nodes up to date, until the returned function is
 // called.
-func (a *Agent) watch(ctx context.Context, nodes []plan.NodeName) (stop func()) {
+func (a *Agent) watchMetrics(ctx context.Context, nodes []plan.NodeName) (stop func()) {
 	exporter := observe.Exporter{
 		RabbitMQ: a.rabbit, Agents: a.peers,
 		LoadBalancers: a.desired.LoadBalancers, VirtualAddress: a.desired.VirtualAddress,

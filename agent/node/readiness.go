@@ -43,7 +43,7 @@ type pulseReport struct {
 	// Draining reports whether the node is in maintenance mode.
 	Draining bool `json:"draining"`
 	// StoppedRaftSystems lists the Raft systems that RabbitMQ started and that are no longer running.
-	Lost []string `json:"lost"`
+	StoppedRaftSystems []string `json:"lost"`
 }
 
 // inMinority reports whether the node is connected to at most half of the members.
@@ -61,7 +61,7 @@ type healthState struct {
 	ProbeFailed bool
 	// MinorityFor is how long consecutive pulses have reported that the node is in a minority. RaftStoppedFor
 	// is how long they have reported that a Raft system is no longer running.
-	MinorityFor, LostFor time.Duration
+	MinorityFor, RaftStoppedFor time.Duration
 }
 
 const (
@@ -71,7 +71,7 @@ const (
 	// raftStoppedThreshold is how long a Raft system must be stopped before the node is marked as down. A
 	// supervisor restarts a Raft system within milliseconds, or within a few seconds if the write-ahead log is
 	// long.
-	lostThreshold = 3 * time.Second
+	raftStoppedThreshold = 3 * time.Second
 )
 
 // timeout returns how long a node may go without sending a pulse. By then its peers have given up on it
@@ -81,7 +81,7 @@ func (p pulseReport) timeout() time.Duration {
 }
 
 // queuesStopped reports whether the node is running while its queues have stopped.
-func (s healthState) queuesStopped() bool { return s.LostFor >= lostThreshold }
+func (s healthState) queuesStopped() bool { return s.RaftStoppedFor >= raftStoppedThreshold }
 
 // readinessOf decides whether a node should get clients. A node is only taken out of service for a known
 // problem, because taking out a healthy node is worse than keeping an unhealthy one in service.
@@ -95,7 +95,7 @@ func readinessOf(s healthState) readiness {
 		return readiness{stateDown, fmt.Sprintf("the node has not responded for %s", s.Silence.Round(time.Second))}
 	case s.queuesStopped():
 		return readiness{stateDown, "the node is running without its queues: " +
-			strings.Join(slices.Sorted(slices.Values(s.Pulse.Lost)), " and ") +
+			strings.Join(slices.Sorted(slices.Values(s.Pulse.StoppedRaftSystems)), " and ") +
 			" stopped, and only a restart of the node brings them back"}
 	case s.MinorityFor >= minorityThreshold:
 		return readiness{stateDown,
@@ -115,7 +115,7 @@ type pulseTracker struct {
 	lastPulse time.Time
 	// minoritySince and raftStoppedSince are the times at which the pulses began to report a minority and a
 	// stopped Raft system. Each is zero if the last pulse did not report that problem.
-	minoritySince, lostSince time.Time
+	minoritySince, raftStoppedSince time.Time
 }
 
 // addPulse records a pulse and the time at which it arrived.
@@ -124,7 +124,7 @@ func (m *pulseTracker) addPulse(p pulseReport, now time.Time) {
 	m.state.Pulse = &p
 	m.state.ProbeFailed = false
 	m.state.MinorityFor = trackDuration(&m.minoritySince, p.inMinority(), now)
-	m.state.LostFor = trackDuration(&m.lostSince, len(p.Lost) > 0, now)
+	m.state.RaftStoppedFor = trackDuration(&m.raftStoppedSince, len(p.StoppedRaftSystems) > 0, now)
 }
 
 // trackDuration returns how long a condition has been continuously true. It stores the start of that period

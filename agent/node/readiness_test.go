@@ -50,11 +50,11 @@ func TestReadinessOf(t *testing.T) {
 
 		// A Raft system must have been stopped for 3 s before the node is marked as down.
 		{"its queues have stopped", func(s *healthState) {
-			s.Pulse.Lost, s.LostFor = []string{"quorum_queues", "coordination"}, 3*time.Second
+			s.Pulse.StoppedRaftSystems, s.RaftStoppedFor = []string{"quorum_queues", "coordination"}, 3*time.Second
 		},
 			stateDown, "coordination and quorum_queues stopped"},
 		{"its queues have stopped briefly", func(s *healthState) {
-			s.Pulse.Lost, s.LostFor = []string{"coordination"}, 2999*time.Millisecond
+			s.Pulse.StoppedRaftSystems, s.RaftStoppedFor = []string{"coordination"}, 2999*time.Millisecond
 		}, stateReady, ""},
 
 		{"drained manually", func(s *healthState) { s.Pulse.Draining = true }, stateDrain, "maintenance"},
@@ -89,40 +89,41 @@ func TestPulseTrackerMeasuresDurations(t *testing.T) {
 	start := time.Now()
 	at := func(ms int) time.Time { return start.Add(time.Duration(ms) * time.Millisecond) }
 	healthyPulse := pulseReport{TickSeconds: 4, Members: 3, Present: 3}
-	isolatedPulse := pulseReport{TickSeconds: 4, Members: 3, Present: 1, Lost: []string{"coordination"}}
+	isolatedPulse := pulseReport{TickSeconds: 4, Members: 3, Present: 1,
+		StoppedRaftSystems: []string{"coordination"}}
 
-	var m pulseTracker
-	assert.Equal(t, healthState{}, m.snapshot(at(0)), "no pulse has arrived")
-	assert.False(t, m.needsProbe(at(100_000)), "a node that has never sent a pulse must not be probed")
-	m.addPulse(healthyPulse, at(0))
-	m.addPulse(isolatedPulse, at(200))
-	assert.Zero(t, m.snapshot(at(10_000)).MinorityFor, "a single pulse has no duration, however old it is")
-	m.addPulse(isolatedPulse, at(400))
-	state := m.snapshot(at(450))
+	var tracker pulseTracker
+	assert.Equal(t, healthState{}, tracker.snapshot(at(0)), "no pulse has arrived")
+	assert.False(t, tracker.needsProbe(at(100_000)), "a node that has never sent a pulse must not be probed")
+	tracker.addPulse(healthyPulse, at(0))
+	tracker.addPulse(isolatedPulse, at(200))
+	assert.Zero(t, tracker.snapshot(at(10_000)).MinorityFor, "a single pulse has no duration, however old it is")
+	tracker.addPulse(isolatedPulse, at(400))
+	state := tracker.snapshot(at(450))
 	assert.Equal(t, 200*time.Millisecond, state.MinorityFor)
-	assert.Equal(t, 200*time.Millisecond, state.LostFor)
+	assert.Equal(t, 200*time.Millisecond, state.RaftStoppedFor)
 	assert.Equal(t, 50*time.Millisecond, state.Silence)
-	m.addPulse(healthyPulse, at(600))
-	m.addPulse(isolatedPulse, at(800))
-	assert.Zero(t, m.snapshot(at(800)).MinorityFor, "a healthy pulse must reset the duration")
+	tracker.addPulse(healthyPulse, at(600))
+	tracker.addPulse(isolatedPulse, at(800))
+	assert.Zero(t, tracker.snapshot(at(800)).MinorityFor, "a healthy pulse must reset the duration")
 }
 
 func TestPulseTrackerProbesSilentNode(t *testing.T) {
 	start := time.Now()
-	var m pulseTracker
+	var tracker pulseTracker
 	// With a net_ticktime of 4 s, the pulse timeout is 5 s. Probing starts after half of that.
-	m.addPulse(pulseReport{TickSeconds: 4}, start)
-	assert.False(t, m.needsProbe(start.Add(2500*time.Millisecond)))
-	assert.True(t, m.needsProbe(start.Add(2501*time.Millisecond)))
-	m.addProbe(false, start.Add(3*time.Second))
-	assert.True(t, m.snapshot(start.Add(4*time.Second)).ProbeFailed)
-	m.addProbe(true, start.Add(4*time.Second))
-	assert.False(t, m.snapshot(start.Add(5*time.Second)).ProbeFailed)
-	m.addProbe(false, start.Add(5*time.Second))
-	m.addPulse(pulseReport{TickSeconds: 4}, start.Add(6*time.Second))
-	assert.False(t, m.snapshot(start.Add(6*time.Second)).ProbeFailed, "a pulse must clear a failed probe")
-	m.addProbe(false, start.Add(5500*time.Millisecond))
-	assert.False(t, m.snapshot(start.Add(6*time.Second)).ProbeFailed,
+	tracker.addPulse(pulseReport{TickSeconds: 4}, start)
+	assert.False(t, tracker.needsProbe(start.Add(2500*time.Millisecond)))
+	assert.True(t, tracker.needsProbe(start.Add(2501*time.Millisecond)))
+	tracker.addProbe(false, start.Add(3*time.Second))
+	assert.True(t, tracker.snapshot(start.Add(4*time.Second)).ProbeFailed)
+	tracker.addProbe(true, start.Add(4*time.Second))
+	assert.False(t, tracker.snapshot(start.Add(5*time.Second)).ProbeFailed)
+	tracker.addProbe(false, start.Add(5*time.Second))
+	tracker.addPulse(pulseReport{TickSeconds: 4}, start.Add(6*time.Second))
+	assert.False(t, tracker.snapshot(start.Add(6*time.Second)).ProbeFailed, "a pulse must clear a failed probe")
+	tracker.addProbe(false, start.Add(5500*time.Millisecond))
+	assert.False(t, tracker.snapshot(start.Add(6*time.Second)).ProbeFailed,
 		"a probe from before the last pulse must be ignored")
 }
 

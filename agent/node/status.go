@@ -101,10 +101,10 @@ func (a *Agent) status() peer.Status {
 // The local status differs in one way from the status that other agents get: the files of an interrupted
 // first boot count as data. Other nodes treat such a node as empty, so that they do not wait for it, but
 // the node itself continues its boot with those files.
-type localFirst struct{ *Agent }
+type statusReader struct{ *Agent }
 
 // Status returns the status of the agent on a host.
-func (l localFirst) Status(ctx context.Context, host string) (peer.Status, error) {
+func (l statusReader) Status(ctx context.Context, host string) (peer.Status, error) {
 	if host != l.desired.Self.Host() {
 		return l.peers.Status(ctx, host)
 	}

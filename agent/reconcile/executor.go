@@ -142,7 +142,7 @@ func (e *Executor) runSequence(ctx context.Context, node string, commands ...[]s
 // own node, and among those it prefers members that are serving.
 func chooseMember(state plan.State, node plan.NodeName) (string, error) {
 	var best string
-	var bestRank int
+	var bestScore int
 	for _, n := range state.Nodes {
 		score := 0
 		if n.Member.Is(true) && n.Running() && n.ClusterID.Is(state.ClusterID) {
@@ -154,8 +154,8 @@ func chooseMember(state plan.State, node plan.NodeName) (string, error) {
 				score++
 			}
 		}
-		if score > bestRank {
-			best, bestRank = string(n.Name), score
+		if score > bestScore {
+			best, bestScore = string(n.Name), score
 		}
 	}
 	if best == "" {

@@ -24,57 +24,59 @@ type callRecorder struct {
 	failPrefix string
 }
 
-func (c *callRecorder) record(format string, args ...any) error {
-	c.calls = append(c.calls, fmt.Sprintf(format, args...))
-	if c.failPrefix != "" && strings.HasPrefix(format, c.failPrefix) {
+func (recorder *callRecorder) record(format string, args ...any) error {
+	recorder.calls = append(recorder.calls, fmt.Sprintf(format, args...))
+	if recorder.failPrefix != "" && strings.HasPrefix(format, recorder.failPrefix) {
 		return errors.New("failed")
 	}
 	return nil
 }
 
-func (c *callRecorder) Run(_ context.Context, command rabbitmq.Command) (string, error) {
-	return "", c.record("%s -n %s %s", command.Tool, command.Node, strings.Join(command.Args, " "))
+func (recorder *callRecorder) Run(_ context.Context, command rabbitmq.Command) (string, error) {
+	return "", recorder.record("%s -n %s %s", command.Tool, command.Node, strings.Join(command.Args, " "))
 }
 
-func (c *callRecorder) AddReplica(_ context.Context, node string, q rabbitmq.QueueName, member string) error {
-	return c.record("POST %s add %s %s", node, q.Name, member)
-}
-
-func (c *callRecorder) RemoveReplica(
+func (recorder *callRecorder) AddReplica(
 	_ context.Context, node string, q rabbitmq.QueueName, member string,
 ) error {
-	return c.record("DELETE %s %s %s", node, q.Name, member)
+	return recorder.record("POST %s add %s %s", node, q.Name, member)
 }
 
-func (c *callRecorder) SetLostReplicas(
+func (recorder *callRecorder) RemoveReplica(
+	_ context.Context, node string, q rabbitmq.QueueName, member string,
+) error {
+	return recorder.record("DELETE %s %s %s", node, q.Name, member)
+}
+
+func (recorder *callRecorder) SetLostReplicas(
 	_ context.Context, node, member string, queues []rabbitmq.QueueName,
 ) error {
-	return c.record("PUT %s lost %s %d", node, member, len(queues))
+	return recorder.record("PUT %s lost %s %d", node, member, len(queues))
 }
 
-func (c *callRecorder) DeleteUser(_ context.Context, node, name string) error {
-	return c.record("DELETE %s user %s", node, name)
+func (recorder *callRecorder) DeleteUser(_ context.Context, node, name string) error {
+	return recorder.record("DELETE %s user %s", node, name)
 }
 
-func (c *callRecorder) EnableFeatureFlag(_ context.Context, node, name string) error {
-	return c.record("PUT %s flag %s", node, name)
+func (recorder *callRecorder) EnableFeatureFlag(_ context.Context, node, name string) error {
+	return recorder.record("PUT %s flag %s", node, name)
 }
 
-func (c *callRecorder) TransferLeadership(
+func (recorder *callRecorder) TransferLeadership(
 	_ context.Context, node string, transfers []rabbitmq.Transfer,
 ) error {
-	return c.record("transfer %s %d", node, len(transfers))
+	return recorder.record("transfer %s %d", node, len(transfers))
 }
 
-func (c *callRecorder) ChangeReplica(
+func (recorder *callRecorder) ChangeReplica(
 	_ context.Context, node string, q rabbitmq.QueueName, member string, add bool,
 ) error {
-	return c.record("eval %s %s %s %t", node, q.Name, member, add)
+	return recorder.record("eval %s %s %s %t", node, q.Name, member, add)
 }
 
-func (c *callRecorder) Start(context.Context) error        { return c.record("start") }
-func (c *callRecorder) Stop(context.Context) error         { return c.record("stop") }
-func (c *callRecorder) SetDataAside(context.Context) error { return c.record("aside") }
+func (recorder *callRecorder) Start(context.Context) error        { return recorder.record("start") }
+func (recorder *callRecorder) Stop(context.Context) error         { return recorder.record("stop") }
+func (recorder *callRecorder) SetDataAside(context.Context) error { return recorder.record("aside") }
 
 // twoNodeState returns a cluster of two serving nodes that run the given version. Of its three feature
 // flags, only "new" is both stable and disabled, and so needs to be enabled.
@@ -136,41 +138,41 @@ func TestEveryActionIsOneCall(t *testing.T) {
 		{withVerb(plan.RemoveReplica, nonMember), "4.3.6", "eval rabbit@rabbit1 q rabbit@left false"},
 		{withVerb(plan.AddReplica, unaddressable), "4.3.6", "eval rabbit@rabbit2 .. rabbit@rabbit1 true"},
 	} {
-		c := &callRecorder{}
-		executor := &reconcile.Executor{RabbitMQ: c, Tools: c, Host: c}
+		recorder := &callRecorder{}
+		executor := &reconcile.Executor{RabbitMQ: recorder, Tools: recorder, Host: recorder}
 		require.NoError(t, executor.Do(t.Context(), test.action, twoNodeState(test.version)))
-		assert.Equal(t, []string{test.want}, c.calls, test.action.String())
+		assert.Equal(t, []string{test.want}, recorder.calls, test.action.String())
 	}
 }
 
 func TestResetAlsoStopsTheErlangVM(t *testing.T) {
-	c := &callRecorder{}
-	executor := &reconcile.Executor{RabbitMQ: c, Tools: c}
+	recorder := &callRecorder{}
+	executor := &reconcile.Executor{RabbitMQ: recorder, Tools: recorder}
 	require.NoError(t,
 		executor.Do(t.Context(), plan.Action{Verb: plan.ResetNode, Node: rabbit1}, twoNodeState("")))
 	assert.Equal(t, []string{
 		"rabbitmqctl -n rabbit@rabbit1 stop_app", "rabbitmqctl -n rabbit@rabbit1 reset",
 		"rabbitmqctl -n rabbit@rabbit1 stop",
-	}, c.calls)
+	}, recorder.calls)
 }
 
 func TestImpossibleActionsFail(t *testing.T) {
-	c := &callRecorder{}
-	executor := &reconcile.Executor{RabbitMQ: c, Tools: c}
+	recorder := &callRecorder{}
+	executor := &reconcile.Executor{RabbitMQ: recorder, Tools: recorder}
 	err := executor.Do(t.Context(), plan.Action{Verb: plan.StopNode, Node: rabbit1}, twoNodeState(""))
 	require.ErrorContains(t, err, "in the node's own container")
 	err = executor.Do(t.Context(), plan.Action{Verb: plan.ForgetNode, Node: rabbit1}, plan.State{})
 	require.ErrorContains(t, err, "no member of the cluster is running")
 	err = executor.Do(t.Context(), plan.Action{Verb: plan.DeleteNode, Node: rabbit1}, twoNodeState(""))
 	require.ErrorContains(t, err, "an agent cannot run")
-	assert.Empty(t, c.calls)
+	assert.Empty(t, recorder.calls)
 }
 
 func TestTransfersAreBatched(t *testing.T) {
-	c := &callRecorder{}
-	executor := &reconcile.Executor{RabbitMQ: c, Tools: c}
+	recorder := &callRecorder{}
+	executor := &reconcile.Executor{RabbitMQ: recorder, Tools: recorder}
 	require.NoError(t, executor.Transfer(t.Context(), make([]plan.Action, 333)))
 	// There is one call for all 333 transfers. The two spaces surround the node's name, which is empty in
 	// these actions.
-	assert.Equal(t, []string{"transfer  333"}, c.calls)
+	assert.Equal(t, []string{"transfer  333"}, recorder.calls)
 }

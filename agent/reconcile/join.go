@@ -34,7 +34,8 @@ func (j *job) join(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = j.retry(ctx, fmt.Sprintf("%s has the stack's administrator", j.desired.Self), j.administratorImport())
+	err = j.retry(ctx, fmt.Sprintf("%s has the stack's administrator", j.desired.Self),
+		j.newAdministratorImporter())
 	if err != nil {
 		return err
 	}
@@ -134,7 +135,7 @@ func (j *job) checkCertificates(ctx context.Context) error {
 // newAdministratorImporter returns a function that creates the stack's administrator user, unless the
 // cluster already has that user. Once an import has been attempted, every later call imports again without
 // checking, because a failed import may have been applied in part.
-func (j *job) administratorImport() func(context.Context) error {
+func (j *job) newAdministratorImporter() func(context.Context) error {
 	self := string(j.desired.Self)
 	started := false
 	return func(ctx context.Context) error {

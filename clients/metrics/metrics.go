@@ -106,13 +106,13 @@ type statsField struct {
 	kind prometheus.ValueType
 }
 
-var capital = regexp.MustCompile(`[A-Z]`)
+var upperCaseLetter = regexp.MustCompile(`[A-Z]`)
 
 // newStatsCollector returns a collector for a subsystem, which is also the name of the label.
 func newStatsCollector[S any](subsystem string) *statsCollector[S] {
 	c := &statsCollector[S]{sources: make(map[string][]func() S)}
 	for field := range reflect.TypeFor[S]().Fields() {
-		snakeCase := strings.ToLower(capital.ReplaceAllString(field.Tag.Get("json"), "_$0"))
+		snakeCase := strings.ToLower(upperCaseLetter.ReplaceAllString(field.Tag.Get("json"), "_$0"))
 		name := prometheus.BuildFQName("warren", subsystem, snakeCase)
 		kind := prometheus.GaugeValue
 		if field.Type.Kind() == reflect.Int64 { // int64 fields are counters, and other fields are gauges

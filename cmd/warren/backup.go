@@ -28,7 +28,7 @@ import (
 type archiveFlags struct {
 	// keyPath is the file with the archive's private key (--key). image is the RabbitMQ image with which to
 	// open the archive's data (--image).
-	key, image string
+	keyPath, image string
 	// recipients contains the age public keys to encrypt to, instead of the key in the key file.
 	recipients []string
 	// yes skips confirmation prompts. changeKey allows the stack's backup key to be replaced.
@@ -36,7 +36,7 @@ type archiveFlags struct {
 }
 
 func (f *archiveFlags) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.key, "key", "",
+	cmd.Flags().StringVar(&f.keyPath, "key", "",
 		"`FILE` with the archive's age private key (default ~/.warren/backup.key)")
 }
 
@@ -238,7 +238,7 @@ func (o *options) archiveOptions(cmd *cobra.Command, yes bool) backup.Options {
 		// The function returns the stack's files to include in the archive, and descriptions of anything that is
 		// omitted.
 		Stack: func(ctx context.Context) (map[string][]byte, []string, error) {
-			if root, _ := project.Find("."); o.outputs != "" || project.Read(root).HasCustomProgram() {
+			if root, _ := project.Find("."); o.outputsFile != "" || project.Read(root).HasCustomProgram() {
 				return nil, []string{"The stack's files and Pulumi's state. Only single queues can be restored."}, nil
 			}
 			s, err := deploy.Open(ctx, ".", o.stack, deploy.Options{Stderr: cmd.ErrOrStderr()})

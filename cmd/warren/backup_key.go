@@ -19,7 +19,7 @@ import (
 
 // keyFile returns the path of the key file: the value of --key, or else the default.
 func (f *archiveFlags) keyFile() string {
-	return cmp.Or(f.key, filepath.Join(project.Home(), "backup.key"))
+	return cmp.Or(f.keyPath, filepath.Join(project.Home(), "backup.key"))
 }
 
 // identities returns the private keys in the key file.
@@ -102,7 +102,7 @@ func (f *archiveFlags) keepCurrentKey(current, given backup.Key) (backup.Key, er
 	}
 	// One matching key is enough, because a key file may also contain old keys. A mismatch is only an error if
 	// --key was given, because the default key file may belong to another stack.
-	differs := f.key != "" && len(given) > 0 && len(matching) == 0
+	differs := f.keyPath != "" && len(given) > 0 && len(matching) == 0
 	if len(f.recipients) > 0 {
 		differs = !slices.Equal(given.PublicKeys(), current.PublicKeys())
 	}
@@ -143,14 +143,14 @@ func (f *archiveFlags) recoveryKey(
 		return nil, err
 	}
 	if len(given) == 0 {
-		f.key = archive + ".key"
-		given, err = createKey(f.key)
+		f.keyPath = archive + ".key"
+		given, err = createKey(f.keyPath)
 		if err != nil {
 			return nil, err
 		}
 		fmt.Fprintf(out,
 			"The stack's backup key is not on this machine. Created %s, which decrypts this archive only. "+
-				"Delete it when the cluster is running again: the stack's key can read the archive too.\n", f.key)
+				"Delete it when the cluster is running again: the stack's key can read the archive too.\n", f.keyPath)
 	}
 	return current.With(given), nil
 }

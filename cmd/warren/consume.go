@@ -25,10 +25,10 @@ type consumeFlags struct {
 	prefetch    int
 	concurrency int
 	// dedupSize is the number of recent message IDs to remember in order to skip duplicates.
-	dedup int
+	dedupSize int
 	// processingTime is how long the handler sleeps for each message, to simulate work.
-	work        time.Duration
-	printBodies bool
+	processingTime time.Duration
+	printBodies    bool
 }
 
 func newConsume(opts *options) *cobra.Command {
@@ -61,9 +61,9 @@ immediately.`,
 	flags.IntVar(&c.count, "count", 0, "exit after handling `N` messages (default: no limit)")
 	flags.IntVar(&c.prefetch, "prefetch", 32, "maximum number of unacknowledged messages")
 	flags.IntVar(&c.concurrency, "concurrency", 1, "number of messages to handle concurrently")
-	flags.IntVar(&c.dedup, "dedup", 0,
+	flags.IntVar(&c.dedupSize, "dedup", 0,
 		"skip a message if its ID matches one of the last `N` handled messages (default: off)")
-	flags.DurationVar(&c.work, "work", 0, "simulated processing time for each message")
+	flags.DurationVar(&c.processingTime, "work", 0, "simulated processing time for each message")
 	flags.BoolVar(&c.printBodies, "print", false, "print the body of each message on its own line")
 	return cmd
 }
@@ -82,7 +82,7 @@ func (c *consumeFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	defer stop()
 	consumer, err := clients.NewConsumer(urls, c.queue, c.handler(out, stop),
 		clients.WithPrefetch(c.prefetch), clients.WithConcurrency(c.concurrency),
-		clients.WithDeduplication(c.dedup),
+		clients.WithDeduplication(c.dedupSize),
 		clients.WithConnectionName("warren consume"), clients.WithLogger(connectionLogger(errOut)),
 		clients.WithTLSConfig(config))
 	if err != nil {
@@ -117,7 +117,7 @@ func (c *consumeFlags) handler(out io.Writer, stop func()) clients.Handler {
 				return err
 			}
 		}
-		if err := wait.Sleep(ctx, c.work); err != nil {
+		if err := wait.Sleep(ctx, c.processingTime); err != nil {
 			return err
 		}
 		if handled.Add(1) == int64(c.count) {

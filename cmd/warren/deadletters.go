@@ -398,7 +398,7 @@ func (o *options) resendDeadLetters(
 	if err != nil && result.Moved == 0 {
 		return err
 	}
-	printErr := o.printTransfer(cmd, result, "Resent", result.Moved)
+	printErr := o.printMessageCount(cmd, result, "Resent", result.Moved)
 	problems := []error{err, printErr}
 	for _, reason := range slices.Sorted(maps.Keys(result.Kept)) {
 		problems = append(problems, fmt.Errorf("%s still contains %s: %s", q.Name.Name,
@@ -411,7 +411,9 @@ func (o *options) resendDeadLetters(
 }
 
 // printMessageCount prints the result of resending or dropping messages, such as "Resent 3 messages."
-func (o *options) printTransfer(cmd *cobra.Command, result messages.Result, verb string, count int) error {
+func (o *options) printMessageCount(
+	cmd *cobra.Command, result messages.Result, verb string, count int,
+) error {
 	return o.print(cmd.OutOrStdout(), result, func() error {
 		_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s %s.\n", verb, english.Plural(count, "message"))
 		return err
@@ -434,7 +436,7 @@ func (o *options) dropDeadLetters(
 		return err
 	}
 	if shown.Count == 0 {
-		return o.printTransfer(cmd, messages.Result{}, "Dropped", 0)
+		return o.printMessageCount(cmd, messages.Result{}, "Dropped", 0)
 	}
 
 	if err := printDeadLetterGroups(cmd.ErrOrStderr(), counter.groups()); err != nil {
@@ -457,7 +459,7 @@ func (o *options) dropDeadLetters(
 	if err != nil && result.Removed == 0 {
 		return err
 	}
-	printErr := o.printTransfer(cmd, result, "Dropped", result.Removed)
+	printErr := o.printMessageCount(cmd, result, "Dropped", result.Removed)
 	return errors.Join(printErr, err)
 }
 

@@ -99,7 +99,7 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 	if err != nil {
 		return err
 	}
-	for _, warning := range desired.Warnings(target.Series, plan.Wanted()) {
+	for _, warning := range desired.Warnings(target.Series, plan.ItemsToDeclare()) {
 		cmd.PrintErrln("warning:", warning)
 	}
 	results, err := state.Apply(cmd.Context(), desired, live.Options{

@@ -26,7 +26,7 @@ type importFlags struct {
 	oldClusterFlags
 	// vhost is the target virtual host for an export of a single virtual host. outputFile is the definitions
 	// file to write (--to).
-	vhost, to string
+	vhost, outputFile string
 }
 
 func newImport(opts *options) *cobra.Command {
@@ -51,7 +51,8 @@ that are already in the stack's definitions files are skipped.`,
 		}),
 	}
 	flags.register(command.Flags())
-	command.Flags().StringVar(&flags.to, "to", "imported.yaml", "`FILE` to write, which must not exist yet")
+	command.Flags().StringVar(&flags.outputFile, "to", "imported.yaml",
+		"`FILE` to write, which must not exist yet")
 	command.Flags().StringVar(&flags.vhost, "vhost", "",
 		"target virtual host for an export of a single virtual host (default: the one in the export, or /)")
 	return command
@@ -62,7 +63,7 @@ func (f importFlags) read(
 	cmd *cobra.Command, files []string,
 ) (*definitions.Application, []definitions.Note, error) {
 	hasFile := len(files) > 0
-	hasCluster := len(f.from) > 0
+	hasCluster := len(f.managementURLs) > 0
 	if hasFile == hasCluster {
 		return nil, nil, errors.New("specify either a file or --from, but not both")
 	}
@@ -83,9 +84,9 @@ func (f importFlags) read(
 func (o *options) importDefinitions(
 	cmd *cobra.Command, c *cluster.Cluster, flags importFlags, files []string,
 ) error {
-	if _, err := os.Stat(flags.to); err == nil {
+	if _, err := os.Stat(flags.outputFile); err == nil {
 		return fmt.Errorf("%s already exists, so nothing was changed: remove it, or choose another file with --to",
-			flags.to)
+			flags.outputFile)
 	}
 	old, notes, err := flags.read(cmd, files)
 	if err != nil {
@@ -115,14 +116,14 @@ func (o *options) importDefinitions(
 		return err
 	}
 	header := "# Written by `warren import`. Keep this file private, because password hashes can be cracked.\n"
-	if err := os.WriteFile(flags.to, append([]byte(header), text...), 0o600); err != nil {
+	if err := os.WriteFile(flags.outputFile, append([]byte(header), text...), 0o600); err != nil {
 		return err
 	}
 
 	out := cmd.OutOrStdout()
 	err = o.print(out, imported, func() error {
 		printNotes(out, imported.Notes)
-		return printImported(out, imported, flags.to, definitions.Variables(text), c.Outputs())
+		return printImported(out, imported, flags.outputFile, definitions.Variables(text), c.Outputs())
 	})
 	if err != nil {
 		return err
@@ -130,9 +131,9 @@ func (o *options) importDefinitions(
 
 	// Parse the new file from disk, so that warnings and errors refer to its line numbers.
 	const needsCorrections = "%s was written, but needs corrections:\n%w"
-	written, err := readApplication(state, append(stackFiles, flags.to))
+	written, err := readApplication(state, append(stackFiles, flags.outputFile))
 	if err != nil {
-		return fmt.Errorf(needsCorrections, flags.to, err)
+		return fmt.Errorf(needsCorrections, flags.outputFile, err)
 	}
 	// Only check the items that were just imported, and skip those that need a plugin that the stack does not
 	// have yet.
@@ -144,7 +145,7 @@ func (o *options) importDefinitions(
 		cmd.PrintErrln("warning:", warning)
 	}
 	if err := newTrial(cmd, c).Validate(cmd.Context(), items, written); err != nil {
-		return fmt.Errorf(needsCorrections, flags.to, err)
+		return fmt.Errorf(needsCorrections, flags.outputFile, err)
 	}
 	return nil
 }

@@ -31,21 +31,22 @@ import (
 )
 
 // oldPasswordVariable is the environment variable for the password of the old cluster's administrator.
-const passwordVariable = "WARREN_FROM_PASSWORD"
+const oldPasswordVariable = "WARREN_FROM_PASSWORD"
 
 // oldClusterFlags identify the cluster to import or migrate from.
 type oldClusterFlags struct {
 	// managementURLs contains the URLs of the old cluster's management API (--from).
-	from []string
+	managementURLs []string
 	// caFile is the path of the old cluster's CA certificate (--ca).
-	ca string
+	caFile string
 }
 
 func (f *oldClusterFlags) register(flags *pflag.FlagSet) {
-	flags.StringArrayVar(&f.from, "from", nil, "`URL` of the old cluster's management API, including an "+
-		"administrator's username, such as https://admin@old.example.com:15671 (repeat for each node; the "+
-		"password is read from "+passwordVariable+" or prompted for)")
-	flags.StringVar(&f.ca, "ca", "", "PEM `FILE` with the CA certificate of the old cluster")
+	flags.StringArrayVar(&f.managementURLs, "from", nil,
+		"`URL` of the old cluster's management API, including an "+
+			"administrator's username, such as https://admin@old.example.com:15671 (repeat for each node; the "+
+			"password is read from "+oldPasswordVariable+" or prompted for)")
+	flags.StringVar(&f.caFile, "ca", "", "PEM `FILE` with the CA certificate of the old cluster")
 }
 
 // parseURLs parses the values of a URL flag. Its errors never include a URL, which could contain a
@@ -58,7 +59,7 @@ func parseURLs(flag string, values []string, schemes ...string) (urls []*url.URL
 		}
 		if _, hasPassword := u.User.Password(); hasPassword {
 			return nil, fmt.Errorf("--%s contains a password, which other users of this machine can see: remove "+
-				"it, and enter it at the prompt or set %s", flag, passwordVariable)
+				"it, and enter it at the prompt or set %s", flag, oldPasswordVariable)
 		}
 		urls = append(urls, u)
 	}
@@ -67,7 +68,7 @@ func parseURLs(flag string, values []string, schemes ...string) (urls []*url.URL
 
 // open reads the old cluster's definitions. It also returns the contents of the --ca file, if any.
 func (f oldClusterFlags) open(cmd *cobra.Command) (old *live.State, ca string, err error) {
-	urls, err := parseURLs("from", f.from, "http", "https")
+	urls, err := parseURLs("from", f.managementURLs, "http", "https")
 	if err != nil {
 		return nil, "", err
 	}
@@ -77,8 +78,8 @@ func (f oldClusterFlags) open(cmd *cobra.Command) (old *live.State, ca string, e
 	}
 
 	remote := live.Remote{URLs: urls, Username: urls[0].User.Username()}
-	if f.ca != "" {
-		text, err := os.ReadFile(f.ca)
+	if f.caFile != "" {
+		text, err := os.ReadFile(f.caFile)
 		if err != nil {
 			return nil, "", fmt.Errorf("--ca: %w", err)
 		}
@@ -98,11 +99,11 @@ func (f oldClusterFlags) open(cmd *cobra.Command) (old *live.State, ca string, e
 
 // readOldPassword returns the password for the user in a URL, from the environment or from a prompt.
 func readOldPassword(cmd *cobra.Command, from *url.URL) (string, error) {
-	if password := os.Getenv(passwordVariable); password != "" {
+	if password := os.Getenv(oldPasswordVariable); password != "" {
 		return password, nil
 	}
 	if !terminal.Is(os.Stdin) {
-		return "", fmt.Errorf("set %s to the password of %s", passwordVariable, from.User.Username())
+		return "", fmt.Errorf("set %s to the password of %s", oldPasswordVariable, from.User.Username())
 	}
 	cmd.PrintErrf("Password for %s at %s: ", from.User.Username(), from.Host)
 	password, err := term.ReadPassword(int(os.Stdin.Fd()))
@@ -116,7 +117,7 @@ type migrateCommand struct {
 	opts *options
 	old  oldClusterFlags
 	// amqpURLs contains the URLs at which the stack's nodes can reach the old cluster (--amqp).
-	amqp []string
+	amqpURLs []string
 	// follow keeps `warren migrate start` running until nothing is left to move.
 	follow bool
 	// options contains the flags that are passed on to the migration.
@@ -145,7 +146,7 @@ No message is lost, but some may be delivered twice. You can interrupt any step 
   warren migrate finish --from http://admin@old.example.com:15672`,
 	}
 	c.old.register(command.PersistentFlags())
-	command.PersistentFlags().StringArrayVar(&c.amqp, "amqp", nil,
+	command.PersistentFlags().StringArrayVar(&c.amqpURLs, "amqp", nil,
 		"AMQP `URL` at which the stack's nodes can reach the old cluster (repeat for each node; default: the "+
 			"--from hosts on port 5672, or 5671 with TLS)")
 	command.AddCommand(c.newPlan(), c.newStart(), c.newStatus(), c.newFinish(), c.newAbort())
@@ -295,12 +296,12 @@ func withTimestamps(report progress.Func) progress.Func {
 // amqpAddresses returns the old cluster's AMQP URLs, each with an explicit port. They come from --amqp, or
 // are derived from the hosts in --from.
 func (c *migrateCommand) amqpAddresses() ([]*url.URL, error) {
-	urls, err := parseURLs("amqp", c.amqp, "amqp", "amqps")
+	urls, err := parseURLs("amqp", c.amqpURLs, "amqp", "amqps")
 	if err != nil {
 		return nil, err
 	}
 	if len(urls) == 0 {
-		from, err := parseURLs("from", c.old.from, "http", "https")
+		from, err := parseURLs("from", c.old.managementURLs, "http", "https")
 		if err != nil {
 			return nil, err
 		}

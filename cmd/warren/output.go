@@ -73,9 +73,9 @@ func printAddresses(out io.Writer, o topology.Outputs, stack string) error {
 	table := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
 	// row prints an address with its password hidden. It is followed by loginHint, and by the command that
 	// prints the stack output named outputName. Nothing is printed for an empty address.
-	row := func(label, address, login, output string) {
+	row := func(label, address, loginHint, outputName string) {
 		if u, err := url.Parse(address); err == nil && address != "" {
-			fmt.Fprintf(table, "%s\t%s\t%s`warren output %s%s`\n", label, u.Redacted(), login, output,
+			fmt.Fprintf(table, "%s\t%s\t%s`warren output %s%s`\n", label, u.Redacted(), loginHint, outputName,
 				stackFlag(stack))
 		}
 	}

@@ -47,7 +47,7 @@ type produceFlags struct {
 	// affinity makes the producer connect to the node that hosts the queue's leader.
 	affinity bool
 	// metricsAddress is the address on which to serve Prometheus metrics, or empty to serve none.
-	metrics string
+	metricsAddress string
 }
 
 func newProduce(opts *options) *cobra.Command { return (&produceFlags{options: opts}).command() }
@@ -94,7 +94,7 @@ The exit status is 1 if any message was not confirmed.`,
 		"publish directly to the queue with this `NAME`, instead of to an exchange")
 	flags.BoolVar(&p.affinity, "affinity", true,
 		"connect to the node that hosts the queue's leader (ignored with --url, --exchange or --routing-key)")
-	flags.StringVar(&p.metrics, "metrics", "",
+	flags.StringVar(&p.metricsAddress, "metrics", "",
 		"serve Prometheus metrics on `ADDRESS`, such as 192.0.2.1:9100")
 	cmd.MarkFlagsMutuallyExclusive("queue", "exchange")
 	cmd.MarkFlagsMutuallyExclusive("queue", "routing-key")
@@ -129,7 +129,8 @@ func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	collector := metrics.NewCollector()
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collector)
-	stopServing, err := serveInBackground(ctx, p.metrics, promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	stopServing,
+		err := serveInBackground(ctx, p.metricsAddress, promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	if err != nil {
 		return fmt.Errorf("--metrics: %w", err)
 	}

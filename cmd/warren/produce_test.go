@@ -33,8 +33,8 @@ func TestTutorialMessage(t *testing.T) {
 }
 
 func TestEndpointFlags(t *testing.T) {
-	outputs := t.TempDir() + "/none.json"
-	opts := &options{outputs: outputs}
+	outputsFile := t.TempDir() + "/none.json"
+	opts := &options{outputsFile: outputsFile}
 	urls, resolved,
 		err := (&endpointFlags{urls: []string{"amqp://a", "amqp://b"}}).resolve(context.Background(), opts)
 	require.NoError(t, err)
@@ -48,7 +48,7 @@ func TestEndpointFlags(t *testing.T) {
 
 	const text = `{"username": "admin", "password": "p", "nodes": [{}],
 		"balancedAmqpUrls": ["amqp://app:a@h/shop"], "amqpUrls": ["amqp://app:a@h/shop"]}`
-	require.NoError(t, os.WriteFile(outputs, []byte(text), 0o600))
+	require.NoError(t, os.WriteFile(outputsFile, []byte(text), 0o600))
 	for _, direct := range []bool{false, true} {
 		urls, _, err = (&endpointFlags{direct: direct}).resolve(context.Background(), opts)
 		require.NoError(t, err)

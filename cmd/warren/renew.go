@@ -23,12 +23,12 @@ import (
 
 // certbotDirectoryVariable is the environment variable that certbot sets for a deploy hook. It names the
 // directory with the new certificate.
-const lineageVariable = "RENEWED_LINEAGE"
+const certbotDirectoryVariable = "RENEWED_LINEAGE"
 
 // renewFlags contains the flags of `warren renew`.
 type renewFlags struct {
 	// certificateFile and keyFile are the paths of a new certificate and its private key.
-	certificate, key string
+	certificateFile, keyFile string
 	// alertAfter is the time after which an alert fires, unless another renewal has succeeded.
 	alertAfter time.Duration
 }
@@ -43,7 +43,7 @@ is restarted, no connection is closed, and other changes in the project's files 
 
 If the stack uses your own certificate, pass the new one with --certificate. The command validates it,
 stores it encrypted in Pulumi.<stack>.yaml, and installs it. When the command runs as a certbot deploy
-hook, it finds the certificate through the ` + lineageVariable + ` environment variable.`,
+hook, it finds the certificate through the ` + certbotDirectoryVariable + ` environment variable.`,
 		Example: `  # Renew the certificates that are due
   warren renew
 
@@ -73,9 +73,9 @@ hook, it finds the certificate through the ` + lineageVariable + ` environment v
 			return c.RecordTask(cmd.Context(), topology.TaskRenew, start, flags.alertAfter)
 		}),
 	}
-	cmd.Flags().StringVar(&flags.certificate, "certificate", "",
+	cmd.Flags().StringVar(&flags.certificateFile, "certificate", "",
 		"`FILE` with your new certificate, its intermediates and optionally its key (- for standard input)")
-	cmd.Flags().StringVar(&flags.key, "key", "", "`FILE` with the private key for --certificate")
+	cmd.Flags().StringVar(&flags.keyFile, "key", "", "`FILE` with the private key for --certificate")
 	cmd.Flags().DurationVar(&flags.alertAfter, "alert-after", 0,
 		"fire an alert unless another run with this flag succeeds within this time")
 	return cmd
@@ -149,12 +149,13 @@ func (f renewFlags) prepare(
 // read returns the certificate and key from the files given by the flags or by certbot. The result is empty
 // if no files were given.
 func (f renewFlags) read(stdin io.Reader) (certificate.Pair, error) {
-	if lineage := os.Getenv(lineageVariable); lineage != "" && f.certificate == "" && f.key == "" {
-		f.certificate = filepath.Join(lineage, "fullchain.pem")
-		f.key = filepath.Join(lineage, "privkey.pem")
+	if lineage := os.Getenv(certbotDirectoryVariable); lineage != "" && f.certificateFile == "" &&
+		f.keyFile == "" {
+		f.certificateFile = filepath.Join(lineage, "fullchain.pem")
+		f.keyFile = filepath.Join(lineage, "privkey.pem")
 	}
 	var text []byte
-	for _, name := range []string{f.certificate, f.key} {
+	for _, name := range []string{f.certificateFile, f.keyFile} {
 		var content []byte
 		var err error
 		switch name {

@@ -252,7 +252,7 @@ func (o *options) restoreDefinitions(cmd *cobra.Command, c *cluster.Cluster, fil
 	if err != nil {
 		return err
 	}
-	if existing := state.Foreign(desired); len(existing) > 0 {
+	if existing := state.ForeignDefinitions(desired); len(existing) > 0 {
 		return fmt.Errorf("the cluster is not empty: it contains %s; use `warren declare` to add to it",
 			strings.Join(existing, ", "))
 	}
@@ -291,7 +291,7 @@ If the stack runs on several hosts, first replace the lost machines in warren:ho
 
 // recoverStack runs `warren recover`. args contains the name of the archive, if one was given.
 func (o *options) recoverStack(cmd *cobra.Command, args []string, flags *archiveFlags) error {
-	if o.outputs != "" {
+	if o.outputsFile != "" {
 		return errors.New("recover deploys the stack, so it must run in the project and does not accept --outputs")
 	}
 

@@ -21,9 +21,9 @@ func (o *options) printReport(out io.Writer, r backup.Report) error {
 			return err
 		}
 		printManifest(out, r.Manifest)
-		if r.Estimate > 0 {
+		if r.EstimateSeconds > 0 {
 			fmt.Fprintf(out, "A restore on this engine takes about %s.\n",
-				(time.Duration(r.Estimate) * time.Second).Round(10*time.Second))
+				(time.Duration(r.EstimateSeconds) * time.Second).Round(10*time.Second))
 		}
 		return nil
 	})

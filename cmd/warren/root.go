@@ -24,7 +24,7 @@ type options struct {
 	cluster string
 	// outputsFile is a file from which to read the stack outputs instead of from Pulumi. "-" means standard
 	// input.
-	outputs string
+	outputsFile string
 	// json makes commands print JSON instead of text.
 	json bool
 }
@@ -79,7 +79,7 @@ and select a stack with --stack if the project has several.`,
 		"`NAME` of the Pulumi stack (default: the project's only stack, or dev)")
 	flags.StringVar(&opts.cluster, "cluster", "",
 		"`NAME` of the cluster, if your own Pulumi program deploys several in one stack")
-	flags.StringVar(&opts.outputs, "outputs", "",
+	flags.StringVar(&opts.outputsFile, "outputs", "",
 		"read the stack outputs from `FILE` (- for standard input) instead of from Pulumi")
 	flags.BoolVar(&opts.json, "json", false, "print the output as JSON")
 	registerCompletion(root, "stack", completeStacks)
@@ -114,13 +114,13 @@ func defaultStack() string {
 
 // readOutputs returns the outputs of the selected stack, from Pulumi or from the --outputs file.
 func (o *options) readOutputs(ctx context.Context) (topology.Outputs, error) {
-	switch o.outputs {
+	switch o.outputsFile {
 	case "":
 		return cluster.StackOutputs(ctx, ".", o.stack, o.cluster)
 	case "-":
 		return cluster.DecodeOutputs(os.Stdin)
 	default:
-		return cluster.ReadOutputs(o.outputs)
+		return cluster.ReadOutputs(o.outputsFile)
 	}
 }
 

@@ -47,7 +47,7 @@ command heals the cluster before it exits.`,
 			defer done()
 
 			v.seed = cmp.Or(v.seed, newSeed())
-			cfg.Rig = v.rig(c, workload)
+			cfg.Rig = v.newRig(c, workload)
 			cfg.Seed = v.seed
 			cfg.Suite, err = v.suite(cfg.Rig, 0)
 			if err != nil {

@@ -15,15 +15,15 @@ import (
 // The JSON output must report the health and the problems of a cluster with one node down. It must not
 // include the digest of the Erlang cookie.
 func TestStatusAsJSON(t *testing.T) {
-	both := []string{"rabbit@rabbit1", "rabbit@rabbit2"}
+	nodeNames := []string{"rabbit@rabbit1", "rabbit@rabbit2"}
 	degraded := doctor.Status{Nodes: []doctor.NodeStatus{
 		{
-			NodeOutput: topology.NodeOutput{Name: "rabbit1", NodeName: both[0], Type: topology.Disc},
+			NodeOutput: topology.NodeOutput{Name: "rabbit1", NodeName: nodeNames[0], Type: topology.Disc},
 			State:      "running", VMListening: true, AMQP: true, ActualType: topology.Disc,
-			Members: both, Running: both[:1], CookieDigest: "do not show this",
+			Members: nodeNames, Running: nodeNames[:1], CookieDigest: "do not show this",
 		},
 		{
-			NodeOutput: topology.NodeOutput{Name: "rabbit2", NodeName: both[1], Type: topology.Disc},
+			NodeOutput: topology.NodeOutput{Name: "rabbit2", NodeName: nodeNames[1], Type: topology.Disc},
 			State:      "exited", Error: "container exited",
 		},
 	}}

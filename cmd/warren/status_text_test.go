@@ -32,23 +32,23 @@ func runningQueue(name string, queueType plan.QueueType, nodes ...string) plan.Q
 
 // degradedStatus returns the status of a two-node cluster with one node down.
 func degradedStatus() doctor.Status {
-	both := []string{"rabbit@rabbit1", "rabbit@rabbit2"}
-	queue := runningQueue("ha_queue", plan.Quorum, both...)
+	nodeNames := []string{"rabbit@rabbit1", "rabbit@rabbit2"}
+	queue := runningQueue("ha_queue", plan.Quorum, nodeNames...)
 	queue.Replicas[1].Online = plan.Known(false)
 	queue.Messages = plan.Known(12)
 	queue.Consumers = plan.Known(3)
 	return doctor.Status{
 		Nodes: []doctor.NodeStatus{
 			{
-				NodeOutput: topology.NodeOutput{Name: "rabbit1", NodeName: both[0], Container: "warren-test-rabbit1",
+				NodeOutput: topology.NodeOutput{Name: "rabbit1", NodeName: nodeNames[0], Container: "warren-test-rabbit1",
 					Type: topology.Disc},
 				State: "running", VMListening: true, AMQP: true, Version: "4.3.6", ActualType: topology.Disc,
-				Members: both, Running: both[:1], CookieDigest: "do not show this",
+				Members: nodeNames, Running: nodeNames[:1], CookieDigest: "do not show this",
 				MemoryUsed: 130 << 20, MemoryLimit: 614 << 20, DiskFree: 68 << 30, Uptime: 211500 * time.Millisecond,
 				Connections: 4, Leaders: 1, Replicas: 1,
 			},
 			{
-				NodeOutput: topology.NodeOutput{Name: "rabbit2", NodeName: both[1], Container: "warren-test-rabbit2",
+				NodeOutput: topology.NodeOutput{Name: "rabbit2", NodeName: nodeNames[1], Container: "warren-test-rabbit2",
 					Type: topology.Disc},
 				State: "exited", Error: "container exited",
 			},

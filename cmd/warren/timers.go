@@ -26,7 +26,7 @@ import (
 type timerFlags struct {
 	// unitDirectory is where the systemd units are written, and backupDirectory is where the scheduled backups
 	// go. keyFile is the path of the backup key.
-	directory, backups, key string
+	unitDirectory, backupDirectory, keyFile string
 	// keep is the number of backup archives to keep.
 	keep int
 	// noCheck omits the weekly backup check. remove stops the alerts about the tasks, instead of writing
@@ -54,7 +54,7 @@ TaskOverdue alert fires if one of these tasks fails or does not run, even if you
   warren timers --remove`,
 		Args: cobra.NoArgs,
 		RunE: opts.withCluster(func(cmd *cobra.Command, c *cluster.Cluster, _ []string) error {
-			if opts.outputs != "" || opts.cluster != "" {
+			if opts.outputsFile != "" || opts.cluster != "" {
 				return errors.New("timers only work in a project that `warren up` deploys")
 			}
 			if flags.remove {
@@ -63,11 +63,11 @@ TaskOverdue alert fires if one of these tasks fails or does not run, even if you
 			return opts.writeTimers(cmd, c, flags)
 		}),
 	}
-	cmd.Flags().StringVar(&flags.directory, "dir", "systemd", "`DIRECTORY` to write the units to")
-	cmd.Flags().StringVar(&flags.backups, "backups", "",
+	cmd.Flags().StringVar(&flags.unitDirectory, "dir", "systemd", "`DIRECTORY` to write the units to")
+	cmd.Flags().StringVar(&flags.backupDirectory, "backups", "",
 		"schedule backups to this `DIRECTORY`, which must exist")
 	cmd.Flags().IntVar(&flags.keep, "keep", 7, "`NUMBER` of backup archives to keep")
-	cmd.Flags().StringVar(&flags.key, "key", "", "`FILE` with the backup key (default ~/.warren/backup.key)")
+	cmd.Flags().StringVar(&flags.keyFile, "key", "", "`FILE` with the backup key (default ~/.warren/backup.key)")
 	cmd.Flags().BoolVar(&flags.noCheck, "no-check", false,
 		"do not schedule the weekly backup check, which needs the backup key and a Docker engine on this machine")
 	cmd.Flags().BoolVar(&flags.remove, "remove", false,
@@ -79,7 +79,7 @@ TaskOverdue alert fires if one of these tasks fails or does not run, even if you
 // TLS.
 func (f timerFlags) selectTimers(outputs topology.Outputs) ([]timers.Timer, error) {
 	var selected []timers.Timer
-	if f.backups != "" {
+	if f.backupDirectory != "" {
 		series, err := topology.ParseSeries(outputs.RabbitMQSeries)
 		if err != nil || !series.HasBackups() {
 			return nil, fmt.Errorf("--backups requires RabbitMQ 4.3, but the stack runs %s", outputs.RabbitMQSeries)
@@ -87,14 +87,14 @@ func (f timerFlags) selectTimers(outputs topology.Outputs) ([]timers.Timer, erro
 		if err := checkPositive("keep", f.keep); err != nil {
 			return nil, err
 		}
-		directory, err := filepath.Abs(f.backups)
+		directory, err := filepath.Abs(f.backupDirectory)
 		if err != nil {
 			return nil, err
 		}
 		if _, err := os.ReadDir(directory); err != nil {
 			return nil, fmt.Errorf("--backups: %w", err)
 		}
-		key := f.key
+		key := f.keyFile
 		if key != "" {
 			key, err = filepath.Abs(key)
 			if err != nil {
@@ -172,14 +172,14 @@ func (o *options) writeTimers(cmd *cobra.Command, c *cluster.Cluster, flags time
 		return err
 	}
 
-	if err := os.MkdirAll(flags.directory, 0o755); err != nil {
+	if err := os.MkdirAll(flags.unitDirectory, 0o755); err != nil {
 		return err
 	}
 	var files []string
 	for _, timer := range selected {
 		units := timer.Units(environment)
 		for _, name := range slices.Sorted(maps.Keys(units)) {
-			file := filepath.Join(flags.directory, name)
+			file := filepath.Join(flags.unitDirectory, name)
 			if err := os.WriteFile(file, []byte(units[name]), 0o644); err != nil {
 				return err
 			}
@@ -190,7 +190,7 @@ func (o *options) writeTimers(cmd *cobra.Command, c *cluster.Cluster, flags time
 		}
 	}
 
-	if flags.backups == "" {
+	if flags.backupDirectory == "" {
 		cmd.PrintErrln("No backups are scheduled. To schedule them, pass --backups.")
 	}
 	if c.Outputs().Monitoring == nil {

@@ -43,7 +43,7 @@ type verifyFlags struct {
 	duration time.Duration
 	// randomFaultCount is the number of random faults to inject in a single scenario, or 0 for one scenario
 	// per fault.
-	random int
+	randomFaultCount int
 	// storage selects the disk faults instead of the standard ones.
 	storage bool
 	// alerts also checks that the expected alerts fire, and that none fires without a fault.
@@ -56,7 +56,7 @@ type verifyFlags struct {
 	// size is the message size in bytes.
 	size int
 	// reportDir is the directory to write the report to.
-	report string
+	reportDir string
 	// overlap is the maximum number of nodes that overlapping faults may impair at a time, or -1 for no
 	// overlapping faults.
 	overlap int
@@ -108,7 +108,7 @@ command heals the cluster before it exits.`,
 	flags.BoolVar(&v.list, "list", false, "list the faults and workloads, and exit")
 	flags.DurationVar(&v.duration, "duration", 0,
 		"duration of each fault, or of the whole schedule with --random (default: depends on the fault)")
-	flags.IntVar(&v.random, "random", 0,
+	flags.IntVar(&v.randomFaultCount, "random", 0,
 		"inject `N` random faults in a single scenario, instead of one scenario per fault")
 	flags.Uint64Var(&v.seed, "seed", 0, "random seed that makes --random, --overlap and --storage "+
 		"reproducible (default: a new seed, which is printed)")
@@ -139,7 +139,7 @@ func (v *verifyFlags) addTrafficFlags(cmd *cobra.Command, defaultWorkload string
 	flags.IntVar(&v.queues, "queues", 0, fmt.Sprintf(
 		"number of queues in the many-queues workload, which share the rate (default %d)", traffic.DefaultQueues))
 	flags.IntVar(&v.size, "size", 256, "message size in bytes")
-	flags.StringVar(&v.report, "report", "report", "`DIRECTORY` to write the report to")
+	flags.StringVar(&v.reportDir, "report", "report", "`DIRECTORY` to write the report to")
 	flags.BoolVar(&v.shrink, "shrink", false,
 		"if an --overlap run fails, repeat parts of it to find the fewest faults that still cause the failure")
 }
@@ -183,7 +183,7 @@ func (v *verifyFlags) defaultFaults() []fault.Fault {
 	case v.list:
 		faults = fault.All()
 	}
-	if v.alerts && !v.list && v.random == 0 {
+	if v.alerts && !v.list && v.randomFaultCount == 0 {
 		faults = append(fault.Harmless(), faults...)
 	}
 	return faults
@@ -199,7 +199,8 @@ func (v *verifyFlags) run(ctx context.Context, out io.Writer) error {
 		}
 	}
 	workload, err := v.selectWorkload()
-	err = errors.Join(err, checkNotNegative("random", v.random), checkNotNegative("duration", v.duration))
+	err = errors.Join(err, checkNotNegative("random", v.randomFaultCount),
+		checkNotNegative("duration", v.duration))
 	switch {
 	case err != nil:
 		return err
@@ -222,7 +223,7 @@ func (v *verifyFlags) run(ctx context.Context, out io.Writer) error {
 	if len(v.faults) == 0 && !v.storage && len(c.Outputs().Hosts) > 0 {
 		faults = append(faults, fault.HostFaults()...)
 	}
-	rig := v.rig(c, workload)
+	rig := v.newRig(c, workload)
 	scenarios, err := v.scenarios(ctx, rig, faults)
 	if err != nil {
 		return err
@@ -280,7 +281,7 @@ func (v *verifyFlags) scenarios(
 ) ([]scenario.Scenario, error) {
 	// Faulty disks flip bits at random, so they need a seed too.
 	needsSeed := slices.ContainsFunc(faults, func(f fault.Fault) bool { return f.FaultyDisks })
-	if v.seed == 0 && (v.random > 0 || v.overlap >= 0 || needsSeed) {
+	if v.seed == 0 && (v.randomFaultCount > 0 || v.overlap >= 0 || needsSeed) {
 		v.seed = newSeed()
 	}
 	if v.overlap >= 0 {
@@ -296,8 +297,8 @@ func (v *verifyFlags) scenarios(
 	case unavailableErr != nil && (len(v.faults) > 0 || !slices.ContainsFunc(available, isHarmful)):
 		return nil, fmt.Errorf("these faults are not available on this cluster:\n%w", unavailableErr)
 	}
-	if v.random > 0 {
-		return []scenario.Scenario{scenario.Random(available, v.random, v.seed, v.duration)}, nil
+	if v.randomFaultCount > 0 {
+		return []scenario.Scenario{scenario.Random(available, v.randomFaultCount, v.seed, v.duration)}, nil
 	}
 	return scenario.OnePerFault(faults, v.duration), nil // The report lists the skipped faults with the reasons.
 }
@@ -307,7 +308,7 @@ func newSeed() uint64 { return rand.Uint64N(1_000_000) + 1 }
 
 // newRig returns the rig for a run. A rig is the test harness through which scenarios use the cluster, and
 // this one generates the traffic that the flags describe.
-func (v *verifyFlags) rig(c *cluster.Cluster, workload traffic.Workload) scenario.ClusterRig {
+func (v *verifyFlags) newRig(c *cluster.Cluster, workload traffic.Workload) scenario.ClusterRig {
 	config := traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: v.rate, Size: v.size}
 	return scenario.ClusterRig{Cluster: c, Traffic: config}.WithWorkload(workload)
 }
@@ -333,7 +334,7 @@ func (v *verifyFlags) suite(rig scenario.ClusterRig, total int) (scenario.Suite,
 	return scenario.Suite{
 		Runner: runner,
 		Run:    scenario.NewRun(rig, v.seed),
-		Dir:    v.report,
+		Dir:    v.reportDir,
 		Before: rig.Sweep,
 		Done:   printer.Done,
 		Shrink: v.shrink,
@@ -357,7 +358,8 @@ func (v *verifyFlags) printResult(out io.Writer, run report.Run) error {
 			return err
 		}
 		if _,
-			err := fmt.Fprintf(out, "The report is in %s.\n", filepath.Join(v.report, report.HTMLFile)); err != nil {
+			err := fmt.Fprintf(out, "The report is in %s.\n",
+			filepath.Join(v.reportDir, report.HTMLFile)); err != nil {
 			return err
 		}
 	}

@@ -23,21 +23,21 @@ import (
 type remoteFlags struct {
 	urls []string
 	// injectCommand is the shell command that causes the fault, and healCommand is the one that undoes it.
-	inject, heal string
+	injectCommand, healCommand string
 	// noFaults only checks the traffic, without injecting a fault.
 	noFaults bool
 }
 
 // isRemote reports whether the flags select a remote cluster.
-func (f *remoteFlags) isRemote() bool { return len(f.urls) > 0 || f.inject != "" || f.noFaults }
+func (f *remoteFlags) isRemote() bool { return len(f.urls) > 0 || f.injectCommand != "" || f.noFaults }
 
 func (f *remoteFlags) addRemoteFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.urls, "url", nil, "verify the cluster at this AMQP `URL` instead of a stack "+
 		"(repeat for each node; use --outputs to keep passwords off the command line)")
 	flags.BoolVar(&f.noFaults, "no-faults", false, "inject no faults, and only check the traffic")
-	flags.StringVar(&f.inject, "inject", "", "run this shell `COMMAND` as the only fault")
-	flags.StringVar(&f.heal, "heal", "", "shell `COMMAND` that undoes --inject")
+	flags.StringVar(&f.injectCommand, "inject", "", "run this shell `COMMAND` as the only fault")
+	flags.StringVar(&f.healCommand, "heal", "", "shell `COMMAND` that undoes --inject")
 	cmd.MarkFlagsRequiredTogether("inject", "heal")
 	for _, other := range []string{"fault", "storage", "random", "overlap", "alerts"} {
 		cmd.MarkFlagsMutuallyExclusive("url", other)
@@ -70,10 +70,10 @@ func (v *verifyFlags) verifyRemote(ctx context.Context, out io.Writer, workload 
 	suite := scenario.Suite{
 		Runner: scenario.Runner{Rig: rig, Limits: scenario.DefaultLimits(), Progress: printer.Show},
 		Run:    rig.Run(),
-		Dir:    v.report,
+		Dir:    v.reportDir,
 		Done:   printer.Done,
 	}
-	commandFault := scenario.CommandFault(v.inject, v.heal, os.Stderr)
+	commandFault := scenario.CommandFault(v.injectCommand, v.healCommand, os.Stderr)
 	scenarios := []scenario.Scenario{scenario.Single(commandFault, max(v.duration, 10*time.Second))}
 	run, err := suite.RunAll(ctx, slices.Values(scenarios))
 	return v.finish(ctx, out, run, err)

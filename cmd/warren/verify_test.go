@@ -89,7 +89,8 @@ func TestRateMustKeepEveryQueueActive(t *testing.T) {
 // omits that period, because it is longer than most values of --duration.
 func TestRandomScheduleOmitsTheQuietPeriod(t *testing.T) {
 	assert.Contains(t, fault.Names((&verifyFlags{alerts: true}).defaultFaults()), history.Nothing)
-	assert.NotContains(t, fault.Names((&verifyFlags{alerts: true, random: 3}).defaultFaults()), history.Nothing)
+	assert.NotContains(t, fault.Names((&verifyFlags{alerts: true, randomFaultCount: 3}).defaultFaults()),
+		history.Nothing)
 	assert.NotContains(t, fault.Names((&verifyFlags{}).defaultFaults()), history.Nothing)
 }
 
@@ -114,7 +115,7 @@ func TestRandomScheduleUsesOnlyAvailableFaults(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	// An overlap of -1 is the flag's default, and disables overlapping faults.
-	v := verifyFlags{random: 20, seed: 7, overlap: -1}
+	v := verifyFlags{randomFaultCount: 20, seed: 7, overlap: -1}
 	faults, err := scenario.Select(fault.All(), []string{"leader-killed", "majorities-ring", "minority-paused"})
 	require.NoError(t, err)
 	scenarios, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, faults)
@@ -173,7 +174,7 @@ func TestEngineErrorDoesNotSkipFaults(t *testing.T) {
 	}}
 	engine.Start(t)
 	c := enginetest.Open(t, topology.Config{})
-	v := verifyFlags{random: 20, seed: 7, overlap: -1}
+	v := verifyFlags{randomFaultCount: 20, seed: 7, overlap: -1}
 	_, err := v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, v.defaultFaults())
 	assert.ErrorIs(t, err, fault.ErrAvailabilityUnknown)
 }

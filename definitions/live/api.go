@@ -92,7 +92,7 @@ func (s *State) removeChangesFor(ids []definitions.ID) []definitions.Change {
 
 // DescribeGlobalPrefetchUsers returns a line for each user that has channels with a global prefetch limit,
 // which is shared by all consumers on the channel.
-func (s *State) GlobalPrefetch(ctx context.Context) (lines []string, err error) {
+func (s *State) DescribeGlobalPrefetchUsers(ctx context.Context) (lines []string, err error) {
 	var channels []struct {
 		User, VHost string
 		Prefetch    int `json:"global_prefetch_count"`

@@ -126,13 +126,14 @@ func (r *applier) apply(
 		}
 		return nil, fmt.Errorf("nothing was changed:\n%w", err)
 	}
-	if err := r.options.Trial.Validate(ctx, plan.Wanted(), r.desired); err != nil {
+	if err := r.options.Trial.Validate(ctx, plan.ItemsToDeclare(), r.desired); err != nil {
 		return nil, err
 	}
 	for _, id := range plan.Present {
 		r.results = append(r.results, Result{ID: id, Outcome: Present})
 	}
-	for _, group := range groupInSafeOrder(slices.DeleteFunc(slices.Clone(plan.Changes), isRemoval), desiredItem) {
+	for _,
+	group := range groupInSafeOrder(slices.DeleteFunc(slices.Clone(plan.Changes), isRemoval), desiredItem) {
 		var batch []definitions.Change
 		for _, change := range group {
 			switch {
@@ -282,7 +283,7 @@ type applier struct {
 // changesPassword reports whether a change updates the password of an existing user.
 func changesPassword(change definitions.Change) bool {
 	return change.Kind == definitions.User && change.Verb == definitions.Update &&
-		definitions.HasPassword(change.Differences)
+		definitions.IncludesPassword(change.Differences)
 }
 
 // recordResults adds the changes applied so far to the cluster's record of owned definitions. Without this,
@@ -295,7 +296,7 @@ func (r *applier) recordResults(ctx context.Context) error {
 		case Created, Updated:
 			fingerprint, wasOwned := r.state.Owned[result.ID]
 			owned.Add(result.ID, r.hashes)
-			if wasOwned && result.Kind == definitions.User && !definitions.HasPassword(result.Differences) {
+			if wasOwned && result.Kind == definitions.User && !definitions.IncludesPassword(result.Differences) {
 				// Keep the recorded fingerprint, so that a password that was changed outside Warren is still detected
 				// as such.
 				owned[result.ID] = fingerprint
@@ -447,7 +448,7 @@ func (r *applier) passwordHash(change definitions.Change) (hash, algorithm strin
 	}
 	existing, _ := r.state.Actual.Find(change.ID)
 	hash = existing.Text(definitions.KeyPasswordHash)
-	algorithm = existing.Text(definitions.KeyHashing)
+	algorithm = existing.Text(definitions.KeyHashingAlgorithm)
 	fileHash, hashed := change.Want.PasswordHash()
 	password, hasPassword := r.options.Passwords[change.Name]
 	switch {
@@ -455,7 +456,7 @@ func (r *applier) passwordHash(change definitions.Change) (hash, algorithm strin
 		// The password may have been changed outside Warren. Updating other properties must not revert it.
 	case hashed:
 		hash = fileHash
-		algorithm = change.Want.Text(definitions.KeyHashing)
+		algorithm = change.Want.Text(definitions.KeyHashingAlgorithm)
 	case hasPassword:
 		hash = definitions.HashPassword(password)
 		algorithm = definitions.HashingAlgorithms[0]

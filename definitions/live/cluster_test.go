@@ -142,14 +142,14 @@ func applyFile(
 	options.Passwords = passwords
 	state, app := readAndParse(t, c, file)
 	results, err := state.Apply(t.Context(), app, options)
-	count := map[live.Outcome]int{}
+	countByOutcome := map[live.Outcome]int{}
 	for _, r := range results {
-		count[r.Outcome]++
+		countByOutcome[r.Outcome]++
 		if r.Outcome != live.Present && r.Outcome != live.Created {
 			t.Logf("%s %s %s", r.Outcome, r.ID, r.Reason)
 		}
 	}
-	return count, err
+	return countByOutcome, err
 }
 
 // planFor returns the changes that are needed to apply a definitions file to the cluster.
@@ -384,7 +384,7 @@ func testExportAndRestore(t *testing.T, c *cluster.Cluster, file string) {
 	_, err = applyFile(t, c, string(exported), live.Options{})
 	require.NoError(t, err)
 	restoredState, restored := readAndParse(t, c, string(exported))
-	assert.Empty(t, restoredState.Foreign(restored), "it must be possible to repeat a restore")
+	assert.Empty(t, restoredState.ForeignDefinitions(restored), "it must be possible to repeat a restore")
 	text, err := restoredState.Export()
 	require.NoError(t, err)
 	assert.Equal(t, string(exported), string(text))
@@ -400,7 +400,7 @@ func pruneAll(t *testing.T, c *cluster.Cluster) {
 			return err
 		}))
 	empty, _ := readAndParse(t, c, "")
-	require.Empty(t, empty.Foreign(&definitions.Application{}))
+	require.Empty(t, empty.ForeignDefinitions(&definitions.Application{}))
 	assert.Empty(t, empty.Owned)
 }
 

@@ -118,7 +118,7 @@ func isLocalSource(uri any, vhost string) bool {
 // statistics, because only the statistics count unacknowledged messages. The shovels argument is the number
 // of the queue's consumers that are shovels and are being removed too. They do not prevent the removal.
 func (s *State) usesOfQueue(
-	ctx context.Context, inspector *queueInspector, id definitions.ID, shovels int,
+	ctx context.Context, inspector *queueInspector, id definitions.ID, removedShovelCount int,
 ) ([]string, error) {
 	var queue struct {
 		Type      string         `json:"type"`
@@ -150,7 +150,7 @@ func (s *State) usesOfQueue(
 	if messages > 0 {
 		reasons = append(reasons, "contains "+english.Plural(messages, "message"))
 	}
-	consumers = max(consumers, queue.Consumers) - shovels
+	consumers = max(consumers, queue.Consumers) - removedShovelCount
 	if consumers > 0 {
 		reasons = append(reasons, "has "+english.Plural(consumers, "consumer"))
 	}
@@ -208,21 +208,21 @@ func (s *State) usesOfVHost(
 	}
 	actual := s.Actual.Portable(nil, topology.ManagedTag)
 	for _, kind := range definitions.Kinds {
-		others := 0
+		undeclaredCount := 0
 		for _, item := range actual.OfKind(kind) {
 			if item.VHost == id.Name && !removing[item.ID] {
-				others++
+				undeclaredCount++
 			}
 		}
 		switch kind {
 		case definitions.Permission:
 			continue
 		case definitions.Queue:
-			others = queues
+			undeclaredCount = queues
 		}
-		if others > 0 {
+		if undeclaredCount > 0 {
 			reasons = append(reasons,
-				"has "+english.Plural(others, string(kind))+" not declared by the definitions files")
+				"has "+english.Plural(undeclaredCount, string(kind))+" not declared by the definitions files")
 		}
 	}
 	return reasons, nil

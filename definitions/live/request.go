@@ -140,7 +140,7 @@ func declareRequests(
 		settings[definitions.KeyPasswordHash] = hash
 		settings["tags"] = joinTags(item.Properties["tags"])
 		if algorithm != "" {
-			settings[definitions.KeyHashing] = algorithm
+			settings[definitions.KeyHashingAlgorithm] = algorithm
 		}
 	case definitions.Binding:
 		method = http.MethodPost

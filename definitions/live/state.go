@@ -150,7 +150,7 @@ func (s *State) readPlugins(ctx context.Context) error {
 // Target returns the description of the cluster that is needed to parse definitions files for it.
 func (s *State) Target() (definitions.Target, error) {
 	series, err := topology.ParseSeries(s.cluster.Outputs().RabbitMQSeries)
-	return definitions.Target{Series: series, Plugins: s.Plugins, Reserved: s.reservedUsers()}, err
+	return definitions.Target{Series: series, Plugins: s.Plugins, ReservedUsers: s.reservedUsers()}, err
 }
 
 // reservedUsers returns the users that an application must not declare, which are the administrator and the
@@ -171,7 +171,7 @@ const maxListed = 5
 // ForeignDefinitions lists the cluster's definitions that are missing from the given application or differ
 // from it, and that may therefore belong to another application. The result is empty for a new cluster, and
 // for a cluster that contains only a subset of the given application.
-func (s *State) Foreign(app *definitions.Application) []string {
+func (s *State) ForeignDefinitions(app *definitions.Application) []string {
 	matching := map[definitions.ID]bool{{Kind: definitions.VHost, Name: "/"}: true}
 	for _, id := range definitions.Diff(app, s.Actual, s.Owned, nil).Present {
 		matching[id] = true

@@ -65,7 +65,8 @@ queues: [{name: .., arguments: {x-ha-policy: all, x-dead-letter-exchange: gone}}
 // differently.
 func TestPartiallyRestoredDefinitionsAreNotForeign(t *testing.T) {
 	s := (&fakeBroker{}).startCluster(t, parse(t, "{users: [{name: app}], queues: [{name: a}]}"))
-	assert.Empty(t, s.Foreign(parse(t, "{users: [{name: app}], queues: [{name: a}, {name: b}]}")))
-	assert.Equal(t, []string{"queue a in vhost /"}, s.Foreign(parse(t, "users: [{name: app}]")))
-	assert.Len(t, s.Foreign(parse(t, "{users: [{name: app, tags: [management]}], queues: [{name: a}]}")), 1)
+	assert.Empty(t, s.ForeignDefinitions(parse(t, "{users: [{name: app}], queues: [{name: a}, {name: b}]}")))
+	assert.Equal(t, []string{"queue a in vhost /"}, s.ForeignDefinitions(parse(t, "users: [{name: app}]")))
+	assert.Len(t,
+		s.ForeignDefinitions(parse(t, "{users: [{name: app, tags: [management]}], queues: [{name: a}]}")), 1)
 }

@@ -53,7 +53,7 @@ func readApplication(
 		sources = append(sources, definitions.Source{Name: file, Text: text})
 	}
 	return definitions.Parse(definitions.Target{
-		Series: cluster.Series, Plugins: cluster.Plugins, Reserved: cluster.ManagedUsers(),
+		Series: cluster.Series, Plugins: cluster.Plugins, ReservedUsers: cluster.ManagedUsers(),
 	}, sources...)
 }
 
@@ -153,7 +153,7 @@ func (d *deployment) planApplication(ctx *pulumi.Context) error {
 	if err := state.Check(ctx.Context(), unchangeable, live.Options{}); err != nil {
 		return fmt.Errorf("nothing was changed:\n%w", err)
 	}
-	d.trialItems = diff.Wanted()
+	d.trialItems = diff.ItemsToDeclare()
 	d.trialContext = []*definitions.Application{desired, state.Actual}
 	if err := warn(desired.Warnings(d.Topology.Series, d.trialItems)...); err != nil {
 		return err
@@ -189,7 +189,7 @@ func (d *deployment) checkUpgrade(ctx context.Context, state *live.State) error 
 		reasons = append(reasons, problem.String())
 	}
 	if series.DeniesDeprecatedFeatures() && !previous.DeniesDeprecatedFeatures() {
-		globalPrefetchClients, _ := state.GlobalPrefetch(ctx) // This fails if statistics are disabled.
+		globalPrefetchClients, _ := state.DescribeGlobalPrefetchUsers(ctx) // This fails if statistics are disabled.
 		for _, client := range globalPrefetchClients {
 			reasons = append(reasons, client+" with a global prefetch, which would apply to each consumer instead")
 		}
@@ -349,7 +349,7 @@ type nodeClient struct {
 	// user and password are the credentials with which the client logs in.
 	user, password string
 	// nodes lists the nodes to query.
-	nodes  []topology.NodeOutput
+	nodes []topology.NodeOutput
 	// client sends requests to the management API of those nodes.
 	client *rabbitmq.Client
 }

@@ -79,12 +79,12 @@ func ParseArgs(settings map[string]string, encrypted func(key string) bool) *Clu
 		ErlangCookie: secret("erlangCookie", ""),
 	}
 	a.Certificate = certificate.Custom{
-		Certificate: settings[certificate.CertificateKey], Authority: settings[certificate.AuthorityKey],
-		Key: secret(certificate.KeyKey, "get a new certificate, and set its key with `warren pulumi "+
+		Certificate: settings[certificate.CertificateSetting], Authority: settings[certificate.AuthoritySetting],
+		Key: secret(certificate.PrivateKeySetting, "get a new certificate, and set its key with `warren pulumi "+
 			"config set --secret warren:tlsKey <key.pem`"),
 	}
-	a.AlertReceivers = secret(stackconfig.ReceiversKey,
-		"set it with `warren pulumi config set --secret warren:"+stackconfig.ReceiversKey+" <receivers.yaml`")
+	a.AlertReceivers = secret(stackconfig.ReceiversSetting,
+		"set it with `warren pulumi config set --secret warren:"+stackconfig.ReceiversSetting+" <receivers.yaml`")
 	const remedy = "set each with `warren pulumi config set --secret --path 'warren:userPasswords[\"NAME\"]'`"
 	passwords := cmp.Or(secret(userPasswordsKey, remedy), "{}")
 	if err := json.Unmarshal([]byte(passwords), &a.UserPasswords); err != nil {
@@ -127,16 +127,17 @@ func (a *ClusterArgs) resolve(now time.Time) (*topology.Cluster, error) {
 // that have expired.
 func (a *ClusterArgs) conflicts(cluster *topology.Cluster, now time.Time) (problems topology.Problems) {
 	if a.AlertReceivers != "" && !cluster.HasPrometheus() {
-		problems.Add(stackconfig.ReceiversKey, "is set, but the stack has no Alertmanager",
+		problems.Add(stackconfig.ReceiversSetting, "is set, but the stack has no Alertmanager",
 			"set warren:monitoring to true, or remove it")
 	}
 	if a.Certificate.IsSet() && !cluster.HasTLS() {
-		problems.Add(certificate.CertificateKey, "is set, but warren:tls is off",
+		problems.Add(certificate.CertificateSetting, "is set, but warren:tls is off",
 			"set warren:tls to optional or required, or remove the certificate")
 	}
-	if size := len(a.Certificate.Authority); cluster.NeedsTLSBetweenHosts() && size > certificate.HAProxyLimit {
-		problems.Add(certificate.AuthorityKey,
-			fmt.Sprintf("is %d bytes long, but HAProxy accepts at most %d", size, certificate.HAProxyLimit),
+	if size := len(a.Certificate.Authority); cluster.NeedsTLSBetweenHosts() &&
+		size > certificate.MaxHAProxyPEMBytes {
+		problems.Add(certificate.AuthoritySetting,
+			fmt.Sprintf("is %d bytes long, but HAProxy accepts at most %d", size, certificate.MaxHAProxyPEMBytes),
 			"include only the certificate of the CA that signed yours")
 	}
 	authorities, _ := certificate.Parse(cluster.TLSClientAuthority) // This has already been validated.

@@ -40,7 +40,8 @@ func TestClustersKeepTheirNames(t *testing.T) {
 	deploy := func(name string) error {
 		// The engine has the volumes of a cluster named "test". Their owner label matches the owner that is
 		// stored in the Pulumi state below, so they belong to the cluster that is being deployed.
-		docker := &enginetest.Fake{Volumes: 3, VolumeLabels: map[string]string{topology.LabelOwner: "this state"}}
+		docker := &enginetest.Fake{VolumeCount: 3,
+			VolumeLabels: map[string]string{topology.LabelOwner: "this state"}}
 		return pulumi.RunErr(func(ctx *pulumi.Context) error {
 			_, err := newCluster(ctx, "orders", ClusterArgs{Name: name}, docker)
 			return err
@@ -94,7 +95,7 @@ func TestNothingIsDeclaredOnAnEngineThatWasNotInspected(t *testing.T) {
 	// The inspected engine has volumes that another Pulumi state owns.
 	leftovers := map[string]string{topology.LabelOwner: "4567"}
 	assert.ErrorContains(t,
-		deploy(&enginetest.Fake{PulumiUsesOtherEngine: true, Volumes: 3, VolumeLabels: leftovers}),
+		deploy(&enginetest.Fake{PulumiUsesOtherEngine: true, VolumeCount: 3, VolumeLabels: leftovers}),
 		"another")
 }
 

@@ -88,16 +88,16 @@ func TestNodesStartTogetherInANewCluster(t *testing.T) {
 func TestNodesOfAServingClusterAreChangedOneByOne(t *testing.T) {
 	r := declare(t, servingEngine(), topology.Config{})
 
-	nodes := r.OfType(pulumitest.Container)
-	assert.NotContains(t, nodes["rabbit1"].DependsOn, "rabbit3-join")
-	assert.Contains(t, nodes["rabbit2"].DependsOn, "rabbit1-join")
-	assert.Contains(t, nodes["rabbit3"].DependsOn, "rabbit2-join")
+	containers := r.OfType(pulumitest.Container)
+	assert.NotContains(t, containers["rabbit1"].DependsOn, "rabbit3-join")
+	assert.Contains(t, containers["rabbit2"].DependsOn, "rabbit1-join")
+	assert.Contains(t, containers["rabbit3"].DependsOn, "rabbit2-join")
 	for i := 1; i <= 3; i++ {
-		assert.Contains(t, nodes[fmt.Sprintf("rabbit%d-join", i)].DependsOn, fmt.Sprintf("rabbit%d", i))
+		assert.Contains(t, containers[fmt.Sprintf("rabbit%d-join", i)].DependsOn, fmt.Sprintf("rabbit%d", i))
 	}
-	assert.Contains(t, nodes["reconcile"].DependsOn, "rabbit3-join",
+	assert.Contains(t, containers["reconcile"].DependsOn, "rabbit3-join",
 		"the reconcile job must wait for the last node")
-	assert.NotContains(t, strings.Join(nodes["haproxy"].Uses, " "), "rabbit",
+	assert.NotContains(t, strings.Join(containers["haproxy"].PropertyDependencies, " "), "rabbit",
 		"the load balancer must not be replaced because of a node")
 }
 
@@ -347,7 +347,7 @@ func TestNodesAreLabeledWithTheirSeries(t *testing.T) {
 
 // servingEngine returns a fake engine that runs a healthy three-node cluster.
 func servingEngine() *enginetest.Fake {
-	return &enginetest.Fake{Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
+	return &enginetest.Fake{VolumeCount: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
 }
 
 // enginesFor returns a client of the fake engine for each host of a cluster.

@@ -30,8 +30,8 @@ type deployment struct {
 	component string
 	cluster   *Cluster
 	// args and opts are the arguments and resource options that were passed to NewCluster.
-	args      ClusterArgs
-	opts      []pulumi.ResourceOption
+	args ClusterArgs
+	opts []pulumi.ResourceOption
 	// connect connects to the Docker engines, agent provides the agent binary, and testImage runs the
 	// self-test of the RabbitMQ image. They are engine.ConnectAll, agentbinary.Get and tempnode.SelfTest,
 	// except in tests.
@@ -59,11 +59,11 @@ type deployment struct {
 	selfTest topology.SelfTest
 
 	// Owner identifies the Pulumi state. It is a label on all the cluster's Docker objects.
-	Owner   string
+	Owner string
 	// Secrets contains the configured or generated passwords and the Erlang cookie.
 	Secrets topology.Secrets
 	// TLS contains the cluster's certificates and their keys.
-	TLS     certificates
+	TLS certificates
 	// stashes lists the resources that store the owner, the secrets and the CA. A stash is a Pulumi resource
 	// that only stores a value in the state.
 	stashes []pulumi.Resource

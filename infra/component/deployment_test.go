@@ -126,7 +126,7 @@ func newCluster(
 func passSelfTest(
 	context.Context, *engine.Client, string, topology.Series, func(),
 ) (topology.SelfTest, error) {
-	return topology.SelfTest{Version: "test", RabbitMQ: "4.3.6", OTP: 27}, nil
+	return topology.SelfTest{ModulesVersion: "test", RabbitMQ: "4.3.6", OTP: 27}, nil
 }
 
 // testAgent is a placeholder that saves the tests from building the agent.

@@ -102,8 +102,8 @@ func (s sandbox) events() string {
 // requireEvents waits until the fake HAProxy has recorded exactly the given events.
 func (s sandbox) requireEvents(want string) {
 	s.t.Helper()
-	written := func() bool { return s.events() == want }
-	require.Eventually(s.t, written, 10*time.Second, 20*time.Millisecond, "%q", s.events())
+	hasEvents := func() bool { return s.events() == want }
+	require.Eventually(s.t, hasEvents, 10*time.Second, 20*time.Millisecond, "%q", s.events())
 }
 
 func TestHAProxyReloadsValidConfigurations(t *testing.T) {

@@ -23,7 +23,7 @@ type dockerHost struct {
 	// is unreachable, they make Pulumi leave the resources unchanged.
 	resourceOpts, componentOpts []pulumi.ResourceOption
 	// network is the stack's Docker network on this host.
-	network                     *docker.Network
+	network *docker.Network
 	// host is the name of the host, and engine is its client. unreachable is true if the engine does not
 	// respond.
 	host        string

@@ -16,7 +16,7 @@ import (
 func deployedEngine() *enginetest.Fake {
 	const cookie, owner = "COOKIE", "0123"
 	docker := &enginetest.Fake{
-		Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy"),
+		VolumeCount: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy"),
 		VolumeLabels: map[string]string{},
 	}
 	fingerprint := topology.Secrets{ErlangCookie: cookie}.CookieFingerprint(enginetest.Stack)
@@ -103,7 +103,7 @@ func TestAnotherCloneIsRefused(t *testing.T) {
 // A state without outputs has not deployed anything, so resources without an owner label cannot belong to
 // it.
 func TestANewStateDoesNotAdoptResourcesWithoutAnOwner(t *testing.T) {
-	docker := &enginetest.Fake{Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
+	docker := &enginetest.Fake{VolumeCount: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
 	r := &pulumitest.Recorder{}
 	require.ErrorContains(t, deployWith(t, r, docker, nil), "another")
 	assert.Empty(t, r.OfType(pulumitest.Container))

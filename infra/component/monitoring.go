@@ -199,7 +199,7 @@ type monitoringService struct {
 	// name is the service's host name, role is the value of its role label, and image is its image reference.
 	name, role, image string
 	// user is the user that the container runs as. The default is nobodyUser.
-	user   string
+	user string
 	// memory is the container's memory limit in bytes.
 	memory int64
 	// dataDir is the directory in which the service stores its data.
@@ -207,11 +207,11 @@ type monitoringService struct {
 	// containerPort and hostPort are the service's port inside the container and on the host.
 	containerPort, hostPort int
 	// extraPorts lists further ports to publish.
-	extraPorts              docker.ContainerPortArray
+	extraPorts docker.ContainerPortArray
 	// command and environment may be empty, in which case the image's defaults apply.
 	command, environment []string
 	// uploads lists the files that are copied into the container.
-	uploads              docker.ContainerUploadArray
+	uploads docker.ContainerUploadArray
 }
 
 // declare declares the service's image, volume and container.
@@ -232,10 +232,10 @@ func (s monitoringService) declare(
 		return nil, err
 	}
 	container, err := h.newContainer(ctx, name, &docker.ContainerArgs{
-		Name:        pulumi.String(containerName),
-		Image:       image,
-		Hostname:    pulumi.String(s.name),
-		User:        pulumi.String(cmp.Or(s.user, nobodyUser)),
+		Name:     pulumi.String(containerName),
+		Image:    image,
+		Hostname: pulumi.String(s.name),
+		User:     pulumi.String(cmp.Or(s.user, nobodyUser)),
 		// The first word of the command is the entry point, and the remaining words are its arguments.
 		Entrypoints: pulumi.ToStringArray(s.command[:min(1, len(s.command))]),
 		Command:     pulumi.ToStringArray(s.command[min(1, len(s.command)):]),

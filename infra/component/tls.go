@@ -53,7 +53,8 @@ func (d *deployment) prepareCertificates(ctx *pulumi.Context, now time.Time) err
 		return err
 	}
 	if now.After(certificate.WarningTime(chain)) {
-		return ctx.Log.Warn(fmt.Sprintf("warren:%s expires on %s: renew it before then", certificate.CertificateKey,
+		return ctx.Log.Warn(fmt.Sprintf("warren:%s expires on %s: renew it before then",
+			certificate.CertificateSetting,
 			rabbitmq.Expiry(chain).Format(time.DateOnly)), nil)
 	}
 	return nil
@@ -83,10 +84,10 @@ func (d *deployment) issueCertificates(ctx *pulumi.Context, now time.Time) error
 
 	var subjects []certificate.Subject
 	for _, host := range serverHostNames(cluster) {
-		subjects = append(subjects, certificate.Subject{Name: host, Names: cluster.CertificateNames(host)})
+		subjects = append(subjects, certificate.Subject{Name: host, AltNames: cluster.CertificateNames(host)})
 	}
 	for _, host := range peerHostNames(cluster) {
-		subjects = append(subjects, certificate.Subject{Name: host, Names: []string{host}, Peer: true})
+		subjects = append(subjects, certificate.Subject{Name: host, AltNames: []string{host}, Peer: true})
 	}
 	for _, subject := range subjects {
 		pair, err := authority.Issue(subject, cluster.TLSRenew, now)

@@ -26,11 +26,11 @@ func ownCertificate(t *testing.T, issuedAt time.Time) map[string]string {
 	require.NoError(t, err)
 	authority, err := certificate.ReadAuthority(pair)
 	require.NoError(t, err)
-	own, err := authority.Issue(certificate.Subject{Name: "mq", Names: []string{"127.0.0.1"}}, "", issuedAt)
+	own, err := authority.Issue(certificate.Subject{Name: "mq", AltNames: []string{"127.0.0.1"}}, "", issuedAt)
 	require.NoError(t, err)
 	return map[string]string{
-		"tls": "required", certificate.CertificateKey: own.Chain, certificate.KeyKey: own.Key,
-		certificate.AuthorityKey: authority.Certificate,
+		"tls": "required", certificate.CertificateSetting: own.Chain, certificate.PrivateKeySetting: own.Key,
+		certificate.AuthoritySetting: authority.Certificate,
 	}
 }
 
@@ -40,7 +40,7 @@ func TestAStackWithTLS(t *testing.T) {
 		"the operator's certificate": ownCertificate(t, time.Now()),
 	} {
 		t.Run(name, func(t *testing.T) {
-			r, err := deploy(t, &enginetest.Fake{}, config, certificate.KeyKey)
+			r, err := deploy(t, &enginetest.Fake{}, config, certificate.PrivateKeySetting)
 			require.NoError(t, err)
 			containers := r.OfType(pulumitest.Container)
 			assert.Len(t, r.OfType(pulumitest.Volume), 7,
@@ -53,32 +53,32 @@ func TestAStackWithTLS(t *testing.T) {
 }
 
 func TestInvalidCertificateSettings(t *testing.T) {
-	config := ownCertificate(t, time.Now())
+	validSettings := ownCertificate(t, time.Now())
 	for name, test := range map[string]struct {
 		changes   map[string]string
 		encrypted []string
 		want      []string
 	}{
 		"plain text": {nil, nil, []string{"warren:tlsKey is stored in plain text"}},
-		"TLS is off": {map[string]string{"tls": "off"}, []string{certificate.KeyKey},
+		"TLS is off": {map[string]string{"tls": "off"}, []string{certificate.PrivateKeySetting},
 			[]string{"warren:tls is off"}},
 		"all at once": {
-			map[string]string{certificate.AuthorityKey: "", "tlsNames": `["mq.example.com"]`,
+			map[string]string{certificate.AuthoritySetting: "", "tlsNames": `["mq.example.com"]`,
 				"nodes": "none"}, nil,
 			[]string{"tlsKey is stored in plain text", "tlsCaCertificate is missing", "warren:nodes"},
 		},
 		"private key in the CA setting": {
-			map[string]string{certificate.AuthorityKey: config[certificate.AuthorityKey] +
-				config[certificate.KeyKey]}, []string{certificate.KeyKey},
+			map[string]string{certificate.AuthoritySetting: validSettings[certificate.AuthoritySetting] +
+				validSettings[certificate.PrivateKeySetting]}, []string{certificate.PrivateKeySetting},
 			[]string{"tlsCaCertificate contains a private key, but Warren treats this setting as public"},
 		},
 		"too long for HAProxy": {
-			map[string]string{certificate.CertificateKey: strings.Repeat(
-				config[certificate.CertificateKey], 40)}, []string{certificate.KeyKey},
+			map[string]string{certificate.CertificateSetting: strings.Repeat(
+				validSettings[certificate.CertificateSetting], 40)}, []string{certificate.PrivateKeySetting},
 			[]string{"tlsCertificate is too large"},
 		},
 		"missing name": {
-			map[string]string{"tlsNames": `["mq.example.com"]`}, []string{certificate.KeyKey},
+			map[string]string{"tlsNames": `["mq.example.com"]`}, []string{certificate.PrivateKeySetting},
 			[]string{"tlsCertificate is not valid for mq.example.com"},
 		},
 		"missing node names with several hosts": {
@@ -86,13 +86,13 @@ func TestInvalidCertificateSettings(t *testing.T) {
 				{"name": "h1", "address": "192.0.2.1", "engine": "ssh://root@192.0.2.1"},
 				{"name": "h2", "address": "192.0.2.2", "engine": "ssh://root@192.0.2.2"},
 				{"name": "h3", "address": "192.0.2.3", "engine": "ssh://root@192.0.2.3"}]`},
-			[]string{certificate.KeyKey},
+			[]string{certificate.PrivateKeySetting},
 			[]string{"tlsCertificate is not valid for rabbit1, rabbit2, rabbit3, which clients use to reach the " +
 				"stack"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			values := maps.Clone(config)
+			values := maps.Clone(validSettings)
 			maps.Copy(values, test.changes)
 			_, err := parseDevArgs(values, test.encrypted...).resolve(time.Now())
 			for _, text := range test.want {
@@ -131,7 +131,7 @@ func TestInterNodeTLS(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			values := maps.Clone(config)
 			values["tlsInterNode"] = "true"
-			r, err := deploy(t, &enginetest.Fake{}, values, certificate.KeyKey)
+			r, err := deploy(t, &enginetest.Fake{}, values, certificate.PrivateKeySetting)
 			require.NoError(t, err)
 			containers := r.OfType(pulumitest.Container)
 			for container, files := range map[string]map[string]string{

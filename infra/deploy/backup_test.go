@@ -35,9 +35,9 @@ func TestARestoredStateCannotNameAPlugin(t *testing.T) {
 
 func TestRestoreDeletesOnlyReplaceableVolumes(t *testing.T) {
 	for name, test := range map[string]struct {
-		volume              nodeVolume
+		volume nodeVolume
 		// replace lists the nodes whose volumes the restore is allowed to replace.
-		replace             []string
+		replace []string
 		// resuming is true if the restore continues an unfinished one. deletable is the expected result.
 		resuming, deletable bool
 	}{

@@ -60,14 +60,15 @@ func (s *Stack) OwnCertificate(ctx context.Context) (certificate.Pair, error) {
 		return cmp.Or(secrets[stackconfig.Namespace+name], secrets[s.settings.project+":"+name], secrets[name],
 			s.settings.get(name))
 	}
-	return certificate.Pair{Chain: value(certificate.CertificateKey), Key: value(certificate.KeyKey)}, nil
+	return certificate.Pair{Chain: value(certificate.CertificateSetting),
+		Key: value(certificate.PrivateKeySetting)}, nil
 }
 
 // SetOwnCertificate stores the operator's certificate and key in the stack file, encrypted, so that the
 // next deployment keeps them.
 func (s *Stack) SetOwnCertificate(ctx context.Context, pair certificate.Pair) error {
-	if err := s.SetSecret(ctx, stackconfig.Namespace+certificate.KeyKey, pair.Key); err != nil {
+	if err := s.SetSecret(ctx, stackconfig.Namespace+certificate.PrivateKeySetting, pair.Key); err != nil {
 		return err
 	}
-	return s.SetSecret(ctx, stackconfig.Namespace+certificate.CertificateKey, pair.Chain)
+	return s.SetSecret(ctx, stackconfig.Namespace+certificate.CertificateSetting, pair.Chain)
 }

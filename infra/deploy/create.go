@@ -38,7 +38,7 @@ type Choices struct {
 	// "=ADDRESS" if clients and other hosts reach the host at a different address.
 	Hosts []string
 	// TLS is the TLS mode. The default is "required" on several hosts, and "off" on one machine.
-	TLS        topology.TLS
+	TLS topology.TLS
 	// Monitoring enables Prometheus and Alertmanager.
 	Monitoring bool
 	// Backend is where Pulumi stores the state. The default is PULUMI_BACKEND_URL, or else a directory below

@@ -58,10 +58,10 @@ type Stack struct {
 	// root is the project directory.
 	root string
 	// workDir contains the copies of Pulumi.yaml and Pulumi.<stack>.yaml that Pulumi may write to.
-	workDir  string
+	workDir string
 	// backend is the URL of the backend that stores the state. It is empty if Pulumi uses the backend that it
 	// is logged in to.
-	backend  string
+	backend string
 	// settings contains the stack's settings, with the overrides in opts.Config applied.
 	settings settings
 	// progress prints to opts.Stderr.

@@ -13,12 +13,12 @@ import (
 
 // builtImages returns the images that are passed to images/build for the stack dev, on an engine that has
 // no images. The fake script just prints its arguments.
-func (p *testProject) builtImages(config ...string) []string {
+func (p *testProject) builtImages(overrides ...string) []string {
 	p.t.Helper()
 	(&enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"GET /images/": enginetest.RespondError(http.StatusNotFound, "no such image"),
 	}}).Start(p.t)
-	s, output := p.openWith("dev", Options{Config: config})
+	s, output := p.openWith("dev", Options{Config: overrides})
 	require.NoError(p.t, s.EnsureImages(p.t.Context()))
 	return strings.Fields(output.String())
 }

@@ -15,7 +15,7 @@ import (
 
 // These are the Pulumi resource types that this package looks for in a state.
 const (
-	stackType     = "pulumi:pulumi:Stack"
+	stackType = "pulumi:pulumi:Stack"
 	// A stash is a resource that only stores a value in the state, such as the stack's owner or secrets.
 	stashType     = "pulumi:index:Stash"
 	providerType  = "pulumi:providers:docker"

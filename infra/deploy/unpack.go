@@ -156,10 +156,10 @@ func projectFiles(stack string, saved map[string][]byte) (map[string][]byte, err
 	if err != nil {
 		return nil, fmt.Errorf("its Pulumi state is invalid: %w", err)
 	}
-	used := append(st.applicationFiles(), ruleFilesIn(files[project.StackFile(stack)])...)
+	usedFiles := append(st.applicationFiles(), ruleFilesIn(files[project.StackFile(stack)])...)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		isStandard := name == projectFile || name == project.StackFile(stack) || name == ".gitignore"
-		if !isStandard && topology.PluginName(name) == "" && !slices.Contains(used, name) {
+		if !isStandard && topology.PluginName(name) == "" && !slices.Contains(usedFiles, name) {
 			return nil, fmt.Errorf("it contains the file %q, which the stack does not use", name)
 		}
 		for parent := path.Dir(name); parent != "."; parent = path.Dir(parent) {
@@ -286,31 +286,31 @@ var (
 // reviewStack determines the images and hosts of the stack, and the risks of the settings that come from
 // the archive's stack file.
 func (u *UnpackPlan) reviewStack(
-	ctx context.Context, p project.File, name string, archived []byte, hosts []string,
+	ctx context.Context, p project.File, stackFile string, archived []byte, hosts []string,
 ) error {
-	text, isNew := u.contents[name]
+	text, isNew := u.contents[stackFile]
 	if !isNew {
 		var err error
-		text, err = os.ReadFile(filepath.Join(u.Root, name))
+		text, err = os.ReadFile(filepath.Join(u.Root, stackFile))
 		if err != nil {
 			return err
 		}
 		if len(hosts) > 0 && !reflect.DeepEqual(hostsIn(text), hostsIn(archived)) {
 			return fmt.Errorf("%s already exists, with other hosts: enter the new hosts in that file, or remove "+
-				"the file", name)
+				"the file", stackFile)
 		}
 	}
 	if _, err := withoutSecretsProvider(text); err != nil {
-		return fmt.Errorf("%s is invalid: %q", name, err.Error())
+		return fmt.Errorf("%s is invalid: %q", stackFile, err.Error())
 	}
 	s, risks, err := parseStackFile(p, text, isNew)
 	if err != nil {
-		return fmt.Errorf("%s is invalid: %q", name, err.Error())
+		return fmt.Errorf("%s is invalid: %q", stackFile, err.Error())
 	}
 	u.Images = s.images()
 	u.Hosts, err = s.hosts()
 	if err != nil {
-		return fmt.Errorf("%s is invalid: %w", name, err)
+		return fmt.Errorf("%s is invalid: %w", stackFile, err)
 	}
 	u.Risks = append(u.Risks, risks...)
 	if !isNew {
@@ -430,8 +430,8 @@ func parseStackFile(p project.File, text []byte, isNew bool) (s settings, risks 
 		isWarrenSetting := match != nil && namespace != "docker" && namespace != "pulumi" &&
 			(namespace+":" == stackconfig.Namespace || namespace == p.Name)
 		_, repeated := s.values[stackconfig.Namespace+name]
-		hidden := encrypted[key] && slices.Contains(reviewedSettings, name)
-		risky := !isWarrenSetting || repeated || hidden || slices.Contains(riskySettings, name)
+		unreviewable := encrypted[key] && slices.Contains(reviewedSettings, name)
+		risky := !isWarrenSetting || repeated || unreviewable || slices.Contains(riskySettings, name)
 		if risky && (isNew || encrypted[key]) {
 			risks = append(risks, fmt.Sprintf("It sets %q in the stack file.", key))
 		}

@@ -22,10 +22,10 @@ func TestReachable(t *testing.T) {
 	twoNodes := LastDeployment{Deployed: true, Nodes: nodes[:2]}
 	errDown := errors.New("no route")
 	for _, c := range []struct {
-		name        string
-		last        LastDeployment
+		name string
+		last LastDeployment
 		// down contains the connection error of each of the three hosts, or nil if the host responds.
-		down        [3]error
+		down [3]error
 		// unreachable lists the hosts that Reachable must report.
 		unreachable []string
 		wantErr     string
@@ -45,14 +45,14 @@ func TestReachable(t *testing.T) {
 		for i, h := range cluster.Hosts {
 			engines = append(engines, (&enginetest.Fake{DialError: c.down[i]}).ClientFor(h.Name))
 		}
-		reached, unreachable, err := Reachable(t.Context(), engines, cluster, c.last)
+		reachable, unreachable, err := Reachable(t.Context(), engines, cluster, c.last)
 		if c.wantErr != "" {
 			assert.ErrorContains(t, err, c.wantErr, c.name)
 			continue
 		}
 		require.NoError(t, err, c.name)
 		assert.Equal(t, c.unreachable, unreachable, c.name)
-		assert.Len(t, reached, 3-len(unreachable), c.name)
+		assert.Len(t, reachable, 3-len(unreachable), c.name)
 	}
 }
 
@@ -122,13 +122,13 @@ func TestCheckHostChanges(t *testing.T) {
 	} {
 		cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: current})
 		require.NoError(t, err)
-		identify := func(_ context.Context, h topology.Host) (string, error) {
+		engineID := func(_ context.Context, h topology.Host) (string, error) {
 			if id, ok := c.ids[h.Engine]; ok {
 				return id, nil
 			}
 			return "", errors.New("no route")
 		}
-		err = CheckHostChanges(t.Context(), cluster, LastDeployment{Deployed: true, Hosts: c.previous}, identify)
+		err = CheckHostChanges(t.Context(), cluster, LastDeployment{Deployed: true, Hosts: c.previous}, engineID)
 		if c.wantErr == "" {
 			assert.NoError(t, err, name)
 			continue

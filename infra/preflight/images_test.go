@@ -20,11 +20,11 @@ import (
 func TestMissingImagesArePulled(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Image: "rabbitmq:4.3"})
 	require.NoError(t, err)
-	docker := &enginetest.Fake{Missing: map[string]error{"rabbitmq:4.3": nil}}
+	docker := &enginetest.Fake{MissingImages: map[string]error{"rabbitmq:4.3": nil}}
 	var progress []string
 	record := func(text string) { progress = append(progress, text) }
 	require.NoError(t, PullImages(t.Context(), docker.Group(), cluster, record))
-	assert.Empty(t, docker.Missing)
+	assert.Empty(t, docker.MissingImages)
 	assert.Equal(t, []string{"Pulling rabbitmq:4.3."}, progress)
 }
 
@@ -32,7 +32,7 @@ func TestEachImageThatCannotBePulledIsReportedOnce(t *testing.T) {
 	config := topology.Config{Image: "rabbitmq:4.3", Hosts: threeHosts()}
 	cluster, err := stackconfig.New(enginetest.Stack, config)
 	require.NoError(t, err)
-	docker := &enginetest.Fake{Missing: map[string]error{
+	docker := &enginetest.Fake{MissingImages: map[string]error{
 		"rabbitmq:4.3": errors.New("toomanyrequests: slow down"), topology.DefaultHAProxyImage: nil,
 	}}
 	err = PullImages(t.Context(),
@@ -44,7 +44,8 @@ func TestEachImageThatCannotBePulledIsReportedOnce(t *testing.T) {
 	assert.Contains(t, problems.Problems[0], "host h1, host h2, host h3: warren:image: the image rabbitmq:4.3 "+
 		"cannot be pulled, because the rate limit of docker.io is exceeded")
 	assert.Contains(t, problems.Problems[1], "host h1, host h2: the image warren/haproxy:3.2 is missing: run")
-	assert.Contains(t, docker.Missing, topology.DefaultHAProxyImage, "Warren's own image must not be pulled")
+	assert.Contains(t, docker.MissingImages, topology.DefaultHAProxyImage,
+		"Warren's own image must not be pulled")
 }
 
 func TestOtherEnginesAreRefusedByName(t *testing.T) {
@@ -93,7 +94,7 @@ func (fixture *imageTestFixture) selfTest(
 	_ context.Context, _ *engine.Client, image string, _ topology.Series, _ func(),
 ) (topology.SelfTest, error) {
 	fixture.tested = append(fixture.tested, image)
-	return topology.SelfTest{Version: erlang.Version(), OTP: fixture.otp[image]}, nil
+	return topology.SelfTest{ModulesVersion: erlang.Version(), OTP: fixture.otp[image]}, nil
 }
 
 // deploy runs TestImage and stores its result, as a deployment does.
@@ -121,7 +122,7 @@ func TestTheSelfTestRunsWhenTheImageOrWarrensErlangChanges(t *testing.T) {
 	require.NoError(t, fixture.deploy())
 	assert.Empty(t, fixture.tested, "nothing has changed")
 
-	fixture.live.Last.SelfTest.Version = "older"
+	fixture.live.Last.SelfTest.ModulesVersion = "older"
 	require.NoError(t, fixture.deploy())
 	assert.Contains(t, fixture.tested, "old", "Warren has changed")
 

@@ -278,23 +278,23 @@ func memoryProblems(info system.Info, cluster *topology.Cluster, host string) []
 	perNode := max(cluster.MemoryLimit.Bytes(), idleNodeMemory)
 	nodes := countNodes(cluster, host)
 	need := int64(nodes) * perNode
-	consumers := fmt.Sprintf("%d nodes of %s", nodes, gibibytes(perNode))
+	memoryUsers := fmt.Sprintf("%d nodes of %s", nodes, gibibytes(perNode))
 	if nodes == 1 {
-		consumers = "a node of " + gibibytes(perNode)
+		memoryUsers = "a node of " + gibibytes(perNode)
 	}
 	if slices.Contains(cluster.LoadBalancerHosts, host) {
 		need += cluster.LoadBalancerMemory()
-		consumers += " and the load balancer"
+		memoryUsers += " and the load balancer"
 	}
 	if monitor, ok := cluster.MonitorOn(host); ok {
 		need += monitor.Memory()
-		consumers += ", with the monitoring,"
+		memoryUsers += ", with the monitoring,"
 	}
 	if info.MemTotal >= need {
 		return nil
 	}
 	return []string{fmt.Sprintf("%s would need %s of memory, but the machine has only %s: lower "+
-		"warren:memoryLimit or warren:nodes", consumers, gibibytes(need), gibibytes(info.MemTotal))}
+		"warren:memoryLimit or warren:nodes", memoryUsers, gibibytes(need), gibibytes(info.MemTotal))}
 }
 
 // freeDisk returns the number of free bytes on the disk where the engine stores its volumes.

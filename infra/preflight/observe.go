@@ -158,7 +158,7 @@ func containerName(c container.Summary) string {
 // parseContainer converts an entry in the engine's container list to a Container.
 func parseContainer(c container.Summary) Container {
 	role := c.Labels[topology.LabelRole]
-	sidecar := role != topology.RoleNode && role != topology.RoleLoadBalancer
+	isAuxiliary := role != topology.RoleNode && role != topology.RoleLoadBalancer
 	running := c.State == container.StateRunning || c.State == container.StateRestarting ||
 		c.State == container.StatePaused
 	openFiles, _ := strconv.Atoi(c.Labels[topology.LabelOpenFiles]) // A missing label counts as 0.
@@ -172,7 +172,7 @@ func parseContainer(c container.Summary) Container {
 		ID:            c.ID,
 		Generation:    c.Labels[topology.LabelGeneration],
 		Running:       running,
-		Lost:          !running || disconnected || sidecar && failed,
+		Lost:          !running || disconnected || isAuxiliary && failed,
 		HasRun:        hasRun(c),
 		HadData:       c.Labels[topology.LabelHadData] == "true",
 		OpenFiles:     openFiles,

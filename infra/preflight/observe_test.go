@@ -47,14 +47,14 @@ func TestNodesOfANewClusterStartTogether(t *testing.T) {
 }
 
 func TestServingNodesAreRestartedOneAtATime(t *testing.T) {
-	docker := &enginetest.Fake{Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
+	docker := &enginetest.Fake{VolumeCount: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
 	assert.Equal(t, [][]string{{"rabbit1"}, {"rabbit2"}, {"rabbit3"}}, orderOf(t, docker, threeNodeCluster(t)))
 }
 
 func TestANodeThatIsDownComesFirst(t *testing.T) {
 	nodes := enginetest.Nodes("healthy", "healthy", "healthy")
 	nodes[1].State, nodes[1].Status = container.StateExited, "Exited (0) 1 minute ago"
-	docker := &enginetest.Fake{Volumes: 3, Containers: nodes}
+	docker := &enginetest.Fake{VolumeCount: 3, Containers: nodes}
 	assert.Equal(t, [][]string{{"rabbit2"}, {"rabbit1"}, {"rabbit3"}}, orderOf(t, docker, threeNodeCluster(t)))
 }
 
@@ -63,7 +63,7 @@ func TestNodesThatAreAllStoppedStartTogether(t *testing.T) {
 	for i := range nodes {
 		nodes[i].State, nodes[i].Status = container.StateExited, "Exited (0) 1 minute ago"
 	}
-	docker := &enginetest.Fake{Volumes: 3, Containers: nodes}
+	docker := &enginetest.Fake{VolumeCount: 3, Containers: nodes}
 	assert.Equal(t, [][]string{{"rabbit1", "rabbit2", "rabbit3"}}, orderOf(t, docker, threeNodeCluster(t)))
 }
 
@@ -87,7 +87,7 @@ func TestTheSeriesLabelOnlyCountsIfRabbitMQHasRun(t *testing.T) {
 			nodes[i].Status = status
 			nodes[i].Labels[topology.LabelSeries] = "4.0"
 		}
-		docker := &enginetest.Fake{Volumes: 3, Containers: nodes}
+		docker := &enginetest.Fake{VolumeCount: 3, Containers: nodes}
 		live, err := Observe(t.Context(), docker.Group(), threeNodeCluster(t), LastDeployment{})
 		require.NoError(t, err)
 		_, known := live.Observed.Nodes[0].Version.Get()
@@ -100,7 +100,7 @@ func TestTheSeriesLabelOnlyCountsIfRabbitMQHasRun(t *testing.T) {
 func TestEmptyNodesCannotOutvoteTheOnlyNodeWithData(t *testing.T) {
 	nodes := enginetest.Nodes("", "", "")[:1]
 	nodes[0].State, nodes[0].Status = container.StateExited, "Exited (0) 1 minute ago"
-	docker := &enginetest.Fake{Volumes: 1, Containers: nodes}
+	docker := &enginetest.Fake{VolumeCount: 1, Containers: nodes}
 	last := LastDeployment{Deployed: true, Nodes: []string{"rabbit1", "rabbit2", "rabbit3"}}
 	live, err := Observe(t.Context(), docker.Group(), threeNodeCluster(t), last)
 	require.NoError(t, err)
@@ -120,7 +120,7 @@ func TestTheAgentsViewOverridesTheHealthCheck(t *testing.T) {
 	text, err := json.Marshal(view)
 	require.NoError(t, err)
 	docker := &enginetest.Fake{
-		Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy"),
+		VolumeCount: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy"),
 		Run: enginetest.Prints(string(text)),
 	}
 	assert.Equal(t, [][]string{{"rabbit3"}, {"rabbit1"}, {"rabbit2"}}, orderOf(t, docker, threeNodeCluster(t)),
@@ -143,7 +143,7 @@ func TestNewNodesCauseNoExtraQueries(t *testing.T) {
 		text, err := json.Marshal(view)
 		require.NoError(t, err)
 		docker := &enginetest.Fake{
-			Volumes: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy"),
+			VolumeCount: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy"),
 			Run: enginetest.Prints(string(text)),
 		}
 		_, err = Observe(t.Context(), docker.Group(), fiveNodeCluster, LastDeployment{})
@@ -170,7 +170,7 @@ func TestContainersGetAnotherGenerationWhenTheyAreStopped(t *testing.T) {
 		state, description, _ := strings.Cut(status, " ")
 		nodes[0].State, nodes[0].Status = container.ContainerState(state), description
 		nodes[0].Labels[topology.LabelGeneration] = "7"
-		docker := &enginetest.Fake{Volumes: 1, Containers: nodes}
+		docker := &enginetest.Fake{VolumeCount: 1, Containers: nodes}
 		live, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 		require.NoError(t, err)
 		assert.Equal(t, want, live.Generation("", "warren-test-rabbit1"), status)

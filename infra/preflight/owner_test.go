@@ -39,7 +39,7 @@ func TestResourcesOfAnotherStateAreRefused(t *testing.T) {
 					c.Labels[topology.LabelOwner] = tc.owner
 				}
 			}
-			docker := &enginetest.Fake{Volumes: 3, VolumeLabels: labels, Containers: containers}
+			docker := &enginetest.Fake{VolumeCount: 3, VolumeLabels: labels, Containers: containers}
 			live, err := Observe(t.Context(), docker.Group(), threeNodeCluster(t), tc.last)
 			require.NoError(t, err)
 			problems := live.Problems(threeNodeCluster(t), Desired(threeNodeCluster(t), "", thisOwner))
@@ -93,7 +93,7 @@ func TestAnEngineWithoutTheNetworkIsRefused(t *testing.T) {
 	require.NoError(t, check(&enginetest.Fake{}))
 	require.ErrorContains(t, check(&enginetest.Fake{PulumiUsesOtherEngine: true}), lostAdvice)
 
-	err := check(&enginetest.Fake{PulumiUsesOtherEngine: true, Volumes: 1})
+	err := check(&enginetest.Fake{PulumiUsesOtherEngine: true, VolumeCount: 1})
 	require.ErrorContains(t, err, "run this command there")
 	assert.NotContains(t, err.Error(), lostAdvice, "a volume still exists")
 	t.Setenv(topology.LostVariable, "1")
@@ -114,7 +114,7 @@ func TestTheNetworkIsOnlyRenewedOnTheClustersEngine(t *testing.T) {
 		return live.NetworkRenewal("", cluster.NetworkName(), "0123")
 	}
 	volumeOf := func(owner string) *enginetest.Fake {
-		return &enginetest.Fake{Volumes: 1, VolumeLabels: map[string]string{topology.LabelOwner: owner}}
+		return &enginetest.Fake{VolumeCount: 1, VolumeLabels: map[string]string{topology.LabelOwner: owner}}
 	}
 	assert.Empty(t, renewal(&enginetest.Fake{}))
 	assert.Empty(t, renewal(volumeOf("4567")))

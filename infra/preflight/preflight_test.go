@@ -92,12 +92,13 @@ func TestChecksThatCannotRunAreReported(t *testing.T) {
 
 func TestPreflightDisk(t *testing.T) {
 	config := topology.Config{DiskFreeLimit: "4000TB", Ports: livestack.FreePorts(t)}
-	err := runPreflight(t, &enginetest.Fake{Local: true, Root: t.TempDir()}, config)
+	err := runPreflight(t, &enginetest.Fake{Local: true, DataRoot: t.TempDir()}, config)
 	assert.ErrorContains(t, err, "warren:diskFreeLimit (3725290.3 GiB)")
 
 	// If the engine's directory is not accessible from this process, a container measures the disk. Here it
 	// prints that one block of 4096 bytes is free.
-	inaccessible := &enginetest.Fake{Local: true, Root: "/absent", Logs: map[string]string{"created": "1 4096"}}
+	inaccessible := &enginetest.Fake{Local: true, DataRoot: "/absent",
+		Logs: map[string]string{"created": "1 4096"}}
 	assert.ErrorContains(t, runPreflight(t, inaccessible, config), "has 0.0 GiB of free disk space")
 }
 
@@ -109,7 +110,7 @@ func TestPreflightPorts(t *testing.T) {
 	ports := livestack.FreePorts(t)
 	ports.Stats = port
 	config := topology.Config{Ports: ports}
-	publishing := func(stack string) []container.Summary {
+	containerPublishingPort := func(stack string) []container.Summary {
 		return []container.Summary{{
 			Names:  []string{"/c"},
 			Labels: map[string]string{topology.LabelStack: stack},
@@ -121,10 +122,11 @@ func TestPreflightPorts(t *testing.T) {
 	assert.ErrorContains(t, err, "port "+strconv.Itoa(port)+" (load balancer, statistics) cannot be used: "+
 		"another process listens there")
 
-	err = runPreflight(t, &enginetest.Fake{Local: true, Containers: publishing("other")}, config)
+	err = runPreflight(t, &enginetest.Fake{Local: true, Containers: containerPublishingPort("other")}, config)
 	assert.ErrorContains(t, err, "belongs to the container c")
 
-	err = runPreflight(t, &enginetest.Fake{Local: true, Containers: publishing(enginetest.Stack)}, config)
+	err = runPreflight(t, &enginetest.Fake{Local: true, Containers: containerPublishingPort(enginetest.Stack)},
+		config)
 	assert.NoError(t, err, "the stack's own container")
 
 	// A crashing container restarts repeatedly, and the container list only shows its ports some of the time.
@@ -165,7 +167,7 @@ func TestPreflightRefusesWhatThePlannerRefuses(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			nodes := enginetest.Nodes("healthy", "healthy", "healthy")
 			nodes[1].Labels[tc.label] = tc.value
-			err := runPreflight(t, &enginetest.Fake{Volumes: 3, Containers: nodes}, topology.Config{})
+			err := runPreflight(t, &enginetest.Fake{VolumeCount: 3, Containers: nodes}, topology.Config{})
 			assert.ErrorContains(t, err, tc.wantErr)
 			assert.ErrorContains(t, err, "rabbit2")
 		})

@@ -38,14 +38,14 @@ func (r *Report) CheckReceivers(
 		[]string{"amtool", "check-config", "/" + alertmanagerFile},
 		engine.File{Path: alertmanagerFile, Content: conf})
 	if err != nil {
-		r.NotRun = append(r.NotRun, notRunMessage("the setting warren:"+stackconfig.ReceiversKey, err))
+		r.NotRun = append(r.NotRun, notRunMessage("the setting warren:"+stackconfig.ReceiversSetting, err))
 		return nil
 	}
 	if result.ExitCode == 0 {
 		return nil
 	}
 	return topology.Problems{{
-		Key: stackconfig.ReceiversKey, Description: "is rejected by Alertmanager (" +
+		Key: stackconfig.ReceiversSetting, Description: "is rejected by Alertmanager (" +
 			rejectionReason(result.Output(), text) + ")",
 		Remedy: "correct it: https://prometheus.io/docs/alerting/latest/configuration",
 	}}

@@ -68,24 +68,24 @@ func TestAgentsAreQueriedUntilOneSeesEveryNode(t *testing.T) {
 func TestANodeThatIsNeededIsNotChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := threeNodeCluster(t)
-		docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(), Run: enginetest.Prints(agentView(t))}
+		docker := &enginetest.Fake{VolumeCount: 3, Containers: healthyNodes(), Run: enginetest.Prints(agentView(t))}
 		engines := docker.Group()
 		defer engines[0].Close() // Otherwise an idle connection would outlive the synctest bubble.
 		live, err := Observe(t.Context(), engines, cluster, LastDeployment{})
 		require.NoError(t, err)
 		order, err := live.Order(cluster)
 		require.NoError(t, err)
-		second := order[1]
-		require.Equal(t, "rabbit2", second.Nodes[0].Name)
-		assert.NoError(t, live.AwaitSafeToStop(t.Context(), engines, cluster, second, second.Nodes[0]))
+		secondGroup := order[1]
+		require.Equal(t, "rabbit2", secondGroup.Nodes[0].Name)
+		assert.NoError(t, live.AwaitSafeToStop(t.Context(), engines, cluster, secondGroup, secondGroup.Nodes[0]))
 
 		docker.Run = enginetest.Prints(agentView(t, "rabbit@rabbit3"))
-		err = live.AwaitSafeToStop(t.Context(), engines, cluster, second, second.Nodes[0])
+		err = live.AwaitSafeToStop(t.Context(), engines, cluster, secondGroup, secondGroup.Nodes[0])
 		assert.ErrorContains(t, err,
 			"rabbit2 was not restarted: that is not safe until all other members are serving")
-		third := order[2]
+		thirdGroup := order[2]
 		live.Observed.Nodes[2].State = plan.Down
-		assert.NoError(t, live.AwaitSafeToStop(t.Context(), engines, cluster, third, third.Nodes[0]),
+		assert.NoError(t, live.AwaitSafeToStop(t.Context(), engines, cluster, thirdGroup, thirdGroup.Nodes[0]),
 			"a node that is down may be replaced to bring it back")
 	})
 }
@@ -96,7 +96,7 @@ func TestADrainedNodeThatIsNeededIsNotChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := threeNodeCluster(t)
 		states := map[plan.NodeName]plan.NodeState{"rabbit@rabbit1": plan.Maintenance}
-		docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(),
+		docker := &enginetest.Fake{VolumeCount: 3, Containers: healthyNodes(),
 			Run: enginetest.Prints(agentViewWithStates(t, states))}
 		engines := docker.Group()
 		defer engines[0].Close() // Otherwise an idle connection would outlive the synctest bubble.
@@ -117,7 +117,7 @@ func TestADrainedNodeThatIsNeededIsNotChanged(t *testing.T) {
 // fail instead of stopping several serving nodes at once.
 func TestNodesThatCameUpAreNotStoppedTogether(t *testing.T) {
 	cluster := threeNodeCluster(t)
-	docker := &enginetest.Fake{Volumes: 3, Containers: healthyNodes(),
+	docker := &enginetest.Fake{VolumeCount: 3, Containers: healthyNodes(),
 		Run: enginetest.Prints(agentView(t, "rabbit@rabbit1", "rabbit@rabbit2"))}
 	live, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
 	require.NoError(t, err)
@@ -135,7 +135,7 @@ func TestNodesThatCameUpAreNotStoppedTogether(t *testing.T) {
 func TestTheViewOfTheMajorityIsUsed(t *testing.T) {
 	nodes := enginetest.Nodes("healthy", "healthy", "healthy")
 	docker := &enginetest.Fake{
-		Volumes: 3, Containers: nodes,
+		VolumeCount: 3, Containers: nodes,
 		Run: enginetest.Prints(agentView(t, "rabbit@rabbit2", "rabbit@rabbit3"), agentView(t, "rabbit@rabbit1")),
 	}
 	assert.Equal(t, [][]string{{"rabbit1"}, {"rabbit2"}, {"rabbit3"}}, orderOf(t, docker, threeNodeCluster(t)))

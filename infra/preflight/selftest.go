@@ -55,7 +55,7 @@ func (s *LiveState) TestImage(ctx context.Context, t ImageTest) (topology.SelfTe
 		return !slices.Contains(last.Images, fingerprint)
 	})
 	retest := len(last.Failures) > 0 && os.Getenv(topology.UpgradeVariable) == "1"
-	if isTested && last.Version == erlang.Version() && !retest {
+	if isTested && last.ModulesVersion == erlang.Version() && !retest {
 		return last, nil
 	}
 	if os.Getenv(topology.SkipTrialVariable) == "1" {
@@ -67,7 +67,7 @@ func (s *LiveState) TestImage(ctx context.Context, t ImageTest) (topology.SelfTe
 		return topology.SelfTest{}, err
 	}
 	result.Images = fingerprints
-	if reason, failed := result.Reason(topology.FeatureDeployment); failed {
+	if reason, failed := result.FailureReason(topology.FeatureDeployment); failed {
 		return result, &Error{[]string{fmt.Sprintf("the image %s has failed Warren's self-test. Warren needs an "+
 			"internal function that is missing from its RabbitMQ %s, or behaves differently there (%s). Choose "+
 			"another warren:image, or update Warren", t.Cluster.Image, result.RabbitMQ, reason)}}

@@ -48,8 +48,8 @@ func TestAnInterruptedMoveLosesNothing(t *testing.T) {
 	}
 	runIn("", `mkdir -p mnesia/quorum; for i in {1..200}; do head -c 100000 /dev/urandom >mnesia/quorum/$i; done
 echo secret >.erlang.cookie; chmod 400 .erlang.cookie; ln -s 1 mnesia/quorum/link; chown -R 999 .`)
-	const digest = `stat -c '%n %a %u %N' .erlang.cookie mnesia/quorum/link; cat mnesia/quorum/* | sha256sum`
-	want := runIn("", digest)
+	const digestScript = `stat -c '%n %a %u %N' .erlang.cookie mnesia/quorum/link; cat mnesia/quorum/* | sha256sum`
+	want := runIn("", digestScript)
 	move := func(ctx context.Context, to int) error {
 		return h.Place(ctx, Request{Volume: volume, Directory: directories[to]}, nil)
 	}
@@ -74,7 +74,7 @@ echo secret >.erlang.cookie; chmod 400 .erlang.cookie; ln -s 1 mnesia/quorum/lin
 			current = next
 		}
 		require.NoError(t, move(t.Context(), current))
-		require.Equal(t, want, runIn(directories[current], digest))
+		require.Equal(t, want, runIn(directories[current], digestScript))
 		for other, directory := range directories {
 			if other == current {
 				continue
@@ -90,7 +90,7 @@ echo secret >.erlang.cookie; chmod 400 .erlang.cookie; ln -s 1 mnesia/quorum/lin
 	// Retiring a directory marks its data as outdated, without deleting it.
 	require.NoError(t, h.Retire(t.Context(), directories[1]))
 	assert.ErrorAs(t, move(t.Context(), 1), &topology.MissingDataError{}, "retired data is not used")
-	assert.Equal(t, want, runIn(directories[1], digest), "retired data is kept")
+	assert.Equal(t, want, runIn(directories[1], digestScript), "retired data is kept")
 	other := filepath.Join(parents[0], "warren-other-rabbit1")
 	require.NoError(t, os.Mkdir(other, 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(other, topology.OwnerFile),

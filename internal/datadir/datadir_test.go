@@ -12,19 +12,19 @@ import (
 func TestDecide(t *testing.T) {
 	const (
 		owner = "OWNER"
-		a     = "/a/warren-prod-rabbit1"
-		b     = "/b/warren-prod-rabbit1"
+		dirA  = "/a/warren-prod-rabbit1"
+		dirB  = "/b/warren-prod-rabbit1"
 	)
 	// These describe what a volume or directory can contain: nothing, files without Warren's markers, the
 	// node's current data, or an outdated copy of it. The token is a random value that identifies one copy of
 	// the data.
 	empty := contents{empty: true}
-	full := contents{}
-	own := contents{owner: owner, token: "T"}
-	older := contents{owner: owner, token: "OLD"}
+	unmarked := contents{}
+	currentData := contents{owner: owner, token: "T"}
+	outdatedData := contents{owner: owner, token: "OLD"}
 	// These are records of where the data is: in directory a, or in a with an unfinished move to b.
-	inA := topology.DataLocation{Directory: a, Token: "T"}
-	movingToB := topology.DataLocation{Directory: a, Token: "T", Leftover: new(b)}
+	inA := topology.DataLocation{Directory: dirA, Token: "T"}
+	movingToB := topology.DataLocation{Directory: dirA, Token: "T", Leftover: new(dirB)}
 	for name, test := range map[string]struct {
 		// The unkeyed fields of observed are the recorded location, and the contents of the volume, of the
 		// recorded location and of the requested location.
@@ -34,72 +34,76 @@ func TestDecide(t *testing.T) {
 		wantErr  string
 	}{
 		"a new node": {
-			observation{volume: empty, current: empty, requested: empty}, Request{Directory: a}, Move, "",
+			observation{volume: empty, current: empty, requested: empty}, Request{Directory: dirA}, Move, "",
 		},
 		"from the volume": {
-			observation{volume: full, current: full, requested: empty}, Request{Directory: a}, Move, "",
+			observation{volume: unmarked, current: unmarked, requested: empty}, Request{Directory: dirA}, Move, "",
 		},
 		"to the volume": {
-			observation{inA, empty, own, empty}, Request{}, Move, "",
+			observation{inA, empty, currentData, empty}, Request{}, Move, "",
 		},
 		"nothing changes": {
-			observation{inA, empty, own, own}, Request{Directory: a}, Keep, "",
+			observation{inA, empty, currentData, currentData}, Request{Directory: dirA}, Keep, "",
 		},
 		"an interrupted move": {
-			observation{movingToB, empty, own, older}, Request{Directory: b}, Move, "",
+			observation{movingToB, empty, currentData, outdatedData}, Request{Directory: dirB}, Move, "",
 		},
 		"another mount point": {
-			observation{inA, empty, empty, own}, Request{Directory: b}, Adopt, "",
+			observation{inA, empty, empty, currentData}, Request{Directory: dirB}, Adopt, "",
 		},
 		"a lost volume": {
-			observation{volume: empty, current: empty, requested: own},
-			Request{Directory: a, LastToken: "T"}, Adopt, "",
+			observation{volume: empty, current: empty, requested: currentData},
+			Request{Directory: dirA, LastToken: "T"}, Adopt, "",
 		},
 
 		"a lost volume, and a new disk": {
 			observation{volume: empty, current: empty, requested: contents{empty: true, device: "2"}},
-			Request{Directory: a, LastToken: "T", HadOwnDisk: true}, Move, "",
+			Request{Directory: dirA, LastToken: "T", HadOwnDisk: true}, Move, "",
 		},
 		"a lost volume, and no disk": {
 			observation{volume: empty, current: empty, requested: empty},
-			Request{Directory: a, LastToken: "T", HadOwnDisk: true}, Keep, "not mounted",
+			Request{Directory: dirA, LastToken: "T", HadOwnDisk: true}, Keep, "not mounted",
 		},
 		"not mounted": {
-			observation{inA, empty, empty, empty}, Request{Directory: a}, Keep, "not mounted",
+			observation{inA, empty, empty, empty}, Request{Directory: dirA}, Keep, "not mounted",
 		},
 		"source not mounted": {
-			observation{inA, empty, empty, empty}, Request{Directory: b}, Keep, "not mounted",
+			observation{inA, empty, empty, empty}, Request{Directory: dirB}, Keep, "not mounted",
 		},
 		"an older disk is mounted": {
-			observation{inA, empty, older, older}, Request{Directory: a}, Keep, "not mounted",
+			observation{inA, empty, outdatedData, outdatedData}, Request{Directory: dirA}, Keep, "not mounted",
 		},
 		"the same data under two paths": {
-			observation{inA, empty, own, own}, Request{Directory: b}, Keep, "Do not delete",
+			observation{inA, empty, currentData, currentData}, Request{Directory: dirB}, Keep, "Do not delete",
 		},
 		"unrelated files": {
-			observation{movingToB, empty, own, full}, Request{Directory: b}, Keep, "not empty",
+			observation{movingToB, empty, currentData, unmarked}, Request{Directory: dirB}, Keep, "not empty",
 		},
 		"into itself": {
-			observation{inA, empty, own, empty}, Request{Directory: a + "/x"}, Keep, "is inside",
+			observation{inA, empty, currentData, empty}, Request{Directory: dirA + "/x"}, Keep, "is inside",
 		},
 		"no parent": {
-			observation{inA, empty, own, contents{noParent: true, empty: true}}, Request{Directory: b}, Keep,
+			observation{inA, empty, currentData, contents{noParent: true, empty: true}}, Request{Directory: dirB},
+			Keep,
 			"/b does not exist",
 		},
 		"a node that has run elsewhere": {
-			observation{volume: empty, current: empty, requested: own}, Request{Directory: a}, Keep, "outdated",
+			observation{volume: empty, current: empty, requested: currentData}, Request{Directory: dirA}, Keep,
+			"outdated",
 		},
 		"an old disk returns after the node was replaced": {
-			observation{volume: empty, current: empty, requested: older}, Request{Directory: a, LastToken: "T"}, Keep,
+			observation{volume: empty, current: empty, requested: outdatedData},
+			Request{Directory: dirA, LastToken: "T"}, Keep,
 			"outdated",
 		},
 		"data in both places": {
-			observation{volume: full, current: full, requested: own}, Request{Directory: a, LastToken: "T"}, Keep,
+			observation{volume: unmarked, current: unmarked, requested: currentData},
+			Request{Directory: dirA, LastToken: "T"}, Keep,
 			"Move that directory away",
 		},
 		"another stack's data": {
 			observation{volume: empty, current: empty, requested: contents{owner: "OTHER", token: "T"}},
-			Request{Directory: a, LastToken: "T"}, Keep, "not empty",
+			Request{Directory: dirA, LastToken: "T"}, Keep, "not empty",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -139,7 +139,7 @@ func hostOverTLS(t *testing.T, engine *Client) topology.Host {
 	require.NoError(t, err)
 	authority, err := certificate.ReadAuthority(root)
 	require.NoError(t, err)
-	subject := certificate.Subject{Name: "h1", Names: []string{"127.0.0.1"}, Peer: true}
+	subject := certificate.Subject{Name: "h1", AltNames: []string{"127.0.0.1"}, Peer: true}
 	pair, err := authority.Issue(subject, "", time.Now())
 	require.NoError(t, err)
 	dir := t.TempDir()

@@ -26,11 +26,11 @@ func TestCopyImages(t *testing.T) {
 		// source and destination answer the requests to inspect the image on the two engines.
 		source, destination http.HandlerFunc
 		// loadResponse is the destination's response to loading the image.
-		loadResponse        string
+		loadResponse string
 		// copied lists the images that must be copied, and kept those of which the destination must keep its own
 		// version.
-		copied, kept        []string
-		wantErr             string
+		copied, kept []string
+		wantErr      string
 	}{
 		"missing on the destination": {source: source, destination: enginetest.NotFound, copied: names},
 		"same on the destination":    {source: source, destination: source},
@@ -81,7 +81,7 @@ func TestOfficialImagesAreNotCopiedToAnotherArchitecture(t *testing.T) {
 }
 
 func TestCopyImagesFailsIfTheSourceImageIsMissing(t *testing.T) {
-	fake := enginetest.Fake{Missing: map[string]error{"a": nil}}
+	fake := enginetest.Fake{MissingImages: map[string]error{"a": nil}}
 	_, _, err := fake.Client().CopyImages(t.Context(), fake.Client(), "a")
 	assert.ErrorIs(t, err, cerrdefs.ErrNotFound)
 }

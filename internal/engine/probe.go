@@ -155,7 +155,7 @@ type portProbe struct {
 	// containerID is the ID of the probe's container. It is empty if the container has not started.
 	containerID string
 	// listenErr is the error with which the container failed to start or to listen.
-	listenErr   error
+	listenErr error
 	// unreachable lists the ports of other hosts that this host cannot reach.
 	unreachable []UnreachablePort
 }

@@ -16,72 +16,72 @@ var streamName = rabbitmq.QueueName{VHost: "/", Name: "q"}
 // clusterWithElectingStream returns a cluster whose third node has just been killed while it led a stream.
 // The stream's other replicas have stopped and are about to restart.
 func clusterWithElectingStream() *fakeObservedCluster {
-	w := threeNodes()
-	w.stop(r3)
+	cluster := threeNodes()
+	cluster.stop(r3)
 	stream := quorumQueue()
 	stream.Type = "stream"
-	w.queues = []rabbitmq.Queue{stream}
-	w.streams = map[rabbitmq.QueueName][]rabbitmq.StreamReplica{streamName: {{Node: r1}, {Node: r2},
+	cluster.queues = []rabbitmq.Queue{stream}
+	cluster.streams = map[rabbitmq.QueueName][]rabbitmq.StreamReplica{streamName: {{Node: r1}, {Node: r2},
 		{Node: r3, IsLeader: true}}}
-	return w
+	return cluster
 }
 
 // electStreamLeader completes the election of the stream "q", with the first node as its new leader.
-func electStreamLeader(w *fakeObservedCluster) {
-	w.streams[streamName] = []rabbitmq.StreamReplica{{Node: r1, Running: true, IsLeader: true},
+func electStreamLeader(cluster *fakeObservedCluster) {
+	cluster.streams[streamName] = []rabbitmq.StreamReplica{{Node: r1, Running: true, IsLeader: true},
 		{Node: r2, Running: true},
 		{Node: r3}}
 }
 
 func TestQueueCountsAsElectingForALimitedTime(t *testing.T) {
-	w := clusterWithElectingStream()
-	o := w.observer()
+	cluster := clusterWithElectingStream()
+	o := cluster.observer()
 	assert.True(t, observeOnlyQueue(t, o).Electing)
-	w.now = w.now.Add(electionTimeout)
+	cluster.now = cluster.now.Add(electionTimeout)
 	assert.False(t, observeOnlyQueue(t, o).Electing)
 
 	t.Log("a queue counts as electing while other elections are completing")
-	other := w.queues[0]
+	other := cluster.queues[0]
 	other.Name = "other"
-	w.queues = append(w.queues, other)
+	cluster.queues = append(cluster.queues, other)
 	o.Observe(t.Context())
-	electStreamLeader(w)
+	electStreamLeader(cluster)
 	state := o.Observe(t.Context())
 	assert.False(t, state.Queues[0].Electing, "the first stream has a leader")
 	assert.True(t, state.Queues[1].Electing)
 }
 
 func TestQueueWithoutMajorityIsNotElecting(t *testing.T) {
-	w := clusterWithElectingStream()
-	w.stop(r2)
-	assert.False(t, observeOnlyQueue(t, w.observer()).Electing)
+	cluster := clusterWithElectingStream()
+	cluster.stop(r2)
+	assert.False(t, observeOnlyQueue(t, cluster.observer()).Electing)
 
 	t.Log("the replicas of a half-deleted queue are stopped while its nodes are running")
-	w = threeNodes()
-	w.queues = []rabbitmq.Queue{quorumQueue()}
+	cluster = threeNodes()
+	cluster.queues = []rabbitmq.Queue{quorumQueue()}
 	replicas := []rabbitmq.Replica{raftMember(r1, "noproc", "", -1, -1), raftMember(r2, "noproc", "", -1, -1),
 		raftMember(r3, "noproc", "", -1, -1)}
-	w.statuses = [][]rabbitmq.Replica{replicas}
-	assert.False(t, observeOnlyQueue(t, w.observer()).Electing)
+	cluster.statuses = [][]rabbitmq.Replica{replicas}
+	assert.False(t, observeOnlyQueue(t, cluster.observer()).Electing)
 	// With two of its three replicas running, the queue can elect a leader.
 	replicas[0].State, replicas[1].State = "candidate", "follower"
-	assert.True(t, observeOnlyQueue(t, w.observer()).Electing)
+	assert.True(t, observeOnlyQueue(t, cluster.observer()).Electing)
 }
 
 func TestObserveAfterElections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := clusterWithElectingStream()
-		o := w.observer()
+		cluster := clusterWithElectingStream()
+		o := cluster.observer()
 		o.now = time.Now
-		time.AfterFunc(3*time.Second, func() { electStreamLeader(w) })
+		time.AfterFunc(3*time.Second, func() { electStreamLeader(cluster) })
 		began := time.Now()
 		state := o.ObserveAfterElections(t.Context())
 		assert.EqualValues(t, r1, state.Queues[0].Leader)
 		assert.Equal(t, 3*time.Second, time.Since(began).Truncate(time.Second))
 
 		t.Log("the wait has a limit")
-		w = clusterWithElectingStream()
-		o = w.observer()
+		cluster = clusterWithElectingStream()
+		o = cluster.observer()
 		o.now = time.Now
 		began = time.Now()
 		assert.Empty(t, o.ObserveAfterElections(t.Context()).Queues[0].Leader)

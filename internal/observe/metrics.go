@@ -97,15 +97,15 @@ type Exporter struct {
 // omitted rather than reported as zero.
 func (e Exporter) Watch(ctx context.Context, publish func([]prometheus.Metric)) {
 	var mu sync.Mutex
-	var cluster, address []prometheus.Metric
+	var clusterMetrics, addressMetrics []prometheus.Metric
 	update := func(part *[]prometheus.Metric, metrics ...prometheus.Metric) {
 		mu.Lock()
 		defer mu.Unlock()
 		*part = metrics
-		publish(slices.Concat(cluster, address))
+		publish(slices.Concat(clusterMetrics, addressMetrics))
 	}
 	var wg sync.WaitGroup
-	wg.Go(func() { e.watchAddress(ctx, func(m prometheus.Metric) { update(&address, m) }) })
+	wg.Go(func() { e.watchAddress(ctx, func(m prometheus.Metric) { update(&addressMetrics, m) }) })
 	defer wg.Wait()
 
 	var previous queueSummary
@@ -118,7 +118,7 @@ func (e Exporter) Watch(ctx context.Context, publish func([]prometheus.Metric)) 
 		if !latest.known && !latest.nodeUnresponsive {
 			listTimeout = min(2*listTimeout, maxListTimeout)
 		}
-		update(&cluster, metrics...)
+		update(&clusterMetrics, metrics...)
 		_ = wait.Sleep(ctx, pollPause(latest, previous)) // The loop condition checks ctx.
 		previous = latest
 	}
@@ -147,7 +147,7 @@ func (e Exporter) poll(
 ) ([]prometheus.Metric, queueSummary) {
 	var metrics []prometheus.Metric
 	var wg sync.WaitGroup
-	wg.Go(func() { metrics = e.certificates(ctx) })
+	wg.Go(func() { metrics = e.certificateMetrics(ctx) })
 	summary := e.summarizeQueues(ctx, listTimeout)
 	wg.Wait()
 	if summary.known {
@@ -159,13 +159,14 @@ func (e Exporter) poll(
 		for _, node := range e.Nodes {
 			metrics = append(metrics, queuesLed(summary.leaderCounts[node], topology.HostOfNode(node)))
 		}
-		metrics = append(metrics, e.tasks(ctx, summary.source)...)
+		metrics = append(metrics, e.taskMetrics(ctx, summary.source)...)
 	}
 	return metrics, summary
 }
 
-// taskMetrics returns the metrics of the routine tasks, such as backups, from the records that a node reports.
-func (e Exporter) tasks(ctx context.Context, node string) (metrics []prometheus.Metric) {
+// taskMetrics returns the metrics of the routine tasks, such as backups, from the records that a node
+// reports.
+func (e Exporter) taskMetrics(ctx context.Context, node string) (metrics []prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	records, err := e.RabbitMQ.Tasks(ctx, node)
@@ -198,34 +199,34 @@ type queueSummary struct {
 	listDuration time.Duration
 }
 
-func (c queueSummary) hasProblems() bool {
-	return c.nodeUnresponsive || c.problems != (problemCounts{})
+func (s queueSummary) hasProblems() bool {
+	return s.nodeUnresponsive || s.problems != (problemCounts{})
 }
 
 // problemCounts counts the queues that have each kind of problem.
 type problemCounts struct{ withoutLeader, down, missingReplicas, replicasOffline int64 }
 
-func (t problemCounts) unavailable() int64 { return t.withoutLeader + t.down }
+func (c problemCounts) unavailable() int64 { return c.withoutLeader + c.down }
 
 // add counts the problems of a queue in a cluster with the given number of nodes.
-func (t *problemCounts) add(info rabbitmq.Queue, nodes int) {
+func (c *problemCounts) add(info rabbitmq.Queue, nodes int) {
 	q := listedQueue(info)
 	switch {
 	case q.Exclusive: // An exclusive queue is deleted when its client disconnects.
 		return
 	case q.Down():
-		t.down++
+		c.down++
 	// Skip queues that are not replicated. Also skip running streams on RabbitMQ 3.10, which does not list a
 	// stream's replicas.
 	case !q.Replicated(), len(q.Replicas) == 0 && info.State.IsRunning():
 		return
 	case !q.HasLeader():
-		t.withoutLeader++
+		c.withoutLeader++
 	case len(q.Offline()) > 0:
-		t.replicasOffline++
+		c.replicasOffline++
 	}
 	if q.MissingReplicas(nodes) > 0 {
-		t.missingReplicas++
+		c.missingReplicas++
 	}
 }
 
@@ -291,15 +292,15 @@ func onlineReplicas(q rabbitmq.Queue, probes map[string]Probe) []string {
 func (e Exporter) probe(ctx context.Context) (probes map[string]Probe, responsive []string) {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	all := make([]Probe, len(e.Nodes))
+	results := make([]Probe, len(e.Nodes))
 	responded := make([]bool, len(e.Nodes))
 	var wg sync.WaitGroup
 	for i, node := range e.Nodes {
 		wg.Go(func() {
 			if status, err := e.Agents.Status(ctx, topology.HostOfNode(node)); err == nil {
-				all[i].Agent = &status
+				results[i].Agent = &status
 			}
-			if all[i].QueuesStopped() {
+			if results[i].QueuesStopped() {
 				return // A node whose queues have stopped rejects every login.
 			}
 			err := e.RabbitMQ.GrantPermissions(ctx, node)
@@ -310,7 +311,7 @@ func (e Exporter) probe(ctx context.Context) (probes map[string]Probe, responsiv
 
 	probes = map[string]Probe{}
 	for i, node := range e.Nodes {
-		probes[node] = all[i]
+		probes[node] = results[i]
 		if responded[i] {
 			responsive = append(responsive, node)
 		}
@@ -320,7 +321,7 @@ func (e Exporter) probe(ctx context.Context) (probes map[string]Probe, responsiv
 
 // certificateMetrics returns the expiry metrics for the certificates of the nodes and load balancers, or
 // nothing for a stack without TLS.
-func (e Exporter) certificates(ctx context.Context) (metrics []prometheus.Metric) {
+func (e Exporter) certificateMetrics(ctx context.Context) (metrics []prometheus.Metric) {
 	if len(e.LoadBalancers) == 0 {
 		return nil
 	}

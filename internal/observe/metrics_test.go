@@ -84,52 +84,54 @@ type fakeExporterCluster struct {
 	queried []string
 }
 
-func (f *fakeExporterCluster) Queues(ctx context.Context, node string) ([]rabbitmq.Queue, error) {
-	f.queried = append(f.queried, node)
-	if node == f.freezesOnList {
+func (cluster *fakeExporterCluster) Queues(ctx context.Context, node string) ([]rabbitmq.Queue, error) {
+	cluster.queried = append(cluster.queried, node)
+	if node == cluster.freezesOnList {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	if err := wait.Sleep(ctx, f.listDuration); err != nil {
+	if err := wait.Sleep(ctx, cluster.listDuration); err != nil {
 		return nil, err
 	}
-	return f.queues[node], nil
+	return cluster.queues[node], nil
 }
 
-func (f *fakeExporterCluster) Status(ctx context.Context, host string) (peer.Status, error) {
+func (cluster *fakeExporterCluster) Status(ctx context.Context, host string) (peer.Status, error) {
 	node := "rabbit@" + host
-	if slices.Contains(f.frozen, node) {
+	if slices.Contains(cluster.frozen, node) {
 		<-ctx.Done()
 		return peer.Status{}, ctx.Err()
 	}
 	return peer.Status{Node: &peer.Node{
-		Name: node, QueuesStopped: slices.Contains(f.queuesStopped, node),
-		Booting: slices.Contains(f.booting, node),
+		Name: node, QueuesStopped: slices.Contains(cluster.queuesStopped, node),
+		Booting: slices.Contains(cluster.booting, node),
 	}}, nil
 }
 
-func (f *fakeExporterCluster) GrantPermissions(ctx context.Context, node string) error {
-	if slices.Contains(f.frozen, node) {
+func (cluster *fakeExporterCluster) GrantPermissions(ctx context.Context, node string) error {
+	if slices.Contains(cluster.frozen, node) {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	if _, exists := f.queues[node]; !exists {
+	if _, exists := cluster.queues[node]; !exists {
 		return errRefused
 	}
 	return nil
 }
 
-func (f *fakeExporterCluster) Tasks(context.Context, string) (map[topology.Task]rabbitmq.TaskRecord, error) {
-	return f.tasks, nil
+func (cluster *fakeExporterCluster) Tasks(
+	context.Context, string,
+) (map[topology.Task]rabbitmq.TaskRecord, error) {
+	return cluster.tasks, nil
 }
 
-func (f *fakeExporterCluster) Certificates(
+func (cluster *fakeExporterCluster) Certificates(
 	_ context.Context, host string, port int,
 ) ([]*x509.Certificate, error) {
-	if slices.Contains(f.frozen, "rabbit@"+host) {
+	if slices.Contains(cluster.frozen, "rabbit@"+host) {
 		time.Sleep(5 * time.Second) // This is the real client's timeout.
 	}
-	if presented := f.certificates[host]; presented != nil && port > 0 {
+	if presented := cluster.certificates[host]; presented != nil && port > 0 {
 		return presented, nil
 	}
 	return nil, errRefused
@@ -144,16 +146,16 @@ var (
 
 // exporter returns an exporter for the cluster's three nodes and two load balancers, one of which is on
 // another host.
-func (f *fakeExporterCluster) exporter() Exporter {
-	return Exporter{RabbitMQ: f, Agents: f, Nodes: allNodes, LoadBalancers: map[string]string{
+func (cluster *fakeExporterCluster) exporter() Exporter {
+	return Exporter{RabbitMQ: cluster, Agents: cluster, Nodes: allNodes, LoadBalancers: map[string]string{
 		"haproxy-h1": "haproxy", "haproxy-h2": "192.0.2.2",
 	}}
 }
 
 // pollGauges polls the cluster once, and returns the result as gaugeValues does.
-func pollGauges(t *testing.T, f *fakeExporterCluster) map[string]float64 {
+func pollGauges(t *testing.T, cluster *fakeExporterCluster) map[string]float64 {
 	t.Helper()
-	metrics, _ := f.exporter().poll(t.Context(), now, responseTimeout)
+	metrics, _ := cluster.exporter().poll(t.Context(), now, responseTimeout)
 	return gaugeValues(t, metrics)
 }
 
@@ -183,49 +185,50 @@ func gaugeValues(t *testing.T, metrics []prometheus.Metric) map[string]float64 {
 }
 
 func TestHealthyClusterNeedsOnlyOneListing(t *testing.T) {
-	f := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
+	cluster := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
 		r3: healthyQueues}}
-	all := pollGauges(t, f)
-	assert.Equal(t, []string{r1}, f.queried)
+	all := pollGauges(t, cluster)
+	assert.Equal(t, []string{r1}, cluster.queried)
 	assert.Zero(t, all["warren_queues_without_leader"])
 	assert.InDelta(t, 1.7e9, all["warren_queues_seen_seconds"], 0)
 }
 
 func TestListingWithFewestProblemsIsUsed(t *testing.T) {
-	f := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: leaderlessQueues, r2: healthyQueues,
+	cluster := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: leaderlessQueues, r2: healthyQueues,
 		r3: healthyQueues}}
-	assert.Zero(t, pollGauges(t, f)["warren_queues_without_leader"],
+	assert.Zero(t, pollGauges(t, cluster)["warren_queues_without_leader"],
 		"rabbit1 is partitioned, so its result must be ignored")
-	f = &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r2: leaderlessQueues, r3: leaderlessQueues}}
-	assert.InDelta(t, 1, pollGauges(t, f)["warren_queues_without_leader"], 0)
+	cluster = &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r2: leaderlessQueues,
+		r3: leaderlessQueues}}
+	assert.InDelta(t, 1, pollGauges(t, cluster)["warren_queues_without_leader"], 0)
 }
 
 // A replica can stop while its node keeps running, for example after a temporary disk failure. RabbitMQ
 // still lists it as online.
 func TestStoppedReplicaOnRunningNodeIsOffline(t *testing.T) {
-	f := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
+	cluster := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
 		r3: healthyQueues}}
-	assert.Zero(t, pollGauges(t, f)["warren_queues_with_offline_replicas"])
-	f.queuesStopped = []string{r3}
-	f.queried = nil
-	all := pollGauges(t, f)
+	assert.Zero(t, pollGauges(t, cluster)["warren_queues_with_offline_replicas"])
+	cluster.queuesStopped = []string{r3}
+	cluster.queried = nil
+	all := pollGauges(t, cluster)
 	assert.InDelta(t, 1, all["warren_queues_with_offline_replicas"], 0)
 	assert.Zero(t, all["warren_queues_without_leader"])
-	f.queuesStopped = []string{r1, r3}
-	assert.InDelta(t, 1, pollGauges(t, f)["warren_queues_without_leader"], 0)
-	assert.Equal(t, []string{r1, r2}, f.queried, "a node whose queues have stopped must not be queried")
+	cluster.queuesStopped = []string{r1, r3}
+	assert.InDelta(t, 1, pollGauges(t, cluster)["warren_queues_without_leader"], 0)
+	assert.Equal(t, []string{r1, r2}, cluster.queried, "a node whose queues have stopped must not be queried")
 	assert.Equal(t, allNodes, healthyQueues[0].Online, "the listed queues must not be modified")
 }
 
 // A booting node can already be a leader, because its replicas start before its plugins. RabbitMQ lists
 // those replicas as offline.
 func TestANodeMayLeadWhileItBoots(t *testing.T) {
-	f := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: {listedQuorumQueue(r3, r1, r2)}}}
-	assert.InDelta(t, 1, pollGauges(t, f)["warren_queues_without_leader"], 0, "rabbit3 is down")
-	f.booting = []string{r3}
-	assert.Zero(t, pollGauges(t, f)["warren_queues_without_leader"])
-	f.queues[r1] = []rabbitmq.Queue{listedQuorumQueue(r3, r1)}
-	assert.InDelta(t, 1, pollGauges(t, f)["warren_queues_without_leader"], 0,
+	cluster := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: {listedQuorumQueue(r3, r1, r2)}}}
+	assert.InDelta(t, 1, pollGauges(t, cluster)["warren_queues_without_leader"], 0, "rabbit3 is down")
+	cluster.booting = []string{r3}
+	assert.Zero(t, pollGauges(t, cluster)["warren_queues_without_leader"])
+	cluster.queues[r1] = []rabbitmq.Queue{listedQuorumQueue(r3, r1)}
+	assert.InDelta(t, 1, pollGauges(t, cluster)["warren_queues_without_leader"], 0,
 		"a leader without a majority must not count")
 }
 
@@ -233,13 +236,13 @@ func TestANodeMayLeadWhileItBoots(t *testing.T) {
 // that a single poll cannot fire an alert.
 func TestFrozenNodesDelayOnlyOnePoll(t *testing.T) {
 	queues := map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues, r3: healthyQueues}
-	for name, f := range map[string]*fakeExporterCluster{
+	for name, cluster := range map[string]*fakeExporterCluster{
 		"two nodes are frozen": {queues: queues, frozen: []string{r1, r2}},
 		"one node freezes":     {queues: queues, freezesOnList: r1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
-			gauges, summary := f.exporter().poll(t.Context(), now, responseTimeout)
+			gauges, summary := cluster.exporter().poll(t.Context(), now, responseTimeout)
 			assert.NotEmpty(t, gauges, "%s: another node must be queried", name)
 			assert.Less(t, time.Since(start)+pollPause(summary, queueSummary{}), 30*time.Second, name)
 		})
@@ -250,12 +253,12 @@ func TestFrozenNodesDelayOnlyOnePoll(t *testing.T) {
 // a slow listing may only mean that the other nodes waited for that node, so the pause must grow less.
 func TestPauseIsShorterWhileANodeIsUnresponsive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
+		cluster := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
 			r3: healthyQueues}, listDuration: 4 * time.Second}
-		_, summary := f.exporter().poll(t.Context(), now, responseTimeout)
+		_, summary := cluster.exporter().poll(t.Context(), now, responseTimeout)
 		assert.Equal(t, maxPause, pollPause(summary, queueSummary{}))
-		f.frozen = []string{r3}
-		_, summary = f.exporter().poll(t.Context(), now, responseTimeout)
+		cluster.frozen = []string{r3}
+		_, summary = cluster.exporter().poll(t.Context(), now, responseTimeout)
 		// The pause is unhealthyPauseFactor (5) times the 4 s that the listing took.
 		assert.Equal(t, 20*time.Second, pollPause(summary, summary))
 	})
@@ -267,9 +270,9 @@ func TestSlowListsGetMoreTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		f := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
+		cluster := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues,
 			r3: healthyQueues}, listDuration: 30 * time.Second}
-		f.exporter().Watch(ctx, func(gauges []prometheus.Metric) {
+		cluster.exporter().Watch(ctx, func(gauges []prometheus.Metric) {
 			if _, listed := gaugeValues(t, gauges)["warren_queues_down"]; listed {
 				cancel()
 			}
@@ -295,7 +298,7 @@ func TestEarliestExpiryInChainIsExported(t *testing.T) {
 	// The warning time is one month before the expiry. All values are in seconds, and 1.7e9 is the Unix time
 	// of the variable now.
 	const month = 30 * 24 * 3600
-	f := &fakeExporterCluster{certificates: map[string][]*x509.Certificate{
+	cluster := &fakeExporterCluster{certificates: map[string][]*x509.Certificate{
 		"rabbit2": {{NotAfter: now.Add(time.Hour)}, {NotAfter: now}}, "haproxy": {{NotAfter: now.Add(time.Minute)}},
 		"192.0.2.2": {{NotAfter: now.Add(time.Second)}},
 	}}
@@ -305,16 +308,16 @@ func TestEarliestExpiryInChainIsExported(t *testing.T) {
 		"warren_certificate_warning_secondsrabbit2":    1.7e9 - month,
 		"warren_certificate_warning_secondshaproxy-h1": 1.7e9 + 60 - month,
 		"warren_certificate_warning_secondshaproxy-h2": 1.7e9 + 1 - month,
-	}, pollGauges(t, f))
+	}, pollGauges(t, cluster))
 }
 
 // Without TLS, no certificates are requested, because a firewall may let the connection attempt hang.
 func TestNoCertificatesAreRequestedWithoutTLS(t *testing.T) {
-	f := &fakeExporterCluster{certificates: map[string][]*x509.Certificate{"rabbit2": {{NotAfter: now}}}}
-	c := f.exporter()
-	assert.NotEmpty(t, c.certificates(t.Context()))
+	cluster := &fakeExporterCluster{certificates: map[string][]*x509.Certificate{"rabbit2": {{NotAfter: now}}}}
+	c := cluster.exporter()
+	assert.NotEmpty(t, c.certificateMetrics(t.Context()))
 	c.LoadBalancers = nil
-	assert.Empty(t, c.certificates(t.Context()))
+	assert.Empty(t, c.certificateMetrics(t.Context()))
 }
 
 func TestSlowListingsArePolledLessOften(t *testing.T) {
@@ -341,12 +344,12 @@ func TestNewProblemIsRecheckedSoon(t *testing.T) {
 
 func TestWatchPublishesMetrics(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	f := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues}}
-	f.exporter().Watch(ctx, func(gauges []prometheus.Metric) {
+	cluster := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues}}
+	cluster.exporter().Watch(ctx, func(gauges []prometheus.Metric) {
 		assert.NotEmpty(t, gauges)
 		cancel()
 	})
-	assert.Len(t, f.queried, 1)
+	assert.Len(t, cluster.queried, 1)
 }
 
 func TestTheVirtualAddressIsTried(t *testing.T) {
@@ -371,11 +374,11 @@ func TestVirtualAddressIsUnknownUntilFirstSuccess(t *testing.T) {
 }
 
 func TestTasksThatNeverRanOrAreNotExpectedHaveOneMetric(t *testing.T) {
-	f := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues},
+	cluster := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues},
 		tasks: map[topology.Task]rabbitmq.TaskRecord{
 			topology.TaskBackup: {Began: now}, topology.TaskRenew: {Due: now},
 		}}
-	metrics := pollGauges(t, f)
+	metrics := pollGauges(t, cluster)
 	assert.Contains(t, metrics, "warren_task_last_success_secondsbackup")
 	assert.NotContains(t, metrics, "warren_task_due_secondsbackup")
 	assert.Contains(t, metrics, "warren_task_due_secondsrenew")

@@ -62,91 +62,92 @@ type fakeObservedCluster struct {
 // threeNodes returns a cluster of three serving nodes.
 func threeNodes() *fakeObservedCluster {
 	no := false
-	w := &fakeObservedCluster{
+	cluster := &fakeObservedCluster{
 		versions: map[string]string{}, clusterIDs: map[string]string{}, listens: map[string]bool{},
 		vms:    map[string]bool{},
 		agents: map[string]peer.Status{}, now: time.Unix(1_000_000, 0),
 	}
 	for _, n := range []string{r1, r2, r3} {
-		w.versions[n] = "4.3.6"
-		w.clusterIDs[n] = "id-1"
-		w.listens[n], w.vms[n] = true, true
-		w.members = append(w.members, rabbitmq.Node{Name: n, Type: "disc", Running: true, BeingDrained: &no})
+		cluster.versions[n] = "4.3.6"
+		cluster.clusterIDs[n] = "id-1"
+		cluster.listens[n], cluster.vms[n] = true, true
+		cluster.members = append(cluster.members,
+			rabbitmq.Node{Name: n, Type: "disc", Running: true, BeingDrained: &no})
 	}
-	return w
+	return cluster
 }
 
 // stop stops RabbitMQ and the Erlang VM on a node.
-func (w *fakeObservedCluster) stop(node string) {
-	delete(w.versions, node)
-	delete(w.vms, node)
-	delete(w.listens, node)
-	for i := range w.members {
-		if w.members[i].Name == node {
-			w.members[i].Running = false
+func (cluster *fakeObservedCluster) stop(node string) {
+	delete(cluster.versions, node)
+	delete(cluster.vms, node)
+	delete(cluster.listens, node)
+	for i := range cluster.members {
+		if cluster.members[i].Name == node {
+			cluster.members[i].Running = false
 		}
 	}
 }
 
-func (w *fakeObservedCluster) observer() *Observer {
-	o := New(w, w, []plan.NodeName{r1, r2, r3})
-	o.now = func() time.Time { return w.now }
+func (cluster *fakeObservedCluster) observer() *Observer {
+	o := New(cluster, cluster, []plan.NodeName{r1, r2, r3})
+	o.now = func() time.Time { return cluster.now }
 	return o
 }
 
-func (w *fakeObservedCluster) Status(_ context.Context, host string) (peer.Status, error) {
-	status, known := w.agents["rabbit@"+host]
+func (cluster *fakeObservedCluster) Status(_ context.Context, host string) (peer.Status, error) {
+	status, known := cluster.agents["rabbit@"+host]
 	if !known {
 		return status, errRefused
 	}
 	return status, nil
 }
 
-func (w *fakeObservedCluster) Identity(_ context.Context, node string) (rabbitmq.Identity, error) {
-	version, isRunning := w.versions[node]
+func (cluster *fakeObservedCluster) Identity(_ context.Context, node string) (rabbitmq.Identity, error) {
+	version, isRunning := cluster.versions[node]
 	if !isRunning {
 		return rabbitmq.Identity{}, errRefused
 	}
-	return rabbitmq.Identity{ClusterID: w.clusterIDs[node], Version: version}, nil
+	return rabbitmq.Identity{ClusterID: cluster.clusterIDs[node], Version: version}, nil
 }
 
-func (w *fakeObservedCluster) Listens(_ context.Context, node string, port int) bool {
+func (cluster *fakeObservedCluster) Listens(_ context.Context, node string, port int) bool {
 	if port == topology.DistributionPort {
-		return w.vms[node]
+		return cluster.vms[node]
 	}
-	return w.listens[node]
+	return cluster.listens[node]
 }
 
-func (w *fakeObservedCluster) Nodes(_ context.Context, node string) ([]rabbitmq.Node, error) {
-	w.apiRequests++
-	if w.clusterIDs[node] != "id-1" {
+func (cluster *fakeObservedCluster) Nodes(_ context.Context, node string) ([]rabbitmq.Node, error) {
+	cluster.apiRequests++
+	if cluster.clusterIDs[node] != "id-1" {
 		return []rabbitmq.Node{{Name: node, Type: "disc", Running: true}}, nil
 	}
-	return w.members, nil
+	return cluster.members, nil
 }
 
-func (w *fakeObservedCluster) Alarms(context.Context, string) (map[string][]string, error) {
-	w.apiRequests++
+func (cluster *fakeObservedCluster) Alarms(context.Context, string) (map[string][]string, error) {
+	cluster.apiRequests++
 	return map[string][]string{r2: {"disk"}}, nil
 }
 
-func (w *fakeObservedCluster) GrantPermissions(context.Context, string) error {
-	w.apiRequests++
-	if w.grantFails {
+func (cluster *fakeObservedCluster) GrantPermissions(context.Context, string) error {
+	cluster.apiRequests++
+	if cluster.grantFails {
 		return errRefused
 	}
 	return nil
 }
 
-func (w *fakeObservedCluster) Queues(context.Context, string) ([]rabbitmq.Queue, error) {
-	w.apiRequests++
-	return w.queues, nil
+func (cluster *fakeObservedCluster) Queues(context.Context, string) ([]rabbitmq.Queue, error) {
+	cluster.apiRequests++
+	return cluster.queues, nil
 }
 
-func (w *fakeObservedCluster) Queue(
+func (cluster *fakeObservedCluster) Queue(
 	_ context.Context, _ string, name rabbitmq.QueueName,
 ) (rabbitmq.Queue, error) {
-	for _, q := range w.queues {
+	for _, q := range cluster.queues {
 		if q.VHost == name.VHost && q.Name == name.Name {
 			return q, nil
 		}
@@ -154,87 +155,89 @@ func (w *fakeObservedCluster) Queue(
 	return rabbitmq.Queue{}, &rabbitmq.StatusError{Code: 404}
 }
 
-func (w *fakeObservedCluster) nextStatus() []rabbitmq.Replica {
-	status := w.statuses[0]
-	if len(w.statuses) > 1 {
-		w.statuses = w.statuses[1:]
+func (cluster *fakeObservedCluster) nextStatus() []rabbitmq.Replica {
+	status := cluster.statuses[0]
+	if len(cluster.statuses) > 1 {
+		cluster.statuses = cluster.statuses[1:]
 	}
 	return status
 }
 
-func (w *fakeObservedCluster) QuorumStatuses(
+func (cluster *fakeObservedCluster) QuorumStatuses(
 	_ context.Context, _ string, queues []rabbitmq.QueueName,
 ) (map[rabbitmq.QueueName]rabbitmq.Group, error) {
-	if w.statusErr != nil {
-		return nil, w.statusErr
+	if cluster.statusErr != nil {
+		return nil, cluster.statusErr
 	}
 	groups := map[rabbitmq.QueueName]rabbitmq.Group{}
 	for _, q := range queues {
-		groups[q] = rabbitmq.NewGroup(w.nextStatus())
+		groups[q] = rabbitmq.NewGroup(cluster.nextStatus())
 		if groups[q].HasLaggingReplica() {
-			groups[q] = groups[q].WithReplicas(w.nextStatus())
+			groups[q] = groups[q].WithReplicas(cluster.nextStatus())
 		}
 	}
 	return groups, nil
 }
 
-func (w *fakeObservedCluster) QuorumGroups(
+func (cluster *fakeObservedCluster) QuorumGroups(
 	context.Context, string,
 ) (map[rabbitmq.QueueName]rabbitmq.Group, map[rabbitmq.QueueName]int, error) {
-	w.toolCalls++
-	return w.groups, nil, nil
+	cluster.toolCalls++
+	return cluster.groups, nil, nil
 }
 
-func (w *fakeObservedCluster) CountQueues(context.Context, string) (int, error) {
-	return len(w.queues), nil
+func (cluster *fakeObservedCluster) CountQueues(context.Context, string) (int, error) {
+	return len(cluster.queues), nil
 }
 
-func (w *fakeObservedCluster) Messages(context.Context, string) (map[rabbitmq.QueueName]int, error) {
+func (cluster *fakeObservedCluster) Messages(context.Context, string) (map[rabbitmq.QueueName]int, error) {
 	return nil, nil
 }
 
-func (w *fakeObservedCluster) Consumers(context.Context, string) (map[rabbitmq.QueueName]int, error) {
+func (cluster *fakeObservedCluster) Consumers(context.Context, string) (map[rabbitmq.QueueName]int, error) {
 	return nil, nil
 }
 
-func (w *fakeObservedCluster) Raft(_ context.Context, node string) (rabbitmq.RaftGroups, error) {
-	return w.raft[node], nil
+func (cluster *fakeObservedCluster) Raft(_ context.Context, node string) (rabbitmq.RaftGroups, error) {
+	return cluster.raft[node], nil
 }
 
-func (w *fakeObservedCluster) Streams(
+func (cluster *fakeObservedCluster) Streams(
 	context.Context, string,
 ) (map[rabbitmq.QueueName][]rabbitmq.StreamReplica, error) {
-	w.toolCalls++
-	return w.streams, nil
+	cluster.toolCalls++
+	return cluster.streams, nil
 }
 
-func (w *fakeObservedCluster) Users(context.Context, string) ([]rabbitmq.User, error) {
+func (cluster *fakeObservedCluster) Users(context.Context, string) ([]rabbitmq.User, error) {
 	return []rabbitmq.User{{Name: "admin", Tags: []string{"administrator", "warren"}}}, nil
 }
 
-func (w *fakeObservedCluster) FeatureFlags(context.Context, string) ([]rabbitmq.FeatureFlag, error) {
+func (cluster *fakeObservedCluster) FeatureFlags(context.Context, string) ([]rabbitmq.FeatureFlag, error) {
 	return []rabbitmq.FeatureFlag{{Name: "b", State: "disabled", Stability: "stable"},
 		{Name: "a", State: "enabled", Stability: "experimental"}}, nil
 }
 
-func (w *fakeObservedCluster) LostReplicas(context.Context, string) (map[string][]rabbitmq.QueueName, error) {
+func (cluster *fakeObservedCluster) LostReplicas(
+	context.Context, string,
+) (map[string][]rabbitmq.QueueName, error) {
 	return map[string][]rabbitmq.QueueName{r2: {{VHost: "/", Name: "q"}}}, nil
 }
 
-func (w *fakeObservedCluster) AppState(context.Context, string) (rabbitmq.AppState, error) {
-	w.toolCalls++
-	w.now = w.now.Add(w.appStateDelay)
-	return w.app, nil
+func (cluster *fakeObservedCluster) AppState(context.Context, string) (rabbitmq.AppState, error) {
+	cluster.toolCalls++
+	cluster.now = cluster.now.Add(cluster.appStateDelay)
+	return cluster.app, nil
 }
 
-func (w *fakeObservedCluster) InMaintenance(context.Context, string) (bool, error) {
-	w.toolCalls++
+func (cluster *fakeObservedCluster) InMaintenance(context.Context, string) (bool, error) {
+	cluster.toolCalls++
 	return true, nil
 }
 
-func (w *fakeObservedCluster) SelfReport(context.Context, string) (rabbitmq.SelfReport, error) {
-	w.toolCalls++
-	return w.selfReport, nil
+func (cluster *fakeObservedCluster) SelfReport(context.Context, string) (rabbitmq.SelfReport, error) {
+	cluster.toolCalls++
+	return cluster.selfReport, nil
 }
 
 // thirdNodeState returns the state of the third node.
@@ -248,8 +251,8 @@ func thirdNodeState(state plan.State) plan.NodeState {
 }
 
 func TestObserveHealthyCluster(t *testing.T) {
-	w := threeNodes()
-	state := w.observer().Observe(t.Context())
+	cluster := threeNodes()
+	state := cluster.observer().Observe(t.Context())
 	assert.Equal(t, "id-1", state.ClusterID)
 	require.Len(t, state.Nodes, 3)
 	for _, n := range state.Nodes {
@@ -265,14 +268,14 @@ func TestObserveHealthyCluster(t *testing.T) {
 		state.LostReplicas)
 	assert.True(t, state.QueuesKnown)
 	assert.True(t, state.LostReplicasKnown)
-	assert.Zero(t, w.toolCalls, "observing must not start an Erlang VM")
+	assert.Zero(t, cluster.toolCalls, "observing must not start an Erlang VM")
 }
 
 func TestObserveNodesAvoidsManagementAPIWhenHealthy(t *testing.T) {
-	w := threeNodes()
-	state := w.observer().ObserveNodes(t.Context())
+	cluster := threeNodes()
+	state := cluster.observer().ObserveNodes(t.Context())
 	assert.Equal(t, plan.Serving, thirdNodeState(state))
-	assert.Zero(t, w.apiRequests)
+	assert.Zero(t, cluster.apiRequests)
 }
 
 func TestNodeStates(t *testing.T) {
@@ -281,36 +284,38 @@ func TestNodeStates(t *testing.T) {
 		change func(*fakeObservedCluster)
 		want   plan.NodeState
 	}{
-		"stopped": {func(w *fakeObservedCluster) { w.stop(r3) }, plan.Down},
-		"unreachable from the observer only": {func(w *fakeObservedCluster) {
-			w.stop(r3)
-			w.members[2].Running = true
+		"stopped": {func(cluster *fakeObservedCluster) { cluster.stop(r3) }, plan.Down},
+		"unreachable from the observer only": {func(cluster *fakeObservedCluster) {
+			cluster.stop(r3)
+			cluster.members[2].Running = true
 		}, plan.StateUnknown},
-		"VM has just started": {func(w *fakeObservedCluster) { w.stop(r3); w.vms[r3] = true }, plan.Starting},
-		"running without metrics": {func(w *fakeObservedCluster) {
-			w.stop(r3)
-			w.vms[r3], w.listens[r3], w.members[2].Running = true, true, true
+		"VM has just started": {func(cluster *fakeObservedCluster) { cluster.stop(r3); cluster.vms[r3] = true },
+			plan.Starting},
+		"running without metrics": {func(cluster *fakeObservedCluster) {
+			cluster.stop(r3)
+			cluster.vms[r3], cluster.listens[r3], cluster.members[2].Running = true, true, true
 		}, plan.StateUnknown},
-		"not listening yet": {func(w *fakeObservedCluster) { w.listens[r3] = false }, plan.Starting},
-		"drained": {func(w *fakeObservedCluster) {
-			w.listens[r3] = false
-			w.members[2].BeingDrained = &yes
+		"not listening yet": {func(cluster *fakeObservedCluster) { cluster.listens[r3] = false }, plan.Starting},
+		"drained": {func(cluster *fakeObservedCluster) {
+			cluster.listens[r3] = false
+			cluster.members[2].BeingDrained = &yes
 		}, plan.Maintenance},
-		"drained and silent": {func(w *fakeObservedCluster) {
-			w.stop(r3)
-			w.vms[r3], w.members[2].Running, w.members[2].BeingDrained = true, true, &yes
+		"drained and silent": {func(cluster *fakeObservedCluster) {
+			cluster.stop(r3)
+			cluster.vms[r3], cluster.members[2].Running, cluster.members[2].BeingDrained = true, true, &yes
 		}, plan.Maintenance},
-		"drained and then stopped": {func(w *fakeObservedCluster) {
-			w.stop(r3)
-			w.members[2].BeingDrained = &yes
+		"drained and then stopped": {func(cluster *fakeObservedCluster) {
+			cluster.stop(r3)
+			cluster.members[2].BeingDrained = &yes
 		}, plan.Down},
-		"draining but still listening": {func(w *fakeObservedCluster) { w.members[2].BeingDrained = &yes },
+		"draining but still " +
+			"listening": {func(cluster *fakeObservedCluster) { cluster.members[2].BeingDrained = &yes },
 			plan.Maintenance},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := threeNodes()
-			test.change(w)
-			assert.Equal(t, test.want, thirdNodeState(w.observer().Observe(t.Context())))
+			cluster := threeNodes()
+			test.change(cluster)
+			assert.Equal(t, test.want, thirdNodeState(cluster.observer().Observe(t.Context())))
 		})
 	}
 }
@@ -318,100 +323,101 @@ func TestNodeStates(t *testing.T) {
 // A silent node is a node whose Erlang VM is running, but that only responds on its distribution port. It
 // counts as starting for bootGracePeriod, and is then queried with a command-line tool.
 func TestSilentNodeIsQueriedWithTool(t *testing.T) {
-	w := threeNodes()
-	w.stop(r3)
-	w.vms[r3] = true
-	w.app = rabbitmq.AppStopped
-	o := w.observer()
+	cluster := threeNodes()
+	cluster.stop(r3)
+	cluster.vms[r3] = true
+	cluster.app = rabbitmq.AppStopped
+	o := cluster.observer()
 	assert.Equal(t, plan.Starting, thirdNodeState(o.Observe(t.Context())))
-	assert.Zero(t, w.toolCalls)
-	w.now = w.now.Add(bootGracePeriod)
+	assert.Zero(t, cluster.toolCalls)
+	cluster.now = cluster.now.Add(bootGracePeriod)
 	assert.Equal(t, plan.AppStopped, thirdNodeState(o.Observe(t.Context())))
 	assert.Equal(t, plan.AppStopped, thirdNodeState(o.Observe(t.Context())))
-	assert.Equal(t, 1, w.toolCalls, "the result must be cached")
-	w.now = w.now.Add(minToolPause)
+	assert.Equal(t, 1, cluster.toolCalls, "the result must be cached")
+	cluster.now = cluster.now.Add(minToolPause)
 	o.Observe(t.Context())
-	assert.Equal(t, 2, w.toolCalls)
+	assert.Equal(t, 2, cluster.toolCalls)
 }
 
 // While a node is booting, its agent reports that, so no Erlang VM is started to check.
 func TestBootingNodeIsNotQueriedWithTool(t *testing.T) {
-	w := threeNodes()
-	w.stop(r3)
-	w.vms[r3] = true
-	w.app = rabbitmq.AppStopped
-	w.agents[r3] = peer.Status{Phase: peer.Running, Node: &peer.Node{Name: r3, HasData: true, Booting: true}}
-	o := w.observer()
+	cluster := threeNodes()
+	cluster.stop(r3)
+	cluster.vms[r3] = true
+	cluster.app = rabbitmq.AppStopped
+	cluster.agents[r3] = peer.Status{Phase: peer.Running,
+		Node: &peer.Node{Name: r3, HasData: true, Booting: true}}
+	o := cluster.observer()
 	o.Observe(t.Context())
-	w.now = w.now.Add(time.Minute)
+	cluster.now = cluster.now.Add(time.Minute)
 	assert.Equal(t, plan.Starting, thirdNodeState(o.Observe(t.Context())))
-	assert.Zero(t, w.toolCalls)
-	w.agents[r3].Node.Booting = false
+	assert.Zero(t, cluster.toolCalls)
+	cluster.agents[r3].Node.Booting = false
 	assert.Equal(t, plan.AppStopped, thirdNodeState(o.Observe(t.Context())),
 		"the node has booted and was then stopped")
 }
 
 func TestSlowNodeIsQueriedLessOften(t *testing.T) {
 	const slow = 5 * time.Second
-	w := threeNodes()
-	w.stop(r3)
-	w.vms[r3] = true
-	w.app = rabbitmq.AppBooting
-	w.appStateDelay = slow
-	o := w.observer()
+	cluster := threeNodes()
+	cluster.stop(r3)
+	cluster.vms[r3] = true
+	cluster.app = rabbitmq.AppBooting
+	cluster.appStateDelay = slow
+	o := cluster.observer()
 	o.Observe(t.Context())
-	w.now = w.now.Add(bootGracePeriod)
+	cluster.now = cluster.now.Add(bootGracePeriod)
 	o.Observe(t.Context())
-	w.now = w.now.Add(toolPauseFactor*slow - time.Second)
+	cluster.now = cluster.now.Add(toolPauseFactor*slow - time.Second)
 	o.Observe(t.Context())
-	assert.Equal(t, 1, w.toolCalls, "the pause must grow with the response time")
-	w.now = w.now.Add(time.Second)
+	assert.Equal(t, 1, cluster.toolCalls, "the pause must grow with the response time")
+	cluster.now = cluster.now.Add(time.Second)
 	o.Observe(t.Context())
-	assert.Equal(t, 2, w.toolCalls)
+	assert.Equal(t, 2, cluster.toolCalls)
 }
 
 // RabbitMQ goes on with a drain even if it fails to mark the node as being drained. The observer must still
 // detect maintenance mode, or a scale-in would wait for that node to serve again.
 func TestANodeThatIsDrainedAndNotMarked(t *testing.T) {
-	w := threeNodes()
-	delete(w.versions, r3)
-	o := w.observer()
+	cluster := threeNodes()
+	delete(cluster.versions, r3)
+	o := cluster.observer()
 	o.Observe(t.Context())
-	w.now = w.now.Add(bootGracePeriod)
+	cluster.now = cluster.now.Add(bootGracePeriod)
 	assert.Equal(t, plan.StateUnknown, thirdNodeState(o.Observe(t.Context())),
 		"only the metrics are unavailable")
-	assert.Zero(t, w.toolCalls)
-	w.listens[r3] = false
+	assert.Zero(t, cluster.toolCalls)
+	cluster.listens[r3] = false
 	assert.Equal(t, plan.Maintenance, thirdNodeState(o.Observe(t.Context())))
 }
 
 func TestMaintenanceModeBefore311(t *testing.T) {
-	w := threeNodes()
-	for i := range w.members {
-		w.members[i].BeingDrained = nil // Versions before 3.11 omit this field.
+	cluster := threeNodes()
+	for i := range cluster.members {
+		cluster.members[i].BeingDrained = nil // Versions before 3.11 omit this field.
 	}
-	w.listens[r3] = false
-	o := w.observer()
+	cluster.listens[r3] = false
+	o := cluster.observer()
 	assert.Equal(t, plan.Starting, thirdNodeState(o.Observe(t.Context())),
 		"the node may be about to open its listeners")
-	w.now = w.now.Add(bootGracePeriod)
+	cluster.now = cluster.now.Add(bootGracePeriod)
 	assert.Equal(t, plan.Maintenance, thirdNodeState(o.Observe(t.Context())))
 
 	t.Log("the node has closed all its listeners")
-	w.stop(r3)
-	w.vms[r3], w.members[2].Running = true, true
-	o = w.observer()
+	cluster.stop(r3)
+	cluster.vms[r3], cluster.members[2].Running = true, true
+	o = cluster.observer()
 	assert.Equal(t, plan.StateUnknown, thirdNodeState(o.Observe(t.Context())))
-	w.now = w.now.Add(bootGracePeriod)
+	cluster.now = cluster.now.Add(bootGracePeriod)
 	assert.Equal(t, plan.Maintenance, thirdNodeState(o.Observe(t.Context())))
 }
 
 func TestANodeInAClusterOfItsOwn(t *testing.T) {
-	w := threeNodes()
-	w.clusterIDs[r3] = "id-2"
-	w.members = w.members[:2]
-	w.queues = []rabbitmq.Queue{{VHost: "/", Name: "mine", Type: "classic", Node: r3}}
-	state := w.observer().Observe(t.Context())
+	cluster := threeNodes()
+	cluster.clusterIDs[r3] = "id-2"
+	cluster.members = cluster.members[:2]
+	cluster.queues = []rabbitmq.Queue{{VHost: "/", Name: "mine", Type: "classic", Node: r3}}
+	state := cluster.observer().Observe(t.Context())
 	assert.Equal(t, "id-1", state.ClusterID)
 	outsider := state.Nodes[2]
 	assert.True(t, outsider.Member.Is(false))
@@ -421,30 +427,30 @@ func TestANodeInAClusterOfItsOwn(t *testing.T) {
 
 // A drained node has closed its listeners, so its members and queues are queried with a command-line tool.
 func TestADrainedNodeInAClusterOfItsOwn(t *testing.T) {
-	w := threeNodes()
-	w.members = w.members[:2]
-	w.stop(r3)
-	w.vms[r3] = true
-	w.agents[r3] = peer.Status{Node: &peer.Node{Name: r3, HasData: true, ClusterID: "id-2"}}
-	w.selfReport = rabbitmq.SelfReport{Members: 1, Queues: 2, Drained: true}
-	o := w.observer()
+	cluster := threeNodes()
+	cluster.members = cluster.members[:2]
+	cluster.stop(r3)
+	cluster.vms[r3] = true
+	cluster.agents[r3] = peer.Status{Node: &peer.Node{Name: r3, HasData: true, ClusterID: "id-2"}}
+	cluster.selfReport = rabbitmq.SelfReport{Members: 1, Queues: 2, Drained: true}
+	o := cluster.observer()
 	assert.Equal(t, plan.Starting, thirdNodeState(o.Observe(t.Context())))
-	w.now = w.now.Add(bootGracePeriod)
+	cluster.now = cluster.now.Add(bootGracePeriod)
 	outsider := o.Observe(t.Context()).Nodes[2]
 	assert.Equal(t, plan.Maintenance, outsider.State)
 	assert.True(t, outsider.Alone.Is(true))
 	assert.True(t, outsider.QueueCount.Is(2))
-	callsBefore := w.toolCalls
+	callsBefore := cluster.toolCalls
 	assert.Equal(t, plan.Maintenance, o.Observe(t.Context()).Nodes[2].State)
-	assert.Equal(t, callsBefore, w.toolCalls, "the result must be cached")
+	assert.Equal(t, callsBefore, cluster.toolCalls, "the result must be cached")
 }
 
 func TestAgentsReportVolumeContents(t *testing.T) {
-	w := &fakeObservedCluster{agents: map[string]peer.Status{
+	cluster := &fakeObservedCluster{agents: map[string]peer.Status{
 		r1: {Phase: peer.Preparing, Node: &peer.Node{Name: r1}},
 		r2: {Phase: peer.Stopping, Node: &peer.Node{Name: r2, HasData: true, ClusterID: "id-1", Version: "4.3.6"}},
 	}, now: time.Unix(0, 0)}
-	state := w.observer().Observe(t.Context())
+	state := cluster.observer().Observe(t.Context())
 	assert.True(t, state.Nodes[0].HasData.Is(false))
 	assert.True(t, state.Nodes[0].ClusterID.Is(""), "an empty node is in no cluster")
 	assert.True(t, state.Nodes[1].HasData.Is(true))
@@ -456,18 +462,18 @@ func TestAgentsReportVolumeContents(t *testing.T) {
 }
 
 func TestMembersOutsideTheStackAreObserved(t *testing.T) {
-	w := threeNodes()
-	w.members = append(w.members, rabbitmq.Node{Name: "rabbit@rabbit4", Type: "disc"})
-	state := w.observer().Observe(t.Context())
+	cluster := threeNodes()
+	cluster.members = append(cluster.members, rabbitmq.Node{Name: "rabbit@rabbit4", Type: "disc"})
+	state := cluster.observer().Observe(t.Context())
 	require.Len(t, state.Nodes, 4)
 	assert.Equal(t, plan.Down, state.Nodes[3].State)
 	assert.True(t, state.Nodes[3].Member.Is(true))
 }
 
 func TestQueuesAreUnknownWithoutPermissions(t *testing.T) {
-	w := threeNodes()
-	w.grantFails = true
-	assert.False(t, w.observer().Observe(t.Context()).QueuesKnown)
+	cluster := threeNodes()
+	cluster.grantFails = true
+	assert.False(t, cluster.observer().Observe(t.Context()).QueuesKnown)
 }
 
 // raftMember returns a replica of a quorum queue. state is its Raft state, or "noproc" if it is not
@@ -495,16 +501,16 @@ func observeOnlyQueue(t *testing.T, o *Observer) plan.Queue {
 }
 
 func TestVoterAndCaughtUpFlags(t *testing.T) {
-	w := threeNodes()
-	w.queues = []rabbitmq.Queue{quorumQueue()}
+	cluster := threeNodes()
+	cluster.queues = []rabbitmq.Queue{quorumQueue()}
 	// The status is queried twice, because the followers appear to lag in the first response.
-	w.statuses = [][]rabbitmq.Replica{
+	cluster.statuses = [][]rabbitmq.Replica{
 		{raftMember(r1, "leader", "voter", 100, 100), raftMember(r2, "follower", "voter", 90, 80),
 			raftMember(r3, "follower", "promotable", 5, 5)},
 		{raftMember(r1, "leader", "voter", 200, 200), raftMember(r2, "follower", "voter", 150, 140),
 			raftMember(r3, "follower", "promotable", 9, 9)},
 	}
-	q := observeOnlyQueue(t, w.observer())
+	q := observeOnlyQueue(t, cluster.observer())
 	assert.EqualValues(t, r1, q.Leader)
 	assert.True(t, q.Replicas[1].CaughtUp.Is(true),
 		"the replica has everything that was committed at the first query")
@@ -513,27 +519,28 @@ func TestVoterAndCaughtUpFlags(t *testing.T) {
 }
 
 func TestReplicaIsLostAfterBeingMissingFromServingNode(t *testing.T) {
-	w := threeNodes()
-	w.queues = []rabbitmq.Queue{quorumQueue()}
-	w.statuses = [][]rabbitmq.Replica{
+	cluster := threeNodes()
+	cluster.queues = []rabbitmq.Queue{quorumQueue()}
+	cluster.statuses = [][]rabbitmq.Replica{
 		{raftMember(r1, "leader", "voter", 9, 9), raftMember(r2, "noproc", "", -1, -1),
 			raftMember(r3, "follower", "voter", 9, 9)},
 	}
-	o := w.observer()
+	o := cluster.observer()
 	q := observeOnlyQueue(t, o)
 	assert.True(t, q.Replicas[1].Online.Is(false))
 	assert.False(t, q.Replicas[1].Lost, "the replica may be about to start")
-	w.now = w.now.Add(lostAfter)
+	cluster.now = cluster.now.Add(lostAfter)
 	assert.True(t, observeOnlyQueue(t, o).Replicas[1].Lost)
 
-	w.stop(r2)
+	cluster.stop(r2)
 	assert.False(t, observeOnlyQueue(t, o).Replicas[1].Lost, "a replica is not lost while its node is down")
-	w.versions[r2] = "4.3.6"
-	w.vms[r2], w.listens[r2] = true, true
-	assert.False(t, observeOnlyQueue(t, o).Replicas[1].Lost, "a replica is not lost if its node has just started")
+	cluster.versions[r2] = "4.3.6"
+	cluster.vms[r2], cluster.listens[r2] = true, true
+	assert.False(t, observeOnlyQueue(t, o).Replicas[1].Lost,
+		"a replica is not lost if its node has just started")
 
-	w.agents[r2] = peer.Status{Node: &peer.Node{HasData: true, QueuesStopped: true}}
-	w.now = w.now.Add(lostAfter)
+	cluster.agents[r2] = peer.Status{Node: &peer.Node{HasData: true, QueuesStopped: true}}
+	cluster.now = cluster.now.Add(lostAfter)
 	assert.False(t, observeOnlyQueue(t, o).Replicas[1].Lost,
 		"a replica is not lost if its node's queues have stopped, because a restart brings them back")
 }
@@ -553,28 +560,28 @@ func (s slowThirdNode) Identity(ctx context.Context, node string) (rabbitmq.Iden
 
 func TestProbeWaitsForBusyNodeButNotFrozenNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeNodes()
-		o := New(slowThirdNode{w, 4 * frozenAfter}, w, []plan.NodeName{r1, r2, r3})
+		cluster := threeNodes()
+		o := New(slowThirdNode{cluster, 4 * frozenAfter}, cluster, []plan.NodeName{r1, r2, r3})
 		began := time.Now()
 		assert.Equal(t, plan.StateUnknown, thirdNodeState(o.ObserveNodes(t.Context())))
 		assert.Equal(t, frozenAfter, time.Since(began))
 
-		w.agents[r3] = peer.Status{}
+		cluster.agents[r3] = peer.Status{}
 		assert.Equal(t, plan.Serving, thirdNodeState(o.ObserveNodes(t.Context())),
 			"a slow node is waited for if its agent responds")
 	})
 }
 
 func TestNoReplicaOfALeaderlessQueueIsLost(t *testing.T) {
-	w := threeNodes()
-	w.queues = []rabbitmq.Queue{quorumQueue()}
-	w.statuses = [][]rabbitmq.Replica{
+	cluster := threeNodes()
+	cluster.queues = []rabbitmq.Queue{quorumQueue()}
+	cluster.statuses = [][]rabbitmq.Replica{
 		{raftMember(r1, "noproc", "", -1, -1), raftMember(r2, "noproc", "", -1, -1),
 			raftMember(r3, "noproc", "", -1, -1)},
 	}
-	o := w.observer()
+	o := cluster.observer()
 	observeOnlyQueue(t, o)
-	w.now = w.now.Add(lostAfter)
+	cluster.now = cluster.now.Add(lostAfter)
 	for _, r := range observeOnlyQueue(t, o).Replicas {
 		assert.False(t, r.Lost)
 		assert.True(t, r.Online.Is(false))
@@ -582,114 +589,114 @@ func TestNoReplicaOfALeaderlessQueueIsLost(t *testing.T) {
 }
 
 func TestOlderSeriesUseRaftMetrics(t *testing.T) {
-	w := threeNodes()
-	for node := range w.versions {
-		w.versions[node] = "3.10.8"
+	cluster := threeNodes()
+	for node := range cluster.versions {
+		cluster.versions[node] = "3.10.8"
 	}
 	name := rabbitmq.QueueName{VHost: "/", Name: "q"}
-	w.queues = []rabbitmq.Queue{quorumQueue()}
-	w.raft = map[string]rabbitmq.RaftGroups{
+	cluster.queues = []rabbitmq.Queue{quorumQueue()}
+	cluster.raft = map[string]rabbitmq.RaftGroups{
 		r1: {Queues: map[rabbitmq.QueueName]rabbitmq.RaftGroup{name: {Stored: 9, CommitIndex: 9}}},
 		r2: {Queues: map[rabbitmq.QueueName]rabbitmq.RaftGroup{name: {Stored: 9, CommitIndex: 8}}},
 		r3: {Queues: map[rabbitmq.QueueName]rabbitmq.RaftGroup{name: {Stored: 9, CommitIndex: 9}}},
 	}
-	q := observeOnlyQueue(t, w.observer())
+	q := observeOnlyQueue(t, cluster.observer())
 	assert.EqualValues(t, r1, q.Leader)
 	assert.True(t, q.Replicas[0].CaughtUp.Is(true))
 	assert.True(t, q.Replicas[1].CaughtUp.Is(true))
 	assert.True(t, q.Replicas[1].Voter.Is(true))
-	assert.Zero(t, w.toolCalls)
+	assert.Zero(t, cluster.toolCalls)
 
 	t.Log("under load, some metrics are out of date, so the replicas are queried directly")
-	w.raft[r2].Queues[name] = rabbitmq.RaftGroup{Stored: 3, CommitIndex: 3}
-	w.groups = map[rabbitmq.QueueName]rabbitmq.Group{name: {Committed: 20, Replicas: []rabbitmq.Replica{
+	cluster.raft[r2].Queues[name] = rabbitmq.RaftGroup{Stored: 3, CommitIndex: 3}
+	cluster.groups = map[rabbitmq.QueueName]rabbitmq.Group{name: {Committed: 20, Replicas: []rabbitmq.Replica{
 		raftMember(r1, "follower", "voter", 21, 20), raftMember(r2, "leader", "voter", 22, 21),
 		raftMember(r3, "noproc", "", -1, -1),
 	}}}
-	q = observeOnlyQueue(t, w.observer())
+	q = observeOnlyQueue(t, cluster.observer())
 	assert.EqualValues(t, r2, q.Leader)
 	assert.True(t, q.Replicas[0].CaughtUp.Is(true))
 	assert.True(t, q.Replicas[1].CaughtUp.Is(true))
 	assert.True(t, q.Replicas[2].Online.Is(false))
-	assert.Equal(t, 1, w.toolCalls)
+	assert.Equal(t, 1, cluster.toolCalls)
 
 	t.Log("a replica without metrics may be lost or busy, so the replicas are queried directly")
-	w.raft[r2].Queues[name] = rabbitmq.RaftGroup{Stored: 9, CommitIndex: 9}
-	w.raft[r3] = rabbitmq.RaftGroups{}
-	assert.True(t, observeOnlyQueue(t, w.observer()).Replicas[2].Online.Is(false))
-	assert.Equal(t, 2, w.toolCalls)
-	w.groups = nil
-	_, known := observeOnlyQueue(t, w.observer()).Replicas[2].Online.Get()
+	cluster.raft[r2].Queues[name] = rabbitmq.RaftGroup{Stored: 9, CommitIndex: 9}
+	cluster.raft[r3] = rabbitmq.RaftGroups{}
+	assert.True(t, observeOnlyQueue(t, cluster.observer()).Replicas[2].Online.Is(false))
+	assert.Equal(t, 2, cluster.toolCalls)
+	cluster.groups = nil
+	_, known := observeOnlyQueue(t, cluster.observer()).Replicas[2].Online.Get()
 	assert.False(t, known, "without any result, the replica's state must be unknown")
 }
 
 // After a start, a replica reads its log, which takes minutes if there are many messages. It must not be
 // reported as lost or half deleted during that time.
 func TestRecoveringReplicaIsNotLost(t *testing.T) {
-	w := threeNodes()
-	w.queues = []rabbitmq.Queue{quorumQueue()}
-	w.queues[0].Leader = ""
-	w.statuses = [][]rabbitmq.Replica{
+	cluster := threeNodes()
+	cluster.queues = []rabbitmq.Queue{quorumQueue()}
+	cluster.queues[0].Leader = ""
+	cluster.statuses = [][]rabbitmq.Replica{
 		{raftMember(r1, "recover", "voter", 9, 9), raftMember(r2, "recover", "voter", 9, 9),
 			raftMember(r3, "recover", "voter", 9, 9)},
 		{raftMember(r1, "leader", "voter", 9, 9), raftMember(r2, "follower", "voter", 9, 9),
 			raftMember(r3, "recover", "voter", 5, 5)},
 	}
-	o := w.observer()
+	o := cluster.observer()
 	state := o.Observe(t.Context())
 	assert.False(t, state.HalfDeleted(&state.Queues[0]))
-	w.now = w.now.Add(2 * lostAfter)
+	cluster.now = cluster.now.Add(2 * lostAfter)
 	assert.False(t, observeOnlyQueue(t, o).Replicas[2].Lost)
 }
 
 // RabbitMQ 4.0 cannot report the status of a queue that has a replica on a stopped node. The observer must
 // then use a command-line tool.
 func TestFallbackWhenQuorumStatusFails(t *testing.T) {
-	w := threeNodes()
-	w.stop(r3)
-	w.queues = []rabbitmq.Queue{quorumQueue()}
-	w.statusErr = &rabbitmq.StatusError{Code: 500}
-	w.groups = map[rabbitmq.QueueName]rabbitmq.Group{{VHost: "/", Name: "q"}: {Committed: 9,
+	cluster := threeNodes()
+	cluster.stop(r3)
+	cluster.queues = []rabbitmq.Queue{quorumQueue()}
+	cluster.statusErr = &rabbitmq.StatusError{Code: 500}
+	cluster.groups = map[rabbitmq.QueueName]rabbitmq.Group{{VHost: "/", Name: "q"}: {Committed: 9,
 		Replicas: []rabbitmq.Replica{raftMember(r1, "leader", "voter", 9, 9),
 			raftMember(r2, "follower", "voter", 9, 9)}}}
-	q := observeOnlyQueue(t, w.observer())
+	q := observeOnlyQueue(t, cluster.observer())
 	assert.EqualValues(t, r1, q.Leader)
 	assert.True(t, q.Replicas[1].Available())
 	assert.True(t, q.Replicas[2].Online.Is(false))
 }
 
 func TestStreamReplicasUseCounters(t *testing.T) {
-	w := threeNodes()
+	cluster := threeNodes()
 	info := quorumQueue()
 	info.Type = "stream"
 	info.Leader, info.Members = "", nil // 3.10 omits these fields for streams.
-	w.queues = []rabbitmq.Queue{info}
-	w.streams = map[rabbitmq.QueueName][]rabbitmq.StreamReplica{{VHost: "/", Name: "q"}: {
+	cluster.queues = []rabbitmq.Queue{info}
+	cluster.streams = map[rabbitmq.QueueName][]rabbitmq.StreamReplica{{VHost: "/", Name: "q"}: {
 		{Node: r1, NodeResponded: true, Running: true, IsLeader: true, Offset: 50, Committed: 40},
 		{Node: r2, Running: true, Offset: 41, Committed: 30}, {Node: r3, Running: true, Offset: 20, Committed: 20},
 	}}
-	q := observeOnlyQueue(t, w.observer())
+	q := observeOnlyQueue(t, cluster.observer())
 	assert.EqualValues(t, r1, q.Leader)
 	assert.True(t, q.Replicas[1].CaughtUp.Is(true))
 	assert.True(t, q.Replicas[2].CaughtUp.Is(false))
 
 	t.Log("a busy node did not respond in time, and another node no longer has a replica")
-	w.streams[rabbitmq.QueueName{VHost: "/", Name: "q"}] = []rabbitmq.StreamReplica{
+	cluster.streams[rabbitmq.QueueName{VHost: "/", Name: "q"}] = []rabbitmq.StreamReplica{
 		{Node: r1, NodeResponded: true, Running: true, IsLeader: true}, {Node: r2}, {Node: r3, NodeResponded: true},
 	}
-	q = observeOnlyQueue(t, w.observer())
+	q = observeOnlyQueue(t, cluster.observer())
 	_, known := q.Replicas[1].Online.Get()
 	assert.False(t, known)
 	assert.True(t, q.Replicas[2].Online.Is(false))
 }
 
 func TestUnreportedStreamReplicasAreUnknown(t *testing.T) {
-	w := threeNodes()
+	cluster := threeNodes()
 	info := quorumQueue()
 	info.Type = "stream"
-	w.queues = []rabbitmq.Queue{info}
-	w.stop(r3)
-	q := observeOnlyQueue(t, w.observer())
+	cluster.queues = []rabbitmq.Queue{info}
+	cluster.stop(r3)
+	q := observeOnlyQueue(t, cluster.observer())
 	require.Len(t, q.Replicas, 3)
 	_, known := q.Replicas[0].Online.Get()
 	assert.False(t, known)
@@ -709,53 +716,53 @@ func TestRequestedReplicas(t *testing.T) {
 }
 
 func TestRefreshObservesNodesAndOneQueue(t *testing.T) {
-	w := threeNodes()
-	w.queues = []rabbitmq.Queue{quorumQueue()}
-	w.statuses = [][]rabbitmq.Replica{{raftMember(r1, "leader", "voter", 9, 9),
+	cluster := threeNodes()
+	cluster.queues = []rabbitmq.Queue{quorumQueue()}
+	cluster.statuses = [][]rabbitmq.Replica{{raftMember(r1, "leader", "voter", 9, 9),
 		raftMember(r2, "follower", "voter", 9, 9), raftMember(r3, "follower", "voter", 9, 9)}}
-	o := w.observer()
+	o := cluster.observer()
 	state := o.Observe(t.Context())
-	w.stop(r3)
-	w.queues[0].Members = []string{r1, r2}
+	cluster.stop(r3)
+	cluster.queues[0].Members = []string{r1, r2}
 	fresh := o.Refresh(t.Context(), state, state.Queues[0].QueueID)
 	assert.Len(t, fresh.Queues[0].Replicas, 2)
 	assert.Equal(t, plan.Down, thirdNodeState(fresh))
 	assert.Len(t, state.Queues[0].Replicas, 3, "the previous state must not be modified")
 
-	w.queues = nil
+	cluster.queues = nil
 	assert.Empty(t, o.Refresh(t.Context(), state, state.Queues[0].QueueID).Queues, "the queue was deleted")
 }
 
 func TestKhepriUsesRaftMetrics(t *testing.T) {
-	w := threeNodes()
-	w.raft = map[string]rabbitmq.RaftGroups{
+	cluster := threeNodes()
+	cluster.raft = map[string]rabbitmq.RaftGroups{
 		r1: {Khepri: &rabbitmq.RaftGroup{Stored: 9, CommitIndex: 9}},
 		r2: {Khepri: &rabbitmq.RaftGroup{Stored: 9, CommitIndex: 8}},
 		r3: {Khepri: &rabbitmq.RaftGroup{Stored: 2, CommitIndex: 2}},
 	}
-	m := w.observer().Observe(t.Context()).Metadata
+	m := cluster.observer().Observe(t.Context()).Metadata
 	assert.Equal(t, plan.Khepri, m.Store)
 	assert.True(t, m.Group.Replicas[1].CaughtUp.Is(true))
 	assert.True(t, m.Group.Replicas[2].CaughtUp.Is(false))
 }
 
 func TestNodeWithClosedDistributionPortIsUnreachable(t *testing.T) {
-	w := threeNodes()
-	w.vms[r3] = false
-	state := w.observer().Observe(t.Context())
+	cluster := threeNodes()
+	cluster.vms[r3] = false
+	state := cluster.observer().Observe(t.Context())
 	assert.False(t, state.Nodes[0].Unreachable)
 	assert.True(t, state.Nodes[2].Unreachable)
 }
 
 // probes returns the probes that the warren command would pass to FromOutside.
-func (w *fakeObservedCluster) probes(t *testing.T) (probes []Probe) {
+func (cluster *fakeObservedCluster) probes(t *testing.T) (probes []Probe) {
 	for _, name := range []string{r1, r2, r3} {
-		p := Probe{Name: plan.NodeName(name), VM: w.vms[name], AMQP: w.listens[name]}
-		if id, err := w.Identity(t.Context(), name); err == nil {
+		p := Probe{Name: plan.NodeName(name), VM: cluster.vms[name], AMQP: cluster.listens[name]}
+		if id, err := cluster.Identity(t.Context(), name); err == nil {
 			p.Identity = &id
-			p.Members, _ = w.Nodes(t.Context(), name)
+			p.Members, _ = cluster.Nodes(t.Context(), name)
 		}
-		if status, responds := w.agents[name]; responds {
+		if status, responds := cluster.agents[name]; responds {
 			p.Agent = &status
 		}
 		probes = append(probes, p)
@@ -767,25 +774,25 @@ func TestFromOutsideMatchesObserver(t *testing.T) {
 	yes := true
 	for name, change := range map[string]func(*fakeObservedCluster){
 		"healthy":            func(*fakeObservedCluster) {},
-		"a node has stopped": func(w *fakeObservedCluster) { w.stop(r3) },
-		"a node is drained": func(w *fakeObservedCluster) {
-			w.agents[r3] = peer.Status{Node: &peer.Node{HasData: true, ClusterID: "id-1", Version: "4.3.6"}}
-			w.stop(r3)
-			w.vms[r3], w.members[2].Running, w.members[2].BeingDrained = true, true, &yes
+		"a node has stopped": func(cluster *fakeObservedCluster) { cluster.stop(r3) },
+		"a node is drained": func(cluster *fakeObservedCluster) {
+			cluster.agents[r3] = peer.Status{Node: &peer.Node{HasData: true, ClusterID: "id-1", Version: "4.3.6"}}
+			cluster.stop(r3)
+			cluster.vms[r3], cluster.members[2].Running, cluster.members[2].BeingDrained = true, true, &yes
 		},
-		"a node is in a cluster of its own": func(w *fakeObservedCluster) {
-			w.clusterIDs[r3], w.members = "id-2",
-				w.members[:2]
+		"a node is in a cluster of its own": func(cluster *fakeObservedCluster) {
+			cluster.clusterIDs[r3], cluster.members = "id-2",
+				cluster.members[:2]
 		},
 	} {
-		w := threeNodes()
-		w.queues = []rabbitmq.Queue{quorumQueue()}
-		w.statuses = [][]rabbitmq.Replica{{raftMember(r1, "leader", "voter", 9, 9),
+		cluster := threeNodes()
+		cluster.queues = []rabbitmq.Queue{quorumQueue()}
+		cluster.statuses = [][]rabbitmq.Replica{{raftMember(r1, "leader", "voter", 9, 9),
 			raftMember(r2, "follower", "voter", 9, 9)}}
-		change(w)
-		inside := w.observer().Observe(t.Context())
-		w.grantFails = true // FromOutside must not try to grant permissions.
-		outside, err := FromOutside(t.Context(), w, w.probes(t), Full)
+		change(cluster)
+		inside := cluster.observer().Observe(t.Context())
+		cluster.grantFails = true // FromOutside must not try to grant permissions.
+		outside, err := FromOutside(t.Context(), cluster, cluster.probes(t), Full)
 		require.NoError(t, err, name)
 		assert.Equal(t, inside.Nodes, outside.Nodes, name)
 		assert.Equal(t, inside.Queues, outside.Queues, name)
@@ -794,19 +801,19 @@ func TestFromOutsideMatchesObserver(t *testing.T) {
 }
 
 func TestQuickObservationUsesListedStreams(t *testing.T) {
-	w := threeNodes()
+	cluster := threeNodes()
 	stream := quorumQueue()
 	stream.Type = "stream"
 	stream.Online = []string{r1, r2}
-	w.queues = []rabbitmq.Queue{stream}
-	queues, err := Queues(t.Context(), w, r1)
+	cluster.queues = []rabbitmq.Queue{stream}
+	queues, err := Queues(t.Context(), cluster, r1)
 	require.NoError(t, err)
 	assert.Equal(t, []plan.NodeName{r3}, queues[0].Offline())
-	assert.Zero(t, w.toolCalls)
+	assert.Zero(t, cluster.toolCalls)
 
 	t.Log("a tool is used if the list does not include the leader")
-	w.queues[0].Leader = ""
-	_, err = Queues(t.Context(), w, r1)
+	cluster.queues[0].Leader = ""
+	_, err = Queues(t.Context(), cluster, r1)
 	require.NoError(t, err)
-	assert.Equal(t, 1, w.toolCalls)
+	assert.Equal(t, 1, cluster.toolCalls)
 }

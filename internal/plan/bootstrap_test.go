@@ -69,10 +69,10 @@ func TestNewSeedDoesNotFormASecondCluster(t *testing.T) {
 		assert.Equal(t, []string{"cancel-reconcile", "change 1 2 3 4", "form"}, actionSummaries(d))
 		return d.Actions[1].MayBootstrap.Is(true)
 	}
-	silent, empty := plan.Maybe[bool]{}, plan.Known(false)
-	assert.False(t, mayBootstrap(silent, 2, 3, 4), "the previous seed does not respond")
+	unknown, empty := plan.Maybe[bool]{}, plan.Known(false)
+	assert.False(t, mayBootstrap(unknown, 2, 3, 4), "the previous seed does not respond")
 	assert.True(t, mayBootstrap(empty, 2, 3, 4), "the previous seed has no data")
-	assert.True(t, mayBootstrap(silent, 1, 2, 3, 4), "no seed is new")
+	assert.True(t, mayBootstrap(unknown, 1, 2, 3, 4), "no seed is new")
 	assert.True(t, mayBootstrap(empty), "no container exists yet")
 }
 

@@ -66,7 +66,7 @@ func (p *planner) afterRecovery(includeLeaving bool) State {
 // refuseBlockedRejoins refuses the deployment if a node that has lost its data cannot rejoin, because it is
 // still a voter in a queue without a majority. This happens if the nodes that could restore that majority
 // are not part of the stack, so the deployment would not start them first.
-func (p *planner) refuseRejoining() {
+func (p *planner) refuseBlockedRejoins() {
 	e := NewEvaluator(p.afterRecovery(false), p.Desired)
 	for _, want := range p.Desired.Nodes {
 		n := p.Node(want.Name)

@@ -19,8 +19,8 @@ func (p *planner) deployment() {
 		p.refuseBootstrap()
 		p.refuseTypeChanges()
 		p.refuseDepartures()
-		p.refuseStrays()
-		p.refuseRejoining()
+		p.refuseDeletingNodesInOtherClusters()
+		p.refuseBlockedRejoins()
 		p.refuseChangesWhileUnreachable()
 		p.refuseMoves()
 		p.refuseDuplicateNodes()
@@ -306,7 +306,7 @@ func (p *planner) refuseDepartures() {
 
 // refuseDeletingNodesInOtherClusters refuses to delete a node that is running in another cluster, if it has
 // queues or that cluster has other members.
-func (p *planner) refuseStrays() {
+func (p *planner) refuseDeletingNodesInOtherClusters() {
 	for _, n := range p.Nodes {
 		if p.Desired.Contains(n.Name) || !n.Running() || !p.InOtherCluster(n) {
 			continue

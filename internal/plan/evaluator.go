@@ -311,10 +311,11 @@ func MainCluster(nodes []Node) string {
 
 	bestID := ""
 	for _, n := range nodes {
-		a := clusters[clusterOf(n)]
-		b := clusters[bestID]
-		better := cmp.Or(cmp.Compare(a.hasPeers, b.hasPeers), cmp.Compare(a.size, b.size),
-			cmp.Compare(a.queues, b.queues)) > 0
+		rankOfNode := clusters[clusterOf(n)]
+		bestRank := clusters[bestID]
+		better := cmp.Or(cmp.Compare(rankOfNode.hasPeers, bestRank.hasPeers),
+			cmp.Compare(rankOfNode.size, bestRank.size),
+			cmp.Compare(rankOfNode.queues, bestRank.queues)) > 0
 		if clusterOf(n) != "" && (bestID == "" || better) {
 			bestID = clusterOf(n)
 		}

@@ -19,20 +19,20 @@ type hangingCalls struct{ *rand.Rand }
 
 // Choose picks one of n options for the simulation's decision that label names. A value that is repeated in
 // a list below is picked more often.
-func (l hangingCalls) Choose(label string, n int) int {
+func (c hangingCalls) Choose(label string, n int) int {
 	switch label {
 	// A seed always misses the running cluster.
 	case "missed":
 		return n - 1
 	// The control loop that runs next, the speed of peer discovery and the node that a fault hits are random.
 	case "loop", "discovers", "victim":
-		return l.IntN(n)
+		return c.IntN(n)
 	case "step":
-		return []int{0, 0, 10}[l.IntN(3)] // Choice 10 injects a fault.
+		return []int{0, 0, 10}[c.IntN(3)] // Choice 10 injects a fault.
 	case "fault":
-		return []int{0, 0, 0, 0, 0, 0, 0, 6}[l.IntN(8)] // 0 completes a hanging call, and 6 stops RabbitMQ.
+		return []int{0, 0, 0, 0, 0, 0, 0, 6}[c.IntN(8)] // 0 completes a hanging call, and 6 stops RabbitMQ.
 	case "outcome":
-		return []int{0, n - 1}[l.IntN(2)] // The last outcome is a hanging call.
+		return []int{0, n - 1}[c.IntN(2)] // The last outcome is a hanging call.
 	default:
 		return 0
 	}

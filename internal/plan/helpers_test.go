@@ -144,20 +144,20 @@ func withSelf(d plan.Desired, number int) plan.Desired {
 // The exceptions are "form" (ReconcileCluster), "found" (BootstrapCluster) and "remember-replicas"
 // (RecordLostReplicas).
 func actionSummaries(d plan.Decision) []string {
-	var words []string
+	var summaries []string
 	for _, a := range d.Actions {
-		word := string(a.Verb)
+		summary := string(a.Verb)
 		for _, n := range append(a.Nodes, a.Node) {
 			if n != "" {
-				word += " " + string(n[len("rabbit@rabbit"):])
+				summary += " " + string(n[len("rabbit@rabbit"):])
 			}
 		}
 		if a.Queue.Name != "" {
-			word += " " + a.Queue.Name
+			summary += " " + a.Queue.Name
 		}
-		words = append(words, word)
+		summaries = append(summaries, summary)
 	}
-	return words
+	return summaries
 }
 
 func refusalKinds(refused []plan.Refusal) []plan.RefusalKind {

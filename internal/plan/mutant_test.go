@@ -17,7 +17,7 @@ import (
 // changes, faults and interruptions.
 type randomChooser struct{ *rand.Rand }
 
-func (d randomChooser) Choose(_ string, n int) int { return d.IntN(n) }
+func (c randomChooser) Choose(_ string, n int) int { return c.IntN(n) }
 
 func runSchedule(seed uint64, planner model.Planner) model.Result {
 	return model.Run(randomChooser{rand.New(rand.NewPCG(seed, 0))}, planner)

@@ -126,10 +126,10 @@ func (p *planner) growQueues() {
 	if busy[QueueID{}] {
 		return
 	}
-	load := map[NodeName]int{}
+	replicaCounts := map[NodeName]int{}
 	for i := range p.Queues {
 		for _, r := range p.Queues[i].Replicas {
-			load[r.Node]++
+			replicaCounts[r.Node]++
 		}
 	}
 	for i := range p.Queues {
@@ -143,7 +143,7 @@ func (p *planner) growQueues() {
 			}
 		}
 		if p.countPlaced(q) < p.DesiredReplicas(q) {
-			p.growQueue(q, load)
+			p.growQueue(q, replicaCounts)
 		}
 	}
 }

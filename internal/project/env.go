@@ -72,7 +72,7 @@ func Env(ctx context.Context, root string) map[string]string {
 		"PULUMI_SKIP_UPDATE_CHECK":                 "true",
 	}
 	path := os.Getenv("PATH")
-	data := dataDir(ctx, root)
+	dataDirectory := dataDir(ctx, root)
 	if Read(root).IsStandalone() {
 		env[ProgramVariable], _ = os.Executable() // If this is empty, the plugin uses warren from PATH.
 		_, err := exec.LookPath("pulumi")
@@ -90,7 +90,7 @@ func Env(ctx context.Context, root string) map[string]string {
 			env["PULUMI_HOME"] = plugins
 		}
 		if Backend(root) == "" {
-			env["PULUMI_BACKEND_URL"] = "file://" + filepath.Join(data, "state")
+			env["PULUMI_BACKEND_URL"] = "file://" + filepath.Join(dataDirectory, "state")
 		}
 	}
 	if dir, isFile := BackendDir(Backend(root)); isFile && !filepath.IsAbs(dir) {
@@ -98,7 +98,7 @@ func Env(ctx context.Context, root string) map[string]string {
 		env["PULUMI_BACKEND_URL"] = "file://" + filepath.Join(root, dir)
 	}
 	if _, set := os.LookupEnv("PULUMI_CONFIG_PASSPHRASE"); !set && os.Getenv(passphraseFileVariable) == "" {
-		env[passphraseFileVariable] = filepath.Join(data, "passphrase")
+		env[passphraseFileVariable] = filepath.Join(dataDirectory, "passphrase")
 	}
 	return env
 }
@@ -107,14 +107,14 @@ func Env(ctx context.Context, root string) map[string]string {
 // it has set. On first use, it creates the project's state directory and passphrase.
 func Activate(ctx context.Context, root string) (map[string]string, error) {
 	env := Env(ctx, root)
-	data := dataDir(ctx, root)
+	dataDirectory := dataDir(ctx, root)
 	// Pulumi does not create the state directory. It is created here only if it is inside Warren's data
 	// directory or the project, because any other path may be on a disk that is not mounted.
-	state, _ := BackendDir(cmp.Or(env["PULUMI_BACKEND_URL"], Backend(root)))
-	if !strings.HasPrefix(state, data) && !strings.HasPrefix(state, root) {
-		state = data
+	stateDir, _ := BackendDir(cmp.Or(env["PULUMI_BACKEND_URL"], Backend(root)))
+	if !strings.HasPrefix(stateDir, dataDirectory) && !strings.HasPrefix(stateDir, root) {
+		stateDir = dataDirectory
 	}
-	if err := os.MkdirAll(state, 0o700); err != nil {
+	if err := os.MkdirAll(stateDir, 0o700); err != nil {
 		return nil, err
 	}
 	if file, ok := env[passphraseFileVariable]; ok && !exists(file) {

@@ -69,8 +69,8 @@ func TestAPulumiThatIsTooOldDoesNotPreventTheDownload(t *testing.T) {
 
 	// Once Warren has downloaded its own Pulumi, that comes before the old version on PATH.
 	root := t.TempDir()
-	installed := []byte("name: a\nruntime: warren")
-	require.NoError(t, os.WriteFile(filepath.Join(root, "Pulumi.yaml"), installed, 0o600))
+	standaloneProject := []byte("name: a\nruntime: warren")
+	require.NoError(t, os.WriteFile(filepath.Join(root, "Pulumi.yaml"), standaloneProject, 0o600))
 	require.NoError(t, os.MkdirAll(downloadDir(), 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(downloadDir(), "pulumi"), nil, 0o700))
 	assert.Equal(t, downloadDir()+":"+bin, Env(t.Context(), root)["PATH"])

@@ -51,25 +51,26 @@ func newMultiHostClient(
 	}
 	cluster, err := stackconfig.New("test", config)
 	require.NoError(t, err)
-	nodeCertificate, err := authority.Issue(certificate.Subject{Name: "rabbit2", Names: names}, "", time.Now())
+	nodeCertificate,
+		err := authority.Issue(certificate.Subject{Name: "rabbit2", AltNames: names}, "", time.Now())
 	require.NoError(t, err)
 	pair, err := tls.X509KeyPair([]byte(nodeCertificate.Chain), []byte(nodeCertificate.Key))
 	require.NoError(t, err)
 
-	a := &multiHostClient{
+	client := &multiHostClient{
 		server:    &fakeAPI{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword(), users: "[]"},
 		directory: t.TempDir(),
 	}
-	plain := httptest.NewServer(a.server)
-	secure := httptest.NewUnstartedServer(a.server)
+	plain := httptest.NewServer(client.server)
+	secure := httptest.NewUnstartedServer(client.server)
 	secure.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
 	secure.Config.ErrorLog = log.New(io.Discard, "", 0)
 	secure.StartTLS()
 	t.Cleanup(plain.Close)
 	t.Cleanup(secure.Close)
-	a.Client = rabbitmq.ForAgentWithFiles(cookie, &fakeTools{server: a.server},
+	client.Client = rabbitmq.ForAgentWithFiles(cookie, &fakeTools{server: client.server},
 		func(ctx context.Context, network, address string) (net.Conn, error) {
-			a.dialed = append(a.dialed, address)
+			client.dialed = append(client.dialed, address)
 			_, port, _ := net.SplitHostPort(address)
 			to := plain
 			switch port {
@@ -78,45 +79,45 @@ func newMultiHostClient(
 				to = secure
 			}
 			return new(net.Dialer).DialContext(ctx, network, to.Listener.Addr().String())
-		}, filepath.Join(a.directory, "reach.json"), filepath.Join(a.directory, "ca.pem"))
-	a.write(t, "reach.json", render.Reach(cluster, cluster.Nodes[0].Host))
-	a.write(t, "ca.pem", authority.Certificate)
-	return a
+		}, filepath.Join(client.directory, "reach.json"), filepath.Join(client.directory, "ca.pem"))
+	client.write(t, "reach.json", render.Reach(cluster, cluster.Nodes[0].Host))
+	client.write(t, "ca.pem", authority.Certificate)
+	return client
 }
 
 // write replaces one of the files that the client reads: "reach.json" or "ca.pem".
-func (a *multiHostClient) write(t *testing.T, name, text string) {
+func (client *multiHostClient) write(t *testing.T, name, text string) {
 	t.Helper()
-	require.NoError(t, os.WriteFile(filepath.Join(a.directory, name), []byte(text), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(client.directory, name), []byte(text), 0o600))
 }
 
 func newTestCA(t *testing.T) *certificate.Authority {
 	t.Helper()
-	a, err := certificate.ReadAuthority(newCAPair(t))
+	client, err := certificate.ReadAuthority(newCAPair(t))
 	require.NoError(t, err)
-	return a
+	return client
 }
 
 func TestNodesOnOtherHostsAreQueriedOverTLS(t *testing.T) {
-	a := newMultiHostClient(t, topology.Config{}, newTestCA(t), "127.0.0.1")
-	_, err := a.Users(t.Context(), remoteNode)
+	client := newMultiHostClient(t, topology.Config{}, newTestCA(t), "127.0.0.1")
+	_, err := client.Users(t.Context(), remoteNode)
 	require.NoError(t, err)
-	assert.Equal(t, []string{"GET /api/users"}, a.server.requests)
-	assert.True(t, a.Listens(t.Context(), remoteNode, topology.AMQPPort))
-	_, err = a.Certificates(t.Context(), "rabbit2", topology.AMQPTLSPort)
+	assert.Equal(t, []string{"GET /api/users"}, client.server.requests)
+	assert.True(t, client.Listens(t.Context(), remoteNode, topology.AMQPPort))
+	_, err = client.Certificates(t.Context(), "rabbit2", topology.AMQPTLSPort)
 	require.NoError(t, err)
-	_, err = a.Raft(t.Context(), remoteNode)
+	_, err = client.Raft(t.Context(), remoteNode)
 	require.NoError(t, err)
-	assert.Equal(t, []string{"rabbit2:15772", "rabbit2:5772", "rabbit2:5772", "rabbit2:15691"}, a.dialed)
+	assert.Equal(t, []string{"rabbit2:15772", "rabbit2:5772", "rabbit2:5772", "rabbit2:15691"}, client.dialed)
 
-	a.dialed = nil
-	_, err = a.Users(t.Context(), node)
+	client.dialed = nil
+	_, err = client.Users(t.Context(), node)
 	require.NoError(t, err)
-	assert.True(t, a.Listens(t.Context(), node, topology.AMQPPort))
-	assert.True(t, a.Listens(t.Context(), remoteNode, topology.DistributionPort))
-	_, err = a.Raft(t.Context(), node)
+	assert.True(t, client.Listens(t.Context(), node, topology.AMQPPort))
+	assert.True(t, client.Listens(t.Context(), remoteNode, topology.DistributionPort))
+	_, err = client.Raft(t.Context(), node)
 	require.NoError(t, err)
-	assert.Equal(t, []string{"rabbit1:15672", "rabbit1:5672", "rabbit2:25672", "rabbit1:15692"}, a.dialed,
+	assert.Equal(t, []string{"rabbit1:15672", "rabbit1:5672", "rabbit2:25672", "rabbit1:15692"}, client.dialed,
 		"the local node and the distribution port use their ordinary ports")
 }
 
@@ -133,23 +134,24 @@ func TestNodesOnOtherHostsMustProveWhoTheyAre(t *testing.T) {
 		"another name": {config: topology.Config{TLSNames: []string{"mq.example.com"}},
 			names: []string{"127.0.0.1", "other.example.com"}, wantError: "not mq.example.com"},
 		"another CA": {names: []string{"127.0.0.1"},
-			change:    func(a *multiHostClient) { a.write(t, "ca.pem", newTestCA(t).Certificate) },
+			change:    func(client *multiHostClient) { client.write(t, "ca.pem", newTestCA(t).Certificate) },
 			wantError: "unknown authority"},
 		"no CA": {names: []string{"127.0.0.1"},
-			change:    func(a *multiHostClient) { a.write(t, "ca.pem", "") },
+			change:    func(client *multiHostClient) { client.write(t, "ca.pem", "") },
 			wantError: "ca.pem contains no certificate"},
 		"invalid reach file": {names: []string{"127.0.0.1"},
-			change: func(a *multiHostClient) { a.write(t, "reach.json", "{") }, wantError: "how to reach nodes"},
+			change:    func(client *multiHostClient) { client.write(t, "reach.json", "{") },
+			wantError: "how to reach nodes"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			a := newMultiHostClient(t, test.config, newTestCA(t), test.names...)
+			client := newMultiHostClient(t, test.config, newTestCA(t), test.names...)
 			if test.change != nil {
-				test.change(a)
+				test.change(client)
 			}
-			_, err := a.Users(t.Context(), remoteNode)
+			_, err := client.Users(t.Context(), remoteNode)
 			require.ErrorContains(t, err, test.wantError)
-			assert.Empty(t, a.server.requests)
-			assert.NotContains(t, a.dialed, "rabbit2:15672")
+			assert.Empty(t, client.server.requests)
+			assert.NotContains(t, client.dialed, "rabbit2:15672")
 		})
 	}
 }
@@ -157,12 +159,13 @@ func TestNodesOnOtherHostsMustProveWhoTheyAre(t *testing.T) {
 // The CA can be replaced while an agent is running.
 func TestNewCATakesEffectImmediately(t *testing.T) {
 	nodeCA := newTestCA(t)
-	a := newMultiHostClient(t, topology.Config{TLSNames: []string{"mq.example.com"}}, nodeCA, "mq.example.com")
-	a.write(t, "ca.pem", newTestCA(t).Certificate)
-	_, err := a.Users(t.Context(), remoteNode)
+	client := newMultiHostClient(t, topology.Config{TLSNames: []string{"mq.example.com"}}, nodeCA,
+		"mq.example.com")
+	client.write(t, "ca.pem", newTestCA(t).Certificate)
+	_, err := client.Users(t.Context(), remoteNode)
 	require.ErrorContains(t, err, "unknown authority")
-	a.write(t, "ca.pem", nodeCA.Certificate)
-	_, err = a.Users(t.Context(), remoteNode)
+	client.write(t, "ca.pem", nodeCA.Certificate)
+	_, err = client.Users(t.Context(), remoteNode)
 	require.NoError(t, err)
-	assert.Len(t, a.server.requests, 1)
+	assert.Len(t, client.server.requests, 1)
 }

@@ -49,12 +49,14 @@ func (c *Client) QuorumGroups(
 	messages = map[QueueName]int{}
 	for i, queue := range all.Queues {
 		var first, second []Replica
-		for _, a := range all.First {
-			first = append(first, Replica{CommitIndex: a.Commit[i], Term: a.Term[i]})
+		for _, report := range all.First {
+			first = append(first, Replica{CommitIndex: report.Commit[i], Term: report.Term[i]})
 		}
-		for _, a := range all.Second {
-			second = append(second, Replica{Node: a.Node, State: a.State[i], Membership: a.Membership[i],
-				LastWritten: a.Written[i], SnapshotIndex: a.Snapshot[i], CommitIndex: a.Commit[i], Term: a.Term[i]})
+		for _, report := range all.Second {
+			second = append(second,
+				Replica{Node: report.Node, State: report.State[i], Membership: report.Membership[i],
+					LastWritten: report.Written[i], SnapshotIndex: report.Snapshot[i], CommitIndex: report.Commit[i],
+					Term: report.Term[i]})
 		}
 		groups[queue] = NewGroup(first).WithReplicas(second)
 	}

@@ -30,8 +30,8 @@ type fakeAPI struct {
 	mu         sync.Mutex
 	password   string
 	parameters map[string]json.RawMessage
-	// permitted records the paths of the requests that granted permissions.
-	permitted []string
+	// grantPaths records the paths of the requests that granted permissions.
+	grantPaths []string
 	// requests records the method and path of each management API request.
 	requests []string
 	// detailedMetrics, aggregatedMetrics and users are the responses for /metrics/detailed, /metrics and
@@ -69,7 +69,7 @@ func (s *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.URL.Path == "/api/users/warren-agent/permissions":
 		fmt.Fprint(w, `[{"vhost":"/","configure":".*","write":".*","read":".*"}]`)
 	case strings.HasPrefix(r.URL.Path, "/api/permissions/"):
-		s.permitted = append(s.permitted, r.URL.Path)
+		s.grantPaths = append(s.grantPaths, r.URL.Path)
 	case r.URL.Path == "/api/global-parameters":
 		var list []map[string]any
 		for name, value := range s.parameters {
@@ -161,7 +161,7 @@ func TestTheAgentGetsPermissionsInEveryVirtualHost(t *testing.T) {
 	client, _ := newTestClient(t, s)
 	require.NoError(t, client.GrantPermissions(t.Context(), node))
 	// The agent already has permissions in "/", so only the other virtual host needs a request.
-	assert.Equal(t, []string{"/api/permissions/a b/c/warren-agent"}, s.permitted)
+	assert.Equal(t, []string{"/api/permissions/a b/c/warren-agent"}, s.grantPaths)
 }
 
 func TestLostReplicasOfAnyNumberAreKept(t *testing.T) {

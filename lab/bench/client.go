@@ -87,9 +87,9 @@ func (c client) start(
 		config := traffic.Config{Queue: queue, Paths: paths, Rate: outageRate, Size: 256, TLS: tlsConfig}
 		return traffic.Start(config, recorder)
 	}
-	program, err := buildPeer()
+	program, err := buildGoRabbitMQClient()
 	if err != nil {
 		return nil, err
 	}
-	return startPeers(program, queue, paths, recorder), nil
+	return startGoRabbitMQClients(program, queue, paths, recorder), nil
 }

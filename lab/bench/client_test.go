@@ -26,7 +26,7 @@ consume) echo delivered p/1; exec sleep 60 ;;
 esac`
 	program := filepath.Join(t.TempDir(), "peer")
 	require.NoError(t, os.WriteFile(program, []byte(script), 0o700))
-	processes := startPeers(program, "q", []traffic.Path{{Name: "p"}}, recorder)
+	processes := startGoRabbitMQClients(program, "q", []traffic.Path{{Name: "p"}}, recorder)
 	assert.Eventually(t, func() bool {
 		return recorder.Counts().Confirmed >= 2 && recorder.Counts().Delivered == 1
 	},
@@ -51,7 +51,7 @@ esac`
 // result (p/3) has an unknown outcome.
 func TestPeerOutputIsRecorded(t *testing.T) {
 	recorder := history.NewRecorder("test")
-	processes := &peerSupervisor{recorder: recorder}
+	processes := &goRabbitMQSupervisor{recorder: recorder}
 	processes.record(strings.NewReader("attempt p/1\nnoise\nconfirmed p/1\nattempt p/2\nfailed p/2 connection "+
 		"lost\nattempt p/3\nconfirmed p/9\ndelivered p/1\n"),
 		"producer", "path")

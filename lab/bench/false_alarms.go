@@ -23,17 +23,18 @@ import (
 
 // These events count as false alarms if they occur although nothing has failed.
 const (
-	alarmElections   = "elections"
-	alarmLinks       = "links lost between nodes"
-	alarmServers     = "servers taken out" // HAProxy marked a node as down
-	alarmConnections = "client connections lost"
-	alarmTotal       = "in all" // the sum of the other four
+	alarmElections       = "elections"
+	alarmLinksLost       = "links lost between nodes"
+	alarmServersDown     = "servers taken out" // HAProxy marked a node as down
+	alarmConnectionsLost = "client connections lost"
+	alarmTotal           = "in all" // the sum of the other four
 )
 
 // falseAlarms counts how often a failure is detected while the machine and the network are merely slow.
 func falseAlarms() Comparison {
 	var metrics []Metric
-	for _, name := range []string{alarmTotal, alarmElections, alarmLinks, alarmServers, alarmConnections} {
+	for _, name := range []string{alarmTotal, alarmElections, alarmLinksLost, alarmServersDown,
+		alarmConnectionsLost} {
 		metrics = append(metrics, Metric{Name: name, Unit: Times})
 	}
 	comparison := Comparison{
@@ -171,16 +172,16 @@ func (counter *alarmCounter) count(ctx context.Context) (map[string]float64, err
 		if err != nil {
 			return nil, err
 		}
-		values[alarmLinks] += float64(len(linkLost.FindAllString(log, -1)))
+		values[alarmLinksLost] += float64(len(linkLost.FindAllString(log, -1)))
 	}
 	log, err := counter.cluster.Logs(ctx, counter.cluster.Outputs().LoadBalancer.Container, counter.began, now)
 	if err != nil {
 		return nil, err
 	}
-	values[alarmServers] = float64(len(serverDown.FindAllString(log, -1)))
-	values[alarmConnections] = float64(countDisconnected(counter.recorder.History()))
-	values[alarmTotal] = values[alarmElections] + values[alarmLinks] + values[alarmServers] +
-		values[alarmConnections]
+	values[alarmServersDown] = float64(len(serverDown.FindAllString(log, -1)))
+	values[alarmConnectionsLost] = float64(countDisconnected(counter.recorder.History()))
+	values[alarmTotal] = values[alarmElections] + values[alarmLinksLost] + values[alarmServersDown] +
+		values[alarmConnectionsLost]
 	return values, nil
 }
 

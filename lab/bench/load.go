@@ -26,7 +26,7 @@ type load struct {
 	Client loadClient
 	Path   route
 	// QueueType is "quorum" or "classic".
-	Queue string
+	QueueType string
 	// Size is the size of the message body in bytes.
 	Size int
 	// Window is the maximum number of unconfirmed messages per producer.
@@ -36,8 +36,8 @@ type load struct {
 	Affinity bool
 	// LeaderIndex is the index of the node that hosts the queue's leader. If EachLeader is true, the load is
 	// measured once with the leader on each node.
-	Leader     int
-	EachLeader bool
+	LeaderIndex int
+	EachLeader  bool
 
 	// TLS is the clients' TLS configuration. It is nil if the cluster does not use TLS.
 	TLS *tls.Config
@@ -93,7 +93,7 @@ const (
 type loadResult struct {
 	Values map[string]float64 // keyed by metric name
 	// ReachedLeader reports whether the load balancer connected all clients to the leader's node.
-	AtLeader bool
+	ReachedLeader bool
 }
 
 // measureLoads runs each load against its own queue and measures it for b.LoadTime. If there are several
@@ -103,7 +103,7 @@ func (b *Bench) measureLoads(ctx context.Context, c *cluster.Cluster, loads ...l
 	meters := make([]*meter, len(loads))
 	for i, l := range loads {
 		queues[i] = traffic.Queue{Name: fmt.Sprintf("%s%d", queuePrefix, time.Now().UnixNano()),
-			Type: l.Queue, Node: c.Nodes()[l.Leader].NodeName}
+			Type: l.QueueType, Node: c.Nodes()[l.LeaderIndex].NodeName}
 		if err := declareQueues(ctx, c, queues[i]); err != nil {
 			return nil, err
 		}
@@ -127,7 +127,7 @@ func (b *Bench) measureLoads(ctx context.Context, c *cluster.Cluster, loads ...l
 		if l.Path == throughBalancer && lookupErr == nil {
 			var node string
 			node, lookupErr = connectedNode(loadCtx, c, queues[i].Name)
-			results[i].AtLeader = node == queues[i].Node
+			results[i].ReachedLeader = node == queues[i].Node
 		}
 	}
 	stop()
@@ -195,9 +195,9 @@ func (l load) endpoint(c *cluster.Cluster) string {
 	case l.Path == throughBalancer:
 		return outputs.AMQPURL
 	case l.Path == toOtherNode && len(outputs.AMQPURLs) > 1:
-		return outputs.AMQPURLs[(l.Leader+1)%len(outputs.AMQPURLs)]
+		return outputs.AMQPURLs[(l.LeaderIndex+1)%len(outputs.AMQPURLs)]
 	}
-	return outputs.AMQPURLs[l.Leader]
+	return outputs.AMQPURLs[l.LeaderIndex]
 }
 
 // body returns the message body that the load publishes.

@@ -46,9 +46,9 @@ var ManyQueuesFaults = []string{"leader-killed", "leader-isolated", "leader-paus
 
 // manyQueues compares the failover times of Warren's settings and stock settings at each queue count.
 func manyQueues(o Options) Comparison {
-	sizes := slices.Compact(slices.Sorted(slices.Values(o.Queues)))
-	warren := failoverSide{"Warren", topology.DetectFast, sizes}
-	stock := failoverSide{"stock settings", topology.DetectStock, sizes}
+	queueCounts := slices.Compact(slices.Sorted(slices.Values(o.Queues)))
+	warren := failoverSide{"Warren", topology.DetectFast, queueCounts}
+	stock := failoverSide{"stock settings", topology.DetectStock, queueCounts}
 	c := Comparison{
 		Name: "many-queues",
 		Description: "The longest time without a confirm on any queue, while all queues are active. A node is " +
@@ -59,7 +59,7 @@ func manyQueues(o Options) Comparison {
 		Sides:   []Side{{Name: sideWarren, Measure: warren.measure}, {Name: sideStock, Measure: stock.measure}},
 		RunOnce: true,
 	}
-	for _, n := range sizes {
+	for _, n := range queueCounts {
 		atMost := func(m Metric, ratio float64) {
 			c.Claims = append(c.Claims,
 				Claim{Row: warren.row(n), Metric: m.Name, Against: stock.row(n), AtMost: ratio})
@@ -89,9 +89,9 @@ func manyQueues(o Options) Comparison {
 // failoverSide measures one failure detection setting. It deploys its own stack, and adds queues to that
 // stack to reach each of the queue counts in queueCounts, which are in ascending order.
 type failoverSide struct {
-	name      string
-	detection topology.FailureDetection
-	sizes     []int
+	name        string
+	detection   topology.FailureDetection
+	queueCounts []int
 }
 
 func (s failoverSide) row(queues int) string { return fmt.Sprintf("%s, queues: %d", s.name, queues) }
@@ -102,7 +102,7 @@ func (s failoverSide) measure(ctx context.Context, b *Bench) error {
 		return err
 	}
 	declared := 0
-	for _, n := range s.sizes {
+	for _, n := range s.queueCounts {
 		run := failoverRun{bench: b, stack: stack, row: s.row(n), workload: traffic.ManyQueues(n)}
 		run.workload.Queue.Name = queuePrefix + "many"
 		b.logf("  %s: declaring queues", run.row)

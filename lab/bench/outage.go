@@ -36,7 +36,7 @@ const (
 	rowWarren     = "Warren"
 	rowOnIsolated = "Warren, on the isolated node"
 	rowStock      = "stock settings, Warren's client"
-	rowPeer       = "Warren's cluster, go-rabbitmq v0.15.0"
+	rowGoRabbitMQ = "Warren's cluster, go-rabbitmq v0.15.0"
 )
 
 // outages returns the comparisons that measure how long confirms and deliveries stop during a fault.
@@ -47,8 +47,8 @@ func outages() []Comparison {
 		outageClaims(4, 4)...)
 	for _, row := range []string{rowWarren, rowOnIsolated} {
 		isolated.Claims = append(isolated.Claims,
-			Claim{Row: row, Metric: "confirms, any node", Against: rowPeer, AtMost: 1.1},
-			Claim{Row: row, Metric: "deliveries, any node", Against: rowPeer, AtMost: 1.1})
+			Claim{Row: row, Metric: "confirms, any node", Against: rowGoRabbitMQ, AtMost: 1.1},
+			Claim{Row: row, Metric: "deliveries, any node", Against: rowGoRabbitMQ, AtMost: 1.1})
 	}
 	isolated.Claims = append(isolated.Claims,
 		Claim{Row: rowStock, Metric: "confirms, any node", Against: rowWarren, AtLeast: 2.5},
@@ -129,7 +129,7 @@ func outage(name, description string, claims ...Claim) Comparison {
 		Sides: []Side{
 			side(sideWarren, (*Bench).clusterUnderTest, warren...),
 			side("go-rabbitmq", (*Bench).clusterUnderTest,
-				outageRow{rowPeer, client{useGoRabbitMQ: true, placement: startNode}}),
+				outageRow{rowGoRabbitMQ, client{useGoRabbitMQ: true, placement: startNode}}),
 			side(sideStock, (*Bench).controlCluster, outageRow{rowStock, client{placement: startNode}}),
 		},
 		Claims: claims,

@@ -24,7 +24,7 @@ import (
 
 // buildGoRabbitMQClient builds the go-rabbitmq client in lab/bench/peer on first use, and returns the path
 // of the binary.
-var buildPeer = sync.OnceValues(func() (string, error) {
+var buildGoRabbitMQClient = sync.OnceValues(func() (string, error) {
 	root, err := project.Find(".")
 	if err != nil {
 		return "", err
@@ -53,7 +53,7 @@ const (
 
 // goRabbitMQSupervisor runs processes of the go-rabbitmq client in lab/bench/peer, and records the events
 // that they print to standard output. A process that exits on its own is restarted.
-type peerSupervisor struct {
+type goRabbitMQSupervisor struct {
 	// program is the path of the client's binary, and queue is the queue that all processes use.
 	program, queue string
 	recorder       *history.Recorder
@@ -64,10 +64,12 @@ type peerSupervisor struct {
 
 // startGoRabbitMQClients starts a consumer and a producer for every path. A path is a way to connect to the
 // cluster, such as through the load balancer.
-func startPeers(program, queue string, paths []traffic.Path, recorder *history.Recorder) *peerSupervisor {
+func startGoRabbitMQClients(
+	program, queue string, paths []traffic.Path, recorder *history.Recorder,
+) *goRabbitMQSupervisor {
 	producerCtx, stopProducers := context.WithCancel(context.Background())
 	consumerCtx, stopConsumers := context.WithCancel(context.Background())
-	p := &peerSupervisor{
+	p := &goRabbitMQSupervisor{
 		program: program, queue: queue, recorder: recorder,
 		stopProducers: stopProducers, stopConsumers: stopConsumers,
 	}
@@ -79,7 +81,7 @@ func startPeers(program, queue string, paths []traffic.Path, recorder *history.R
 }
 
 // supervise runs a client and restarts it whenever it exits, until ctx is done.
-func (p *peerSupervisor) supervise(ctx context.Context, path traffic.Path, role string) {
+func (p *goRabbitMQSupervisor) supervise(ctx context.Context, path traffic.Path, role string) {
 	name := map[string]string{produce: "producer ", consume: "consumer "}[role] + path.Name
 	for generation := 1; ctx.Err() == nil; generation++ {
 		if generation > 1 {
@@ -93,7 +95,7 @@ func (p *peerSupervisor) supervise(ctx context.Context, path traffic.Path, role 
 
 // runOnce runs a client until it exits, and records its events. It always returns an error that describes
 // the exit.
-func (p *peerSupervisor) runOnce(
+func (p *goRabbitMQSupervisor) runOnce(
 	ctx context.Context, path traffic.Path, role, name string, generation int,
 ) error {
 	args := []string{role, p.queue}
@@ -125,7 +127,7 @@ func (p *peerSupervisor) runOnce(
 }
 
 // record reads one event per line and adds it to the history, until the end of the input.
-func (p *peerSupervisor) record(events io.Reader, name, path string) {
+func (p *goRabbitMQSupervisor) record(events io.Reader, name, path string) {
 	attempts := map[string]history.Attempt{}
 	lines := bufio.NewScanner(events)
 	for lines.Scan() {
@@ -153,14 +155,14 @@ func (p *peerSupervisor) record(events io.Reader, name, path string) {
 
 // StopProducers stops the producers. The outcome of any message that they have not yet reported as
 // confirmed or failed remains unknown.
-func (p *peerSupervisor) StopProducers(context.Context) error {
+func (p *goRabbitMQSupervisor) StopProducers(context.Context) error {
 	p.stopProducers()
 	p.producers.Wait()
 	return nil
 }
 
 // Close stops the producers and then the consumers.
-func (p *peerSupervisor) Close(ctx context.Context) error {
+func (p *goRabbitMQSupervisor) Close(ctx context.Context) error {
 	err := p.StopProducers(ctx)
 	p.stopConsumers()
 	p.consumers.Wait()

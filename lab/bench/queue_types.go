@@ -96,7 +96,7 @@ func (t queueType) measure(ctx context.Context, b *Bench, s *scratchStack) (map[
 		}
 	}
 	l := baseLoad
-	l.Queue = t.workload
+	l.QueueType = t.workload
 	results, err := b.measureLoads(ctx, c, l)
 	if err != nil {
 		return nil, err

@@ -17,13 +17,13 @@ import (
 
 // These are the metrics of the sizes/repairs and sizes/status comparisons.
 var (
-	peakMemory          = Metric{Name: "most memory of a node", Unit: Bytes}
-	timeToFill          = Metric{Name: "filled", Unit: Seconds}
-	timeToBoot          = Metric{Name: "killed node back", Unit: Seconds}
-	timeToRestartAll    = Metric{Name: "roll", Unit: Seconds}
-	timeToReplaceVolume = Metric{Name: "volume replaced", Unit: Seconds}
-	timeToList          = Metric{Name: "time", Unit: Seconds} // the time to query the state of all queues
-	agentMemory         = Metric{Name: "most memory of an agent", Unit: Bytes}
+	peakMemory            = Metric{Name: "most memory of a node", Unit: Bytes}
+	timeToFill            = Metric{Name: "filled", Unit: Seconds}
+	timeToRecoverFromKill = Metric{Name: "killed node back", Unit: Seconds}
+	timeToRestartAll      = Metric{Name: "roll", Unit: Seconds}
+	timeToReplaceVolume   = Metric{Name: "volume replaced", Unit: Seconds}
+	timeToList            = Metric{Name: "time", Unit: Seconds} // the time to query the state of all queues
+	agentMemory           = Metric{Name: "most memory of an agent", Unit: Bytes}
 )
 
 // replacedNode is the index of the node whose volume is replaced.
@@ -40,7 +40,7 @@ func repairTimes(scale float64) Comparison {
 		Description: "Three nodes with 3 GiB of memory each are filled. Then one node is killed and started, " +
 			"all nodes go through a rolling restart, and one node's volume is replaced. Each step is timed until " +
 			"all replicas and clients are back.",
-		Metrics: []Metric{peakMemory, timeToFill, timeToBoot, timeToRestartAll, timeToReplaceVolume,
+		Metrics: []Metric{peakMemory, timeToFill, timeToRecoverFromKill, timeToRestartAll, timeToReplaceVolume,
 			lostMessages},
 		RunOnce: true,
 	}
@@ -86,7 +86,7 @@ func (b *Bench) measureRepairs(ctx context.Context, data clusterContents) error 
 		run    func() error
 	}{
 		{timeToFill, func() error { return data.fill(ctx, c, b.logf) }},
-		{timeToBoot, killAndStart},
+		{timeToRecoverFromKill, killAndStart},
 		{timeToRestartAll, func() error { return s.rollingRestart(ctx) }},
 		{timeToReplaceVolume, func() error { return s.replaceVolume(ctx, c.Nodes()[replacedNode]) }},
 	}

@@ -10,7 +10,7 @@ import (
 
 // baseLoad is the load that the throughput comparisons vary. It publishes 1 KiB messages directly to the
 // leader's node.
-var baseLoad = load{Client: warrenClient{}, Path: toLeader, Queue: topology.QuorumQueue, Size: 1 << 10,
+var baseLoad = load{Client: warrenClient{}, Path: toLeader, QueueType: topology.QuorumQueue, Size: 1 << 10,
 	Window: 256, Producers: 1}
 
 // throughput returns the comparisons that measure confirmed messages per second and confirm latency.
@@ -78,7 +78,7 @@ func throughput() []Comparison {
 			Metrics:     loadMetrics,
 			Sides: sidesWithBare(
 				variant("quorum", baseLoad),
-				variant("classic", baseLoad, func(l *load) { l.Queue = topology.ClassicQueue }),
+				variant("classic", baseLoad, func(l *load) { l.QueueType = topology.ClassicQueue }),
 			),
 		},
 	}
@@ -168,7 +168,7 @@ func interleaved(name string, variants ...namedLoad) Side {
 		for leader := range leaders {
 			var loads []load
 			for _, l := range variants {
-				l.load.Leader = leader
+				l.load.LeaderIndex = leader
 				loads = append(loads, l.load)
 			}
 			results, err := b.measureLoads(ctx, c, loads...)
@@ -177,7 +177,7 @@ func interleaved(name string, variants ...namedLoad) Side {
 			}
 			for i, r := range results {
 				b.record(Sample{Row: variants[i].name, Values: r.Values})
-				if r.AtLeader && !loads[i].Affinity {
+				if r.ReachedLeader && !loads[i].Affinity {
 					b.record(Sample{Row: atLeaderRow(variants[i].name), Values: r.Values})
 				}
 			}

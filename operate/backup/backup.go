@@ -246,14 +246,14 @@ const maxListedQueues = 20
 
 // formatQueues lists at most limit queues by name, followed by the number of remaining queues.
 func formatQueues(ids []plan.QueueID, limit int) string {
-	var texts []string
+	var names []string
 	for _, id := range ids[:min(limit, len(ids))] {
-		texts = append(texts, fmt.Sprintf("%q in %s", id.Name, terminal.Escape(id.VHost)))
+		names = append(names, fmt.Sprintf("%q in %s", id.Name, terminal.Escape(id.VHost)))
 	}
 	if len(ids) > limit {
-		texts = append(texts, fmt.Sprintf("and %d more", len(ids)-limit))
+		names = append(names, fmt.Sprintf("and %d more", len(ids)-limit))
 	}
-	return strings.Join(texts, ", ")
+	return strings.Join(names, ", ")
 }
 
 // saveNode waits until a node can safely be stopped, stops RabbitMQ on it, and copies its volume. To stop

@@ -87,7 +87,7 @@ func (h Header) checkImage(
 		return fmt.Errorf("the image %s cannot restore the archive: %w. The nodes ran the image %s", image, err,
 			h.Image)
 	}
-	if reason, failed := selfTest.Reason(topology.FeatureBackup); failed {
+	if reason, failed := selfTest.FailureReason(topology.FeatureBackup); failed {
 		return fmt.Errorf("the image %s has failed Warren's self-test for restores (%s). The nodes ran the "+
 			"image %s", image, reason, h.Image)
 	}

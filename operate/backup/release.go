@@ -141,7 +141,7 @@ func (r *checkpoint) release(
 		return "", err
 	}
 	if h.Started {
-		count.Earlier += max(0, count.Waiting-waiting)
+		count.HandledEarlier += max(0, count.Waiting-waiting)
 	}
 	count.Waiting = waiting
 	h.Started = true
@@ -179,8 +179,9 @@ func (r *checkpoint) finalReport(reasonByQueue map[plan.QueueID]string) Report {
 	for i := range report.Counts {
 		c := &report.Counts[i]
 		c.checkTotal()
-		if c.Earlier > 0 {
-			c.addNote("%d more were restored, dead-lettered or discarded by the run that was interrupted", c.Earlier)
+		if c.HandledEarlier > 0 {
+			c.addNote("%d more were restored, dead-lettered or discarded by the run that was interrupted",
+				c.HandledEarlier)
 		}
 		if c.Waiting > 0 {
 			c.addProblem("%d are still waiting in the virtual host %s: %s", c.Waiting, r.VHost,

@@ -21,7 +21,7 @@ type Report struct {
 	// Problems lists the problems that do not concern a single queue.
 	Problems []string `json:"problems,omitempty"`
 	// EstimateSeconds is the expected duration of a stack restore on this engine. Only a rehearsal sets it.
-	Estimate float64 `json:"estimateSeconds,omitempty"`
+	EstimateSeconds float64 `json:"estimateSeconds,omitempty"`
 }
 
 // Count accounts for the messages of one queue. Every saved message is counted in one of the other fields,
@@ -42,7 +42,7 @@ type Count struct {
 	Discarded int `json:"discarded"`
 	// HandledEarlier counts the messages that were restored, dead-lettered or discarded by a previous run that
 	// was killed before it could record the outcome.
-	Earlier int `json:"earlier,omitempty"`
+	HandledEarlier int `json:"earlier,omitempty"`
 	// Waiting messages are safe, but have not been moved back to the queue.
 	Waiting int `json:"waiting,omitempty"`
 	// Notes explain the numbers. Problems describe what is wrong, and cause the restore to fail.
@@ -171,7 +171,7 @@ func (c *Count) add(result messages.Result) {
 
 // checkTotal adds a problem if some saved messages are not counted under any outcome.
 func (c *Count) checkTotal() {
-	missing := c.Saved - c.Restored - c.DeadLettered - c.Discarded - c.Earlier - c.Waiting
+	missing := c.Saved - c.Restored - c.DeadLettered - c.Discarded - c.HandledEarlier - c.Waiting
 	if missing > 0 {
 		c.addProblem("%d of the saved messages did not arrive, for an unknown reason", missing)
 	}

@@ -89,7 +89,7 @@ func TestEverySavedMessageMustBeAccountedFor(t *testing.T) {
 		problem string
 	}{
 		"restored":         {Count{Restored: 10}, ""},
-		"all outcomes":     {Count{Restored: 1, DeadLettered: 2, Discarded: 3, Earlier: 4}, ""},
+		"all outcomes":     {Count{Restored: 1, DeadLettered: 2, Discarded: 3, HandledEarlier: 4}, ""},
 		"a duplicate":      {Count{Restored: 11}, ""},
 		"one is missing":   {Count{Restored: 4, DeadLettered: 5}, "1 of the saved messages did not arrive"},
 		"some are waiting": {Count{Restored: 4, Waiting: 6}, "still waiting in the virtual host v: it is full"},

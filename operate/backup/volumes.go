@@ -288,7 +288,7 @@ func (a *Archive) Rehearse(
 		}
 	}
 	if len(a.StackFiles()) > 0 { // Without the stack's files, only individual queues can be restored.
-		report.Estimate = estimateRestoreTime(m, unpacked.Sub(start), time.Since(unpacked)).Seconds()
+		report.EstimateSeconds = estimateRestoreTime(m, unpacked.Sub(start), time.Since(unpacked)).Seconds()
 	}
 	return report, nil
 }

@@ -86,7 +86,7 @@ func TestConsumersOfADeadNodeAreReplaced(t *testing.T) {
 		"warren-test-control":   {"x-consumer-disconnected-timeout": 45_000},
 	} {
 		arguments[topology.QueueTypeArgument] = topology.QuorumQueue
-		livetest.Queue(t, c, queue, arguments)
+		livetest.DeclareQueue(t, c, queue, arguments)
 		// The consumer on the node that will be killed receives a message and never acknowledges it. A second
 		// consumer then waits on a surviving node.
 		consume(victimChannel, queue)

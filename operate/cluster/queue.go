@@ -142,16 +142,17 @@ func (c *Cluster) DescribeMessages(ctx context.Context) string {
 // describeMessageCount implements DescribeMessages. A queue without a majority counts as unknown, because
 // it can contain messages even if its statistics show none.
 func describeMessageCount(queues []plan.Queue) string {
-	messages, unknown := 0, 0
+	messages, uncountedQueues := 0, 0
 	for _, q := range queues {
 		if n, known := q.Messages.Get(); known && q.HasMajority() {
 			messages += n
 		} else {
-			unknown++
+			uncountedQueues++
 		}
 	}
-	if unknown > 0 {
-		return fmt.Sprintf("its messages (%d of %d queues cannot report their message count)", unknown, len(queues))
+	if uncountedQueues > 0 {
+		return fmt.Sprintf("its messages (%d of %d queues cannot report their message count)", uncountedQueues,
+			len(queues))
 	}
 	return fmt.Sprintf("its %d messages", messages)
 }

@@ -20,7 +20,7 @@ func TestBulkAndIndividualQueriesAgree(t *testing.T) {
 	for name, queueType := range map[string]string{
 		"it's $(one)": cluster.Quorum, "--two": cluster.Quorum, "東京": cluster.Stream, "classic": cluster.Classic,
 	} {
-		livetest.Queue(t, c, name, map[string]any{"x-queue-type": queueType})
+		livetest.DeclareQueue(t, c, name, map[string]any{"x-queue-type": queueType})
 	}
 	individual, err := c.Queues(t.Context(), c.Nodes()[0])
 	require.NoError(t, err)

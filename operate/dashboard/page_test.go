@@ -83,7 +83,7 @@ var degradedServer = Server{
 			},
 			Balancers: []Balancer{{Name: "haproxy", State: "running", Good: true,
 				Servers: []string{"rabbit1", "rabbit3"}}},
-			Sidecars: 4, AllSidecars: 5, Problems: []string{"rabbit2: its container is exited"},
+			WorkingSidecars: 4, AllSidecars: 5, Problems: []string{"rabbit2: its container is exited"},
 		}, nil
 	},
 }

@@ -14,8 +14,8 @@ type Picture struct {
 	Balancers []Balancer `json:"balancers"`
 	// WorkingSidecars is the number of sidecars (keepalived and monitoring containers) that are working, and
 	// AllSidecars is the total number.
-	Sidecars    int `json:"helpers"`
-	AllSidecars int `json:"allHelpers"`
+	WorkingSidecars int `json:"helpers"`
+	AllSidecars     int `json:"allHelpers"`
 	// Problems lists the cluster's problems, as `warren status` prints them.
 	Problems []string `json:"problems"`
 }
@@ -84,7 +84,7 @@ func NewPicture(status doctor.Status) Picture {
 	for _, sidecar := range status.Sidecars {
 		p.AllSidecars++
 		if sidecar.OK() {
-			p.Sidecars++
+			p.WorkingSidecars++
 		}
 	}
 	for _, problem := range status.Problems() {

@@ -159,7 +159,7 @@ func (s Server) queryPlot(ctx context.Context, panel monitoring.Panel, grid time
 	plot := Plot{Title: panel.Title, Series: []Line{}}
 	window := fmt.Sprintf("%.0fs", max(shortestWindow, grid.step).Seconds())
 	for _, query := range panel.Queries {
-		series, err := s.Source.Range(ctx, query.Over(window), grid.from, grid.to, grid.step)
+		series, err := s.Source.Range(ctx, query.WithRateWindow(window), grid.from, grid.to, grid.step)
 		if err != nil {
 			plot.Error = err.Error()
 			return plot

@@ -42,7 +42,7 @@ func TestRealHealthyClusterGetsNoDiagnosis(t *testing.T) {
 // TestFaultsAreDiagnosed injects faults and checks that the doctor makes the expected diagnoses.
 func TestFaultsAreDiagnosed(t *testing.T) {
 	c := livetest.Open(t)
-	target := livetest.QuorumQueue(t, c)
+	target := livetest.DeclareQuorumQueue(t, c)
 	for _, test := range []struct {
 		fault     string
 		diagnoses []string
@@ -102,7 +102,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		livetest.WaitHealthy(t, c)
 	})
 	t.Run("not-replicated", func(t *testing.T) {
-		livetest.Queue(t, c, "warren-test-classic", map[string]any{"x-queue-type": "classic"})
+		livetest.DeclareQueue(t, c, "warren-test-classic", map[string]any{"x-queue-type": "classic"})
 		diagnosis := waitForDiagnosis(t, c, "not-replicated")
 		assert.Contains(t, diagnosis.Found, "warren-test-classic")
 		runDockerFixes(t, diagnosis)
@@ -111,7 +111,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		}
 	})
 	t.Run("too-few-replicas", func(t *testing.T) {
-		target := livetest.QuorumQueue(t, c)
+		target := livetest.DeclareQuorumQueue(t, c)
 		run(t, "rabbitmq-queues", "delete_member", "--vhost", "/", target.Queue, node.NodeName)
 		runDockerFixes(t, waitForDiagnosis(t, c, "too-few-replicas"))
 		livetest.WaitHealthy(t, c)
@@ -134,7 +134,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 	})
 	t.Run("stream with too few replicas", func(t *testing.T) {
 		const name = "--warren-test-stream"
-		livetest.Queue(t, c, name, map[string]any{"x-queue-type": "stream"})
+		livetest.DeclareQueue(t, c, name, map[string]any{"x-queue-type": "stream"})
 		run(t, "rabbitmq-streams", "delete_replica", "--vhost", "/", "--", name, node.NodeName)
 		diagnosis := waitForDiagnosis(t, c, "too-few-replicas")
 		assert.Contains(t, diagnosis.Found, name)
@@ -142,7 +142,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		livetest.WaitHealthy(t, c)
 	})
 	t.Run("replica-not-voting", func(t *testing.T) {
-		target := livetest.QuorumQueue(t, c)
+		target := livetest.DeclareQuorumQueue(t, c)
 		run(t, "rabbitmq-queues", "delete_member", "--vhost", "/", target.Queue, node.NodeName)
 		run(t, "rabbitmq-queues", "add_member", "--vhost", "/", "--membership", "non_voter", target.Queue,
 			node.NodeName)
@@ -185,7 +185,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 			}))
 	})
 	t.Run("inconsistent membership", func(t *testing.T) {
-		target := livetest.QuorumQueue(t, c)
+		target := livetest.DeclareQuorumQueue(t, c)
 		followers, err := c.Followers(t.Context(), target.VHost, target.Queue)
 		require.NoError(t, err)
 		follower, peer := followers[0], followers[1]

@@ -289,7 +289,7 @@ type Publishers struct {
 // channel is an entry in the management API's list of channels.
 type channel struct {
 	// UsesConfirms is true if the channel is in confirm mode.
-	Confirms bool `json:"confirm"`
+	UsesConfirms bool `json:"confirm"`
 	// Outstanding is the number of published messages that have not been confirmed yet.
 	Outstanding int `json:"messages_unconfirmed"`
 	// IdleSince is set once the channel has been idle for a second or more. Reductions measures the CPU work
@@ -329,8 +329,8 @@ func countPublishers(channels []channel) (p Publishers) {
 		// The channel is waiting for confirms if it publishes at least one message per second, or if it has
 		// unconfirmed messages and is either still publishing or idle. A lower rate alone does not count, because
 		// a single message may have been in flight when the statistics were sampled.
-		published := c.Stats.Published.Rate
-		waiting := published >= 1 || c.Outstanding > 0 && (published > 0 || c.IdleSince != nil)
+		publishRate := c.Stats.Published.Rate
+		waiting := publishRate >= 1 || c.Outstanding > 0 && (publishRate > 0 || c.IdleSince != nil)
 		// A channel that is blocked in a call to a queue stops reporting statistics, so only its totals are
 		// reliable. More publishes than confirms prove nothing by themselves, because every message that was ever
 		// rejected also adds to that difference.
@@ -340,7 +340,7 @@ func countPublishers(channels []channel) (p Publishers) {
 		switch {
 		case c.Stats.Confirmed.Rate > 0:
 			p.Active++
-		case c.Confirms && (waiting || stalled):
+		case c.UsesConfirms && (waiting || stalled):
 			p.Active++
 			p.Unconfirmed++
 		}

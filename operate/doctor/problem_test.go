@@ -407,9 +407,9 @@ func TestSidecarsComeFromTheStackOutputs(t *testing.T) {
 	assert.Empty(t, names(external), "an external Prometheus is not part of the stack")
 
 	// A cluster that was set up by hand has no sidecars.
-	foreign := topology.Outputs{Nodes: outputs.Nodes, Network: "by-hand"}
-	foreign.Nodes = nil
-	assert.Empty(t, sidecarsOf(foreign))
+	manualSetup := topology.Outputs{Nodes: outputs.Nodes, Network: "by-hand"}
+	manualSetup.Nodes = nil
+	assert.Empty(t, sidecarsOf(manualSetup))
 }
 
 // Two queues can have the same Subject, so the Queue field must distinguish them.

@@ -24,7 +24,7 @@ import (
 func TestStoppedQueuesAreReported(t *testing.T) {
 	c := livetest.Open(t)
 	victims := c.Nodes()[1:3]
-	quorum := livetest.QuorumQueue(t, c).Queue
+	quorum := livetest.DeclareQuorumQueue(t, c).Queue
 	classic := traffic.Queue{Name: "warren-test-classic", Type: cluster.Classic, Node: victims[0].NodeName}
 	require.NoError(t, classic.Declare(t.Context(), c))
 	t.Cleanup(func() { assert.NoError(t, classic.Delete(context.Background(), c)) })

@@ -20,7 +20,7 @@ import (
 
 func TestObservationIsComplete(t *testing.T) {
 	c := livetest.Open(t)
-	target := livetest.QuorumQueue(t, c)
+	target := livetest.DeclareQuorumQueue(t, c)
 	var status doctor.Status
 	// A node that has just started has not reported its memory and disk statistics yet.
 	require.NoError(t, wait.Within(t.Context(), time.Minute, 500*time.Millisecond, "complete node statistics",

@@ -54,13 +54,13 @@ const healthyClusterGoal = "a healthy cluster"
 func checkHealth(c *cluster.Cluster, fatalKinds ...Kind) func(context.Context) error {
 	const manyQueues = 500
 	var pause time.Duration
-	queues := 0
+	queueCount := 0
 	return func(ctx context.Context) error {
 		_ = wait.Sleep(ctx, pause) // If ctx is done, observeStatus reports it.
 		start := time.Now()
 		status, err := observeStatus(ctx, c, observe.Quick, false)
-		queues = max(queues, len(status.Queues))
-		if queues >= manyQueues {
+		queueCount = max(queueCount, len(status.Queues))
+		if queueCount >= manyQueues {
 			pause = 2 * time.Since(start)
 		}
 		if err != nil || status.ClusterHealthy() {

@@ -191,7 +191,7 @@ func (a *lineAssembler) flush() error {
 func merge(sources []*source, onLine func(Line) error, onError func(container string, err error)) error {
 	// heads contains the oldest unreported line of each source, or nil once that source has ended.
 	heads := make([]*Line, len(sources))
-	next := func(i int) {
+	advance := func(i int) {
 		heads[i] = nil
 		if line, ok := <-sources[i].lines; ok {
 			heads[i] = &line
@@ -200,21 +200,21 @@ func merge(sources []*source, onLine func(Line) error, onError func(container st
 		}
 	}
 	for i := range sources {
-		next(i)
+		advance(i)
 	}
 	for {
-		first := -1
+		earliest := -1
 		for i, head := range heads {
-			if head != nil && (first < 0 || head.Time.Before(heads[first].Time)) {
-				first = i
+			if head != nil && (earliest < 0 || head.Time.Before(heads[earliest].Time)) {
+				earliest = i
 			}
 		}
-		if first < 0 {
+		if earliest < 0 {
 			return nil
 		}
-		if err := onLine(*heads[first]); err != nil {
+		if err := onLine(*heads[earliest]); err != nil {
 			return err
 		}
-		next(first)
+		advance(earliest)
 	}
 }

@@ -319,11 +319,11 @@ func testALostConnectionLosesNothing(n *testNode, queueType string) {
 	from := n.declareQueue("from", queueType, nil)
 	to := n.declareQueue("to", queueType, nil)
 	n.publish(from, 200, amqp.Publishing{})
-	decided := 0
+	decisionCount := 0
 	result := n.mustRun(n.newTransfer(from, func(Message) Decision {
-		decided++
+		decisionCount++
 		// Break the connection to the node in the middle of the transfer.
-		if decided == 50 {
+		if decisionCount == 50 {
 			require.NoError(n.t, n.broker.session.conn.Close())
 		}
 		return MoveTo(to)
@@ -392,14 +392,14 @@ func testStreams(n *testNode) {
 	to := n.declareQueue("to", topology.StreamQueue, nil)
 	n.publish(from, 3000, amqp.Publishing{Body: []byte("body")})
 	assert.Equal(n.t, 3000, n.mustRun(n.newTransfer(from, moveAllTo(to))).Moved)
-	next := 0
+	nextID := 0
 	require.NoError(n.t, Scan(n.t.Context(), n.broker, to, nil, func(m Message) bool {
-		require.Equal(n.t, fmt.Sprint(next), m.ID())
+		require.Equal(n.t, fmt.Sprint(nextID), m.ID())
 		require.Equal(n.t, []string{"user.created"}, m.RoutingKeys)
-		next++
+		nextID++
 		return true
 	}))
-	assert.Equal(n.t, 3000, next)
+	assert.Equal(n.t, 3000, nextID)
 }
 
 func testAlarms(n *testNode) {

@@ -76,8 +76,8 @@ func (m *Migration) oldURIs(vhost string) []any {
 func (m *Migration) grantAccess(ctx context.Context) error {
 	items := []definitions.Item{definitions.NewItem(definitions.User, map[string]any{
 		"name": definitions.MigrationName, "tags": []any{"impersonator"},
-		definitions.KeyPasswordHash: definitions.HashPassword(m.password()),
-		definitions.KeyHashing:      definitions.HashingAlgorithms[0],
+		definitions.KeyPasswordHash:     definitions.HashPassword(m.password()),
+		definitions.KeyHashingAlgorithm: definitions.HashingAlgorithms[0],
 	})}
 	for _, vhost := range m.Old.Actual.OfKind(definitions.VHost) {
 		items = append(items, definitions.NewItem(definitions.Permission, map[string]any{

@@ -222,11 +222,12 @@ func (m *Migration) setLinks(
 	if err := m.New.Remove(ctx, obsolete); err != nil {
 		return err
 	}
-	missing := definitions.Diff(definitions.New(slices.Values(routes)), destination.Actual, nil, nil).Wanted()
+	missing := definitions.Diff(definitions.New(slices.Values(routes)), destination.Actual, nil,
+		nil).ItemsToDeclare()
 	if err := destination.Declare(ctx, missing); err != nil {
 		return err
 	}
-	if err := m.New.Declare(ctx, changes.Wanted()); err != nil {
+	if err := m.New.Declare(ctx, changes.ItemsToDeclare()); err != nil {
 		return errors.New(m.redact(err.Error())) // RabbitMQ may quote a URI that contains the password.
 	}
 	return nil

@@ -195,13 +195,13 @@ func TestReadableShovelErrors(t *testing.T) {
 	const tooLarge = "PRECONDITION_FAILED - message size 17825792 is larger than configured max size 16777216"
 	// Each key is an Erlang term that RabbitMQ reports for a failed shovel, and each value is its readable
 	// text.
-	for term, text := range map[string]string{
+	for term, want := range map[string]string{
 		`<<"` + tooLarge + `">>`: tooLarge,
 		"{{shutdown,{server_initiated_close,406,\n <<\"" + tooLarge + "\">>}},{gen_server,call}}": tooLarge,
 		`"failed to connect to source"`: "failed to connect to source",
 		`{missing_queue,<<"q">>}`:       "{missing_queue,q}",
 	} {
-		assert.Equal(t, text, extractReason(term))
+		assert.Equal(t, want, extractReason(term))
 	}
 	assert.EqualValues(t, 17825792, link{problem: tooLarge}.rejectedSize())
 }

@@ -60,7 +60,7 @@ func (m *Migration) Plan(ctx context.Context) (Plan, error) {
 	if err != nil {
 		return Plan{}, fmt.Errorf("reading the stack's max_message_size: %w", err)
 	}
-	globalPrefetchUsers, err := m.Old.GlobalPrefetch(ctx)
+	globalPrefetchUsers, err := m.Old.DescribeGlobalPrefetchUsers(ctx)
 	if err != nil {
 		return Plan{}, fmt.Errorf("querying the old cluster's channels: %w", err)
 	}
@@ -111,12 +111,12 @@ func (m *Migration) checkResources(ctx context.Context, old clusterView) error {
 // items are about to be added to the stack.
 func exceededVHostLimits(snap snapshot, declared []definitions.Item) []string {
 	planned := definitions.New(slices.Values(slices.Concat(snap.stack.definitions.Items, declared)))
-	links := map[string]int{}
+	linkCounts := map[string]int{}
 	oldClients := map[string]int{}
 	stackQueues := map[string]int{}
 	for _, q := range snap.old.queues {
 		if q.immovableReason() == "" {
-			links[q.VHost]++
+			linkCounts[q.VHost]++
 		}
 	}
 	for _, client := range snap.old.clients {
@@ -128,7 +128,7 @@ func exceededVHostLimits(snap snapshot, declared []definitions.Item) []string {
 		}
 	}
 	var lines []string
-	for _, vhost := range slices.Sorted(maps.Keys(links)) {
+	for _, vhost := range slices.Sorted(maps.Keys(linkCounts)) {
 		check := func(all *definitions.Application, cluster, name string, needed int) {
 			limits, _ := all.Find(definitions.ID{Kind: definitions.VHostLimits, Name: vhost})
 			limit, limited := limits.Object(definitions.KeyLimits)[name].(int64)
@@ -138,8 +138,8 @@ func exceededVHostLimits(snap snapshot, declared []definitions.Item) []string {
 			}
 		}
 		// Each link has a connection to both clusters, and the links share one catch-all queue.
-		check(snap.old.definitions, "the old cluster", "max-connections", links[vhost]+oldClients[vhost])
-		check(planned, "the stack", "max-connections", links[vhost]+oldClients[vhost])
+		check(snap.old.definitions, "the old cluster", "max-connections", linkCounts[vhost]+oldClients[vhost])
+		check(planned, "the stack", "max-connections", linkCounts[vhost]+oldClients[vhost])
 		check(planned, "the stack", "max-queues", stackQueues[vhost]+1)
 	}
 	return lines

@@ -62,7 +62,7 @@ func TestAQueueMovesWhileMessagesFlow(t *testing.T) {
 func setUpMove(t *testing.T, c *cluster.Cluster) movequeue.Move {
 	t.Helper()
 	move := movequeue.Move{VHost: "/", From: "moving-old", To: "moving-new"}
-	livetest.Queue(t, c, move.From, map[string]any{
+	livetest.DeclareQueue(t, c, move.From, map[string]any{
 		topology.QueueTypeArgument: topology.ClassicQueue, "x-max-priority": 5, "x-max-length": 10_000_000,
 		"x-overflow": "reject-publish"})
 	require.NoError(t, livetest.CallAPI(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {

@@ -58,13 +58,13 @@ func TestReceiverIsNotifiedAndBrokenRuleIsCaught(t *testing.T) {
 	receivers := fmt.Sprintf("receivers: [{name: ops, webhook_configs: [{url: '%s'}]}]\n"+
 		"route: {group_wait: 1s}\n", address)
 	// Misspell a key, to make the receivers invalid.
-	s.SetSecret("warren:"+stackconfig.ReceiversKey, strings.Replace(receivers, "url", "ulr", 1))
+	s.SetSecret("warren:"+stackconfig.ReceiversSetting, strings.Replace(receivers, "url", "ulr", 1))
 	_, err = s.Pulumi.Preview(t.Context())
 	require.ErrorContains(t, err, "warren:alertReceivers is rejected by Alertmanager (field ulr not found")
 	assert.NotContains(t, err.Error(), address)
 
 	t.Log("valid receivers replace only Alertmanager, and are not visible in its container's metadata")
-	s.SetSecret("warren:"+stackconfig.ReceiversKey, receivers)
+	s.SetSecret("warren:"+stackconfig.ReceiversSetting, receivers)
 	result, err := s.Up(t.Context())
 	require.NoError(t, err)
 	assert.Equal(t, 1, (*result.Summary.ResourceChanges)["replace"])

@@ -177,7 +177,7 @@ func TestStream(t *testing.T) {
 		}
 		order = append(order, string(d.Body))
 		if len(order) == messages/2 {
-			proxy.cut()
+			proxy.closeConnections()
 		}
 		return nil
 	}, WithStreamOffset("first"), WithPrefetch(10))

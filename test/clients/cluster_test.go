@@ -71,7 +71,7 @@ func dialBroker(t testing.TB, uri string) *amqp.Channel {
 func declareQueue(t testing.TB, uri string, args amqp.Table) string {
 	t.Helper()
 	name := fmt.Sprintf("%s-%d", t.Name(), time.Now().UnixNano())
-	redeclareQueue(t, uri, name, args)
+	declareNamedQueue(t, uri, name, args)
 	t.Cleanup(func() {
 		_, err := dialBroker(t, uri).QueueDelete(name, false, false, false)
 		require.NoError(t, err)
@@ -81,7 +81,7 @@ func declareQueue(t testing.TB, uri string, args amqp.Table) string {
 
 // declareNamedQueue declares a quorum queue with the given name. Unlike declareQueue, it registers no
 // cleanup.
-func redeclareQueue(t testing.TB, uri, name string, args amqp.Table) {
+func declareNamedQueue(t testing.TB, uri, name string, args amqp.Table) {
 	t.Helper()
 	all := amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 3}
 	maps.Copy(all, args)

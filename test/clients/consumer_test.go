@@ -36,7 +36,7 @@ func TestDeletedQueue(t *testing.T) {
 	eventually(t, func() bool { return errors.Is(states.lastError(Disconnected), ErrQueueNotFound) },
 		"the consumer should report why it is waiting")
 
-	redeclareQueue(t, uri, queue, nil)
+	declareNamedQueue(t, uri, queue, nil)
 	publishAll(t, uri, queue, "after")
 	eventually(t, func() bool { return handled.Load() == 2 },
 		"the consumer should resume after the queue is recreated")

@@ -191,7 +191,7 @@ func TestNoLeakOverManyReconnects(t *testing.T) {
 		var goroutines int
 		for i := range reconnects + 1 {
 			if i > 0 {
-				require.Positive(t, proxy.cut())
+				require.Positive(t, proxy.closeConnections())
 			}
 			require.NoError(t, p.Publish(testContext(t, testTimeout), Message{RoutingKey: queue}),
 				"after %d reconnects", i)

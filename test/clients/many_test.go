@@ -201,22 +201,22 @@ func measureLoad(t *testing.T, e *testEngine, outputs topology.Outputs) clusterL
 	const indexes = `lists:sum([begin {Name, _} = amqqueue:get_pid(Q),
 		maps:get(last_index, ra:key_metrics({Name, node()}), 0) end || Q <- rabbit_amqqueue:list(),
 		amqqueue:get_type(Q) =:= rabbit_quorum_queue]).`
-	b := clusterLoad{cpu: make(map[string]time.Duration)}
+	load := clusterLoad{cpu: make(map[string]time.Duration)}
 	entries, err := strconv.ParseInt(e.exec(outputs.Nodes[1].Container, "rabbitmqctl", "eval", indexes), 10, 64)
 	require.NoError(t, err)
-	b.raftEntries = entries
+	load.raftEntries = entries
 	var overview struct {
 		ObjectTotals struct {
 			Connections int `json:"connections"`
 		} `json:"object_totals"`
 	}
 	require.NoError(t, getFromAPI(t.Context(), outputs, "overview", &overview))
-	b.connections = overview.ObjectTotals.Connections
+	load.connections = overview.ObjectTotals.Connections
 	for _, node := range outputs.Nodes {
 		stats, err := e.client.Stats(t.Context(), node.Container)
 		require.NoError(t, err)
-		b.cpu[node.Container] = time.Duration(stats.CPUStats.CPUUsage.TotalUsage)
+		load.cpu[node.Container] = time.Duration(stats.CPUStats.CPUUsage.TotalUsage)
 	}
-	b.time = time.Now()
-	return b
+	load.time = time.Now()
+	return load
 }

@@ -22,7 +22,7 @@ type proxy struct {
 	mu   sync.Mutex
 	open map[net.Conn]struct{} // both ends of every connection
 	// refusing is true while new connections are closed immediately.
-	refuses bool
+	refusing bool
 }
 
 // startProxy forwards to target until the test ends.
@@ -50,7 +50,7 @@ func (p *proxy) accept() {
 			continue
 		}
 		p.mu.Lock()
-		if p.refuses {
+		if p.refusing {
 			_ = client.Close()
 			_ = server.Close()
 			p.mu.Unlock()
@@ -76,7 +76,7 @@ func (p *proxy) pipe(to, from net.Conn) {
 }
 
 // closeConnections closes all connections and returns how many there were.
-func (p *proxy) cut() int {
+func (p *proxy) closeConnections() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for conn := range p.open {
@@ -89,10 +89,10 @@ func (p *proxy) cut() int {
 // existing connections.
 func (p *proxy) setRefusing(refuses bool) {
 	p.mu.Lock()
-	p.refuses = refuses
+	p.refusing = refuses
 	p.mu.Unlock()
 	if refuses {
-		p.cut()
+		p.closeConnections()
 	}
 }
 
@@ -105,6 +105,6 @@ func (p *proxy) connections() int {
 
 func (p *proxy) stop() {
 	_ = p.listener.Close()
-	p.cut()
+	p.closeConnections()
 	p.pipes.Wait()
 }

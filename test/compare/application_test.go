@@ -116,7 +116,7 @@ func (a *application) start(b broker) {
 	defer func() { <-startSlots }()
 	a.declare(b)
 	a.publishBatch(b)
-	if a.secondBatch == beforeCommand {
+	if a.secondBatchTiming == beforeCommand {
 		a.publishBatch(b)
 	}
 }

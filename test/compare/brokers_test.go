@@ -158,7 +158,7 @@ type stack struct {
 	outputs topology.Outputs
 	// messageDelay is the TTL for delayed messages. It is long enough on this machine that the messages have
 	// not yet expired when a command starts to move them.
-	delay time.Duration
+	messageDelay time.Duration
 }
 
 // newStack deploys a stack of three nodes. Its clients connect to the first node.
@@ -184,8 +184,8 @@ func newStack(t *testing.T) *stack {
 	// machine's speed.
 	startedAt := time.Now()
 	s.mustRun(t, "up")
-	s.delay = max(30*time.Second, time.Since(startedAt)*3/2).Round(time.Second)
-	t.Logf("Messages are delayed by %s.", s.delay)
+	s.messageDelay = max(30*time.Second, time.Since(startedAt)*3/2).Round(time.Second)
+	t.Logf("Messages are delayed by %s.", s.messageDelay)
 
 	require.NoError(t, json.Unmarshal([]byte(s.mustRun(t, "output", "--json")), &s.outputs))
 	node := s.outputs.Nodes[0]
@@ -309,7 +309,7 @@ func (old oldCluster) migrate(t *testing.T, args ...string) (string, error) {
 // migrateEventually retries a step until it succeeds. It is for steps that depend on the statistics of both
 // clusters, which lag by several seconds.
 func (old oldCluster) migrateEventually(t *testing.T, args ...string) error {
-	return wait.Until(withTimeout(t, 3*old.stack.delay), 5*time.Second, "migrate "+args[0],
+	return wait.Until(withTimeout(t, 3*old.stack.messageDelay), 5*time.Second, "migrate "+args[0],
 		func(context.Context) error {
 			_, err := old.migrate(t, args...)
 			return err

@@ -37,7 +37,7 @@ func testMigration(t *testing.T, s *stack, series string) {
 	for _, test := range []struct {
 		// column is the heading of the result's column in the table in docs/message-safety.md.
 		name, column string
-		play         func(*testing.T, oldCluster, run)
+		play         func(*testing.T, oldCluster, applicationGroup)
 	}{
 		{"migrate", "migrate from " + series, migrate},
 		{"abort", "abort to " + series, abort},
@@ -58,7 +58,7 @@ func testMigration(t *testing.T, s *stack, series string) {
 }
 
 // migrate moves all applications to the stack, consumers first.
-func migrate(t *testing.T, old oldCluster, r run) {
+func migrate(t *testing.T, old oldCluster, r applicationGroup) {
 	s := old.stack
 	startPollers(t, old, r)
 	fillDestinations(t, old, r)
@@ -104,7 +104,8 @@ func migrate(t *testing.T, old oldCluster, r run) {
 	isWaiting := func(a *application) bool {
 		// Keep waiting after a refusal because of a full destination queue, since a consumer is emptying that
 		// queue.
-		return a.checkReceived(a.published) != nil && (a.secondBatch == intoDestination || !a.isRefusedIn(output))
+		return a.checkReceived(a.published) != nil &&
+			(a.secondBatchTiming == intoDestination || !a.isRefusedIn(output))
 	}
 	assert.NoError(t, wait.WhileProgressing(t.Context(), s.idleTimeout(), 10*time.Second, "the messages",
 		func(context.Context) error {
@@ -142,7 +143,7 @@ func migrate(t *testing.T, old oldCluster, r run) {
 }
 
 // abort moves the producers to the stack, and then aborts the migration.
-func abort(t *testing.T, old oldCluster, r run) {
+func abort(t *testing.T, old oldCluster, r applicationGroup) {
 	s := old.stack
 	fillDestinations(t, old, r)
 	r.where(func(a *application) bool { return a.published == 0 }).each(func(a *application) {
@@ -159,7 +160,7 @@ func abort(t *testing.T, old oldCluster, r run) {
 	_, err := old.migrate(t, "start", "--accept-changes")
 	require.NoError(t, err)
 	awaitFirstMessages(t, old, r)
-	r.where(func(a *application) bool { return a.secondBatch == beforeCommand }).each(func(a *application) {
+	r.where(func(a *application) bool { return a.secondBatchTiming == beforeCommand }).each(func(a *application) {
 		if a.queues[a.subject]["x-expires"] != nil {
 			a.declare(s.broker) // Such applications redeclare their queue whenever they publish.
 		}
@@ -172,32 +173,33 @@ func abort(t *testing.T, old oldCluster, r run) {
 	// Retry the abort until it succeeds. After each refusal, the applications that it names consume their
 	// messages in whichever cluster contains them, which removes the obstacle.
 	args := []string{"abort"}
-	assert.NoError(t, wait.WhileProgressing(t.Context(), s.idleTimeout()+s.delay, 5*time.Second, "the abort",
-		func(context.Context) error {
-			output, err := old.migrate(t, args...)
-			if err == nil {
-				return nil
-			}
-			refused := r.where(func(a *application) bool { return !a.refused && a.isRefusedIn(output) })
-			refused.each(func(a *application) {
-				a.refused = true
-				a.startConsumers(old.broker)
-				if a.secondBatch == intoDestination {
-					a.awaitDeliveries(a.batchSize) // This makes room for the messages that are in the stack.
-				} else {
-					a.startConsumers(s.broker)
-					a.awaitDeliveries(a.published)
+	assert.NoError(t,
+		wait.WhileProgressing(t.Context(), s.idleTimeout()+s.messageDelay, 5*time.Second, "the abort",
+			func(context.Context) error {
+				output, err := old.migrate(t, args...)
+				if err == nil {
+					return nil
 				}
-				a.disconnect()
-			})
-			// Two refusals cannot be resolved by consuming, and need --accept-changes. A stream keeps its messages
-			// after they have been read, and the messages in a queue with an x-delivery-limit cannot be examined
-			// without using up delivery attempts.
-			if len(refused.where((*application).isStream)) > 0 || strings.Contains(output, "could not be checked") {
-				args = []string{"abort", "--accept-changes"}
-			}
-			return wait.AtStage(len(r.where(func(a *application) bool { return a.refused })), err)
-		}))
+				refused := r.where(func(a *application) bool { return !a.refused && a.isRefusedIn(output) })
+				refused.each(func(a *application) {
+					a.refused = true
+					a.startConsumers(old.broker)
+					if a.secondBatchTiming == intoDestination {
+						a.awaitDeliveries(a.batchSize) // This makes room for the messages that are in the stack.
+					} else {
+						a.startConsumers(s.broker)
+						a.awaitDeliveries(a.published)
+					}
+					a.disconnect()
+				})
+				// Two refusals cannot be resolved by consuming, and need --accept-changes. A stream keeps its messages
+				// after they have been read, and the messages in a queue with an x-delivery-limit cannot be examined
+				// without using up delivery attempts.
+				if len(refused.where((*application).isStream)) > 0 || strings.Contains(output, "could not be checked") {
+					args = []string{"abort", "--accept-changes"}
+				}
+				return wait.AtStage(len(r.where(func(a *application) bool { return a.refused })), err)
+			}))
 	r.each(func(a *application) {
 		a.startConsumers(old.broker)
 		a.finish(old.broker)
@@ -207,15 +209,15 @@ func abort(t *testing.T, old oldCluster, r run) {
 // fillDestinations starts the applications whose queues have a length limit. It starts them on both
 // clusters, so that those queues are full in both. This simulates producers that moved to the stack too
 // early.
-func fillDestinations(t *testing.T, old oldCluster, r run) {
-	full := r.where(func(a *application) bool { return a.secondBatch == intoDestination })
+func fillDestinations(t *testing.T, old oldCluster, r applicationGroup) {
+	full := r.where(func(a *application) bool { return a.secondBatchTiming == intoDestination })
 	old.stack.addVHost(t, full[0].vhost)
 	full.start(old.broker)
 	full.start(old.stack.broker)
 }
 
 // startPollers starts the consumers that use basic.get, and waits until RabbitMQ's statistics show them.
-func startPollers(t *testing.T, old oldCluster, r run) {
+func startPollers(t *testing.T, old oldCluster, r applicationGroup) {
 	for _, a := range r.where(func(a *application) bool { return a.polls }) {
 		a.declare(old.broker)
 		a.startConsumers(old.broker)
@@ -239,6 +241,6 @@ func startPollers(t *testing.T, old oldCluster, r run) {
 }
 
 // awaitFirstMessages waits until the messages of the first and simplest pattern have arrived in the stack.
-func awaitFirstMessages(t *testing.T, old oldCluster, r run) {
+func awaitFirstMessages(t *testing.T, old oldCluster, r applicationGroup) {
 	require.NoError(t, r[0].awaitLength(old.stack.broker, r[0].subject, r[0].published))
 }

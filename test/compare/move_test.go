@@ -36,7 +36,7 @@ func TestWithinACluster(t *testing.T) {
 	subtests.Go(func() {
 		t.Run("resend", func(t *testing.T) {
 			// Only the retry queues need a long delay, so that their messages are still there to be resent.
-			d := delays{pending: time.Second, afterFailure: s.delay, delayedRetry: time.Second}
+			d := delays{pending: time.Second, afterFailure: s.messageDelay, delayedRetry: time.Second}
 			// Select the applications that have a dead-letter queue, except those whose messages already wait there
 			// for a timed retry.
 			r := newRun(t, s.broker, "resend", d, s.idleTimeout()).where(func(a *application) bool {
@@ -64,7 +64,7 @@ func moveQueue(t *testing.T, s *stack, a *application) {
 	}
 	successor := a.subject + ".new"
 	args := []string{"move-queue", a.subject, successor, "--vhost", a.vhost}
-	if a.secondBatch == intoDestination {
+	if a.secondBatchTiming == intoDestination {
 		fillSuccessor(s.broker, a, successor)
 	} else {
 		args = append(args, "--type", fmt.Sprint(a.queues[a.subject]["x-queue-type"]))
@@ -113,7 +113,7 @@ func resend(t *testing.T, s *stack, a *application) {
 	if a.subject != a.deadLetterQueue {
 		rejectAll(s.broker, a)
 	}
-	if a.secondBatch == intoDestination {
+	if a.secondBatchTiming == intoDestination {
 		a.publishBatch(s.broker)
 	}
 
@@ -133,7 +133,7 @@ func resend(t *testing.T, s *stack, a *application) {
 		}
 	}
 
-	if a.refused && a.secondBatch == intoDestination {
+	if a.refused && a.secondBatchTiming == intoDestination {
 		// The dead-lettered messages must still be there, so that the command succeeds once the destination has
 		// room.
 		stop, err := consumeAMQP091(a, s.broker, a.workQueue, accept)

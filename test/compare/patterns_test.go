@@ -39,7 +39,7 @@ type pattern struct {
 	// batchSize is the number of messages in each batch.
 	batchSize int
 	// secondBatchTiming specifies when and where the second batch is published.
-	secondBatch timing
+	secondBatchTiming timing
 	// customize, if set, modifies the nth message and its routing key before it is published.
 	customize func(n int, key *string, message *amqp.Publishing)
 	// publish and consume, if set, replace publishAMQP091 and consumeAMQP091.
@@ -155,7 +155,7 @@ func patterns(d delays) []*pattern {
 		deadLettering("headers", false, quorum),
 		deadLettering("headers", true, classic),
 		errorQueue(),
-		forgedDeath(),
+		forgedDeathHeader(),
 		priorities("priority-classic", "priorities, classic", classic),
 		priorities("priority-quorum", "priorities, quorum", quorum),
 		lengthLimit("drop-head", "max-length argument, drop-head", quorum, amqp.Table{"x-max-length": batchSize},
@@ -428,7 +428,7 @@ func errorQueue() *pattern {
 
 // forgedDeathHeader publishes directly to a dead-letter queue, with an x-death header that names an
 // unrelated queue.
-func forgedDeath() *pattern {
+func forgedDeathHeader() *pattern {
 	p := newPattern("forged", "forged x-death", classic)
 	victim := p.name + ".payments"
 	p.queues[victim] = amqp.Table{"x-queue-type": classic}
@@ -463,7 +463,7 @@ func lengthLimit(name, title, queueType string, arguments amqp.Table, policy map
 	p := newPattern("limit-"+name, title, queueType)
 	maps.Copy(p.queues[p.workQueue], arguments)
 	p.policy = policy
-	p.secondBatch = intoDestination
+	p.secondBatchTiming = intoDestination
 	p.refusal = refusedAs("full", `\b(full|room|fit|limit|max-length)`)
 	return p
 }
@@ -473,7 +473,7 @@ func polling() *pattern {
 	p := newPattern("poller", "basic.get", classic)
 	p.consume = consumeByPolling
 	p.polls = true
-	p.secondBatch = afterCommand
+	p.secondBatchTiming = afterCommand
 	return p
 }
 
@@ -494,7 +494,7 @@ func directReplyTo() *pattern {
 	p := newPattern("caller", "RPC, direct reply-to", classic)
 	p.publish = publishAndAwaitReplies
 	p.usesDirectReplyTo = true
-	p.secondBatch = afterCommand
+	p.secondBatchTiming = afterCommand
 	p.consumers[p.workQueue] = reply
 	p.eventsPerMessage = 2
 	p.refusal = refusedAs("reply-to", `reply`)
@@ -534,7 +534,7 @@ func consistentHash() *pattern {
 		p.bind(p.exchange, "1", queue)
 	}
 	p.batchSize = 20
-	p.secondBatch = afterCommand
+	p.secondBatchTiming = afterCommand
 	p.customize = func(n int, key *string, _ *amqp.Publishing) { *key = fmt.Sprint("customer-", n%p.batchSize) }
 	p.refusal = refusedAs("hash", "consistent-hash")
 	p.refusal.beforeMigration = true

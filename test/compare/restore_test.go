@@ -66,9 +66,9 @@ func TestRecover(t *testing.T) {
 // newRunWithRestart returns the test applications for a Warren command that restarts nodes. It omits the
 // application that uses direct reply-to, because a restart disconnects the caller, and a direct reply can
 // reach only the connection that made the call.
-func (s *stack) newRunWithRestart(t *testing.T, name string) run {
+func (s *stack) newRunWithRestart(t *testing.T, name string) applicationGroup {
 	t.Helper()
-	d := delays{pending: s.delay, afterFailure: time.Second, delayedRetry: time.Hour}
+	d := delays{pending: s.messageDelay, afterFailure: time.Second, delayedRetry: time.Hour}
 	r := newRun(t, s.broker, name, d, s.idleTimeout())
 	// Place the classic queues and all queue leaders on the first node. A backup then restarts only that node,
 	// and it is the node that survives in TestRecover.
@@ -81,7 +81,7 @@ func (s *stack) newRunWithRestart(t *testing.T, name string) run {
 }
 
 // finishAfterRestore starts the consumers and waits until they have received everything.
-func (r run) finishAfterRestore(t *testing.T, s *stack) {
+func (r applicationGroup) finishAfterRestore(t *testing.T, s *stack) {
 	for _, a := range r.where(func(a *application) bool { return a.usesDelayedRetry }) {
 		// The retry delay is an hour so that it outlasts every restore. End it early instead of waiting for it.
 		docker(t, "exec", "--user", "rabbitmq", s.container, "rabbitmqctl", "eval", fmt.Sprintf(`
@@ -100,7 +100,7 @@ func (r run) finishAfterRestore(t *testing.T, s *stack) {
 // restoreQueues simulates an accident by deleting or purging the queues that contain each application's
 // messages. It then restores each application's subject queue, which contained the messages at the time of
 // the backup.
-func restoreQueues(t *testing.T, s *stack, r run) {
+func restoreQueues(t *testing.T, s *stack, r applicationGroup) {
 	r.each(func(a *application) {
 		a.recordStep("delete the messages", s.withChannel(a.vhost, func(channel *amqp.Channel) error {
 			if a.delay > 0 {
@@ -110,7 +110,7 @@ func restoreQueues(t *testing.T, s *stack, r run) {
 				}
 			}
 			// A queue that will receive a second batch must keep its bindings, so it is purged instead of deleted.
-			if a.secondBatch != beforeCommand {
+			if a.secondBatchTiming != beforeCommand {
 				_, err := channel.QueuePurge(a.subject, false)
 				return err
 			}
@@ -118,7 +118,7 @@ func restoreQueues(t *testing.T, s *stack, r run) {
 			return err
 		}))
 	})
-	restore := func(r run) (string, error) {
+	restore := func(r applicationGroup) (string, error) {
 		args := s.archiveArgs("restore", "--vhost", r[0].vhost)
 		for _, a := range r {
 			args = append(args, "--queue", a.subject)
@@ -127,7 +127,7 @@ func restoreQueues(t *testing.T, s *stack, r run) {
 	}
 
 	// First fill the queues that have a length limit, and try to restore into them while they are full.
-	full := r.where(func(a *application) bool { return a.secondBatch == intoDestination })
+	full := r.where(func(a *application) bool { return a.secondBatchTiming == intoDestination })
 	full.each(func(a *application) { a.publishBatch(s.broker) })
 	output, err := restore(full)
 	full.each(func(a *application) {
@@ -140,7 +140,7 @@ func restoreQueues(t *testing.T, s *stack, r run) {
 	// The queues whose restore was refused have room now, so they are restored together with all the others.
 	for _, vhost := range r.vhosts() {
 		_, err := restore(r.where(func(a *application) bool {
-			return a.vhost == vhost && (a.refused || a.secondBatch != intoDestination)
+			return a.vhost == vhost && (a.refused || a.secondBatchTiming != intoDestination)
 		}))
 		assert.NoError(t, err)
 	}

@@ -21,13 +21,13 @@ var update = flag.Bool("update", false, "write the results into docs/message-saf
 
 // applicationGroup is a group of test applications whose messages are moved by the same Warren command. It
 // has one application for each messaging pattern in patterns_test.go.
-type run []*application
+type applicationGroup []*application
 
 // newRun creates virtual hosts with the given name, and an application for each pattern that the broker
 // supports. Nothing is declared yet.
-func newRun(t *testing.T, b broker, name string, d delays, idleTimeout time.Duration) run {
+func newRun(t *testing.T, b broker, name string, d delays, idleTimeout time.Duration) applicationGroup {
 	t.Helper()
-	var r run
+	var r applicationGroup
 	for _, p := range selectedPatterns(d) {
 		if p.needsRabbitMQ4 && b.isRabbitMQ3 {
 			continue
@@ -50,16 +50,16 @@ func newRun(t *testing.T, b broker, name string, d delays, idleTimeout time.Dura
 
 // newDisturbedRun returns the applications for a run that a Warren command will disturb. Their message
 // delays are long enough to be still pending when the command starts.
-func (s *stack) newDisturbedRun(t *testing.T, b broker, name string) run {
+func (s *stack) newDisturbedRun(t *testing.T, b broker, name string) applicationGroup {
 	t.Helper()
-	d := delays{pending: s.delay, afterFailure: time.Second, delayedRetry: s.delay}
+	d := delays{pending: s.messageDelay, afterFailure: time.Second, delayedRetry: s.messageDelay}
 	return newRun(t, b, name, d, s.idleTimeout())
 }
 
 // idleTimeout returns how long an application waits for its next message.
-func (s *stack) idleTimeout() time.Duration { return 2 * s.delay }
+func (s *stack) idleTimeout() time.Duration { return 2 * s.messageDelay }
 
-func (r run) vhosts() []string {
+func (r applicationGroup) vhosts() []string {
 	var vhosts []string
 	for _, a := range r {
 		if !slices.Contains(vhosts, a.vhost) {
@@ -70,14 +70,14 @@ func (r run) vhosts() []string {
 }
 
 // deleteVHosts deletes the run's virtual hosts from a broker, so that they do not affect later commands.
-func (r run) deleteVHosts(t *testing.T, b broker) {
+func (r applicationGroup) deleteVHosts(t *testing.T, b broker) {
 	for _, vhost := range r.vhosts() {
 		assert.NoError(t, b.request(context.Background(), http.MethodDelete, "vhosts/"+vhost, nil, nil))
 	}
 }
 
 // each calls step for all applications concurrently.
-func (r run) each(step func(*application)) {
+func (r applicationGroup) each(step func(*application)) {
 	var group sync.WaitGroup
 	for _, a := range r {
 		group.Go(func() { step(a) })
@@ -86,13 +86,13 @@ func (r run) each(step func(*application)) {
 }
 
 // where returns the applications that satisfy a condition.
-func (r run) where(condition func(*application) bool) run {
+func (r applicationGroup) where(condition func(*application) bool) applicationGroup {
 	return slices.DeleteFunc(slices.Clone(r), func(a *application) bool { return !condition(a) })
 }
 
 // start starts all applications. Applications with a delay start last, so that as much of the delay as
 // possible remains.
-func (r run) start(b broker) {
+func (r applicationGroup) start(b broker) {
 	r.where(func(a *application) bool { return a.delay == 0 }).each(func(a *application) { a.start(b) })
 	r.where(func(a *application) bool { return a.delay > 0 }).each(func(a *application) { a.start(b) })
 }
@@ -127,7 +127,7 @@ var docsMutex sync.Mutex
 
 // verify compares a run with the undisturbed run, and then compares the results with a column of the table
 // in the documentation. Patterns that are not part of the run are marked as not applicable in that column.
-func (r run) verify(t *testing.T, column string, expected baseline) {
+func (r applicationGroup) verify(t *testing.T, column string, expected baseline) {
 	t.Helper()
 	require.Contains(t, columns, column)
 	cells := map[string]string{}

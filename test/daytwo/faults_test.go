@@ -54,7 +54,7 @@ func TestFaultsDuringDeployments(t *testing.T) {
 // node is also a target while it joins.
 func TestFaultsDuringReplacements(t *testing.T) {
 	// maxAttempts is more than the number of deployments that one round of faults can make fail.
-	const attempts = 10
+	const maxAttempts = 10
 	random := newRandom(t)
 	s := livestack.New(t, nil)
 	c := openHealthy(t, s.MustUp())
@@ -68,7 +68,7 @@ func TestFaultsDuringReplacements(t *testing.T) {
 			}
 			// Retry the deployment as an operator would. Faults that target the removed node wait until that node is
 			// back.
-			for range attempts {
+			for range maxAttempts {
 				_, err := s.Up(t.Context())
 				t.Logf("the deployment failed: %t", err != nil)
 				if err == nil {

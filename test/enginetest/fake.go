@@ -61,14 +61,14 @@ type Fake struct {
 	// Memory is the memory of the engine's machine in bytes. The default is 64 GiB.
 	Memory int64
 	// DataRoot is the engine's data directory.
-	Root string
+	DataRoot string
 	// MissingImages contains the images that the engine does not have. The value is the error that a pull
 	// returns, or nil if the pull succeeds.
-	Missing map[string]error
+	MissingImages map[string]error
 	// Containers lists the containers on the engine.
 	Containers []container.Summary
 	// VolumeCount is the number of node volumes on the engine. They belong to rabbit1, rabbit2 and so on.
-	Volumes int
+	VolumeCount int
 	// Networks lists the networks that have the stack's label. VolumeLabels contains additional labels for the
 	// volumes.
 	Networks     []network.Network
@@ -294,7 +294,8 @@ func (f *Fake) recordName(names *[]string) http.HandlerFunc {
 }
 
 func (f *Fake) info(*http.Request) (any, error) {
-	return system.Info{MemTotal: cmp.Or(f.Memory, 64<<30), DockerRootDir: f.Root, Architecture: "x86_64"}, nil
+	return system.Info{MemTotal: cmp.Or(f.Memory, 64<<30), DockerRootDir: f.DataRoot, Architecture: "x86_64"},
+		nil
 }
 
 // imageOf returns the image name from a request path such as /images/library/rabbitmq:4/json.
@@ -304,7 +305,7 @@ func imageOf(r *http.Request) string {
 }
 
 func (f *Fake) inspectImage(r *http.Request) (any, error) {
-	if _, missing := f.Missing[imageOf(r)]; missing {
+	if _, missing := f.MissingImages[imageOf(r)]; missing {
 		return nil, errdefs.ErrNotFound
 	}
 	return struct{}{}, nil
@@ -313,16 +314,16 @@ func (f *Fake) inspectImage(r *http.Request) (any, error) {
 // pull makes a missing image available, unless MissingImages contains an error for it.
 func (f *Fake) pull(r *http.Request) (any, error) {
 	image := strings.TrimPrefix(r.FormValue("fromImage"), "docker.io/library/") + ":" + r.FormValue("tag")
-	if err := f.Missing[image]; err != nil {
+	if err := f.MissingImages[image]; err != nil {
 		return nil, err
 	}
-	delete(f.Missing, image)
+	delete(f.MissingImages, image)
 	return struct{}{}, nil
 }
 
 func (f *Fake) listVolumes(*http.Request) (any, error) {
 	var list volume.ListResponse
-	for i := range f.Volumes {
+	for i := range f.VolumeCount {
 		node := fmt.Sprintf("rabbit%d", i+1)
 		labels := map[string]string{
 			topology.LabelStack: Stack, topology.LabelRole: topology.RoleNode, topology.LabelNode: node,

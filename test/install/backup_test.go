@@ -413,7 +413,7 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		require.NoError(s.t, json.Unmarshal([]byte("{"+output), &report))
 		assert.Len(s.t, report.Manifest.Nodes, 1)
 		assert.Len(s.t, report.Counts, 3)
-		s.t.Logf("the estimated restore time is %.0f s", report.Estimate)
+		s.t.Logf("the estimated restore time is %.0f s", report.EstimateSeconds)
 	})
 	s.step("a backup is killed, or its disk is full", func() {
 		for _, killCondition := range []func(string) bool{

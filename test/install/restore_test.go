@@ -33,7 +33,7 @@ func (s *backupFixture) outcomes(command ...string) map[string]outcome {
 	for _, c := range report.Counts {
 		// Skip the queues named flow*, whose messages expire continuously, so that their counts depend on timing.
 		if c.Saved > 0 && !strings.HasPrefix(c.Name, "flow") {
-			byQueue[c.Name] = outcome{c.Saved, c.Restored + c.Earlier, c.DeadLettered, c.Discarded}
+			byQueue[c.Name] = outcome{c.Saved, c.Restored + c.HandledEarlier, c.DeadLettered, c.Discarded}
 		}
 	}
 	return byQueue

@@ -12,7 +12,7 @@ import (
 )
 
 // ModulePath is the path of this Go module, which `make module` may have changed.
-var Module = strings.TrimSuffix(reflect.TypeFor[packageMarker]().PkgPath(), "/test/livestack")
+var ModulePath = strings.TrimSuffix(reflect.TypeFor[packageMarker]().PkgPath(), "/test/livestack")
 
 // packageMarker exists only so that reflection can find the import path of this package.
 type packageMarker struct{}
@@ -23,7 +23,7 @@ func InstallLab(t *testing.T) {
 	t.Helper()
 	bin := t.TempDir()
 	program := filepath.Join(bin, "warren-lab")
-	build := exec.CommandContext(t.Context(), "go", "build", "-o", program, Module+"/lab")
+	build := exec.CommandContext(t.Context(), "go", "build", "-o", program, ModulePath+"/lab")
 	output, err := build.CombinedOutput()
 	require.NoError(t, err, "%s", output)
 	t.Setenv("PATH", bin+string(os.PathListSeparator)+os.Getenv("PATH"))

@@ -108,7 +108,7 @@ func Diagnoses(t *testing.T, c *cluster.Cluster) []doctor.Diagnosis {
 
 // DeclareQueue declares a queue, and deletes it when the test ends. It returns the queue as a target for
 // faults.
-func Queue(t *testing.T, c *cluster.Cluster, name string, arguments map[string]any) fault.Target {
+func DeclareQueue(t *testing.T, c *cluster.Cluster, name string, arguments map[string]any) fault.Target {
 	t.Helper()
 	require.NoError(t, CallAPI(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
 		return api.DeclareQueue("/", name, rabbithole.QueueSettings{Durable: true, Arguments: arguments})
@@ -124,9 +124,9 @@ func Queue(t *testing.T, c *cluster.Cluster, name string, arguments map[string]a
 }
 
 // DeclareQuorumQueue declares a quorum queue with three replicas, and deletes it when the test ends.
-func QuorumQueue(t *testing.T, c *cluster.Cluster) fault.Target {
+func DeclareQuorumQueue(t *testing.T, c *cluster.Cluster) fault.Target {
 	t.Helper()
-	return Queue(t, c, "warren-test", map[string]any{topology.QueueTypeArgument: topology.QuorumQueue,
+	return DeclareQueue(t, c, "warren-test", map[string]any{topology.QueueTypeArgument: topology.QuorumQueue,
 		"x-quorum-initial-group-size": 3})
 }
 

@@ -210,15 +210,15 @@ func (p clusterPair) requireRefusal(reason string, args ...string) {
 func (p clusterPair) migrateWithKills(args ...string) {
 	// expectedDuration estimates how long the subcommand takes. Each kill happens in the last three quarters
 	// of that time.
-	duration := 25 * time.Second
+	expectedDuration := 25 * time.Second
 	// An abort takes longer, because it examines the messages before it moves them.
 	if args[0] == "abort" {
-		duration = time.Minute
+		expectedDuration = time.Minute
 	}
 	for kills := 0; kills < 5; {
 		command := p.command(args...)
 		startedAt := time.Now()
-		killAfter := duration/4 + rand.N(duration*3/4)
+		killAfter := expectedDuration/4 + rand.N(expectedDuration*3/4)
 		require.NoError(p.t, command.Start())
 		timer := time.AfterFunc(killAfter, func() { _ = command.Process.Kill() })
 		err := command.Wait()
@@ -228,7 +228,7 @@ func (p clusterPair) migrateWithKills(args ...string) {
 			continue
 		}
 		require.NoError(p.t, err)
-		duration = time.Since(startedAt)
+		expectedDuration = time.Since(startedAt)
 		if args[0] == "abort" { // A completed abort cannot be repeated.
 			return
 		}
@@ -326,13 +326,13 @@ func (p clusterPair) migrateEverything(runSubcommand func(args ...string), distu
 	runSubcommand("start")
 	awaitExit := p.follow()
 	// Point the consumers at the stack. The producers follow later.
-	apps.consumers.Store(p.new)
+	apps.consumerCluster.Store(p.new)
 	p.awaitConsumers(3)
 	runSubcommand("start", "--move", backlogQueue.Name)
 	disturb()
 	p.awaitConsumers(3)
 	p.requireRefusal("move its producers", "finish")
-	apps.producers.Store(p.new)
+	apps.producerCluster.Store(p.new)
 	p.awaitOldClusterUnused()
 	awaitExit()
 	runSubcommand("finish")
@@ -372,18 +372,18 @@ func testAbort(p clusterPair) {
 	p.requireRefusal("no migration is in progress", "abort")
 	p.migrate("start")
 	awaitExit := p.follow()
-	apps.consumers.Store(p.new)
+	apps.consumerCluster.Store(p.new)
 	p.awaitConsumers(3)
-	apps.producers.Store(p.new)
+	apps.producerCluster.Store(p.new)
 	p.awaitOldClusterUnused()
 	awaitExit()
 	p.requireRefusal("user shop from", "abort")
-	apps.consumers.Store(p.old) // Messages now accumulate in the stack.
+	apps.consumerCluster.Store(p.old) // Messages now accumulate in the stack.
 	p.await("the consumers", func(s migrate.Status) bool {
 		return countQueues(s,
 			func(q migrate.QueueStatus) bool { return q.Old.Consumers > 0 && q.New.Messages > 0 }) == 3
 	})
-	apps.producers.Store(p.old)
+	apps.producerCluster.Store(p.old)
 	p.await("the producers", func(s migrate.Status) bool {
 		return countQueues(s,
 			func(q migrate.QueueStatus) bool { return q.Old.Incoming > 0 && q.New.Incoming == 0 }) == 3
@@ -409,7 +409,7 @@ func testUnlinkedQueue(p clusterPair) {
 	output, err := p.command("finish", "--force").CombinedOutput()
 	require.NoError(p.t, err, "%s", output)
 	assert.Contains(p.t, string(output), "Left behind:\n  queue dead in vhost a contains 100 messages")
-	apps.consumers.Store(p.new)
+	apps.consumerCluster.Store(p.new)
 	result := apps.verify(10*time.Second, deadLetterQueue)
 	assert.Equal(p.t, 100, result.Lost.Count)
 	assert.NotEmpty(p.t, result.Violations)
@@ -544,15 +544,15 @@ func testManyQueues(p clusterPair) {
 	}
 	startedAt := time.Now()
 	// Maxrss is the command's peak memory use in KiB, which the shift converts to MiB.
-	memory := p.migrate("start", "--json", "--move-all").SysUsage().(*syscall.Rusage).Maxrss >> 10
-	p.t.Logf("start took %s and %d MiB", time.Since(startedAt), memory)
-	assert.Less(p.t, memory, int64(200))
+	peakMiB := p.migrate("start", "--json", "--move-all").SysUsage().(*syscall.Rusage).Maxrss >> 10
+	p.t.Logf("start took %s and %d MiB", time.Since(startedAt), peakMiB)
+	assert.Less(p.t, peakMiB, int64(200))
 	p.await("the links", func(s migrate.Status) bool {
 		return countQueues(s, func(q migrate.QueueStatus) bool { return q.Link == migrate.LinkForward }) == queues/2
 	})
 	require.NoError(p.t, connection.Close())
-	memory = p.migrate("start", "--json", "--follow").SysUsage().(*syscall.Rusage).Maxrss >> 10
-	assert.Less(p.t, memory, int64(200))
+	peakMiB = p.migrate("start", "--json", "--follow").SysUsage().(*syscall.Rusage).Maxrss >> 10
+	assert.Less(p.t, peakMiB, int64(200))
 	p.await("the messages", func(s migrate.Status) bool {
 		return countQueues(s,
 			func(q migrate.QueueStatus) bool { return q.New.Messages > 0 && q.ToDo == "" }) == queues

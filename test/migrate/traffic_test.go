@@ -39,15 +39,15 @@ type workload struct {
 	recorder *history.Recorder
 	// producerCluster and consumerCluster are the clusters that the producers and the consumers currently
 	// connect to.
-	producers, consumers atomic.Pointer[cluster.Cluster]
+	producerCluster, consumerCluster atomic.Pointer[cluster.Cluster]
 	// stopProducers contains a function for each producer that stops it.
-	stops []func()
+	stopProducers []func()
 }
 
 func newWorkload(t *testing.T, target *cluster.Cluster) *workload {
 	w := &workload{t: t, recorder: history.NewRecorder(t.Name(), history.LoadBalancer)}
-	w.producers.Store(target)
-	w.consumers.Store(target)
+	w.producerCluster.Store(target)
+	w.consumerCluster.Store(target)
 	w.recorder.TrafficStarts()
 	return w
 }
@@ -125,28 +125,29 @@ func (w *workload) startClients(queue rabbitmq.QueueName, arguments amqp.Table) 
 		return err
 	}
 	sent := 0
-	w.stops = append(w.stops, w.run(&w.producers, queue.VHost, func(channel *amqp.Channel) error {
-		if err := declare(channel); err != nil {
-			return err
-		}
-		if err := channel.Confirm(false); err != nil {
-			return err
-		}
-		for {
-			sent++
-			err := w.publish(channel, history.LoadBalancer, queue.Name, fmt.Sprint(queue.Name, "-", sent))
-			if err != nil {
+	w.stopProducers = append(w.stopProducers,
+		w.run(&w.producerCluster, queue.VHost, func(channel *amqp.Channel) error {
+			if err := declare(channel); err != nil {
 				return err
 			}
-			time.Sleep(50 * time.Millisecond)
-		}
-	}))
+			if err := channel.Confirm(false); err != nil {
+				return err
+			}
+			for {
+				sent++
+				err := w.publish(channel, history.LoadBalancer, queue.Name, fmt.Sprint(queue.Name, "-", sent))
+				if err != nil {
+					return err
+				}
+				time.Sleep(50 * time.Millisecond)
+			}
+		}))
 	w.consume(queue, declare)
 }
 
 // consume starts a consumer that records the deliveries from a queue. It calls prepare on each new channel.
 func (w *workload) consume(queue rabbitmq.QueueName, prepare func(*amqp.Channel) error) {
-	w.run(&w.consumers, queue.VHost, func(channel *amqp.Channel) error {
+	w.run(&w.consumerCluster, queue.VHost, func(channel *amqp.Channel) error {
 		if err := prepare(channel); err != nil {
 			return err
 		}
@@ -169,7 +170,7 @@ func (w *workload) consume(queue rabbitmq.QueueName, prepare func(*amqp.Channel)
 
 // fill publishes the given number of messages to a queue.
 func (w *workload) fill(queue rabbitmq.QueueName, messages int) {
-	connection, err := amqp.Dial(endpoint(w.producers.Load(), queue.VHost))
+	connection, err := amqp.Dial(endpoint(w.producerCluster.Load(), queue.VHost))
 	require.NoError(w.t, err)
 	defer connection.Close()
 	channel, err := connection.Channel()
@@ -189,7 +190,7 @@ func (w *workload) fill(queue rabbitmq.QueueName, messages int) {
 // waits until all messages have arrived, or none has arrived for the stall duration, and then checks the
 // recorded history.
 func (w *workload) verify(stall time.Duration, stored ...rabbitmq.QueueName) checker.Result {
-	for _, stop := range w.stops {
+	for _, stop := range w.stopProducers {
 		stop()
 	}
 	w.recorder.TrafficStops()

@@ -27,7 +27,7 @@ func (w *world) call(a plan.Action, want stackConfig) error {
 		n.container.halt()
 	case plan.RestartNode:
 		n.container.halt()
-		n.container.restarts = true
+		n.container.awaitsRestart = true
 	case plan.DrainNode:
 		return n.ifRunning(func() { w.drain(n) })
 	case plan.ReviveNode:
@@ -76,7 +76,7 @@ func (w *world) callCluster(a plan.Action, n *node, main *cluster) error {
 				return errUnavailable
 			}
 		}
-		main.flags = w.oldestRunning(main)
+		main.flagsSeries = w.oldestRunning(main)
 		return nil
 	}
 	if q == nil {
@@ -90,7 +90,7 @@ func (w *world) callCluster(a plan.Action, n *node, main *cluster) error {
 		if !main.has(n) || n.cluster() != main {
 			return errUnavailable
 		}
-		return q.add(n, !w.promotable)
+		return q.add(n, !w.startsAsNonVoter)
 	case plan.RemoveReplica:
 		return w.remove(q, n)
 	case plan.TransferLeadership:
@@ -203,7 +203,7 @@ func (w *world) discoverPeers(n *node, mayBootstrap bool, want stackConfig) erro
 		}
 	}
 	switch {
-	case main != nil && !main.flags.SupportsUpgradeTo(n.container.series):
+	case main != nil && !main.flagsSeries.SupportsUpgradeTo(n.container.series):
 		return errors.New("incompatible feature flags")
 	case main != nil && (main.hasMajority(nil) || len(main.members) == 1):
 		if _, isMember := main.members[n]; isMember {
@@ -213,7 +213,7 @@ func (w *world) discoverPeers(n *node, mayBootstrap bool, want stackConfig) erro
 		main = &cluster{
 			id: fmt.Sprintf("cluster%d", len(w.clusters)+1), members: map[*node]topology.NodeType{},
 			lostReplicas: map[plan.NodeName][]plan.QueueID{},
-			flags:        n.container.series, mnesia: w.mnesia,
+			flagsSeries:  n.container.series, mnesia: w.mnesia,
 		}
 		w.clusters = append(w.clusters, main)
 		w.logf("%s forms %s", n.name, main.id)

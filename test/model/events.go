@@ -50,7 +50,7 @@ func (w *simulation) advanceAnyLoop() {
 	for _, n := range w.nodes {
 		switch c := n.container; {
 		case c == nil:
-		case c.restarts && !c.up && !c.stopRequested:
+		case c.awaitsRestart && !c.up && !c.stopRequested:
 			possibleSteps = append(possibleSteps, func() { w.startAgent(n) })
 		case c.up && c.agent != nil && c.agent.state == running:
 			possibleSteps = append(possibleSteps, func() { w.stepAgent(n) })
@@ -114,23 +114,23 @@ func (w *simulation) stepClients() {
 		return
 	}
 	q := main.queues[w.pick("queue", len(main.queues))]
-	w.messages++
+	w.messageCounter++
 	switch {
 	case q.replicated():
 		// Sometimes a message reaches only the leader's log, and is never confirmed.
 		if w.pick("confirmed", 4) == 3 && q.hasLeader() {
 			leader := q.replicaOn(q.leader)
 			leader.node.volume.logs[q] = append(slices.Clone(leader.log(q)),
-				entry{term: q.term, message: w.messages})
-		} else if q.append(w.messages, w.pick("lagging", 3) == 0) {
-			q.confirmed = append(q.confirmed, w.messages)
+				entry{term: q.term, message: w.messageCounter})
+		} else if q.append(w.messageCounter, w.pick("lagging", 3) == 0) {
+			q.confirmed = append(q.confirmed, w.messageCounter)
 		}
 	case q.exclusive || !q.replicas[0].online(q):
 	case len(q.stored) > 0 && w.pick("consume", 3) > 0:
 		q.stored, q.confirmed = nil, nil
 	default:
-		q.stored = append(q.stored, w.messages)
-		q.confirmed = append(q.confirmed, w.messages)
+		q.stored = append(q.stored, w.messageCounter)
+		q.confirmed = append(q.confirmed, w.messageCounter)
 	}
 }
 
@@ -145,8 +145,9 @@ func (w *simulation) declare(main *cluster) {
 	if len(main.queues) >= 5 || len(candidates) == 0 || !main.hasMajority(nil) {
 		return
 	}
-	id := plan.QueueID{VHost: oddNames[w.messages%len(oddNames)], Name: fmt.Sprintf("q%d", w.messages)}
-	w.messages++
+	id := plan.QueueID{VHost: oddNames[w.messageCounter%len(oddNames)],
+		Name: fmt.Sprintf("q%d", w.messageCounter)}
+	w.messageCounter++
 	first := w.pick("place", len(candidates))
 	q := &queue{id: id, kind: plan.Quorum}
 	switch w.pick("type", 6) {
@@ -185,8 +186,8 @@ func (w *simulation) injectFault() {
 	case len(w.hanging) > 0 && kind < 3:
 		h := w.hanging[0]
 		w.hanging = w.hanging[1:]
-		if h.alive() {
-			w.logf("a hanging call takes effect: %s%s", h.description, errSuffix(h.do()))
+		if h.canTakeEffect() {
+			w.logf("a hanging call takes effect: %s%s", h.description, errSuffix(h.apply()))
 		}
 	case kind == 0 && n.container != nil && !n.container.up && !n.container.stopRequested:
 		w.logf("the engine starts %s again", shortName(n.name))
@@ -259,7 +260,7 @@ func (w *simulation) loseReplica(n *node) {
 		return
 	}
 	for _, q := range main.queues {
-		if r := q.replicaOn(n); q.replicated() && !q.halfDeleted && r != nil && r.stored(q) &&
+		if r := q.replicaOn(n); q.replicated() && !q.halfDeleted && r != nil && r.hasData(q) &&
 			w.canLoseReplica(q, n) {
 			delete(n.volume.logs, q)
 			w.logf("%s loses its replica of %s", shortName(n.name), q.id.Name)
@@ -271,7 +272,7 @@ func (w *simulation) loseReplica(n *node) {
 // canLoseReplica reports whether a queue can safely lose its replica on a node. That is the case if the
 // voters on other nodes that have all confirmed messages form a majority.
 func (w *simulation) canLoseReplica(q *queue, n *node) bool {
-	if r := q.replicaOn(n); r == nil || q.halfDeleted || !r.stored(q) {
+	if r := q.replicaOn(n); r == nil || q.halfDeleted || !r.hasData(q) {
 		return r == nil || q.halfDeleted
 	}
 	if !q.replicated() {
@@ -279,7 +280,7 @@ func (w *simulation) canLoseReplica(q *queue, n *node) bool {
 	}
 	holders := 0
 	for _, r := range q.voters() {
-		if r.node == n || !r.stored(q) {
+		if r.node == n || !r.hasData(q) {
 			continue
 		}
 		inLog := map[int]bool{}
@@ -403,14 +404,14 @@ func (w *simulation) changeOwnerOrType(next stackConfig) stackConfig {
 		return next
 	}
 	n := w.nodes[w.pick("node", len(w.nodes))]
-	next.types = maps.Clone(next.types)
-	if next.types == nil {
-		next.types = map[*node]topology.NodeType{}
+	next.nodeTypes = maps.Clone(next.nodeTypes)
+	if next.nodeTypes == nil {
+		next.nodeTypes = map[*node]topology.NodeType{}
 	}
-	if next.types[n] == topology.RAM {
-		delete(next.types, n)
+	if next.nodeTypes[n] == topology.RAM {
+		delete(next.nodeTypes, n)
 	} else {
-		next.types[n] = topology.RAM
+		next.nodeTypes[n] = topology.RAM
 	}
 	return next
 }
@@ -462,7 +463,7 @@ func (w *simulation) resetManually(n *node) {
 	standalone := &cluster{
 		id:           fmt.Sprintf("cluster%d", len(w.clusters)+1),
 		members:      map[*node]topology.NodeType{n: topology.Disc},
-		lostReplicas: map[plan.NodeName][]plan.QueueID{}, flags: n.container.series, mnesia: w.mnesia,
+		lostReplicas: map[plan.NodeName][]plan.QueueID{}, flagsSeries: n.container.series, mnesia: w.mnesia,
 	}
 	w.clusters = append(w.clusters, standalone)
 	n.volume.hasData = true

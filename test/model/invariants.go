@@ -135,7 +135,7 @@ func (w *simulation) checkRemoval(main *cluster, a plan.Action, n *node, l *loop
 		return
 	}
 	r := q.replicaOn(n)
-	lost := !r.stored(q)
+	lost := !r.hasData(q)
 	member := main.has(n)
 	if member && l.want.has(n) && !lost {
 		w.violatef(plan.RuleReplicas, "the replica of %s on %s is removed although it is needed", q.id.Name, n.name)

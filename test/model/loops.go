@@ -24,11 +24,11 @@ type loop struct {
 	// last is the most recent decision.
 	last plan.Decision
 	// changesWhenIdle is the value of world.changes when the loop last found nothing to do.
-	idleAt int
+	changesWhenIdle int
 	// steps counts the loop's steps, to model the deadline of a stop.
 	steps int
 	// onSuccess, if set, is called after each successful action.
-	performed func(plan.Action)
+	onSuccess func(plan.Action)
 }
 
 type loopState int
@@ -104,8 +104,8 @@ func (w *simulation) advance(l *loop) {
 	if err != nil {
 		l.pending = w.remaining(a, l.pending)
 	}
-	if err == nil && l.performed != nil {
-		l.performed(a)
+	if err == nil && l.onSuccess != nil {
+		l.onSuccess(a)
 	}
 }
 
@@ -120,7 +120,7 @@ func errSuffix(err error) string {
 // decide observes and plans. It skips both if there are no faults and nothing has changed since the last
 // decision.
 func (w *simulation) decide(l *loop) {
-	if w.faultFree && l.idleAt == w.changes && !l.desired.DeadlinePassed {
+	if w.faultFree && l.changesWhenIdle == w.changes && !l.desired.DeadlinePassed {
 		return
 	}
 	state := l.state
@@ -128,7 +128,7 @@ func (w *simulation) decide(l *loop) {
 		if len(l.pending) > 0 || l.state != state {
 			w.changes++
 		} else {
-			l.idleAt = w.changes
+			l.changesWhenIdle = w.changes
 		}
 	}()
 	observed := w.observe(l.want, l.desired)
@@ -164,14 +164,14 @@ func (w *simulation) attempt(a plan.Action, l *loop) error {
 		outcome = max(0, w.pick("outcome", 12)-8)
 	}
 	// These actions always take effect normally, whichever outcome was chosen.
-	local := a.Verb == plan.StartNode || a.Verb == plan.BootstrapCluster || a.Verb == plan.StopNode
+	neverFails := a.Verb == plan.StartNode || a.Verb == plan.BootstrapCluster || a.Verb == plan.StopNode
 	switch {
-	case outcome == 1 && !local:
+	case outcome == 1 && !neverFails:
 		return errors.New("failed")
-	case outcome == 2 && !local:
+	case outcome == 2 && !neverFails:
 		_ = w.call(a, l.want)
 		return errInterrupted
-	case outcome == 3 && !local && n != nil && n.container != nil:
+	case outcome == 3 && !neverFails && n != nil && n.container != nil:
 		w.hang(a, l, n)
 		return errors.New("hangs")
 	default:
@@ -191,11 +191,11 @@ func (w *simulation) hang(a plan.Action, l *loop, n *node) {
 	}
 	w.hanging = append(w.hanging, hangingCall{
 		description: a.String(),
-		alive: func() bool {
+		canTakeEffect: func() bool {
 			refused := reset && (c.appRunning || c.booting)
 			return n.container == c && c.generation == generation && !refused
 		},
-		do: func() error { return w.call(a, l.want) },
+		apply: func() error { return w.call(a, l.want) },
 	})
 }
 
@@ -205,12 +205,12 @@ func (w *simulation) startAgent(n *node) {
 	n.container.stopRequested = false
 	n.container.stopping = false
 	n.container.maintenance = false
-	n.container.restarts = false
+	n.container.awaitsRestart = false
 	n.container.generation++
 	w.changes++
 	l := w.newLoop(plan.ScopeStart, n, n.container.want)
 	l.desired.StackHadData = !n.container.mayBootstrap
-	l.performed = func(a plan.Action) {
+	l.onSuccess = func(a plan.Action) {
 		if a.Verb == plan.StartNode || a.Verb == plan.BootstrapCluster {
 			l.state = done
 		}
@@ -229,7 +229,7 @@ func (w *simulation) stopContainer(n *node, destroy bool) {
 	want := c.want
 	want.destroy = destroy
 	l := w.newLoop(plan.ScopeStop, n, want)
-	l.performed = func(a plan.Action) {
+	l.onSuccess = func(a plan.Action) {
 		if a.Verb == plan.StopNode {
 			l.state = done
 		}

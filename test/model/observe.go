@@ -113,7 +113,7 @@ func (w *world) observeCluster(s *plan.State, main *cluster) {
 		}
 	}
 	s.Flags = []plan.FeatureFlag{
-		{Name: "of_this_series", Enabled: main.flags.Compare(w.oldestRunning(main)) >= 0, Stable: true},
+		{Name: "of_this_series", Enabled: main.flagsSeries.Compare(w.oldestRunning(main)) >= 0, Stable: true},
 		{Name: "of_the_future", Enabled: false, Stable: false},
 	}
 }
@@ -145,7 +145,7 @@ func (q *queue) observe() plan.Queue {
 			p.CaughtUp = p.Online
 		case hasLeader:
 			p.CaughtUp = plan.Known(q.caughtUp(r))
-			p.Lost = r.node.up() && !r.stored(q)
+			p.Lost = r.node.up() && !r.hasData(q)
 		}
 		observed.Replicas = append(observed.Replicas, p)
 	}
@@ -229,4 +229,4 @@ func (x stackConfig) desired(scope plan.Scope, self *node) plan.Desired {
 }
 
 // typeOf returns the configured type of a node.
-func (x stackConfig) typeOf(n *node) topology.NodeType { return cmp.Or(x.types[n], topology.Disc) }
+func (x stackConfig) typeOf(n *node) topology.NodeType { return cmp.Or(x.nodeTypes[n], topology.Disc) }

@@ -27,7 +27,7 @@ func (q *queue) replicaOn(n *node) *replica {
 }
 
 // hasData reports whether the replica's data exists on its node.
-func (r *replica) stored(q *queue) bool {
+func (r *replica) hasData(q *queue) bool {
 	if r.node.volume == nil {
 		return false
 	}
@@ -36,7 +36,7 @@ func (r *replica) stored(q *queue) bool {
 }
 
 // online reports whether the replica is participating in its Raft group.
-func (r *replica) online(q *queue) bool { return r.node.up() && r.stored(q) }
+func (r *replica) online(q *queue) bool { return r.node.up() && r.hasData(q) }
 
 // log returns the replica's Raft log.
 func (r *replica) log(q *queue) []entry {
@@ -57,7 +57,7 @@ func (q *queue) voters() (voters []*replica) {
 }
 
 // filterOnline returns the given replicas without those that are offline.
-func (q *queue) online(replicas []*replica) (up []*replica) {
+func (q *queue) filterOnline(replicas []*replica) (up []*replica) {
 	for _, r := range replicas {
 		if r.online(q) {
 			up = append(up, r)
@@ -72,7 +72,7 @@ func (q *queue) hasLeader() bool {
 		return false
 	}
 	leader := q.replicaOn(q.leader)
-	return leader != nil && leader.online(q) && isMajority(len(q.online(q.voters())), len(q.voters()))
+	return leader != nil && leader.online(q) && isMajority(len(q.filterOnline(q.voters())), len(q.voters()))
 }
 
 // isMajority reports whether n is a majority of total.
@@ -110,7 +110,7 @@ func (q *queue) available() (available []*replica) {
 // candidates returns the replicas that could win an election now.
 func (q *queue) candidates() (candidates []*replica) {
 	voters := q.voters()
-	up := q.online(voters)
+	up := q.filterOnline(voters)
 	if q.halfDeleted || !isMajority(len(up), len(voters)) {
 		return nil
 	}
@@ -174,7 +174,7 @@ func (q *queue) append(message int, all bool) bool {
 	if !leader.voter {
 		have = 0
 	}
-	followers := q.online(q.replicas)
+	followers := q.filterOnline(q.replicas)
 	// Vary which followers receive the message, so that different followers lag.
 	if message%2 == 1 {
 		slices.Reverse(followers)
@@ -219,7 +219,7 @@ func (w *world) remove(q *queue, n *node) error {
 			voters = append(voters, other)
 		}
 	}
-	up := q.online(voters)
+	up := q.filterOnline(voters)
 	if !isMajority(len(up), len(voters)) {
 		return errUnavailable
 	}

@@ -49,9 +49,9 @@ type simulation struct {
 type hangingCall struct {
 	description string
 	// canTakeEffect reports whether the call can still take effect.
-	alive func() bool
+	canTakeEffect func() bool
 	// apply makes the call take effect.
-	do func() error
+	apply func() error
 }
 
 // Run runs a planner through one schedule.
@@ -77,7 +77,7 @@ func (w *simulation) settle() {
 	w.deploying = nil
 	w.config.destroy = false
 	w.quiesce()
-	var ends []string
+	var outcomes []string
 	timedOut := false
 	for range 5 {
 		w.deploy()
@@ -89,11 +89,11 @@ func (w *simulation) settle() {
 		if d.state == done {
 			w.quiesce() // Some nodes may still have to join the main cluster.
 			if w.typesDiffer() {
-				ends = append(ends, "node types differ")
+				outcomes = append(outcomes, "node types differ")
 				continue // The next deployment refuses the type change.
 			}
 			w.checkEnd()
-			w.end = strings.Join(append(ends, "done"), ", then ")
+			w.end = strings.Join(append(outcomes, "done"), ", then ")
 			return
 		}
 		if d.state != refused {
@@ -108,7 +108,7 @@ func (w *simulation) settle() {
 		default: // The operator deploys again, which replaces the jobs that have finished.
 			timedOut = true
 			w.repairQueues()
-			ends = append(ends, "timed out")
+			outcomes = append(outcomes, "timed out")
 			continue
 		}
 		for _, r := range d.last.Refusals {
@@ -117,10 +117,10 @@ func (w *simulation) settle() {
 				return
 			}
 		}
-		ends = append(ends, joinKinds(d.last.Refusals))
+		outcomes = append(outcomes, joinKinds(d.last.Refusals))
 		w.resolveRefusals(d.last.Refusals)
 	}
-	w.violatef(0, "refused repeatedly: %s", strings.Join(ends, "; "))
+	w.violatef(0, "refused repeatedly: %s", strings.Join(outcomes, "; "))
 }
 
 // heal ends all faults, except for those that the planner itself must repair. These are stopped nodes, lost
@@ -160,7 +160,7 @@ func (w *simulation) repairQueues() (changed bool) {
 	for _, q := range main.queues {
 		for _, r := range slices.Clone(q.replicas) {
 			member := main.has(r.node)
-			if !q.replicated() || member && (r.stored(q) || r.node.cluster() != main) {
+			if !q.replicated() || member && (r.hasData(q) || r.node.cluster() != main) {
 				continue
 			}
 			remove := plan.Action{Verb: plan.RemoveReplica, Node: r.node.name, Queue: q.id}
@@ -298,7 +298,7 @@ func (w *simulation) checkEnd() {
 	if len(main.lostReplicas) > 0 {
 		w.violatef(plan.RuleRecordLost, "replicas are still recorded as lost at the end")
 	}
-	if main.flags != w.config.series {
+	if main.flagsSeries != w.config.series {
 		w.violatef(0, "feature flags are not enabled at the end")
 	}
 }
@@ -371,7 +371,7 @@ func (w *simulation) justified(r plan.Refusal, want stackConfig) bool {
 	case plan.Downgrade, plan.UpgradeSkipsSeries:
 		return n.hasData() && !n.volume.series.SupportsUpgradeTo(want.series)
 	case plan.FlagsDisabled:
-		return main.flags != w.oldestRunning(main)
+		return main.flagsSeries != w.oldestRunning(main)
 	case plan.OtherCluster:
 		return n.cluster() != nil && len(n.cluster().members) > 1 && w.isSplit()
 	case plan.StandaloneWithQueues:
@@ -439,13 +439,13 @@ func (w *simulation) resolveRefusal(r plan.Refusal) {
 		}
 		w.config.series = newest
 	case plan.TypeChange:
-		w.config.types = maps.Clone(w.config.types)
+		w.config.nodeTypes = maps.Clone(w.config.nodeTypes)
 		for _, name := range r.Nodes {
-			if w.config.types == nil {
-				w.config.types = map[*node]topology.NodeType{}
+			if w.config.nodeTypes == nil {
+				w.config.nodeTypes = map[*node]topology.NodeType{}
 			}
 			n := w.node(name)
-			w.config.types[n] = w.mainCluster().members[n]
+			w.config.nodeTypes[n] = w.mainCluster().members[n]
 		}
 	case plan.OtherCluster:
 		w.keepLargerCluster(w.node(r.Nodes[0]))

@@ -53,7 +53,7 @@ type container struct {
 	// stopRequested is true if the container was stopped deliberately, so the engine does not restart it.
 	stopRequested bool
 	// awaitsRestart is true if the container has exited in order to be restarted by the engine.
-	restarts bool
+	awaitsRestart bool
 	// vmRunning is true if the Erlang VM is running. booting is true while RabbitMQ starts in that VM, and
 	// appRunning is true once RabbitMQ has started.
 	vmRunning, booting, appRunning bool
@@ -84,7 +84,7 @@ type cluster struct {
 	// lostReplicas is Warren's record of the queues whose replicas each node has lost and must get back.
 	lostReplicas map[plan.NodeName][]plan.QueueID
 	// flagsSeries is the newest RabbitMQ series whose feature flags are enabled.
-	flags topology.Series
+	flagsSeries topology.Series
 	// mnesia is true if the metadata store is Mnesia, and false if it is Khepri.
 	mnesia bool
 	// leader is the leader of the metadata store. It remains the leader as long as it is running.
@@ -126,7 +126,7 @@ type queue struct {
 type stackConfig struct {
 	nodes []*node
 	// nodeTypes contains the configured type of each node. A node without an entry is a disc node.
-	types map[*node]topology.NodeType
+	nodeTypes map[*node]topology.NodeType
 	// series is the RabbitMQ release series of the image.
 	series topology.Series
 	// cookie is the Erlang cookie.
@@ -151,7 +151,7 @@ type world struct {
 	clusters []*cluster
 	// startsAsNonVoter is true if a new replica only becomes a voter after it has caught up, as in RabbitMQ
 	// 3.12 and later.
-	promotable bool
+	startsAsNonVoter bool
 	// mnesia is true if the stack's metadata store is Mnesia, and false if it is Khepri.
 	mnesia bool
 	// config is the configuration that the next deployment applies.
@@ -161,7 +161,7 @@ type world struct {
 	// destroyed is true if a destroy has deleted some of the stack's volumes.
 	destroyed bool
 	// messageCounter is the source of unique numbers for messages and queue names.
-	messages int
+	messageCounter int
 	// faultFree is true once no more faults are injected.
 	faultFree bool
 	// changes counts the changes to the world. Without faults, a new observation can differ from the previous
@@ -201,13 +201,13 @@ func newWorld(choose Chooser) *world {
 		w.nodes = append(w.nodes, &node{name: plan.NodeName(topology.NodeName(fmt.Sprintf("rabbit%d", i+1)))})
 	}
 	w.mnesia = w.pick("mnesia", 4) == 3
-	w.promotable = !w.mnesia
+	w.startsAsNonVoter = !w.mnesia
 	series := olderKhepri
 	if w.mnesia {
 		series = olderMnesia
 	}
 	size := []int{3, 5, 2, 1}[w.pick("size", 4)]
-	w.config = stackConfig{nodes: slices.Clone(w.nodes[:size]), types: map[*node]topology.NodeType{},
+	w.config = stackConfig{nodes: slices.Clone(w.nodes[:size]), nodeTypes: map[*node]topology.NodeType{},
 		series: series,
 		cookie: "c1", owner: "mine"}
 	return w
@@ -363,7 +363,7 @@ func (x stackConfig) String() string {
 	var names []string
 	for _, n := range x.nodes {
 		name := shortName(n.name)
-		if x.types[n] == "ram" {
+		if x.nodeTypes[n] == "ram" {
 			name += " (ram)"
 		}
 		names = append(names, name)
@@ -378,8 +378,8 @@ func shortName(name plan.NodeName) string { return topology.HostOfNode(string(na
 // normalized returns the configuration in a form that passes the stack's validation, which requires at
 // least one seed to be a disc node. If all seeds are RAM nodes, it makes every node a disc node.
 func (x stackConfig) normalized() stackConfig {
-	if !slices.ContainsFunc(x.seeds(), func(n *node) bool { return x.types[n] != topology.RAM }) {
-		x.types = nil
+	if !slices.ContainsFunc(x.seeds(), func(n *node) bool { return x.nodeTypes[n] != topology.RAM }) {
+		x.nodeTypes = nil
 	}
 	return x
 }

@@ -34,7 +34,7 @@ type Resource struct {
 	DependsOn []string
 	// PropertyDependencies lists only the dependencies that come from a property. Replacing one of them may
 	// replace this resource.
-	Uses []string
+	PropertyDependencies []string
 	// Provider is the name of the resource's explicit provider, if it has one.
 	Provider string
 	// IgnoreChanges lists the properties whose changes are ignored.
@@ -79,7 +79,7 @@ func (r *Recorder) NewResource(args pulumi.MockResourceArgs) (string, resource.P
 		}
 		for _, property := range rpc.GetPropertyDependencies() {
 			for _, urn := range property.GetUrns() {
-				res.Uses = append(res.Uses, nameOf(urn))
+				res.PropertyDependencies = append(res.PropertyDependencies, nameOf(urn))
 			}
 		}
 	}

@@ -124,7 +124,7 @@ func splitArgs(args []string) (standalone, shared, flags []string) {
 func goTest(ctx context.Context, args []string, env ...string) error {
 	args = slices.Concat([]string{"test", "-tags", "cluster", "-count=1", "-timeout", defaultTimeout}, args)
 	if i := slices.Index(args, "./clients"); i >= 0 {
-		args[i] = livestack.Module + "/clients" // A package in another module needs its full import path.
+		args[i] = livestack.ModulePath + "/clients" // A package in another module needs its full import path.
 	}
 	command := exec.CommandContext(ctx, "go", args...)
 	// `go test` ignores an interrupt while tests are running, so send it to the whole process group, which

@@ -40,7 +40,7 @@ type Cluster struct {
 	prefix string
 	image  string
 	// agentBinary is the path of the agent binary on this machine.
-	binary string
+	agentBinary string
 	// Cluster describes the nodes and their settings.
 	Cluster *topology.Cluster
 	Secrets topology.Secrets
@@ -71,7 +71,7 @@ func New(t *testing.T, image string, nodes int) *Cluster {
 		map[string]string{"image": image, "nodes": strconv.Itoa(nodes), "memoryLimit": "512MiB"})
 	require.NoError(t, err)
 	c := &Cluster{
-		t: t, prefix: prefix, image: image, binary: BuildAgent(t), Cluster: cluster,
+		t: t, prefix: prefix, image: image, agentBinary: BuildAgent(t), Cluster: cluster,
 		Secrets: topology.Secrets{AdminPassword: "admin", StatsPassword: "stats",
 			ErlangCookie: "RIG" + hex.EncodeToString(token)},
 	}
@@ -157,7 +157,7 @@ func (c *Cluster) start(host string, desired plan.Desired, args []string, files 
 		topology.DesiredVariable + "=" + string(text)}, args...)
 	c.Docker(append(create, c.image, "run")...)
 
-	binary, err := os.ReadFile(c.binary)
+	binary, err := os.ReadFile(c.agentBinary)
 	require.NoError(c.t, err)
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)

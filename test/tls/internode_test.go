@@ -162,7 +162,7 @@ func requireOnlyPeers(t *testing.T, out topology.Outputs, name, address string) 
 	require.NoError(t, err)
 	authority, err := certificate.ReadAuthority(otherCA)
 	require.NoError(t, err)
-	subject := certificate.Subject{Name: name, Names: []string{name}, Peer: true}
+	subject := certificate.Subject{Name: name, AltNames: []string{name}, Peer: true}
 	pair, err := authority.Issue(subject, "", time.Now())
 	require.NoError(t, err)
 	peerCert, err := tls.X509KeyPair([]byte(pair.Chain), []byte(pair.Key))

@@ -252,7 +252,8 @@ func TestCertbotHook(t *testing.T) {
 	authority, err := certificate.ReadAuthority(pair)
 	require.NoError(t, err)
 	issue := func(name, renewal string) certificate.Pair {
-		issued, err := authority.Issue(certificate.Subject{Name: name, Names: []string{name}}, renewal, time.Now())
+		issued,
+			err := authority.Issue(certificate.Subject{Name: name, AltNames: []string{name}}, renewal, time.Now())
 		require.NoError(t, err)
 		return issued
 	}
@@ -265,7 +266,7 @@ func TestCertbotHook(t *testing.T) {
 	c := livetest.Connect(t, s.MustUp())
 	// runDeployHook passes a certificate to `warren renew` as certbot does, in the directory that
 	// RENEWED_LINEAGE names.
-	hook := func(renewed certificate.Pair) ([]byte, error) {
+	runDeployHook := func(renewed certificate.Pair) ([]byte, error) {
 		lineage := t.TempDir()
 		require.NoError(t, os.WriteFile(filepath.Join(lineage, "fullchain.pem"), []byte(renewed.Chain), 0o600))
 		require.NoError(t, os.WriteFile(filepath.Join(lineage, "privkey.pem"), []byte(renewed.Key), 0o600))
@@ -290,11 +291,11 @@ func TestCertbotHook(t *testing.T) {
 	underTraffic(t, c, "certbot", func() {
 		stopConnections := holdConnections(t, c)
 		defer stopConnections()
-		output, err := hook(issue("www.example.com", ""))
+		output, err := runDeployHook(issue("www.example.com", ""))
 		require.Error(t, err)
 		assert.Contains(t, string(output), "is not valid for mq.example.com")
 		requirePresented(first)
-		output, err = hook(second)
+		output, err = runDeployHook(second)
 		require.NoError(t, err, "%s", output)
 		t.Logf("%s", output)
 		requirePresented(second)

@@ -120,9 +120,9 @@ type workload struct {
 	received    map[string]bool
 	lastConfirm time.Time
 	// maxGap is the longest time between two confirms since the last call to longestGap.
-	longest time.Duration
+	maxGap time.Duration
 	// failedPublishes counts the messages that were not confirmed.
-	failed atomic.Int64
+	failedPublishes atomic.Int64
 }
 
 // startWorkload starts to publish and consume messages as the application's user.
@@ -164,14 +164,14 @@ func (w *workload) publish(ctx context.Context) {
 				ID: uuid.NewString(), Exchange: topology.DefaultExchange, RoutingKey: topology.DefaultRoutingKey,
 			}
 			if err := w.producer.Publish(context.WithoutCancel(ctx), m); err != nil {
-				w.failed.Add(1)
+				w.failedPublishes.Add(1)
 				return
 			}
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			w.confirmed[m.ID] = true
 			if !w.lastConfirm.IsZero() { // The time before the first confirm is spent connecting.
-				w.longest = max(w.longest, time.Since(w.lastConfirm))
+				w.maxGap = max(w.maxGap, time.Since(w.lastConfirm))
 			}
 			w.lastConfirm = time.Now()
 		})
@@ -183,11 +183,11 @@ func (w *workload) publish(ctx context.Context) {
 func (w *workload) longestGap() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	longest := w.longest
+	longest := w.maxGap
 	if !w.lastConfirm.IsZero() {
 		longest = max(longest, time.Since(w.lastConfirm))
 	}
-	w.longest = 0
+	w.maxGap = 0
 	return longest.Round(time.Millisecond)
 }
 
@@ -222,7 +222,7 @@ func (w *workload) stop(t *testing.T) {
 	t.Logf("%d confirmed, %d lost", len(w.confirmed), w.missing())
 	assert.NotEmpty(t, w.confirmed)
 	assert.Zero(t, w.missing(), "messages that were confirmed and did not arrive")
-	assert.Zero(t, w.failed.Load(), "messages that were not confirmed")
+	assert.Zero(t, w.failedPublishes.Load(), "messages that were not confirmed")
 	assert.Zero(t, w.producer.Stats().Reconnects, "connections of the producer that were closed")
 	assert.Zero(t, w.consumer.Stats().Reconnects, "connections of the consumer that were closed")
 	assert.NoError(t, w.producer.Close(t.Context()))

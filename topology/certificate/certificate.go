@@ -39,7 +39,7 @@ func WarningTime(chain []*x509.Certificate) time.Time {
 // The types of PEM blocks.
 const (
 	typeCertificate = "CERTIFICATE"
-	typeKey         = "PRIVATE KEY" // PKCS #8
+	typePrivateKey  = "PRIVATE KEY" // PKCS #8
 )
 
 // Pair is a certificate and its private key, both in PEM format.
@@ -102,6 +102,6 @@ func Parse(text string) ([]*x509.Certificate, error) {
 func SplitPEM(text string) Pair {
 	return Pair{
 		Chain: filterBlocks(text, func(kind string) bool { return kind == typeCertificate }),
-		Key:   filterBlocks(text, func(kind string) bool { return strings.HasSuffix(kind, typeKey) }),
+		Key:   filterBlocks(text, func(kind string) bool { return strings.HasSuffix(kind, typePrivateKey) }),
 	}
 }

@@ -22,7 +22,7 @@ import (
 var (
 	// now is a fixed time at which the tests create their CAs.
 	now     = time.Date(2026, 11, 26, 10, 0, 0, 0, time.UTC)
-	rabbit1 = Subject{Name: "rabbit1", Names: []string{"rabbit1", "haproxy", "localhost", "127.0.0.1", "::1"}}
+	rabbit1 = Subject{Name: "rabbit1", AltNames: []string{"rabbit1", "haproxy", "localhost", "127.0.0.1", "::1"}}
 )
 
 // renewalPeriod is how long the CA keeps issuing the same certificate for a subject before it issues a new
@@ -63,7 +63,7 @@ func TestCertificatesAreTheSameUntilTheyAreRenewed(t *testing.T) {
 		},
 		"different renewal string": func() (Pair, *x509.Certificate) { return issue(t, a, rabbit1, "2", now) },
 		"different node": func() (Pair, *x509.Certificate) {
-			return issue(t, a, Subject{Name: "rabbit2", Names: rabbit1.Names}, "", now)
+			return issue(t, a, Subject{Name: "rabbit2", AltNames: rabbit1.AltNames}, "", now)
 		},
 		"different CA": func() (Pair, *x509.Certificate) {
 			return issue(t, newAuthority(t), rabbit1, "", now)
@@ -74,7 +74,7 @@ func TestCertificatesAreTheSameUntilTheyAreRenewed(t *testing.T) {
 		assert.NotEqual(t, first.Key, pair.Key, name)
 	}
 	// Changing only the host names of a subject changes its certificate, but not its key.
-	renamed, _ := issue(t, a, Subject{Name: "rabbit1", Names: []string{"rabbit.example.com"}}, "", now)
+	renamed, _ := issue(t, a, Subject{Name: "rabbit1", AltNames: []string{"rabbit.example.com"}}, "", now)
 	assert.NotEqual(t, first.Chain, renamed.Chain, "different names")
 	assert.Equal(t, first.Key, renamed.Key)
 }
@@ -84,7 +84,7 @@ func TestCertificatesAreAccepted(t *testing.T) {
 	roots := x509.NewCertPool()
 	require.True(t, roots.AppendCertsFromPEM([]byte(a.Certificate)))
 	_, leaf := issue(t, a, rabbit1, "", now)
-	for _, name := range rabbit1.Names {
+	for _, name := range rabbit1.AltNames {
 		_, err := leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: name, CurrentTime: now})
 		assert.NoError(t, err, name)
 	}
@@ -136,7 +136,7 @@ func TestReadAuthorityRejectsInvalidPairs(t *testing.T) {
 func TestCustomCertificates(t *testing.T) {
 	a := newAuthority(t)
 	validPair, _ := issue(t, a,
-		Subject{Name: "rabbit.example.com", Names: []string{"rabbit.example.com", "127.0.0.1"}}, "", now)
+		Subject{Name: "rabbit.example.com", AltNames: []string{"rabbit.example.com", "127.0.0.1"}}, "", now)
 	custom := Custom{Certificate: validPair.Chain, Key: validPair.Key, Authority: a.Certificate}
 	names := []string{"rabbit.example.com", "127.0.0.1"}
 	assert.Empty(t, custom.Check(names, now))
@@ -229,7 +229,7 @@ func TestCertificatesAreRenewedLongBeforeTheWarning(t *testing.T) {
 	for _, lifetime := range []time.Duration{2 * time.Minute, 7 * 24 * time.Hour, Lifetime} {
 		a := newAuthority(t)
 		a.Lifetime = lifetime
-		peer := Subject{Name: "rabbit1", Names: rabbit1.Names, Peer: true}
+		peer := Subject{Name: "rabbit1", AltNames: rabbit1.AltNames, Peer: true}
 		_, first := issue(t, a, peer, "", now)
 		current, renewals := first, 0
 		for at := now; at.Before(now.Add(3 * lifetime)); at = at.Add(lifetime / 5) {
@@ -281,5 +281,5 @@ func TestAChainMustEndAtARoot(t *testing.T) {
 	leaf, _ := issue(t, intermediate, rabbit1, "", now)
 
 	custom := Custom{Certificate: leaf.Chain, Key: leaf.Key, Authority: intermediate.Certificate}
-	require.ErrorContains(t, custom.Check(rabbit1.Names, now).Err(), "no self-signed root certificate")
+	require.ErrorContains(t, custom.Check(rabbit1.AltNames, now).Err(), "no self-signed root certificate")
 }

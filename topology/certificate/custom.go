@@ -34,15 +34,15 @@ func (custom Custom) Pair() Pair { return Pair{Chain: custom.Certificate, Key: c
 // These are the names of the stack settings that contain the certificate, the private key and the CA
 // certificate of a [Custom].
 const (
-	CertificateKey = "tlsCertificate"
-	KeyKey         = "tlsKey"
-	AuthorityKey   = "tlsCaCertificate"
+	CertificateSetting = "tlsCertificate"
+	PrivateKeySetting  = "tlsKey"
+	AuthoritySetting   = "tlsCaCertificate"
 )
 
 // MaxHAProxyPEMBytes is the maximum combined size of a certificate and its key, in bytes. HAProxy receives
 // a new certificate in a single command, which is limited to 16 KiB (tune.bufsize). The same limit applies
 // to the CA certificate that HAProxy uses to verify the nodes.
-const HAProxyLimit = 15 << 10
+const MaxHAProxyPEMBytes = 15 << 10
 
 // Check returns every problem that would prevent clients from using the certificate: missing or unreadable
 // parts, a key that does not match, a chain that does not lead to the CA, invalid dates, and missing names.
@@ -50,27 +50,30 @@ const HAProxyLimit = 15 << 10
 func (custom Custom) Check(names []string, now time.Time) topology.Problems {
 	var problems topology.Problems
 	add := problems.Add
-	chain := custom.readCertificates(CertificateKey, custom.Certificate, add)
-	authorities := custom.readCertificates(AuthorityKey, custom.Authority, add)
+	chain := custom.readCertificates(CertificateSetting, custom.Certificate, add)
+	authorities := custom.readCertificates(AuthoritySetting, custom.Authority, add)
 	key := custom.readKey(add)
 
-	for setting, text := range map[string]string{CertificateKey: custom.Certificate, AuthorityKey: custom.Authority} {
+	for setting, text := range map[string]string{CertificateSetting: custom.Certificate,
+		AuthoritySetting: custom.Authority} {
 		if strings.Contains(text, "PRIVATE KEY") {
 			add(setting, "contains a private key, but Warren treats this setting as public",
 				"generate a new key, and put only certificates in this setting")
 		}
 	}
-	if size := len(custom.Certificate) + len(custom.Key); size > HAProxyLimit {
-		add(CertificateKey, fmt.Sprintf("is too large (%d bytes including the key, but HAProxy accepts at most %d)",
-			size, HAProxyLimit), "remove certificates that clients already have, such as the root CA certificate")
+	if size := len(custom.Certificate) + len(custom.Key); size > MaxHAProxyPEMBytes {
+		add(CertificateSetting,
+			fmt.Sprintf("is too large (%d bytes including the key, but HAProxy accepts at most %d)",
+				size, MaxHAProxyPEMBytes),
+			"remove certificates that clients already have, such as the root CA certificate")
 	}
 	for _, c := range authorities {
 		switch {
 		case !c.IsCA:
-			add(AuthorityKey, fmt.Sprintf("contains the certificate of %s, which is not a CA", subjectOf(c)),
+			add(AuthoritySetting, fmt.Sprintf("contains the certificate of %s, which is not a CA", subjectOf(c)),
 				"provide the root CA certificate of your chain")
 		case now.After(c.NotAfter):
-			add(AuthorityKey, "expired on "+formatDate(c.NotAfter), "provide a valid certificate")
+			add(AuthoritySetting, "expired on "+formatDate(c.NotAfter), "provide a valid certificate")
 		}
 	}
 	if len(chain) == 0 {
@@ -79,24 +82,24 @@ func (custom Custom) Check(names []string, now time.Time) topology.Problems {
 
 	leaf := chain[0]
 	if key != nil && !samePublicKey(key, leaf) {
-		add(KeyKey, "does not match the certificate in "+CertificateKey, "provide the matching key")
+		add(PrivateKeySetting, "does not match the certificate in "+CertificateSetting, "provide the matching key")
 	}
 	switch {
 	case leaf.IsCA:
-		add(CertificateKey, "begins with a CA certificate", "put the server's certificate first")
+		add(CertificateSetting, "begins with a CA certificate", "put the server's certificate first")
 	case now.After(leaf.NotAfter):
-		add(CertificateKey, "expired on "+formatDate(leaf.NotAfter), "provide a valid certificate")
+		add(CertificateSetting, "expired on "+formatDate(leaf.NotAfter), "provide a valid certificate")
 	case now.Before(leaf.NotBefore):
-		add(CertificateKey, "is not valid before "+formatDate(leaf.NotBefore),
+		add(CertificateSetting, "is not valid before "+formatDate(leaf.NotBefore),
 			"provide a certificate that is already valid")
 	case len(authorities) > 0:
 		if err := verifyChain(chain, authorities, now); err != nil {
-			add(CertificateKey, fmt.Sprintf("does not chain to the CA in %s (%v)", AuthorityKey, err),
+			add(CertificateSetting, fmt.Sprintf("does not chain to the CA in %s (%v)", AuthoritySetting, err),
 				"append the intermediate certificates to it, and provide the root certificate as the CA")
 		}
 	}
 	if public, isRSA := leaf.PublicKey.(*rsa.PublicKey); isRSA && public.N.BitLen() < minRSABits {
-		add(CertificateKey,
+		add(CertificateSetting,
 			fmt.Sprintf("has a %d-bit key, which HAProxy and clients reject", public.N.BitLen()),
 			fmt.Sprintf("obtain a certificate with a key of at least %d bits", minRSABits))
 	}
@@ -108,7 +111,7 @@ func (custom Custom) Check(names []string, now time.Time) topology.Problems {
 		}
 	}
 	if len(missingNames) > 0 {
-		add(CertificateKey, fmt.Sprintf("is not valid for %s, which clients use to reach the stack",
+		add(CertificateSetting, fmt.Sprintf("is not valid for %s, which clients use to reach the stack",
 			strings.Join(missingNames, ", ")),
 			"obtain a certificate that includes these names, or set warren:tlsNames to the names that clients "+
 				"actually use")
@@ -128,7 +131,7 @@ func (custom Custom) readCertificates(setting, text string, add reportFunc) []*x
 	switch {
 	case text == "":
 		add(setting, "is missing", fmt.Sprintf("set %s, %s and %s together, or none of them",
-			CertificateKey, KeyKey, AuthorityKey))
+			CertificateSetting, PrivateKeySetting, AuthoritySetting))
 	case err != nil:
 		add(setting, fmt.Sprintf("contains a certificate that cannot be parsed (%v)", err),
 			"provide it in PEM format")
@@ -142,13 +145,13 @@ func (custom Custom) readCertificates(setting, text string, add reportFunc) []*x
 // readKey parses the private key. If the key is missing or invalid, it reports a problem and returns nil.
 func (custom Custom) readKey(add reportFunc) crypto.Signer {
 	if custom.Key == "" {
-		add(KeyKey, "is missing", fmt.Sprintf("set %s, %s and %s together, or none of them",
-			CertificateKey, KeyKey, AuthorityKey))
+		add(PrivateKeySetting, "is missing", fmt.Sprintf("set %s, %s and %s together, or none of them",
+			CertificateSetting, PrivateKeySetting, AuthoritySetting))
 		return nil
 	}
 	key, err := parseKey(custom.Key)
 	if err != nil {
-		add(KeyKey, err.Error(),
+		add(PrivateKeySetting, err.Error(),
 			"provide it in PEM format without a passphrase (see `openssl pkcs8 -topk8 -nocrypt`)")
 	}
 	return key
@@ -164,7 +167,7 @@ func parseKey(text string) (crypto.Signer, error) {
 		var key any
 		var err error
 		switch block.Type {
-		case typeKey:
+		case typePrivateKey:
 			key, err = x509.ParsePKCS8PrivateKey(block.Bytes)
 		case "EC PRIVATE KEY":
 			key, err = x509.ParseECPrivateKey(block.Bytes)

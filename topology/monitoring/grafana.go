@@ -38,7 +38,7 @@ func grafanaDashboard(s Stack, d Dashboard, source string) object {
 		var targets []object
 		for j, q := range p.Queries {
 			targets = append(targets, object{
-				"refId": string(rune('A' + j)), "expr": q.Over("$__rate_interval"), "legendFormat": q.Legend,
+				"refId": string(rune('A' + j)), "expr": q.WithRateWindow("$__rate_interval"), "legendFormat": q.Legend,
 			})
 		}
 		panels = append(panels, object{

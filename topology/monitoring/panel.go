@@ -31,7 +31,9 @@ type Query struct {
 // WithRateWindow returns the expression with its 30-second rate window replaced by window. A plot whose
 // points are more than 30 seconds apart needs a longer window, or it would miss what happens between the
 // points.
-func (q Query) Over(window string) string { return strings.ReplaceAll(q.Expr, "[30s]", "["+window+"]") }
+func (q Query) WithRateWindow(window string) string {
+	return strings.ReplaceAll(q.Expr, "[30s]", "["+window+"]")
+}
 
 // Unit is the unit of a panel's values.
 type Unit string
@@ -181,8 +183,8 @@ func queuePanels() []Panel {
 func balancerPanels() []Panel {
 	// When TLS is optional, TLS clients use a separate proxy. Its servers track the state of the plain-text
 	// proxy's servers.
-	const clients = `{job="haproxy",proxy=~"amqps?"}`
-	total := func(counter string) string { return `sum(rate(` + counter + clients + `[30s]))` }
+	const clientProxySelector = `{job="haproxy",proxy=~"amqps?"}`
+	total := func(counter string) string { return `sum(rate(` + counter + clientProxySelector + `[30s]))` }
 	return []Panel{
 		{
 			Title: "Sessions",
@@ -198,7 +200,7 @@ func balancerPanels() []Panel {
 			Title: "New connections", Help: "A spike usually means that clients are reconnecting after a failure.",
 			Unit: PerSecond,
 			Queries: []Query{{`sum by (balancer) (rate(haproxy_frontend_connections_total` +
-				clients + `[30s]))`, "{{balancer}}"}},
+				clientProxySelector + `[30s]))`, "{{balancer}}"}},
 		},
 		{
 			Title: "Failed connections", Help: "Connection attempts to the nodes that failed or were retried.",

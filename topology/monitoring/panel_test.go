@@ -110,7 +110,7 @@ func TestGrafanaHasEveryPanel(t *testing.T) {
 			assert.Equal(t, p.Title, rendered.Panels[i].Title)
 			require.Len(t, rendered.Panels[i].Targets, len(p.Queries))
 			for j, q := range p.Queries {
-				assert.Equal(t, q.Over("$__rate_interval"), rendered.Panels[i].Targets[j].Expr)
+				assert.Equal(t, q.WithRateWindow("$__rate_interval"), rendered.Panels[i].Targets[j].Expr)
 				assert.Equal(t, q.Legend, rendered.Panels[i].Targets[j].Legend)
 			}
 		}
@@ -123,7 +123,7 @@ func TestRatesFollowTheRange(t *testing.T) {
 		for _, p := range d.Panels {
 			for _, q := range p.Queries {
 				// Every "[" starts a rate window, so all of them must have become "[1h]".
-				assert.Equal(t, strings.Count(q.Expr, "["), strings.Count(q.Over("1h"), "[1h]"), q.Expr)
+				assert.Equal(t, strings.Count(q.Expr, "["), strings.Count(q.WithRateWindow("1h"), "[1h]"), q.Expr)
 			}
 		}
 	}

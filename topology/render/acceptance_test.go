@@ -311,7 +311,7 @@ func peerCertificate(t *testing.T, authority certificate.Pair, name string) []by
 	t.Helper()
 	ca, err := certificate.ReadAuthority(authority)
 	require.NoError(t, err)
-	pair, err := ca.Issue(certificate.Subject{Name: name, Names: []string{name}, Peer: true}, "", time.Now())
+	pair, err := ca.Issue(certificate.Subject{Name: name, AltNames: []string{name}, Peer: true}, "", time.Now())
 	require.NoError(t, err)
 	return []byte(pair.PEM())
 }

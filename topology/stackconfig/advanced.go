@@ -59,31 +59,31 @@ func checkAdvancedConfig(c checker, config map[string]string) {
 // empty string if it finds no problem.
 func termSyntaxProblem(terms string) string {
 	closing := map[rune]rune{'{': '}', '[': ']', '(': ')'}
-	var open []rune
-	complete := false // A term has ended, and no comma has followed yet.
+	var expectedClosers []rune
+	needsComma := false // A term has ended, and no comma has followed yet.
 	for _, r := range terms {
 		switch {
-		case closing[r] != 0 && complete:
+		case closing[r] != 0 && needsComma:
 			return "is missing a comma between two terms"
 		case closing[r] != 0:
-			open = append(open, closing[r])
+			expectedClosers = append(expectedClosers, closing[r])
 		case strings.ContainsRune("}])", r):
-			if len(open) == 0 || open[len(open)-1] != r {
+			if len(expectedClosers) == 0 || expectedClosers[len(expectedClosers)-1] != r {
 				return fmt.Sprintf("has an unmatched %q", r)
 			}
-			open = open[:len(open)-1]
-			complete = len(open) == 0
+			expectedClosers = expectedClosers[:len(expectedClosers)-1]
+			needsComma = len(expectedClosers) == 0
 		case r == ',':
-			complete = false
-		case r == '.' && len(open) == 0:
+			needsComma = false
+		case r == '.' && len(expectedClosers) == 0:
 			return "ends with a dot, or has one between terms"
 		case r == '"' || r == '\'':
 			return fmt.Sprintf("has a %q that is not closed", r)
 		}
 	}
 	switch {
-	case len(open) > 0:
-		return fmt.Sprintf("is missing a %q", open[len(open)-1])
+	case len(expectedClosers) > 0:
+		return fmt.Sprintf("is missing a %q", expectedClosers[len(expectedClosers)-1])
 	case !strings.HasPrefix(terms, "{"):
 		return "does not begin with {"
 	case !strings.HasSuffix(terms, "}"):

@@ -148,14 +148,14 @@ func checkNodeTypes(c checker, types map[string]topology.NodeType) {
 			"before an upgrade, list the nodes by name in warren:nodes, with new disc nodes in place of RAM nodes")
 	}
 	seeds := c.Seeds()
-	disc := 0
+	discCount := 0
 	for _, n := range seeds {
 		if n.Type != topology.RAM {
-			disc++
+			discCount++
 		}
 	}
-	if disc < minDiscNodes && len(seeds) >= minNodes {
-		c.add(fmt.Sprintf("leaves %s among the first %d nodes", english.Plural(disc, "disc node"), len(seeds)),
+	if discCount < minDiscNodes && len(seeds) >= minNodes {
+		c.add(fmt.Sprintf("leaves %s among the first %d nodes", english.Plural(discCount, "disc node"), len(seeds)),
 			fmt.Sprintf("keep at least %d, or list disc nodes first in warren:nodes, because only disc nodes can "+
 				"form a cluster",
 				minDiscNodes))

@@ -44,7 +44,7 @@ func hostsOf(nodes []topology.Node) []string {
 // exist or is already taken.
 func spread(hosts []topology.Host, pins []string) []string {
 	assignments := make([]string, len(pins))
-	members := map[string]int{} // The number of members in each zone.
+	membersByZone := map[string]int{} // The number of members in each zone.
 	var free []topology.Host
 	for _, h := range hosts {
 		member := slices.Index(pins, h.Name)
@@ -53,7 +53,7 @@ func spread(hosts []topology.Host, pins []string) []string {
 			continue
 		}
 		assignments[member] = h.Name
-		members[h.Zone]++
+		membersByZone[h.Zone]++
 	}
 
 	for member, pin := range pins {
@@ -62,12 +62,12 @@ func spread(hosts []topology.Host, pins []string) []string {
 		}
 		chosen := 0
 		for i := range free {
-			if isPreferred(members, free[i], free[chosen]) {
+			if isPreferred(membersByZone, free[i], free[chosen]) {
 				chosen = i
 			}
 		}
 		assignments[member] = free[chosen].Name
-		members[free[chosen].Zone]++
+		membersByZone[free[chosen].Zone]++
 		free = slices.Delete(free, chosen, chosen+1)
 	}
 	return assignments
@@ -75,8 +75,8 @@ func spread(hosts []topology.Host, pins []string) []string {
 
 // isPreferred reports whether host a should be chosen over host b, given the number of members in each
 // zone.
-func isPreferred(members map[string]int, a, b topology.Host) bool {
-	return cmp.Or(cmp.Compare(members[a.Zone], members[b.Zone]), cmp.Compare(a.Zone, b.Zone)) < 0
+func isPreferred(membersByZone map[string]int, a, b topology.Host) bool {
+	return cmp.Or(cmp.Compare(membersByZone[a.Zone], membersByZone[b.Zone]), cmp.Compare(a.Zone, b.Zone)) < 0
 }
 
 // zonesOf returns the distinct zones of the hosts, sorted by name.

@@ -48,7 +48,7 @@ func ValidateSecrets(s topology.Secrets) error {
 }
 
 // ReceiversSetting is the setting that configures the receivers of alerts. Its value is a secret.
-const ReceiversKey = "alertReceivers"
+const ReceiversSetting = "alertReceivers"
 
 // receiversExample is the remedy for an unusable value of ReceiversSetting.
 const receiversExample = "define receivers and a route in Alertmanager's format, such as " +
@@ -77,7 +77,7 @@ type route struct {
 // the names of sections and receivers.
 func ValidateReceivers(text string) error {
 	var problems topology.Problems
-	add := func(description, remedy string) { problems.Add(ReceiversKey, description, remedy) }
+	add := func(description, remedy string) { problems.Add(ReceiversSetting, description, remedy) }
 	parseError := func(err error) error {
 		add("cannot be parsed"+yamlErrorLocation(err), receiversExample)
 		return problems.Err()

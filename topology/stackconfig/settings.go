@@ -97,9 +97,11 @@ func settings(c *topology.Config) []section {
 		define("tlsLifetime", &c.TLSLifetime, "397d",
 			"The validity period of the certificates that the stack's own CA issues, such as `30d`.",
 			checkTLSLifetime),
-		secret(certificate.CertificateKey, "generated", "Your own server certificate, in PEM format."),
-		secret(certificate.KeyKey, "generated", "The private key of `tlsCertificate`. Set it as a secret."),
-		secret(certificate.AuthorityKey, "generated", "The certificate of the CA that issued `tlsCertificate`."),
+		secret(certificate.CertificateSetting, "generated", "Your own server certificate, in PEM format."),
+		secret(certificate.PrivateKeySetting, "generated",
+			"The private key of `tlsCertificate`. Set it as a secret."),
+		secret(certificate.AuthoritySetting, "generated",
+			"The certificate of the CA that issued `tlsCertificate`."),
 		define("tlsClientCaCertificate", &c.TLSClientAuthority, "",
 			"The certificate of the CA that signs your client certificates, in PEM format. Clients with such a "+
 				"certificate can log in without a password.", checkClientAuthority),
@@ -194,7 +196,7 @@ func settings(c *topology.Config) []section {
 			"A Grafana image, such as `grafana/grafana:12.2.0`. If it is set, the stack runs Grafana with Warren's "+
 				"dashboards.",
 			imageReference("grafana/grafana:12.2.0")),
-		secret(ReceiversKey, "none",
+		secret(ReceiversSetting, "none",
 			"The [receivers of alerts](monitoring.md#send-notifications). Set it as a secret."),
 	}}, {"accounts", []setting{
 		define("username", &c.Username, "admin", "The administrator's username.", checkUsername),

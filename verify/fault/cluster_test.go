@@ -28,7 +28,7 @@ import (
 // during each fault and recovers afterwards.
 func TestEveryFaultTakesEffectAndIsHealed(t *testing.T) {
 	c := livetest.Open(t)
-	target := livetest.QuorumQueue(t, c)
+	target := livetest.DeclareQuorumQueue(t, c)
 	for _, f := range fault.Standard() {
 		t.Run(f.Name, func(t *testing.T) {
 			if err := f.Available(c); err != nil {
@@ -80,7 +80,7 @@ func TestFaultWithoutEffectIsAnError(t *testing.T) {
 // This test injects faults of every kind and discards the injections, so that only HealAll can heal them.
 func TestHealAllHealsAbandonedFaults(t *testing.T) {
 	c := livetest.Open(t)
-	target := livetest.QuorumQueue(t, c)
+	target := livetest.DeclareQuorumQueue(t, c)
 	for _, name := range []string{
 		"leader-paused", "all-nodes-killed", "slow-network", "leader-starved", "memory-alarm",
 		"cookie-changed", "volume-lost", "raft-chaos", "clock-jumped",
@@ -153,7 +153,7 @@ func TestKilledRunIsHealed(t *testing.T) {
 		t.Skip("this is the process to be killed")
 	}
 	c := livetest.Open(t)
-	livetest.QuorumQueue(t, c)
+	livetest.DeclareQuorumQueue(t, c)
 
 	run := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestInject$")
 	run.Env = append(os.Environ(), injectVariable+"=pair-cut")

@@ -41,7 +41,7 @@ func TestQueuesThatWereJustDeclared(t *testing.T) {
 		for i, age := range ages {
 			for n := range queuesPerAge {
 				name := fmt.Sprintf("just-declared-%d-%s-%d", round, age, n)
-				livetest.Queue(t, c, name, map[string]any{topology.QueueTypeArgument: topology.QuorumQueue})
+				livetest.DeclareQueue(t, c, name, map[string]any{topology.QueueTypeArgument: topology.QuorumQueue})
 				publishOne(t, c, name)
 				queues[name] = age
 			}

@@ -142,7 +142,7 @@ func cutPower(
 ) (unsynced bool, err error) {
 	var anyUnsynced atomic.Bool
 	err = parallel.Each(nodes, func(node topology.NodeOutput) error {
-		report, err := sendDiskCommand(ctx, c, node, disk.Command{Do: disk.Cut})
+		report, err := sendDiskCommand(ctx, c, node, disk.Command{Do: disk.CutPower})
 		if slices.ContainsFunc(report.Unsynced, files.MatchString) {
 			anyUnsynced.Store(true)
 		}
@@ -184,7 +184,7 @@ func killAndDiscardUnsynced(
 		var report disk.Report
 		// Retry, because the kernel can take a moment to close the files of a killed process.
 		err := await(ctx, effectTimeout, func(ctx context.Context) (err error) {
-			report, err = sendDiskCommand(ctx, c, node, disk.Command{Do: disk.Lose})
+			report, err = sendDiskCommand(ctx, c, node, disk.Command{Do: disk.DiscardUnsynced})
 			return err
 		})
 		if err != nil {
@@ -192,14 +192,14 @@ func killAndDiscardUnsynced(
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		lost += len(report.Lost.Files) + len(report.Lost.Names)
+		lost += len(report.Lost.RevertedFiles) + len(report.Lost.RevertedEntries)
 		text := fmt.Sprintf("%s lost %d bytes in %d files and %d directory entries",
-			node.Name, report.Lost.Bytes, len(report.Lost.Files), len(report.Lost.Names))
+			node.Name, report.Lost.Bytes, len(report.Lost.RevertedFiles), len(report.Lost.RevertedEntries))
 		switch {
 		case report.Lost.Torn != "":
 			lost++
 			text += ", and kept half of the last write to " + report.Lost.Torn
-		case slices.ContainsFunc(report.Lost.Files, walPattern.MatchString):
+		case slices.ContainsFunc(report.Lost.RevertedFiles, walPattern.MatchString):
 			text += ", including part of its write-ahead log"
 		default:
 			text += ", but nothing in its write-ahead log"
@@ -228,7 +228,7 @@ func tearWrite(ctx context.Context, c *cluster.Cluster, v victims) (string, erro
 			if err != nil {
 				return err
 			}
-			if report.Power {
+			if report.PowerOn {
 				return fmt.Errorf("%s has not written to its write-ahead log", node.Name)
 			}
 			return nil
@@ -247,22 +247,22 @@ func impairDisk(cmd disk.Command) diskFault {
 		if err := sendDiskCommands(ctx, c, v.nodes, cmd); err != nil {
 			return "", err
 		}
-		var hits int64
+		var affectedOps int64
 		err := await(ctx, effectTimeout, func(ctx context.Context) error {
-			hits = 0
+			affectedOps = 0
 			for _, node := range v.nodes {
 				report, err := sendDiskCommand(ctx, c, node, disk.Command{Do: disk.Status})
 				if err != nil {
 					return err
 				}
-				if report.Hit == 0 {
+				if report.AffectedOps == 0 {
 					return fmt.Errorf("no operation on the disk of %s was affected yet", node.Name)
 				}
-				hits += report.Hit
+				affectedOps += report.AffectedOps
 			}
 			return nil
 		})
-		return fmt.Sprintf("%d operations were affected initially", hits), err
+		return fmt.Sprintf("%d operations were affected initially", affectedOps), err
 	}
 }
 
@@ -347,9 +347,9 @@ func flipUntilRead(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 		if err != nil {
 			return "", err
 		}
-		if flipped.Read > 0 {
+		if flipped.ReadCount > 0 {
 			return fmt.Sprintf("byte %d of %s went from %#x to %#x; it was read %d times, and %s %s",
-				flipped.Offset, flipped.File, flipped.Before, flipped.After, flipped.Read, node.Name, outcome), nil
+				flipped.Offset, flipped.File, flipped.Before, flipped.After, flipped.ReadCount, node.Name, outcome), nil
 		}
 		lastFile = flipped.File
 	}

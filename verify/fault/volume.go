@@ -198,7 +198,7 @@ func unmountDisk(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 	if _, err := runDiskTool(ctx, c, "", "faultydisk", "unmount", path); err != nil {
 		return fmt.Errorf("unmounting the faulty disk of %s: %w", node.Name, err)
 	}
-	if _, err := runDiskTool(ctx, c, name, "rm", "-rf", backingPath+"/"+disk.Graveyard); err != nil {
+	if _, err := runDiskTool(ctx, c, name, "rm", "-rf", backingPath+"/"+disk.DeletedFilesDir); err != nil {
 		return fmt.Errorf("cleaning up after the faulty disk of %s: %w", node.Name, err)
 	}
 	return nil

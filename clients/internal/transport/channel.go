@@ -161,9 +161,9 @@ const limitTTL = 5 * time.Minute
 // ChannelLimit remembers the maximum number of channels that the broker allows on a connection. The broker
 // reveals a user's max-channels limit only when a client exceeds it, by closing the whole connection.
 type ChannelLimit struct {
-	mu      sync.Mutex
-	limit   int // 0 if unknown
-	learned time.Time
+	mu        sync.Mutex
+	limit     int // 0 if unknown
+	learnedAt time.Time
 }
 
 // isReached reports whether the given number of channels has reached the known limit.
@@ -184,7 +184,7 @@ func (l *ChannelLimit) learn(cause error, channels int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.limit = max(channels-1, 1)
-	l.learned = time.Now()
+	l.learnedAt = time.Now()
 }
 
 // check returns an error if the given number of channels exceeds the known limit. A limit that is older
@@ -195,7 +195,7 @@ func (l *ChannelLimit) check(channels int) error {
 	if l.limit == 0 || channels <= l.limit {
 		return nil
 	}
-	if time.Since(l.learned) > limitTTL {
+	if time.Since(l.learnedAt) > limitTTL {
 		l.limit = 0
 		return nil
 	}

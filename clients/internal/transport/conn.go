@@ -41,9 +41,9 @@ type Conn struct {
 	cancel       context.CancelCauseFunc
 	listeners    sync.WaitGroup
 
-	mu       sync.Mutex
-	blocking Blocking
-	changed  chan struct{} // closed when blocking changes
+	mu              sync.Mutex
+	blocking        Blocking
+	blockingChanged chan struct{} // closed when blocking changes
 }
 
 // Blocking describes whether the broker has stopped reading from a connection because it is low on memory
@@ -58,7 +58,7 @@ func newConn(e Endpoint, conn *amqp.Connection, s *socket, cfg Config) *Conn {
 	s.lastRead.Store(nil)
 	c := &Conn{
 		Endpoint: e, amqp: conn, socket: s, shared: cfg.Shared, limit: cfg.Channels,
-		openSlots: make(chan struct{}, maxOpening), changed: make(chan struct{}),
+		openSlots: make(chan struct{}, maxOpening), blockingChanged: make(chan struct{}),
 	}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	// amqp091-go drops a notification that is not received within 5 s. These listeners never block, and their
@@ -85,8 +85,8 @@ func (c *Conn) setBlocking(b Blocking) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.blocking = b
-	close(c.changed)
-	c.changed = make(chan struct{})
+	close(c.blockingChanged)
+	c.blockingChanged = make(chan struct{})
 }
 
 // IsBlocked reports whether the broker has blocked the connection. The broker does not read from a blocked
@@ -101,7 +101,7 @@ func (c *Conn) IsBlocked() bool {
 func (c *Conn) Blocking() (Blocking, <-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.blocking, c.changed
+	return c.blocking, c.blockingChanged
 }
 
 // closeReason converts a close notification into an error. The notification is nil if the client closed the

@@ -75,7 +75,7 @@ func SelfTest(ctx context.Context, evaluate Evaluator, series topology.Series) (
 		return topology.SelfTest{}, err
 	}
 	result := topology.SelfTest{
-		Version: Version(), RabbitMQ: answer.RabbitMQ, OTP: answer.OTP, Milliseconds: answer.Milliseconds,
+		ModulesVersion: Version(), RabbitMQ: answer.RabbitMQ, OTP: answer.OTP, Milliseconds: answer.Milliseconds,
 	}
 	for _, m := range tested {
 		reason, failed := answer.Failures[m.name]

@@ -11,7 +11,7 @@ const (
 	// DeletedFilesDir is a directory in the root of the backing directory, which is the real directory that
 	// stores the disk's contents. It keeps deleted files whose deletion is not yet durable, and is not visible
 	// through the disk.
-	Graveyard = ".warren-faulty-disk"
+	DeletedFilesDir = ".warren-faulty-disk"
 )
 
 // Command is an instruction for a disk. Do is one of the command names below, and the other fields are its
@@ -36,12 +36,12 @@ const (
 	// Status only returns a report.
 	Status = "status"
 	// CutPower cuts the power. Operations then block until DiscardUnsynced or Clear.
-	Cut = "cut"
+	CutPower = "cut"
 	// Tear cuts the power in the middle of the next write to one of Files, so that only the first half is
 	// written. That half, and everything written to the file earlier, survives DiscardUnsynced.
 	Tear = "tear"
 	// DiscardUnsynced discards all unsynced changes and restores the power. It fails while files are open.
-	Lose = "lose"
+	DiscardUnsynced = "lose"
 	// Flip flips a bit in one of Files, in a region that is not all zeros.
 	Flip = "flip"
 	// Slow delays each Op on Files by Delay.
@@ -65,7 +65,7 @@ type Report struct {
 	// Error is the reason why the command failed. It is empty on success.
 	Error string `json:"error,omitempty"`
 	// PowerOn is false while the power is cut.
-	Power bool `json:"power"`
+	PowerOn bool `json:"power"`
 	// OpenFiles is the number of open files.
 	OpenFiles int `json:"openFiles"`
 	// Reads, Writes and Syncs count the requests on files since the disk was mounted. DirSyncs counts the
@@ -76,7 +76,7 @@ type Report struct {
 	DirSyncs int64 `json:"dirSyncs"`
 	// AffectedOps counts the operations that were delayed, blocked or failed by an injected fault since the
 	// last Clear or DiscardUnsynced.
-	Hit int64 `json:"hit"`
+	AffectedOps int64 `json:"hit"`
 	// Torn is the path of the file in which a write was torn, if any.
 	Torn string `json:"torn,omitempty"`
 	// Unsynced lists the files and directories that have unsynced changes.
@@ -91,10 +91,10 @@ type Report struct {
 type Loss struct {
 	// RevertedFiles lists the files that were reverted to their synced contents. Bytes is the amount of data
 	// that had been written to them since they were last synced.
-	Files []string `json:"files,omitempty"`
-	Bytes int64    `json:"bytes"`
+	RevertedFiles []string `json:"files,omitempty"`
+	Bytes         int64    `json:"bytes"`
 	// RevertedEntries lists the paths of the directory entries that were removed or restored.
-	Names []string `json:"names,omitempty"`
+	RevertedEntries []string `json:"names,omitempty"`
 	// Torn is the file that kept half of its last write.
 	Torn string `json:"torn,omitempty"`
 }
@@ -109,6 +109,6 @@ type FlippedBit struct {
 	After  byte `json:"after"`
 	// ReadCount counts how often the byte has been read since the flip. Overwritten is true if the byte has
 	// been written since.
-	Read        int  `json:"read"`
+	ReadCount   int  `json:"read"`
 	Overwritten bool `json:"overwritten,omitempty"`
 }

@@ -89,7 +89,7 @@ func (h *Handle) ReadAt(p []byte, offset int64, cancel <-chan struct{}) (int, er
 	}
 	for _, f := range d.flips {
 		if f.within(h.inode, offset, count) {
-			f.Read++
+			f.ReadCount++
 		}
 	}
 	return count, err
@@ -146,7 +146,7 @@ func (h *Handle) tear(p []byte, offset int64, cancel <-chan struct{}) error {
 	h.inode.undo.torn = true
 	d.report.Torn = d.relativePath(h.inode)
 	d.impaired.tear = nil
-	d.impaired.power = false
+	d.impaired.powerOn = false
 	if err := d.impede(opWrite, h.inode, cancel); err != nil {
 		return err
 	}

@@ -99,7 +99,7 @@ func (d *Disk) create(
 	if dir.deleted || (dir != d.root && len(dir.names) == 0) {
 		return nil, syscall.ENOENT
 	}
-	if dir.dir.entries[entry] != nil || (dir == d.root && entry == Graveyard) {
+	if dir.dir.entries[entry] != nil || (dir == d.root && entry == DeletedFilesDir) {
 		return nil, syscall.EEXIST
 	}
 	if err := d.useSpace(blockSize); err != nil {
@@ -191,7 +191,7 @@ func (d *Disk) Rename(dir *Inode, entry string, newDir *Inode, newEntry string, 
 	if err != nil {
 		return err
 	}
-	if newDir == d.root && newEntry == Graveyard {
+	if newDir == d.root && newEntry == DeletedFilesDir {
 		return syscall.EINVAL
 	}
 	target := newDir.dir.entries[newEntry]

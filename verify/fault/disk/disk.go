@@ -105,12 +105,12 @@ func New(backing string, durability Durability) (*Disk, error) {
 	d := &Disk{
 		durability: durability, backing: backing,
 		dirtyDirs: map[*Inode]bool{}, dirtyFiles: map[*Inode]bool{},
-		impaired: impairment{changed: make(chan struct{}), power: true},
+		impaired: impairment{changed: make(chan struct{}), powerOn: true},
 	}
-	if err := os.RemoveAll(filepath.Join(backing, Graveyard)); err != nil {
+	if err := os.RemoveAll(filepath.Join(backing, DeletedFilesDir)); err != nil {
 		return nil, err
 	}
-	if err := os.Mkdir(filepath.Join(backing, Graveyard), 0o700); err != nil {
+	if err := os.Mkdir(filepath.Join(backing, DeletedFilesDir), 0o700); err != nil {
 		return nil, err
 	}
 	d.root = d.newInode(syscall.S_IFDIR)
@@ -122,7 +122,7 @@ func New(backing string, durability Durability) (*Disk, error) {
 func (d *Disk) Close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return os.RemoveAll(filepath.Join(d.backing, Graveyard))
+	return os.RemoveAll(filepath.Join(d.backing, DeletedFilesDir))
 }
 
 // Root returns the root directory.
@@ -136,7 +136,7 @@ func (d *Disk) scan(dir *Inode, links map[uint64]*Inode) error {
 		return err
 	}
 	for _, entry := range list {
-		if dir == d.root && entry.Name() == Graveyard {
+		if dir == d.root && entry.Name() == DeletedFilesDir {
 			continue
 		}
 		info, err := entry.Info()
@@ -182,13 +182,13 @@ func (d *Disk) path(n *Inode) string {
 	for entry := range n.names {
 		return filepath.Join(d.path(entry.dir), entry.name)
 	}
-	return d.graveyardPath(n)
+	return d.deletedFilePath(n)
 }
 
 // deletedFilePath returns the location in DeletedFilesDir of an inode that has no name, but may still be
 // needed for an open file or to undo its deletion.
-func (d *Disk) graveyardPath(n *Inode) string {
-	return filepath.Join(d.backing, Graveyard, strconv.FormatUint(n.ID, 10))
+func (d *Disk) deletedFilePath(n *Inode) string {
+	return filepath.Join(d.backing, DeletedFilesDir, strconv.FormatUint(n.ID, 10))
 }
 
 // relativePath returns the path of an inode relative to the root. It is used in reports and matched against
@@ -226,7 +226,7 @@ func (d *Disk) remove(dir *Inode, entry string) error {
 	last := len(n.names) == 1
 	var err error
 	if last && n.needed() {
-		err = os.Rename(path, d.graveyardPath(n))
+		err = os.Rename(path, d.deletedFilePath(n))
 	} else {
 		err = os.Remove(path)
 	}
@@ -249,7 +249,7 @@ func (d *Disk) reap(n *Inode) error {
 	n.deleted = true // Set this first, because releasing the children can lead back to n.
 	err := d.removeChildren(n)
 	if err == nil {
-		err = os.Remove(d.graveyardPath(n))
+		err = os.Remove(d.deletedFilePath(n))
 	}
 	return errors.Join(err, d.forget(n))
 }

@@ -27,8 +27,8 @@ const (
 // impairment contains the faults that are currently in effect on the disk.
 type impairment struct {
 	// powerOn is false while the power is cut.
-	power bool
-	rules []rule
+	powerOn bool
+	rules   []rule
 	// tear selects the files whose next write is torn, which means that the power is cut halfway through it.
 	// It is nil if no write is to be torn.
 	tear *regexp.Regexp
@@ -64,16 +64,16 @@ func (f *flip) within(n *Inode, offset int64, length int) bool {
 // caller must hold the lock, which is released while the operation waits. Closing cancel ends the wait with
 // EINTR.
 func (d *Disk) impede(op string, n *Inode, cancel <-chan struct{}) error {
-	hit := false
+	counted := false
 	waited := map[rule]bool{}
 	for {
 		r, found := d.nextRule(op, n, waited)
 		if !found {
 			return nil
 		}
-		if !hit {
-			hit = true
-			d.report.Hit++
+		if !counted {
+			counted = true
+			d.report.AffectedOps++
 		}
 		if r.fail {
 			return syscall.EIO
@@ -102,7 +102,7 @@ func (d *Disk) impede(op string, n *Inode, cancel <-chan struct{}) error {
 // nextRule returns the next rule that applies to an operation, skipping the delays that it has already
 // waited for. While the power is cut, it returns a rule that blocks.
 func (d *Disk) nextRule(op string, n *Inode, waited map[rule]bool) (rule, bool) {
-	if !d.impaired.power {
+	if !d.impaired.powerOn {
 		return rule{}, true
 	}
 	if op == opNames {
@@ -135,7 +135,7 @@ func (d *Disk) useSpace(growth int64) error {
 		return nil
 	}
 	if growth > *d.impaired.free {
-		d.report.Hit++
+		d.report.AffectedOps++
 		return syscall.ENOSPC
 	}
 	*d.impaired.free -= growth
@@ -165,7 +165,7 @@ func (d *Disk) Execute(cmd Command) Report {
 	defer d.mu.Unlock()
 	err := d.execute(cmd)
 	r := d.report
-	r.Power = d.impaired.power
+	r.PowerOn = d.impaired.powerOn
 	for n := range d.dirtyFiles {
 		r.Unsynced = append(r.Unsynced, d.relativePath(n))
 	}
@@ -191,12 +191,12 @@ func (d *Disk) execute(cmd Command) error {
 	switch cmd.Do {
 	case Status:
 		return nil
-	case Cut:
-		d.impaired.power = false
+	case CutPower:
+		d.impaired.powerOn = false
 	case Tear:
 		d.impaired.tear = files
-	case Lose:
-		loss, err := d.lose()
+	case DiscardUnsynced:
+		loss, err := d.discardUnsynced()
 		if err != nil {
 			return err
 		}
@@ -227,8 +227,8 @@ func (d *Disk) execute(cmd Command) error {
 
 // clearImpairments removes all impairments and restores the power.
 func (d *Disk) clearImpairments() {
-	d.impaired = impairment{power: true, changed: d.impaired.changed}
-	d.report.Hit, d.report.Torn = 0, ""
+	d.impaired = impairment{powerOn: true, changed: d.impaired.changed}
+	d.report.AffectedOps, d.report.Torn = 0, ""
 }
 
 // wake makes blocked operations check the impairment again.

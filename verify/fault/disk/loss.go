@@ -12,7 +12,7 @@ import (
 
 // discardUnsynced simulates the effect of a power failure by discarding all unsynced changes. It fails
 // while files are open, because a process that survived the power failure would notice the change.
-func (d *Disk) lose() (Loss, error) {
+func (d *Disk) discardUnsynced() (Loss, error) {
 	var loss Loss
 	if d.report.OpenFiles > 0 {
 		return loss, fmt.Errorf("%d files are open: stop the processes that use the disk first", d.report.OpenFiles)
@@ -23,8 +23,8 @@ func (d *Disk) lose() (Loss, error) {
 	if err := d.revertDirs(&loss); err != nil {
 		return loss, fmt.Errorf("reverting directory entries: %w", err)
 	}
-	slices.Sort(loss.Files)
-	slices.Sort(loss.Names)
+	slices.Sort(loss.RevertedFiles)
+	slices.Sort(loss.RevertedEntries)
 	return loss, nil
 }
 
@@ -38,7 +38,7 @@ func (d *Disk) revertFiles(loss *Loss) error {
 			*n.undo = undoLog{}
 			continue
 		}
-		loss.Files = append(loss.Files, d.relativePath(n))
+		loss.RevertedFiles = append(loss.RevertedFiles, d.relativePath(n))
 		loss.Bytes += n.undo.written
 		if err := d.revert(n); err != nil {
 			return err
@@ -59,7 +59,7 @@ func (d *Disk) revertDirs(loss *Loss) error {
 			if dir.deleted || dir.dir.durable[entry] == n {
 				continue // An earlier removal may have deleted the directory itself.
 			}
-			loss.Names = append(loss.Names, filepath.Join(d.relativePath(dir), entry))
+			loss.RevertedEntries = append(loss.RevertedEntries, filepath.Join(d.relativePath(dir), entry))
 			if err := d.removeAll(dir, entry); err != nil {
 				return err
 			}
@@ -73,7 +73,7 @@ func (d *Disk) revertDirs(loss *Loss) error {
 			if dir.dir.entries[entry] == n {
 				continue
 			}
-			loss.Names = append(loss.Names, filepath.Join(d.relativePath(dir), entry))
+			loss.RevertedEntries = append(loss.RevertedEntries, filepath.Join(d.relativePath(dir), entry))
 			if err := d.restore(dir, entry, n); err != nil {
 				return err
 			}
@@ -89,7 +89,7 @@ func (d *Disk) restore(dir *Inode, entry string, n *Inode) error {
 	path := filepath.Join(d.path(dir), entry)
 	var err error
 	if len(n.names) == 0 {
-		err = os.Rename(d.graveyardPath(n), path)
+		err = os.Rename(d.deletedFilePath(n), path)
 	} else {
 		err = os.Link(d.path(n), path)
 	}

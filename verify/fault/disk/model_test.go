@@ -140,7 +140,7 @@ func readTree(t require.TestingT, root string) []string {
 		inner, _ := filepath.Rel(root, path)
 		switch {
 		case inner == ".":
-		case inner == Graveyard:
+		case inner == DeletedFilesDir:
 			return filepath.SkipDir
 		case entry.IsDir():
 			lines = append(lines, inner+"/")
@@ -357,7 +357,7 @@ func (r *stateMachine) enableStrictMode(t *rapid.T) {
 }
 
 func (r *stateMachine) losePower(t *rapid.T) {
-	require.Empty(t, r.disk.Execute(Command{Do: Lose}).Error)
+	require.Empty(t, r.disk.Execute(Command{Do: DiscardUnsynced}).Error)
 	r.model.losePower()
 	r.model.durability = r.disk.durability
 }
@@ -386,7 +386,7 @@ func TestDiskMatchesModel(t *testing.T) {
 				})
 				r.losePower(t)
 				require.Equal(t, r.model.tree(), readTree(t, backing))
-				remaining, err := os.ReadDir(filepath.Join(backing, Graveyard))
+				remaining, err := os.ReadDir(filepath.Join(backing, DeletedFilesDir))
 				require.NoError(t, err)
 				require.Empty(t, remaining, "no deleted files may be kept after a power failure")
 			})

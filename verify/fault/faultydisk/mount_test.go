@@ -97,11 +97,11 @@ func (m testDisk) read(name string) string {
 
 // simulatePowerFailure makes the disk discard all unsynced changes, and returns what was discarded. The
 // disk refuses to do so while files are open, so this method retries until the kernel has closed all files.
-func (m testDisk) lose() disk.Loss {
+func (m testDisk) simulatePowerFailure() disk.Loss {
 	m.Helper()
 	var r disk.Report
 	require.Eventually(m, func() bool {
-		r = m.disk.Execute(disk.Command{Do: disk.Lose})
+		r = m.disk.Execute(disk.Command{Do: disk.DiscardUnsynced})
 		return !strings.Contains(r.Error, "open")
 	}, time.Minute, time.Millisecond)
 	require.Empty(m, r.Error)
@@ -115,14 +115,14 @@ func TestOnlySyncedChangesSurvivePowerFailure(t *testing.T) {
 	m.write("new", "never synced", false)
 	require.NoError(t, os.Mkdir(m.path("dir"), 0o755))
 	assert.Equal(t, "synced,not synced", m.read("log"), "unsynced writes are visible before the power failure")
-	loss := m.lose()
+	loss := m.simulatePowerFailure()
 	assert.Equal(t, "synced,", m.read("log"))
 	assert.NoFileExists(t, m.path("new"))
 	assert.NoDirExists(t, m.path("dir"))
 	// The contents of two files were reverted, and the two directory entries that were never synced were
 	// removed.
-	assert.Equal(t, []string{"log", "new"}, loss.Files)
-	assert.Equal(t, []string{"dir", "new"}, loss.Names)
+	assert.Equal(t, []string{"log", "new"}, loss.RevertedFiles)
+	assert.Equal(t, []string{"dir", "new"}, loss.RevertedEntries)
 	// The lost bytes are the two unsynced writes, "not synced" and "never synced".
 	assert.EqualValues(t, len("not syncednever synced"), loss.Bytes)
 }
@@ -137,7 +137,7 @@ func TestOverwrittenBytesAreRestored(t *testing.T) {
 	require.NoError(t, file.Truncate(5002))
 	require.NoError(t, file.Close())
 	assert.Equal(t, strings.Repeat("a", 5000)+"bb", m.read("file"))
-	m.lose()
+	m.simulatePowerFailure()
 	assert.Equal(t, strings.Repeat("a", 10_000), m.read("file"))
 }
 
@@ -147,7 +147,7 @@ func TestRenameIsLostWithoutASync(t *testing.T) {
 	m.write("next", "new", true)
 	require.NoError(t, os.Rename(m.path("next"), m.path("current")))
 	assert.Equal(t, "new", m.read("current"))
-	m.lose()
+	m.simulatePowerFailure()
 	assert.Equal(t, "old", m.read("current"))
 	assert.Equal(t, "new", m.read("next"))
 }
@@ -158,28 +158,28 @@ func TestAnySyncMakesEntriesDurableOnJournaledDisk(t *testing.T) {
 	require.NoError(t, os.Rename(m.path("next"), m.path("current")))
 	// Syncing an unrelated file also makes the rename durable.
 	m.write("another", "synced", true)
-	m.lose()
+	m.simulatePowerFailure()
 	assert.Equal(t, "new", m.read("current"))
 }
 
-func TestStrictDiskNeedsDirectorySync(t *testing.T) {
+func TestPosixOnlyDiskNeedsDirectorySync(t *testing.T) {
 	m := mountTestDisk(t, disk.PosixOnly)
 	// The file is synced but its directory is not, so the file's directory entry is lost.
 	m.write("file", "synced", true)
-	m.lose()
+	m.simulatePowerFailure()
 	assert.NoFileExists(t, m.path("file"))
 	m.write("file", "synced", true)
 	m.syncDir(".")
-	m.lose()
+	m.simulatePowerFailure()
 	assert.Equal(t, "synced", m.read("file"))
 }
 
-func TestDiskLosesNothingWhileFilesAreOpen(t *testing.T) {
+func TestDiscardUnsyncedFailsWhileFilesAreOpen(t *testing.T) {
 	m := mountTestDisk(t, disk.Journaled)
 	file, err := os.Create(m.path("file"))
 	require.NoError(t, err)
 	defer file.Close()
-	assert.Contains(t, m.disk.Execute(disk.Command{Do: disk.Lose}).Error, "1 files are open")
+	assert.Contains(t, m.disk.Execute(disk.Command{Do: disk.DiscardUnsynced}).Error, "1 files are open")
 }
 
 func TestWriteWithDSyncIsDurable(t *testing.T) {
@@ -189,7 +189,7 @@ func TestWriteWithDSyncIsDurable(t *testing.T) {
 	_, err = file.WriteString("durable")
 	require.NoError(t, err)
 	require.NoError(t, file.Close())
-	m.lose()
+	m.simulatePowerFailure()
 	assert.Equal(t, "durable", m.read("file"))
 }
 
@@ -220,7 +220,7 @@ func TestInjectedErrorsReachTheCaller(t *testing.T) {
 	m.disk.Execute(disk.Command{Do: disk.Fail, Op: "fsync"})
 	require.ErrorIs(t, file.Sync(), syscall.EIO)
 	// Clear resets the counter, so only the last, failed sync is counted.
-	assert.EqualValues(t, 1, m.disk.Execute(disk.Command{Do: disk.Status}).Hit)
+	assert.EqualValues(t, 1, m.disk.Execute(disk.Command{Do: disk.Status}).AffectedOps)
 }
 
 func TestFullDiskRejectsWritesUntilCleared(t *testing.T) {
@@ -248,7 +248,7 @@ func TestFlippedBitIsVisibleToReaders(t *testing.T) {
 	flip := m.disk.Execute(disk.Command{Do: disk.Status}).Flips[0]
 	assert.Equal(t, flip.After, text[flip.Offset])
 	assert.Equal(t, "some text that is long enough"[flip.Offset], flip.Before)
-	assert.Equal(t, 1, flip.Read, "the flipped byte was read once")
+	assert.Equal(t, 1, flip.ReadCount, "the flipped byte was read once")
 	m.write("empty", "", true)
 	assert.Contains(t, m.disk.Execute(disk.Command{Do: disk.Flip, Files: "empty"}).Error,
 		"no non-empty file")
@@ -271,13 +271,13 @@ func TestTornWriteKeepsItsFirstHalf(t *testing.T) {
 		_, err = file.WriteString("12345678")
 		writeResult <- errors.Join(err, file.Close())
 	}()
-	require.Eventually(t, func() bool { return !m.disk.Execute(disk.Command{Do: disk.Status}).Power },
+	require.Eventually(t, func() bool { return !m.disk.Execute(disk.Command{Do: disk.Status}).PowerOn },
 		time.Minute, time.Millisecond)
 	assert.Empty(t, writeResult, "the write must block while the power is cut")
 	// The writer is this process and cannot be killed, so restore the power instead, which fails the write.
 	m.disk.Execute(disk.Command{Do: disk.Clear})
 	require.ErrorIs(t, <-writeResult, syscall.EIO)
-	loss := m.lose()
+	loss := m.simulatePowerFailure()
 	assert.Equal(t, "log", loss.Torn)
 	assert.Equal(t, "synced,not synced,1234", m.read("log"))
 	assert.NoFileExists(t, m.path("other"))
@@ -297,7 +297,7 @@ func TestSlowAndHangingSyncs(t *testing.T) {
 	syncResult := make(chan error, 1)
 	go func() { syncResult <- file.Sync() }()
 	// Wait until the second sync is blocked. The two affected operations are the slow sync and this one.
-	require.Eventually(t, func() bool { return m.disk.Execute(disk.Command{Do: disk.Status}).Hit == 2 },
+	require.Eventually(t, func() bool { return m.disk.Execute(disk.Command{Do: disk.Status}).AffectedOps == 2 },
 		time.Minute, time.Millisecond)
 	assert.Empty(t, syncResult)
 	m.disk.Execute(disk.Command{Do: disk.Clear})
@@ -343,7 +343,7 @@ func TestDiskIsAFileSystem(t *testing.T) {
 	require.NoError(t, os.RemoveAll(m.path("a")))
 	require.NoError(t, os.RemoveAll(m.path("c")))
 	// The files were never synced, so a power failure does not bring them back.
-	m.lose()
+	m.simulatePowerFailure()
 	names, err = os.ReadDir(m.dir)
 	require.NoError(t, err)
 	assert.Empty(t, names)
@@ -356,9 +356,9 @@ func TestCommandsOverTheSocket(t *testing.T) {
 	listener, err := Listen(t.Context(), d, socket)
 	require.NoError(t, err)
 	defer listener.Close()
-	r, err := Send(t.Context(), socket, disk.Command{Do: disk.Cut})
+	r, err := Send(t.Context(), socket, disk.Command{Do: disk.CutPower})
 	require.NoError(t, err)
-	assert.False(t, r.Power)
+	assert.False(t, r.PowerOn)
 	r, err = Send(t.Context(), socket, disk.Command{Do: "explode"})
 	require.NoError(t, err)
 	assert.Equal(t, `unknown command "explode"`, r.Error)

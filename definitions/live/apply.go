@@ -132,8 +132,8 @@ func (r *applier) apply(
 	for _, id := range plan.Present {
 		r.results = append(r.results, Result{ID: id, Outcome: Present})
 	}
-	for _,
-	group := range groupInSafeOrder(slices.DeleteFunc(slices.Clone(plan.Changes), isRemoval), desiredItem) {
+	withoutRemovals := slices.DeleteFunc(slices.Clone(plan.Changes), isRemoval)
+	for _, group := range groupInSafeOrder(withoutRemovals, desiredItem) {
 		var batch []definitions.Change
 		for _, change := range group {
 			switch {

@@ -33,8 +33,8 @@ parameters:
 		changes = append(changes, definitions.Change{ID: item.ID, Verb: definitions.Create, Want: item})
 	}
 	var order [][]string
-	for _,
-	group := range groupInSafeOrder(changes, func(c definitions.Change) definitions.Item { return c.Want }) {
+	wantedItem := func(c definitions.Change) definitions.Item { return c.Want }
+	for _, group := range groupInSafeOrder(changes, wantedItem) {
 		var names []string
 		for _, change := range group {
 			names = append(names, string(change.Kind)+" "+change.Name)

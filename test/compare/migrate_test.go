@@ -160,7 +160,8 @@ func abort(t *testing.T, old oldCluster, r applicationGroup) {
 	_, err := old.migrate(t, "start", "--accept-changes")
 	require.NoError(t, err)
 	awaitFirstMessages(t, old, r)
-	r.where(func(a *application) bool { return a.secondBatchTiming == beforeCommand }).each(func(a *application) {
+	publishesEarly := func(a *application) bool { return a.secondBatchTiming == beforeCommand }
+	r.where(publishesEarly).each(func(a *application) {
 		if a.queues[a.subject]["x-expires"] != nil {
 			a.declare(s.broker) // Such applications redeclare their queue whenever they publish.
 		}

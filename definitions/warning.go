@@ -159,9 +159,8 @@ func (a *Application) Lint(series topology.Series, items []Item) (problems topol
 		case Queue:
 			warnAboutTypos(item, slices.Sorted(maps.Keys(queueArguments)), warn)
 			queueType := cmp.Or(item.QueueType(), a.defaultQueueType(item.VHost))
-			if problem,
-				remedy := a.findMessageLoss(series, item, queueType,
-				queuePolicies.match(item.ID, queueType)); problem != "" {
+			policy := queuePolicies.match(item.ID, queueType)
+			if problem, remedy := a.findMessageLoss(series, item, queueType, policy); problem != "" {
 				warn(problem, remedy)
 			}
 		}

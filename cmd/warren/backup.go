@@ -37,7 +37,8 @@ type archiveFlags struct {
 
 func (f *archiveFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.keyPath, "key", "",
-		"`FILE` with the archive's age private key (default ~/.warren/backup.key)")
+		"`FILE` with the backup's private key, in the format of the age encryption tool "+
+			"(default ~/.warren/backup.key)")
 }
 
 // withArchive opens and verifies an archive, and passes it to use. The name "-" means standard input.
@@ -111,19 +112,20 @@ func newBackup(opts *options) *cobra.Command {
 		Short: "Save messages, definitions and the stack in an encrypted archive",
 		Long: `Save the messages, the definitions and the stack in an encrypted archive while the cluster is running.
 
-The archive contains every message that was confirmed before the backup started and was still
-unacknowledged when it finished. The backup fails if a durable queue cannot be saved, unless you pass
+The archive contains every message that was confirmed before the backup started and that no consumer had
+acknowledged when the backup finished. The backup fails if a durable queue cannot be saved, unless you pass
 --partial. At least one node is restarted. If that affects a durable queue, you are asked to confirm first.
 
-The first backup creates a key, and the cluster stores the public key. Later backups do not need the key
-file, but every restore does, so store it separately from the cluster and the archives.
+The first backup creates a key pair. The private key is written to the file that --key names, and the
+cluster stores the public key. Later backups do not need the key file, but every restore and check does, so
+store it separately from the cluster and the archives.
 
-If FILE is -, the archive is written to standard output. In a DIRECTORY, the archive is named after the
-stack and the time, and --keep deletes older archives.
+If FILE is -, the archive is written to standard output. If you pass a DIRECTORY, the archive is named after
+the stack and the time, and --keep deletes older archives.
 
 With --check, no backup is taken. Instead, FILE is restored in isolation on this machine's Docker engine,
-and its messages are counted. This needs no stack and leaves nothing behind. In a DIRECTORY, the stack's
-newest archive is checked.`,
+and its messages are counted. This needs no stack and leaves nothing behind. If you pass a DIRECTORY
+instead, the command needs a stack, and checks that stack's newest archive.`,
 		Example: `  # Back up the stack prod to a file
   warren backup prod.warren --stack prod
 
@@ -165,7 +167,8 @@ newest archive is checked.`,
 		"do not ask for confirmation when a restart affects queues")
 	cmd.Flags().BoolVar(&flags.check, "check", false, "test an existing archive by restoring it in isolation")
 	cmd.Flags().StringVar(&flags.image, "image", "",
-		"RabbitMQ `IMAGE` for --check (default: the image that the nodes ran)")
+		"RabbitMQ `IMAGE` of the temporary nodes that --check restores the archive in (default: the image in "+
+			"use at the time of the backup)")
 	return cmd
 }
 

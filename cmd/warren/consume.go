@@ -39,6 +39,8 @@ func newConsume(opts *options) *cobra.Command {
 		Long: `Consume and acknowledge messages from a queue, until you interrupt the command or it has handled
 --count messages. The consumer reconnects automatically if its connection is lost.
 
+In a project that "warren init" created, --queue defaults to "orders". Elsewhere, it defaults to "ha_queue".
+
 Press Ctrl-C once to stop receiving and finish the messages in progress. Press it again to exit
 immediately.`,
 		Example: `  # Consume from the default queue until interrupted

@@ -24,7 +24,8 @@ func newPreview(opts *options) *cobra.Command {
 		Use:   "preview [flags] [-- PULUMI_FLAG...]",
 		Short: "Show the changes that \"warren up\" would make",
 		Long: `Show the changes that "warren up" would make to the cluster, or the reason why it would refuse to
-make them. The command fetches the stack's images, but does not change the cluster.
+make them. The command fetches the stack's images, but does not change the cluster. With --upgrade,
+--prune or --lost, it only shows what "warren up" would do with the same flag.
 
 Arguments after "--" are passed to Pulumi.`,
 		Example: `  # Preview the next deployment
@@ -52,7 +53,8 @@ definitions files. The command fetches the images, cleans up after any deploymen
 runs "pulumi up". It is safe to run again at any time.
 
 For a protected stack, the command shows the changes and asks for confirmation first. Without a
-terminal, a deployment that restarts nodes of a protected stack requires --yes.
+terminal, a deployment that restarts or removes a node or a load balancer of a protected stack
+requires --yes.
 
 Arguments after "--" are passed to Pulumi.`,
 		Example: `  # Deploy the project's only stack

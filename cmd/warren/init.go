@@ -23,9 +23,9 @@ func newInit(opts *options) *cobra.Command {
 	var choices deploy.Choices
 	var yes bool
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	flags.StringArrayVar(&choices.Hosts, "host", nil, "`HOST` to run a node on, as USER@MACHINE for SSH or "+
-		"as a Docker engine URL, with =ADDRESS appended if it is reached at another address (repeat for three "+
-		"or more hosts; default: this machine)")
+	flags.StringArrayVar(&choices.Hosts, "host", nil, "`HOST` to run a node on: USER@MACHINE for SSH, or a "+
+		"Docker engine URL. Append =ADDRESS if clients and other hosts use a different address. Repeat for each "+
+		"host, at least three (default: this machine)")
 	flags.StringVar((*string)(&choices.TLS), "tls", "",
 		"TLS `MODE`: off, optional or required (default: required with --host, otherwise off)")
 	flags.BoolVar(&choices.Monitoring, "monitoring", false,
@@ -39,8 +39,8 @@ func newInit(opts *options) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "init STACK",
 		Short: "Create the configuration files for a new cluster",
-		Long: `Create a Pulumi project with one stack in the current directory, which must be empty. If the directory
-already contains a project, add a stack to it. Nothing is deployed until you run "warren up".
+		Long: `In an empty directory, create a Pulumi project with one stack. If the current directory already
+contains a project, the command adds a stack to it. Nothing is deployed until you run "warren up".
 
 In a terminal, the command prompts for any choices that you did not give as flags.
 

@@ -22,7 +22,8 @@ func newLogs(opts *options) *cobra.Command {
 		Short: "Show the logs of all containers, merged by time",
 		Long: `Show the logs of the nodes, jobs, load balancers and monitoring containers as one list, ordered by time.
 
-Docker keeps the last 30 MB of each container's log. When a container is replaced, its log is lost.`,
+By default, Docker keeps the last 30 MB of each container's log. When a container is replaced, its log
+is lost.`,
 		Example: `  # Show the last ten minutes
   warren logs
 

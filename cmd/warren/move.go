@@ -36,10 +36,10 @@ func newMoveQueue(opts *options) *cobra.Command {
 		Long: `Move a queue's messages and bindings to a new queue while messages keep flowing. Use this command to
 change the type or the arguments of a queue.
 
-If NEW does not exist, it is declared from the stack's definitions files, or as a copy of OLD that is
-modified by --type and --argument. The command adds the bindings of OLD to NEW, removes them from OLD,
-and then moves the messages with their routing keys and properties. It refuses if the messages would
-not fit in NEW, or if NEW would treat them differently.
+If NEW does not exist, the command declares it. If you pass --type or --argument, NEW is a copy of OLD with
+those changes. Otherwise, NEW is declared from the stack's definitions files. The command adds the bindings
+of OLD to NEW, removes them from OLD, and then moves the messages with their routing keys and properties.
+It refuses if the messages would not fit in NEW, or if NEW would treat them differently.
 
 No message is lost, but some may be delivered twice. You can interrupt the command and run it again.`,
 		Example: `  # Replace a classic queue with a quorum queue
@@ -55,7 +55,8 @@ No message is lost, but some may be delivered twice. You can interrupt the comma
 	command.Flags().StringVar(&flags.vhost, "vhost", topology.DefaultVirtualHost, "virtual host of both queues")
 	command.Flags().StringVar(&flags.queueType, "type", "", "`TYPE` of the new queue: classic, quorum or stream")
 	command.Flags().StringToStringVar(&flags.arguments, "argument", nil,
-		"set an argument of the new queue, as `NAME=VALUE` (an empty value omits an argument of the old queue)")
+		"set an argument of the new queue, as `NAME=VALUE` (use NAME= to leave out an argument that the old "+
+			"queue has)")
 	command.Flags().BoolVar(&flags.acceptChanges, "accept-changes", false,
 		"move even if messages will expire, be dead-lettered or be routed differently")
 	registerCompletion(command, "type", cobra.FixedCompletions(

@@ -57,7 +57,8 @@ func (p *produceFlags) command() *cobra.Command {
 		Use:   "produce",
 		Short: "Publish test messages and report the outcomes",
 		Long: `Publish test messages, wait for the broker to confirm each one, and print a summary of the outcomes.
-In a project that "warren init" created, the messages go to the queue "orders" by default.
+In a project that "warren init" created, the messages go to the queue "orders" by default. The defaults of
+--exchange and --routing-key apply there only if you pass one of those two flags.
 The producer reconnects automatically if its connection is lost.
 
 Press Ctrl-C once to stop publishing and wait for the outstanding confirms. Press it again to exit

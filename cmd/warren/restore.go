@@ -85,13 +85,15 @@ else random passwords.`,
 		"replacement `HOST`, written as for warren init; repeat it for each host, in order")
 	cmd.Flags().BoolVar(&flags.lost, "lost", false, "confirm that the cluster in Pulumi's state is lost")
 	cmd.Flags().BoolVar(&flags.trust, "trust", false,
-		"accept the settings, plugins and messages of an archive that is not signed")
+		"accept an archive's settings, plugins and messages without asking, even if the archive was not signed "+
+			"with your backup key; use this only if you trust its source")
 	cmd.Flags().StringArrayVar(&flags.queues, "queue", nil,
 		"add the saved messages of the queue `NAME` to the running cluster (repeatable)")
 	cmd.Flags().StringVar(&flags.vhost, "vhost", topology.DefaultVirtualHost,
 		"virtual host of the queues named by --queue")
 	cmd.Flags().StringVar(&flags.image, "image", "",
-		"RabbitMQ `IMAGE` for --queue (default: the image that the nodes ran)")
+		"RabbitMQ `IMAGE` of the temporary node that reads the archive for --queue (default: the image in use "+
+			"at the time of the backup)")
 	return cmd
 }
 
@@ -273,7 +275,8 @@ The surviving nodes are stopped and saved in the archive FILE, using the most up
 queue. By default, FILE is named after the stack and the time. The command reports what may be lost and
 asks for confirmation. It then restores the stack from the archive.
 
-If the stack runs on several hosts, first replace the lost machines in warren:hosts, and keep their names.`,
+If the stack runs on several hosts, first edit warren:hosts. Change the engine and address of each lost host
+to those of a new machine, but do not change its name.`,
 		Example: `  # Rebuild the stack prod from its surviving nodes
   warren recover --stack prod
 

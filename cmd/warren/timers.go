@@ -45,8 +45,9 @@ func newTimers(opts *options) *cobra.Command {
   backup-check   every Sunday at 05:00, with --backups
   renew          every hour, if the stack uses TLS
 
-The command writes the units to a directory and prints how to install them. From then on, the
-TaskOverdue alert fires if one of these tasks fails or does not run, even if you never install the units.`,
+The command writes the units to a directory and prints how to install them. It also enables the
+TaskOverdue alert, which fires if one of these tasks fails or does not run. The alert will therefore fire
+if you do not install the units.`,
 		Example: `  # Schedule nightly backups, and keep the last 14 archives
   warren timers --backups /mnt/backups --keep 14
 

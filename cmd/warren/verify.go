@@ -100,11 +100,11 @@ command heals the cluster before it exits.`,
 	flags := cmd.Flags()
 	flags.StringArrayVar(&v.faults, "fault", nil, "inject only the fault with this `NAME` (can be repeated)")
 	flags.BoolVar(&v.storage, "storage", false,
-		"inject disk faults instead of the standard ones (kills all nodes to move them onto faulty disks, and "+
-			"again to move them back)")
+		"inject disk faults instead of the standard ones (kills all nodes twice: first to move their data to "+
+			"simulated faulty disks, and afterwards to move it back)")
 	flags.BoolVar(&v.alerts, "alerts", false,
-		"also check the alerts: none may fire during ten quiet minutes, and each fault lasts until its alerts "+
-			"are due (requires warren:monitoring)")
+		"also check that no alert fires during ten minutes without faults, and keep each fault active long "+
+			"enough for its alerts to fire (requires warren:monitoring)")
 	flags.BoolVar(&v.list, "list", false, "list the faults and workloads, and exit")
 	flags.DurationVar(&v.duration, "duration", 0,
 		"duration of each fault, or of the whole schedule with --random (default: depends on the fault)")
@@ -113,7 +113,7 @@ command heals the cluster before it exits.`,
 	flags.Uint64Var(&v.seed, "seed", 0, "random seed that makes --random, --overlap and --storage "+
 		"reproducible (default: a new seed, which is printed)")
 	flags.IntVar(&v.overlap, "overlap", -1, "inject random overlapping faults that impair at most `N` nodes "+
-		"at a time, for --duration or 2 minutes; -1 disables this")
+		"at a time; runs for 2 minutes unless you set --duration; -1 means no overlapping faults")
 	v.addTrafficFlags(cmd, traffic.DefaultWorkload().Name)
 	v.addRemoteFlags(cmd)
 	registerCompletion(cmd, "fault", completeFaults)
@@ -130,7 +130,8 @@ func (v *verifyFlags) addTrafficFlags(cmd *cobra.Command, defaultWorkload string
 		strings.Join(traffic.WorkloadNames(), ", "))
 	registerCompletion(cmd, "workload", completeWorkloads)
 	flags.Float64Var(&v.rate, "rate", 100,
-		"messages per second on each client path, at least a fifth of --queues")
+		"messages per second for each way of connecting (through the load balancer, to any node, and to each "+
+			"node); with many-queues, it must be at least --queues divided by 5")
 	cmd.PreRun = func(*cobra.Command, []string) {
 		if !flags.Changed("rate") {
 			v.rate = max(v.rate, traffic.MinRate(v.queues))
@@ -357,9 +358,8 @@ func (v *verifyFlags) printResult(out io.Writer, run report.Run) error {
 		if err := report.Print(out, run); err != nil {
 			return err
 		}
-		if _,
-			err := fmt.Fprintf(out, "The report is in %s.\n",
-			filepath.Join(v.reportDir, report.HTMLFile)); err != nil {
+		page := filepath.Join(v.reportDir, report.HTMLFile)
+		if _, err := fmt.Fprintf(out, "The report is in %s.\n", page); err != nil {
 			return err
 		}
 	}

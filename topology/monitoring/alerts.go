@@ -173,7 +173,7 @@ func queueRules(s Stack) []Rule {
 		{
 			// The loss of a node normally causes one or two elections per Raft group.
 			Name:        "ElectionsRepeat",
-			When:        "queues have averaged more than five leader elections in a minute",
+			When:        "there were more than five leader elections per queue, on average, in the last minute",
 			Expr:        electionsPerGroup("1m") + ` > 5`,
 			For:         afterTwoObservations,
 			Severity:    Critical,
@@ -257,7 +257,7 @@ func queueRules(s Stack) []Rule {
 		{
 			// Only quorum queue leaders can be moved. An exclusive queue, for example, stays on its client's node.
 			Name:        "LeadersNotSpread",
-			When:        "a node leads more than 5 + 2 × the average number of quorum queues",
+			When:        "a node leads more quorum queues than twice the average per node, plus five",
 			Expr:        quorumLeadersPerNode + ` > 5 + 2 * scalar(avg(` + quorumLeadersPerNode + `))`,
 			For:         whenSustained,
 			Severity:    Warning,

@@ -81,8 +81,8 @@ func nobodyConsumesRule(s Stack) Rule {
 func backlogRule(s Stack, b topology.Backlog) Rule {
 	return Rule{
 		Name: "QueueBacklog",
-		When: "a queue contains more messages than [your limit](#backlog-alerts) for the duration in `for`, " +
-			"which replaces the time in this table",
+		When: "a queue contains more messages than [your limit](#backlog-alerts). The delay is the " +
+			"`for` value of that limit, so it can differ from the one shown here",
 		Expr:     fmt.Sprintf(`%s > %d and %s`, queueMetric("messages", b.Queues), b.Messages, isNotStream(b.Queues)),
 		For:      b.For.Value(),
 		Severity: Warning,

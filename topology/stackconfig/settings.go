@@ -61,8 +61,9 @@ func settings(c *topology.Config) []section {
 			"The load balancer's port for the management UI over TLS.").withDefaultText("the plain-text port plus " +
 			"`tlsOffset`"),
 		define("ports.mqtt", &ports.MQTT, 1883,
-			"The load balancer's MQTT port, if the [plugin](#other-protocols) is enabled. The nodes use the next "+
-				"port numbers."),
+			"The load balancer's MQTT port, if the [plugin](#other-protocols) is enabled. On one machine, "+
+				"the nodes use the following port numbers (1884, 1885 and so on). On several hosts, every node uses "+
+				"the next port (1884)."),
 		define("ports.stomp", &ports.STOMP, 61613, "Like `ports.mqtt`, for STOMP."),
 		define("ports.stream", &ports.Stream, 5552, "Like `ports.mqtt`, for the stream protocol."),
 		define("ports.webMqtt", &ports.WebMQTT, 8083, "Like `ports.mqtt`, for MQTT over WebSockets."),

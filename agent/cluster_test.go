@@ -22,8 +22,8 @@ import (
 // images contains one RabbitMQ image for each release series that the tests in this package run on.
 var images = []string{"warren/rabbitmq:4.3", "warren/rabbitmq:4.0", "warren/rabbitmq:3.10"}
 
-// TestAgentRunsACluster starts and stops a cluster of each RabbitMQ release series using only the agent,
-// without Pulumi.
+// TestAgentRunsACluster starts and stops a cluster of each RabbitMQ release series. It uses only the agent
+// to do so, without Pulumi.
 func TestAgentRunsACluster(t *testing.T) {
 	for _, image := range images {
 		t.Run(image, func(t *testing.T) {

@@ -15,8 +15,9 @@ import (
 )
 
 // TestInterruptedFirstBoot simulates nodes that were killed during their first boot, by putting an empty
-// leftover file on each volume. The cluster must still form. RabbitMQ may be unable to boot with such a
-// file, and the other nodes must not mistake the file for data and wait for its node.
+// leftover file on each volume. The cluster must still form, even though RabbitMQ may be unable to boot
+// with such a file. A node with the file must not be mistaken for a node with data, or the other nodes
+// would wait for it.
 func TestInterruptedFirstBoot(t *testing.T) {
 	for _, image := range images {
 		t.Run(image, func(t *testing.T) {

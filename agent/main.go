@@ -71,8 +71,8 @@ func readDesired() (plan.Desired, error) {
 }
 
 // prepare returns the desired state and the Erlang cookie. If the agent is running as root, prepare instead
-// sets up the container's files and re-executes the agent as the rabbitmq user. In that case it only
-// returns if it fails.
+// sets up the container's files and replaces the process with a new agent that runs as the rabbitmq user
+// and calls prepare again. As root, prepare therefore returns only if it fails.
 func prepare() (d plan.Desired, cookie string, err error) {
 	if os.Geteuid() == 0 {
 		if err := node.CheckDataLocation(); err != nil {
@@ -92,7 +92,8 @@ func prepare() (d plan.Desired, cookie string, err error) {
 	return d, cookie, err
 }
 
-// run implements `agent run`. The scope of the desired state selects whether it runs a node or a job.
+// run implements `agent run`. The Scope field of the desired state selects what this container does: run a
+// RabbitMQ node (ScopeStart), a node's join job, or the reconcile job.
 func run(ctx context.Context) error {
 	d, cookie, err := prepare()
 	if err != nil {
@@ -169,6 +170,7 @@ func reloadHAProxyCertificate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// PEM strips the empty lines, at which HAProxy would stop reading.
 	return reconcile.SetHAProxyFile(ctx, topology.LoadBalancerSocketPath, reconcile.CAFile,
 		topology.LoadBalancerAuthorityPath, certificate.Pair{Chain: string(text)}.PEM())
 }

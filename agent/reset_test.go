@@ -16,8 +16,9 @@ import (
 )
 
 // TestANodeThatWasResetWaitsForItsCluster resets rabbit1 manually, simulates a power failure, and starts
-// rabbit1 before the other nodes. As the first seed, rabbit1 is allowed to form a new cluster. It must
-// instead wait for the other nodes and rejoin the original cluster.
+// rabbit1 before the other nodes. rabbit1 is now empty and is the first seed, so it might take this for the
+// stack's first start and form a new cluster. It must not: it has to wait for the other nodes and rejoin
+// the original cluster.
 func TestANodeThatWasResetWaitsForItsCluster(t *testing.T) {
 	for _, image := range images {
 		t.Run(image, func(t *testing.T) {

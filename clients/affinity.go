@@ -151,9 +151,9 @@ const (
 	// reach a specific node. If all nodes are equally busy, a least-connections load balancer routes one
 	// connection to each node.
 	maxDialsPerSearch = 4
-	// maxDetours is the maximum number of connections to other nodes that are kept open during the search.
-	// Without them, a least-connections load balancer would choose the same node every time. Keeping more of
-	// them open would burden a cluster that has many clients.
+	// maxDetours is the maximum number of connections that dialNode keeps open after they have reached the
+	// wrong node. If it closed them at once, a least-connections load balancer would choose the same wrong
+	// node every time. A higher limit would burden a cluster that has many clients.
 	maxDetours = 2
 )
 
@@ -176,6 +176,7 @@ func (c *connector) dialNode(ctx context.Context, node string) (*transport.Conn,
 	}()
 	endpoints := c.endpointOrder(node)
 	for _, e := range endpoints {
+		// The last argument is the hedge delay. Zero means that no second, parallel dial is started.
 		conn, _, _, err := c.dial(ctx, e, c.cfg.connectTimeout, 0)
 		if ctx.Err() != nil {
 			if conn != nil {
@@ -187,6 +188,7 @@ func (c *connector) dialNode(ctx context.Context, node string) (*transport.Conn,
 			continue
 		}
 		reachedNode := nodeName(conn)
+		// Remember which node this endpoint led to, for endpointOrder.
 		c.mu.Lock()
 		c.nodes[e.String()] = reachedNode
 		c.mu.Unlock()

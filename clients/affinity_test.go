@@ -59,6 +59,7 @@ func TestAffinityMovesToTheNode(t *testing.T) {
 	var calls atomic.Int32
 	p := newTestProducer(t, []string{b.uri()}, WithAffinity(fixedLocator("c", &calls)),
 		withAffinityInterval(2*time.Millisecond))
+	// Continue for a few more lookups, to show that the producer stays once it has moved.
 	ids := publishUntil(t, p, func() bool { return p.Stats().Moves > 0 && calls.Load() > 3 })
 
 	var got []string
@@ -66,7 +67,8 @@ func TestAffinityMovesToTheNode(t *testing.T) {
 		require.Contains(t, []int{1, 3}, m.conn, "messages must use only the connections to a and c")
 		got = append(got, m.id)
 	}
-	// The search must not disturb the messages, and must end on the third connection.
+	// The search for node "c" must not disturb the messages, and the last message must use the third
+	// connection.
 	require.Equal(t, ids, got, "each message must arrive once and in order")
 	require.Equal(t, 3, b.received()[len(got)-1].conn)
 	require.Equal(t, 3, b.connections(), "a producer on the preferred node must not reconnect")
@@ -195,6 +197,7 @@ func TestAffinityIsDelayedAfterAReconnect(t *testing.T) {
 	publishUntil(t, p, func() bool { return calls.Load() > 0 })
 	require.NoError(t, p.Publish(testContext(t, 5*time.Second), Message{ID: "last"}))
 	callsBefore := calls.Load()
+	// Watch for only a quarter of affinityDelay, to stay well within the shortest possible wait.
 	require.Never(t, func() bool { return calls.Load() != callsBefore }, affinityDelay/4, time.Millisecond,
 		"the locator must not be called before half of affinityDelay has passed")
 	require.Equal(t, 2, b.connections())
@@ -235,7 +238,8 @@ func TestAffinityEndsWithTheProducer(t *testing.T) {
 	require.Eventually(t, func() bool { return b.openConnections() == 0 }, 5*time.Second, time.Millisecond)
 }
 
-// hasSuccessor reports whether the producer has found a connection to move to.
+// hasSuccessor reports whether the producer has opened a connection to its preferred node, and is waiting
+// to move to that connection.
 func (p *Producer) hasSuccessor() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

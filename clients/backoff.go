@@ -7,9 +7,11 @@ import (
 )
 
 // backoff is an exponential backoff. The upper bound of the delay starts at base and doubles with each
-// attempt until it reaches ceiling. When many clients lose the same node at the same moment, full jitter (a
-// uniformly random delay between zero and the bound) spreads them out better than a fixed delay with a
-// little jitter added.
+// attempt until it reaches ceiling.
+//
+// The delay itself is random. When many clients lose the same node at the same moment, full jitter (a
+// uniformly random delay between zero and the bound) spreads their reconnects out better than a fixed delay
+// with a little jitter added.
 type backoff struct {
 	base    time.Duration
 	ceiling time.Duration

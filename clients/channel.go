@@ -8,14 +8,15 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// stableAfter is how long a channel must stay open to be considered stable.
+// stableAfter is how long a channel must stay open to be considered stable. The loss of a stable channel
+// resets the backoff.
 const stableAfter = 5 * time.Second
 
 // closeTimeout is the combined timeout for closing a channel and its connection.
 const closeTimeout = 3 * time.Second
 
-// channelOpener opens and reopens the channel of one user of a connection (a producer, consumer or
-// requester), and tracks that user's connection state.
+// channelOpener opens and reopens the channel of one producer, consumer or requester, and tracks its
+// connection state. In this file, these are called the users of a connection, which they may share.
 type channelOpener struct {
 	connector      *connector
 	state          *stateTracker
@@ -71,6 +72,7 @@ func (o *channelOpener) connect(
 		if blocking, _ := conn.Blocking(); blocking.Active {
 			o.markBlocked(conn, blocking)
 		}
+		// If the connection has already ended, the attempt below cannot be what closed it.
 		connEnded := conn.IsDone()
 		ch, err := o.open(ctx, conn, prepare)
 		if ctx.Err() != nil {
@@ -85,6 +87,7 @@ func (o *channelOpener) connect(
 			return ch, nil
 		}
 		o.state.set(Disconnected, conn.Endpoint.String(), err)
+		// If the OAuth token has expired, retry at once on a new connection.
 		if o.connector.relogin(conn, err) {
 			continue
 		}
@@ -103,9 +106,10 @@ func (o *channelOpener) markBlocked(conn *transport.Conn, b transport.Blocking) 
 // countFailure updates the backoff after a channel has failed. callPending reports whether this user was
 // waiting for a response at the time.
 //
-// If the whole connection has ended, the connector's backoff normally applies instead. The exception is a
-// shared connection that the pending call may have closed. A call to a queue without a majority closes the
-// connection every time, which affects all its users.
+// If the whole connection has ended, the connector's backoff normally applies instead of the opener's. The
+// exception is a shared connection that the pending call may have closed. A call to a queue without a
+// majority closes the connection every time, so retrying it without a growing delay would keep disrupting
+// the connection's other users.
 func (o *channelOpener) countFailure(conn *transport.Conn, callPending bool) {
 	switch connEnded := conn.Ended(); {
 	case !connEnded:

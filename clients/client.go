@@ -16,8 +16,8 @@ import (
 // core.
 //
 // If the broker stops responding to one producer, consumer or requester, the connection stays open as long
-// as the others still receive responses, or while the broker has blocked it. Otherwise it is closed for all
-// of them.
+// as the others still receive responses, or while the broker has blocked the connection. Otherwise the
+// connection is closed for all of them.
 //
 // The Client's own methods, such as [Client.DeclareQueue], retry until their context is done, so pass a
 // context with a deadline.

@@ -90,7 +90,8 @@ func TestOverdueConfirmsKeepASharedConnection(t *testing.T) {
 		}
 	})
 	c := newTestClient(t, []string{b.uri()})
-	// The timeout is long enough for the healthy producer to get confirms even on a busy machine.
+	// The confirm timeout is long enough for the other producer, good, to get confirms within it even on a
+	// busy machine.
 	stuck := newSharedProducer(t, c, WithConfirmTimeout(500*time.Millisecond))
 	good := newSharedProducer(t, c)
 	ctx, cancel := context.WithTimeout(context.Background(), 4*time.Second)
@@ -171,8 +172,8 @@ func TestPublishHook(t *testing.T) {
 			require.NoError(t, err)
 		}
 		require.ErrorIs(t, p.Publish(context.Background(), Message{ID: "bad", Expiration: "x"}), ErrInvalidMessage)
-		// The window holds three messages and each call of the hook takes a second, so the twelfth message has to
-		// wait for nine calls.
+		// The window holds three messages, and reporting each outcome to the hook takes a second. The twelfth
+		// message therefore has to wait until nine outcomes have been reported.
 		require.GreaterOrEqual(t, time.Since(began), 9*time.Second, "the hook must slow down publishing")
 		require.NoError(t, p.Close(context.Background()))
 		synctest.Wait()
@@ -329,7 +330,7 @@ func TestRefusedDeclarations(t *testing.T) {
 
 // A panic in the handle hook causes the message to be requeued. A panic in the function that the hook
 // returns does not, because the message has already been handled. The map keys are the expected
-// settlements.
+// settlements, in the form "connection number: action delivery tag".
 func TestHandleHookPanics(t *testing.T) {
 	for want, hook := range map[string]HandleHook{
 		"1: requeue 1": func(context.Context, Delivery) (context.Context, func(error)) { panic("bug") },
@@ -402,7 +403,7 @@ func TestMoreUsersThanChannels(t *testing.T) {
 
 // An idle consumer checks its queue with basic.get (a probe). Here the probe makes the broker close the
 // shared connection while a producer's message is unconfirmed. The producer must republish the message
-// rather than blame it for the exception.
+// rather than fail it as the cause of the exception.
 func TestConnectionExceptionCausedByAnotherUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
@@ -421,9 +422,11 @@ func TestConnectionExceptionCausedByAnotherUser(t *testing.T) {
 		runErr := make(chan error, 1)
 		go func() { runErr <- consumer.Run(ctx) }()
 		p := newSharedProducer(t, c)
-		time.Sleep(900 * time.Millisecond) // the consumer probes after 1 s
+		// The consumer probes after 1 s, and a confirm takes 200 ms, so a message that is published after 900 ms
+		// is unconfirmed during the probe.
+		time.Sleep(900 * time.Millisecond)
 		require.NoError(t, p.Publish(t.Context(), Message{}))
-		require.Len(t, b.received(), 2)
+		require.Len(t, b.received(), 2, "the message must have been published twice")
 		cancel()
 		require.NoError(t, <-runErr)
 	})
@@ -543,6 +546,8 @@ func testBlockedConnection(t *testing.T, blockDuringProbe bool) {
 	time.Sleep(10 * time.Second)
 	lateProducer := newSharedProducer(t, c)
 	require.ErrorIs(t, lateProducer.Publish(testContext(t, 10*time.Second), Message{}), ErrBlocked)
+	// The connection is unblocked 60 s after the block started. By the end of this sleep 50 s have passed, so
+	// the next Publish has to wait for that.
 	time.Sleep(30 * time.Second)
 	require.NoError(t, lateProducer.Publish(t.Context(), Message{}))
 	time.Sleep(time.Minute)

@@ -17,8 +17,8 @@ import (
 )
 
 // Every field of a message survives a round trip through a quorum queue and a classic queue on a real
-// broker. This test is in this package because it needs drawMessage, which the tests with the fake broker
-// also use. All other cluster tests of the client library are in ../test/clients.
+// broker. All other cluster tests of the client library are in ../test/clients. This one is here because it
+// needs drawMessage, the generator of random messages, which it shares with this package's unit tests.
 func TestEveryFieldThroughTheBroker(t *testing.T) {
 	const timeout = 2 * time.Minute
 	data, err := os.ReadFile(os.Getenv("WARREN_TEST_OUTPUTS"))
@@ -53,6 +53,7 @@ func TestEveryFieldThroughTheBroker(t *testing.T) {
 			p := newTestProducer(t, []string{uri.String()})
 			setRapidChecks(t, scheduleCount(t, 200))
 			rapid.Check(t, func(rt *rapid.T) {
+				// The headers are nested at most three levels deep.
 				sent := drawMessage(drawHeaders(3)).Draw(rt, "message")
 				sent.RoutingKey = queue
 				if rapid.Bool().Draw(rt, "with user") {

@@ -59,8 +59,8 @@ func (c *Confirmation) Latency() time.Duration {
 
 // pendingMessage is a message that the producer has accepted, and the state of the attempts to publish it.
 type pendingMessage struct {
-	// The producer sets the fields in this first group, and creates the channel done, before it passes the
-	// message to the confirmTracker.
+	// The producer sets the fields from outgoing to callerWaits, and creates the channel done, before it
+	// passes the message to the confirmTracker.
 	outgoing
 	propertiesSize int             // the size of the properties, in bytes
 	acceptedAt     time.Time       // when the application called Publish or PublishAsync
@@ -112,7 +112,7 @@ type phase int
 
 const (
 	phaseQueued  phase = iota // waiting to be sent
-	phaseHeld                 // held back after a reconnect until its destination has sent a first confirm
+	phaseHeld                 // held back after a reconnect until a message to the same destination is confirmed
 	phaseSent                 // being written, or written and waiting for a confirm
 	phaseDelayed              // nacked, and waiting to be retried
 	phaseSettled              // the outcome is known

@@ -26,6 +26,7 @@ func TestConfirmationWithACancelledContext(t *testing.T) {
 	require.ErrorIs(t, c.Wait(cancelledCtx), context.Canceled)
 	close(releaseAck)
 	require.NoError(t, c.Wait(testContext(t, 5*time.Second)))
+	// Repeat the call, because select chooses at random when both the outcome and the context are ready.
 	for range 100 {
 		require.NoError(t, c.Wait(cancelledCtx))
 	}

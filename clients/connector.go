@@ -13,7 +13,7 @@ import (
 // on first use, and reconnects to the next endpoint when the connection is lost.
 //
 // If the broker stops responding to one user, the connection stays open as long as other users still
-// receive responses, or while the broker has blocked it. Otherwise it is closed for all users.
+// receive responses, or while the broker has blocked the connection. Otherwise it is closed for all.
 type connector struct {
 	dedicated bool // whether the connector belongs to a single producer or consumer
 
@@ -82,7 +82,8 @@ func (c *connector) close(ctx context.Context) error {
 }
 
 // connect returns the current connection. If there is none, it makes a single attempt to connect and
-// returns the result. refused reports that further attempts are pointless.
+// returns the result. refused reports that further attempts are pointless, because the connector is closed
+// or the login has failed permanently (see finishLocked).
 func (c *connector) connect(ctx context.Context, state *stateTracker) (
 	conn *transport.Conn, refused bool, err error,
 ) {
@@ -172,7 +173,8 @@ func (c *connector) dialLocked() {
 func (c *connector) dial(ctx context.Context, e transport.Endpoint, timeout, hedgeDelay time.Duration) (
 	conn *transport.Conn, hedged, hedgeWon bool, err error,
 ) {
-	if c.cfg.credentials != nil { // fetching them does not count towards the timeout
+	// Fetch the credentials before dialing, so that this does not count towards the timeout.
+	if c.cfg.credentials != nil {
 		username, password, err := c.credentials(ctx)
 		if err != nil {
 			return nil, false, false, connectError(e, fmt.Errorf("getting the credentials: %w", err))
@@ -192,7 +194,7 @@ func (c *connector) dial(ctx context.Context, e transport.Endpoint, timeout, hed
 
 // finishLocked records the outcome of an attempt for the users that are waiting for it.
 //
-// It marks the attempt as a permanent failure if every endpoint in turn has refused the user or the virtual
+// It marks the attempt as a permanent failure if every endpoint in turn has refused the username or virtual
 // host, and no login has ever succeeded, because that indicates a configuration error. Retries continue if
 // only some endpoints refuse the login, since those may be nodes with an empty database. They also continue
 // if a login has succeeded before. Until the first successful login, other connection errors include the
@@ -248,7 +250,8 @@ func (c *connector) abandonDial(attempt *dialAttempt) {
 	}
 }
 
-// closeChannel closes a channel. If ctx is already done, it closes the channel in the background.
+// closeChannel closes a channel. If ctx is already done, it closes the channel in the background, unless
+// the connector is closed too.
 func (c *connector) closeChannel(ctx context.Context, ch *transport.Channel) {
 	if ctx.Err() == nil || !c.closeLater(ch) {
 		_ = ch.Close(ctx)
@@ -304,8 +307,8 @@ func (c *connector) scaleTimeout(timeout time.Duration, failures int) time.Durat
 // A login that has been refused for a long time is unlikely to succeed until the configuration changes, and
 // every attempt creates work for the broker and the application. After maxQuickRefusals consecutive
 // refusals, the backoff ceiling is therefore raised to at least refusedCeiling. With the default backoff,
-// that happens after about a minute, which allows for a password being refused for a few seconds while it
-// is changed.
+// that happens after about a minute. The client thus still recovers quickly if logins fail for a few
+// seconds while an operator changes the password.
 const (
 	maxQuickRefusals = 400
 	refusedCeiling   = 5 * time.Second

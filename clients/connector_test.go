@@ -29,7 +29,7 @@ func TestEveryEndpointIsTriedBeforeAWait(t *testing.T) {
 }
 
 // The connector gives up only if all endpoints refuse the login. A single endpoint that refuses it may be a
-// node with an empty database.
+// node with an empty database, which does not know the user.
 func TestAllEndpointsMustRefuse(t *testing.T) {
 	c, err := newConnector([]string{"amqp://a", "amqp://b"}, connectionConfig{}, false)
 	require.NoError(t, err)
@@ -42,10 +42,12 @@ func TestAllEndpointsMustRefuse(t *testing.T) {
 		c.finishLocked(d, nil, err)
 		return d.permanent
 	}
+	// The attempts alternate between the two endpoints, so here only one of the two refuses the login.
 	for range 3 {
 		require.False(t, givesUpAfter(refusedErr))
 		require.False(t, givesUpAfter(networkErr))
 	}
+	// Two refusals in a row mean that both endpoints have refused.
 	require.False(t, givesUpAfter(refusedErr))
 	require.True(t, givesUpAfter(refusedErr))
 	require.True(t, givesUpAfter(refusedErr), "every further refusal must be reported immediately")

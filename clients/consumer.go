@@ -45,16 +45,22 @@ type Consumer struct {
 	failures *failureCounts // handler failures by message ID
 	offsets  *streamOffsets // nil unless the queue is a stream
 	counters consumerCounters
-	running  atomic.Bool  // whether Run is running
-	acksLost atomic.Int64 // handled messages that could not be acknowledged
+	running  atomic.Bool // whether Run is running
+	// acksLost counts the handled messages that could not be acknowledged, for stopHandlers. Unlike
+	// counters.acksLost, which Stats reports, it leaves out requeued messages.
+	acksLost atomic.Int64
 
-	// An idle consumer sends basic.get (a probe) to check that its queue is still available. See probe.go.
+	// The remaining fields belong to the checks of whether the queue is still available. An idle consumer
+	// makes such a check (a probe) by sending basic.get. See probe.go.
+	//
 	// probeRefused is true if the queue does not support basic.get.
-	probeRefused     atomic.Bool
-	passiveRefused   atomic.Bool  // the user may not declare the queue, even passively
-	streamStalls     atomic.Int32 // consecutive subscriptions to a growing stream without a delivery
-	probeTimeouts    atomic.Int32 // consecutive probes that timed out
-	subscribePending bool         // the queue may still apply the last basic.consume; used only by Run
+	probeRefused   atomic.Bool
+	passiveRefused atomic.Bool  // the user may not declare the queue, even passively
+	streamStalls   atomic.Int32 // consecutive subscriptions to a growing stream without a delivery
+	probeTimeouts  atomic.Int32 // consecutive probes that timed out
+	// subscribePending is true if the last basic.consume failed on our side, but the queue may still apply it
+	// later. Only the goroutine of Run uses it.
+	subscribePending bool
 }
 
 // NewConsumer creates a consumer for the given queue, with a dedicated connection. The endpoints are used
@@ -134,8 +140,10 @@ func (c *Consumer) Run(ctx context.Context) error {
 	defer c.opener.state.set(Closed, "", nil)
 
 	pool := startHandlerPool(ctx, c.cfg.concurrency, c.process)
-	var last *subscription        // the most recent subscription
-	var lastHealthy *subscription // the most recent subscription that was healthy
+	var last *subscription // the most recent subscription
+	// lastHealthy is the most recent subscription that received a message, had a successful probe, or lasted
+	// longer than redeliveryDelay.
+	var lastHealthy *subscription
 	for {
 		var sub *subscription
 		ch, err := c.opener.connect(ctx, func(attemptCtx context.Context, ch *transport.Channel) (err error) {
@@ -234,7 +242,8 @@ func (c *Consumer) subscribe(ctx context.Context, ch *transport.Channel) (*subsc
 	if c.offsets != nil {
 		c.offsets.recordStart(arguments[streamOffsetKey], began)
 	}
-	// The connection is not marked as healthy yet, because it could fail right after every subscription.
+	// Do not mark the connection as healthy yet, because it could fail right after every subscription. deliver
+	// marks it when a message arrives.
 	ch.Conn.Touch()
 	sub := &subscription{Channel: ch, tag: tag, deliveries: deliveries}
 	sub.markActive()
@@ -355,7 +364,8 @@ func (c *Consumer) shutDown(sub, lastHealthy *subscription, pool *handlerPool) e
 // stopHandlers waits for the handlers to finish. It returns an error if they time out or their messages
 // cannot be acknowledged. It also returns an error if acknowledgements were lost on lastHealthy, the most
 // recent healthy subscription, which may be nil. Acknowledgements that were lost on earlier subscriptions
-// are ignored, because those messages have since been redelivered.
+// are ignored, because those messages have since been redelivered. For a stream, lost acknowledgements are
+// never an error.
 func (c *Consumer) stopHandlers(pool *handlerPool, lastHealthy *subscription) error {
 	alreadyRedelivered := c.acksLost.Load()
 	if lastHealthy != nil {

@@ -11,9 +11,11 @@ import (
 )
 
 // If a queue has lost its majority, the broker either does not respond to basic.consume or basic.get, or
-// closes the connection. In both cases, all users of the Client lose their connection. The consumers of
-// that queue must therefore wait longer and longer between their attempts.
+// closes the connection. In both cases, the connection ends, and with it the work of all producers and
+// consumers that share the Client. The consumers of that queue must therefore wait longer and longer
+// between their attempts.
 func TestConsumersBackOffFromAQueueWithoutAMajority(t *testing.T) {
+	// Both callbacks return false, which keeps the fake broker from sending its normal response.
 	fail := func(c *fakeChannel) bool {
 		c.closeConnection(541, "INTERNAL_ERROR")
 		return false

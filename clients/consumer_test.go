@@ -64,7 +64,8 @@ func TestSettlements(t *testing.T) {
 	require.Equal(t, ConsumerStats{Delivered: 4, Handled: 1, Failed: 2, DeadLettered: 1}, c.Stats())
 }
 
-// A message is not acknowledged while its handler is running, and the concurrency limit is respected.
+// A message is not acknowledged while its handler is running, and the concurrency limit is respected. Of
+// the five messages, two reach a handler. The other three are requeued with a nack when the consumer stops.
 func TestNothingAcknowledgedEarly(t *testing.T) {
 	b := startFakeBroker(t, nil)
 	b.afterSubscribe = func(c *fakeChannel) {
@@ -95,6 +96,7 @@ func TestNothingAcknowledgedEarly(t *testing.T) {
 // deduplication acknowledges it without calling the handler again.
 func TestLostAcknowledgement(t *testing.T) {
 	b := startFakeBroker(t, nil)
+	// Every connection gets the same message "m". Its delivery tag is the number of the connection.
 	b.afterSubscribe = func(c *fakeChannel) { c.deliver(uint64(c.connNumber), "m") }
 	var handled atomic.Int64
 	c, stop := startConsumer(t, b, func(context.Context, Delivery) error {
@@ -184,7 +186,8 @@ func TestSilentQueue(t *testing.T) {
 	require.NoError(t, <-runErr)
 }
 
-// The consumer keeps its connection if the queue responds to probes, or refuses them as unsupported.
+// The consumer keeps its connection if the queue responds to probes (the basic.get calls of an idle
+// consumer), or refuses them as unsupported.
 func TestProbedQueue(t *testing.T) {
 	var probes atomic.Int64
 	for name, test := range map[string]struct {
@@ -237,6 +240,8 @@ func TestStreamResumesBeforeItsFirstMessage(t *testing.T) {
 	require.Equal(t, "S\x00\x00\x00\x04next", offsets[0])
 	require.Equal(t, byte('T'), offsets[1][0], "the second offset must be a timestamp")
 	from := time.Unix(int64(binary.BigEndian.Uint64([]byte(offsets[1][1:]))), 0)
+	// The timestamp may be slightly earlier than the first subscription, because the consumer allows for clock
+	// skew.
 	require.WithinRange(t, from, began.Add(-5*time.Second), began)
 }
 

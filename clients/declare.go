@@ -234,12 +234,15 @@ func retryCall[T any](
 	exceptions := 0   // connections that the broker closed because of a client error
 	timeouts := 0     // attempts that timed out
 	for {
+		// refused is true if further attempts to connect are pointless, as after a permanent login failure.
 		conn, refused, err := c.connect(ctx, state)
 		if err == nil {
 			value, err = callOnce(ctx, c, conn, operation, c.scaleTimeout(callTimeout, timeouts), f)
 			if err == nil {
 				return value, nil
 			}
+			// If the connection's OAuth token has expired, relogin closes the connection so that the retry logs in
+			// again.
 			if ctx.Err() == nil && c.relogin(conn, err) {
 				lastErr = err
 				continue
@@ -277,6 +280,7 @@ func callOnce[T any](
 	ctx context.Context, c *connector, conn *transport.Conn, operation string, timeout time.Duration,
 	f func(*amqp.Channel) (T, error),
 ) (value T, err error) {
+	// Wait for permission to open a channel, which is withheld while the broker has blocked the connection.
 	release, err := conn.AcquireOpenSlot(ctx)
 	if err != nil {
 		return value, fmt.Errorf("%s: %w", operation, err)

@@ -14,6 +14,7 @@ func TestDeclarationWithoutAnAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
 		partitioned := serveFakeBroker(t, network.listen("a:5672"), ackAll)
+		// Returning false makes the broker leave queue.declare unanswered.
 		partitioned.onDeclare = func(*fakeChannel) bool { return false }
 		serveFakeBroker(t, network.listen("b:5672"), ackAll)
 		c := newTestClient(t, []string{"amqp://user:password@a:5672/", "amqp://user:password@b:5672/"},
@@ -24,7 +25,8 @@ func TestDeclarationWithoutAnAnswer(t *testing.T) {
 	})
 }
 
-// While the connection is blocked, a declaration waits instead of opening more and more channels.
+// While the broker blocks the connection (connection.blocked), a declaration waits on one channel. It must
+// not keep retrying on new channels.
 func TestDeclarationOnABlockedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := newMemoryNetwork()
@@ -42,6 +44,7 @@ func TestDeclarationOnABlockedConnection(t *testing.T) {
 		c := newTestClient(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network))
 		_, err := newSharedProducer(t, c).PublishAsync(t.Context(), Message{})
 		require.NoError(t, err)
+		// Wait until the broker has received the message and blocked the connection.
 		synctest.Wait()
 		_, err = c.DeclareQueue(testContext(t, 5*time.Minute), Queue{Name: "q"})
 		require.NoError(t, err)

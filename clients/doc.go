@@ -18,7 +18,7 @@
 //
 // Every client accepts a list of endpoints, which can be load balancers or the nodes themselves, and keeps
 // one connection open at a time. When the connection is lost, the client tries every endpoint once without
-// waiting. After that, it retries with exponential backoff and full jitter.
+// waiting. After that, it retries with exponential backoff, and randomizes each delay (full jitter).
 //
 // Every network operation has a timeout. AMQP 0-9-1 defines no deadlines, and amqp091-go sets none once a
 // connection is open. During a network partition, a client could therefore wait for minutes, until the
@@ -26,7 +26,7 @@
 // write to the socket, and uses a short heartbeat interval. Every method that accepts a context returns when
 // the context is done.
 //
-// Heartbeats alone are not enough, because a node that is partitioned from its peers still responds to them.
+// Heartbeats alone are not enough, because a node that is partitioned from its peers still sends heartbeats.
 // A producer therefore also closes a connection whose confirms are overdue, unless the broker has blocked
 // the connection (see [WithConfirmTimeout]). An idle consumer probes its queue to check that the queue is
 // still available (see [WithProbe]).
@@ -35,16 +35,16 @@
 //
 // A producer publishes persistent messages with publisher confirms and the mandatory flag, and keeps many
 // messages in flight at once. It republishes messages that were unconfirmed when a connection was lost, and
-// messages that a full queue nacked, until their deadline. A nacked message that was published through an
+// messages that a full queue nacked, until each message's deadline. A nacked message published through an
 // exchange is republished less often, because other queues may already have received it. The producer's
 // memory use is always bounded by its window (see [WithWindow]).
 //
 // After a reconnect, a producer waits only briefly for the first confirm, because a channel that is opened
-// before a queue has elected its new leader never receives one (observed on RabbitMQ 4.3). The producer
+// before a queue has elected its new leader never gets a confirm (observed on RabbitMQ 4.3). The producer
 // opens new channels on the same connection, with increasing timeouts, before it tries the next endpoint.
 //
 // If a producer publishes to a single queue, it can stay connected to the node that hosts the queue's leader,
-// even through a load balancer. This avoids an extra network hop, which reduces throughput (see
+// even through a load balancer. This avoids the throughput cost of an extra network hop (see
 // docs/benchmarks.md for measurements). See [WithAffinity].
 //
 // # Consuming

@@ -12,9 +12,12 @@ import (
 // errors.As with a [*PublishError].
 var (
 	// ErrUnconfirmed means that no confirm arrived in time. The message may or may not be in the queue, unless
-	// PublishError.Attempts is 0, in which case it was never sent. If an error also matches another of these
-	// errors, the other error describes the last attempt, and the outcome of an earlier attempt is unknown.
-	// Test for ErrChannelException first, then for ErrUnconfirmed, and then for the others.
+	// PublishError.Attempts is 0, in which case it was never sent.
+	//
+	// A message can be sent several times, so an error can match both ErrUnconfirmed and another error of this
+	// group. The other error then describes the last attempt, and ErrUnconfirmed means that the outcome of an
+	// earlier attempt is unknown. Test for ErrChannelException first, then for ErrUnconfirmed, and then for
+	// the others.
 	ErrUnconfirmed = errors.New("not confirmed")
 	// ErrNacked means that the broker nacked every attempt to publish the message, for example because a queue
 	// with the overflow behaviour reject-publish is full. Other queues that are bound to the same exchange may
@@ -70,7 +73,8 @@ var (
 	ErrExchangeNotFound = errors.New("exchange not found")
 )
 
-// errOldCredentials wraps an access error that new credentials may resolve.
+// errOldCredentials is added to an access error if logging in again with new credentials may resolve that
+// error.
 var errOldCredentials = errors.New("the credentials may have expired")
 
 // PublishError describes a message that was not confirmed.
@@ -86,8 +90,8 @@ type PublishError struct {
 	// Cause is the underlying reason, if known. Examples are a context error, a connection error, ErrBlocked,
 	// and the reply text of a returned message.
 	Cause error
-	// Unknown reports whether any attempt was neither acked nor nacked. If so, the message may be in the
-	// queue.
+	// Unknown reports whether the outcome of at least one attempt is unknown, because the broker neither acked
+	// nor nacked it. If so, the message may be in the queue.
 	Unknown bool
 }
 
@@ -248,6 +252,7 @@ func isTokenExpired(err error) bool {
 // isChannelException reports whether the broker closed a single channel rather than the whole connection.
 func isChannelException(err error) bool {
 	reply := brokerReply(err)
+	// amqp091-go sets Recover for the reply codes that close only a channel.
 	return reply != nil && reply.Recover
 }
 
@@ -258,7 +263,9 @@ func isCausedByClient(err error) bool {
 	return reply != nil && reply.Code != amqp.ConnectionForced && reply.Code != amqp.InternalError
 }
 
-// withReason appends reasonErr to cause, unless reasonErr is nil or cause already wraps it.
+// withReason returns an error that wraps both cause and reasonErr. Typically, cause says that an operation
+// gave up, as a context error does, and reasonErr is the last failure that held the operation up. If
+// reasonErr is nil or cause already wraps it, withReason returns cause.
 func withReason(cause, reasonErr error) error {
 	if reasonErr == nil || errors.Is(cause, reasonErr) {
 		return cause

@@ -34,7 +34,8 @@ func ExampleProducer_Publish() {
 	switch {
 	case err == nil:
 		fmt.Println("the message is in the queue")
-	case errors.Is(err, clients.ErrChannelException): // test this first; it can also match ErrUnconfirmed
+	// Test for ErrChannelException first, because such an error can also match ErrUnconfirmed.
+	case errors.Is(err, clients.ErrChannelException):
 		fmt.Println("the broker refused the message: check the exchange and the user's permissions")
 	case errors.Is(err, clients.ErrUnconfirmed):
 		fmt.Println("the outcome is unknown: publish the message again with the same ID")
@@ -47,6 +48,7 @@ func ExampleProducer_Publish() {
 
 // Publish many messages without waiting, and check their outcomes in another goroutine.
 func ExampleProducer_PublishAsync() {
+	// The window is the maximum number of messages that can be waiting for a confirm.
 	const window = 1000
 	producer, err := clients.NewProducer([]string{"amqp://app:secret@haproxy:5672/"},
 		clients.WithWindow(window))

@@ -66,8 +66,8 @@ type fakeBroker struct {
 	onGet func(c *fakeChannel) (empty bool)
 	// onPublish is called for every published message. The broker sends no confirm unless onPublish does.
 	onPublish func(c *fakeChannel, tag uint64, m published)
-	// These callbacks report whether to respond to basic.consume, channel.open and queue.declare,
-	// respectively. If a callback is nil, the broker always responds.
+	// These callbacks decide whether the broker responds to basic.consume, channel.open and queue.declare,
+	// respectively. It responds if the callback returns true or is nil.
 	onSubscribe, onChannelOpen, onDeclare func(c *fakeChannel) bool
 
 	onChannelClose func(c *fakeChannel) // called for channel.close; optional
@@ -404,7 +404,8 @@ func (b *fakeBroker) serverProperties(c *fakeConn) string {
 func (b *fakeBroker) openConnections() int { return b.connections() - int(b.closedConns.Load()) }
 
 // messageID extracts the message ID from encoded properties. Each flag bit marks a property that is
-// present, from the content type (bit 15) to the message ID (bit 7).
+// present, from the content type (bit 15) to the message ID (bit 7). The loop reads each string property
+// into id, so after the last round id is the message ID, or empty if there is none.
 func messageID(properties []byte) (id string) {
 	flags := binary.BigEndian.Uint16(properties)
 	rest := properties[2:]
@@ -442,6 +443,7 @@ func (c *fakeChannel) confirm(method uint32, tag uint64, multiple bool) {
 
 // returnUnroutable sends basic.return for a message. A real broker does this before it sends the ack.
 func (c *fakeChannel) returnUnroutable(m published) {
+	// 312 is the reply code for NO_ROUTE.
 	args := binary.BigEndian.AppendUint16(nil, 312)
 	args = appendShort(appendShort(appendShort(args, "NO_ROUTE"), m.exchange), m.routingKey)
 	c.sendContent(basicReturn, args, m.id)
@@ -465,6 +467,7 @@ func (c *fakeChannel) sendGetOk(tag uint64, id string) {
 func (c *fakeChannel) deliverRaw(tag uint64, properties []byte, body string) {
 	args := binary.BigEndian.AppendUint64(appendShort(nil, c.consumerTag), tag)
 	args = append(args, 0, 0, 0) // not redelivered, no exchange, no routing key
+	// The content header starts with the class (60, basic), the weight (0) and the size of the body.
 	header := binary.BigEndian.AppendUint64([]byte{0, 60, 0, 0}, uint64(len(body)))
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -478,6 +481,7 @@ func (c *fakeChannel) deliverRaw(tag uint64, properties []byte, body string) {
 // redeliver delivers a message with the header x-delivery-count set to failures.
 func (c *fakeChannel) redeliver(tag uint64, id string, failures int) {
 	const headersAndID = 1<<13 | 1<<7
+	// The type tag 'l' marks a 64-bit integer.
 	table := append(appendShort(nil, "x-delivery-count"), 'l')
 	table = binary.BigEndian.AppendUint64(table, uint64(failures))
 	properties := appendLong(binary.BigEndian.AppendUint16(nil, headersAndID), string(table))
@@ -510,6 +514,7 @@ func (c *fakeChannel) closeChannel(code uint16, text string) {
 // closeConnection closes the connection with an exception.
 func (c *fakeConn) closeConnection(code uint16, text string) {
 	args := appendShort(binary.BigEndian.AppendUint16(nil, code), text)
+	// As in closeChannel, the last four bytes name basic.publish as the method that failed.
 	c.send(0, connectionClose, append(args, 0, 60, 0, 40))
 }
 
@@ -525,7 +530,8 @@ func (c *fakeConn) send(channel uint16, id uint32, args []byte) {
 }
 
 // writeFrame writes a frame of the given kind: 1 for a method, 2 for a content header, 3 for a body, or 8
-// for a heartbeat. It ignores errors, because the reader detects a closed connection.
+// for a heartbeat. Every frame ends with the byte 0xCE. writeFrame ignores errors, because the read loop in
+// serve detects a closed connection.
 func (c *fakeConn) writeFrame(kind byte, channel uint16, payload []byte) {
 	frame := binary.BigEndian.AppendUint16([]byte{kind}, channel)
 	frame = binary.BigEndian.AppendUint32(frame, uint32(len(payload)))

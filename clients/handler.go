@@ -69,6 +69,7 @@ func (c *Consumer) process(ctx context.Context, j job) {
 	if d.Redelivered {
 		c.counters.redelivered.Add(1)
 	}
+	// c.dedup is nil unless the consumer skips duplicates, which it recognizes by their message IDs.
 	if c.dedup == nil || d.MessageId == "" {
 		c.settle(j, d, c.runHandler(ctx, j, d))
 		return
@@ -86,8 +87,9 @@ func (c *Consumer) process(ctx context.Context, j job) {
 	}
 }
 
-// runHandler calls the handler. A message from a stream cannot be requeued, so in that case it retries
-// until the handler succeeds or returns ErrDeadLetter, or until the subscription ends.
+// runHandler calls the handler. A message from a stream (c.offsets is not nil) cannot be requeued, so in
+// that case runHandler retries until the handler succeeds or returns ErrDeadLetter, or until the
+// subscription ends.
 func (c *Consumer) runHandler(ctx context.Context, j job, d *amqp.Delivery) error {
 	for failures := 0; ; failures++ {
 		err := c.invoke(ctx, d)
@@ -102,14 +104,16 @@ func (c *Consumer) runHandler(ctx context.Context, j job, d *amqp.Delivery) erro
 	}
 }
 
-// invoke calls the handle hook and the handler once. A panic in either is converted into an error for this
-// message. A panic in the hook's done function is logged and does not change the result.
+// invoke calls the hook that was set with [WithHandleHook], and then the handler, once each. A panic in
+// either is converted into an error for this message. The hook returns a function, done, that receives the
+// result. A panic in done is logged and does not change the result.
 func (c *Consumer) invoke(ctx context.Context, delivery *amqp.Delivery) (err error) {
 	d := newDelivery(c.queue, delivery)
 	logPanic := func(message string, p any) {
 		c.cfg.logger.Error(message, "queue", c.queue, "message", d.ID, "panic", p, "stack", string(debug.Stack()))
 	}
 	var done func(error)
+	// Deferred functions run in reverse order, so done sees the error that the next one makes of a panic.
 	defer func() {
 		defer func() {
 			if p := recover(); p != nil {
@@ -154,7 +158,7 @@ func (c *Consumer) settle(j job, d *amqp.Delivery, err error) {
 		failures := c.failures.add(d)
 		delay := c.cfg.retry.equalJitter(failures - 1)
 		if c.cfg.retryByQueue && supportsDelayedRetry(j.sub.Conn.Property("version")) {
-			delay = 0
+			delay = 0 // The queue delays the redelivery itself.
 		}
 		j.sub.scheduleRetry(delay, func() {
 			err := d.Reject(true)
@@ -195,8 +199,9 @@ func (c *Consumer) finish(sub *subscription, d *amqp.Delivery, err error) {
 		c.offsets.end(headerInt(d.Headers[streamOffsetKey]))
 	}
 	if c.countLostAck(sub, err) {
-		// Increment the subscription's count before the consumer's total, so that stopHandlers cannot miss this
-		// lost ack.
+		// countLostAck has updated the public statistics, which also include requeued messages. These two
+		// counters include only finished messages, and tell stopHandlers whether to report an error. Increment
+		// the subscription's count before the consumer's total, so that stopHandlers cannot miss this lost ack.
 		sub.acksLost.Add(1)
 		c.acksLost.Add(1)
 	}

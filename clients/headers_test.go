@@ -12,8 +12,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// drawHeaders generates nested headers of every AMQP 0-9-1 type, and of the Go types that are converted to
-// them.
+// drawHeaders returns a generator of headers that are nested at most depth levels deep. The values have
+// every AMQP 0-9-1 type, and also Go types that the producer converts to an AMQP type. A name has at most
+// 60 runes and 255 bytes.
 func drawHeaders(depth int) *rapid.Generator[map[string]any] {
 	return rapid.MapOfN(rapid.StringN(0, 60, 255), drawField(depth), 0, 6)
 }
@@ -94,6 +95,7 @@ func TestWhatIsReceivedIsWhatWasSent(t *testing.T) {
 		c.ack(publishTag)
 	}
 	p := newTestProducer(t, []string{b.uri()})
+	// Check 300 random messages, unless WARREN_SCHEDULES sets another number.
 	setRapidChecks(t, scheduleCount(t, 300))
 	rapid.Check(t, func(rt *rapid.T) {
 		sent := drawMessage(drawHeaders(3)).Draw(rt, "message")
@@ -109,7 +111,9 @@ func drawMessage(headers *rapid.Generator[map[string]any]) *rapid.Generator[Mess
 		shortString := func(label string) string { return rapid.StringN(0, 60, 255).Draw(t, label) }
 		m := Message{
 			Body: rapid.SliceOf(rapid.Byte()).Draw(t, "body"),
-			// The prefixes keep ID and ContentType from being empty, in which case the producer would set defaults.
+			// The prefixes keep ID and ContentType from being empty, because the producer would replace an empty
+			// value with a default. With its prefix, each value still has at most 255 bytes, the limit of a short
+			// string.
 			ID:              "id" + rapid.StringN(0, 60, 253).Draw(t, "id"),
 			ContentType:     "type" + rapid.StringN(0, 60, 251).Draw(t, "content type"),
 			ContentEncoding: shortString("content encoding"),
@@ -172,6 +176,7 @@ func TestIntegersAreNotTruncated(t *testing.T) {
 func TestInvalidMessages(t *testing.T) {
 	b := startFakeBroker(t, ackAll)
 	p := newTestProducer(t, []string{b.uri()})
+	// A short string has at most 255 bytes, and a value may be nested at most 32 levels deep.
 	long := strings.Repeat("x", 256)
 	nested := any("x")
 	for range 40 {

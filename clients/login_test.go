@@ -21,10 +21,10 @@ const (
 		`"Provided JWT token has expired at timestamp 1772550131 (validated at 1772550132)"`
 )
 
-// RabbitMQ up to 4.2.5 keeps a connection open after its token has expired, but refuses every operation. A
-// client that can get a new token reconnects before it reports an error. Reconnecting disrupts the other
-// users of a shared connection, so the client does so only once, and not at all if the cause is a missing
-// permission.
+// RabbitMQ up to 4.2.5 keeps a connection open after its OAuth token has expired, but refuses every
+// operation. A client that can get a new token reconnects before it reports an error. Reconnecting disrupts
+// everything else that shares the connection, so the client does so only once, and not at all if the cause
+// is a missing permission.
 func TestExpiredToken(t *testing.T) {
 	operations := map[string]struct {
 		use  func(context.Context, *Client) error
@@ -98,6 +98,7 @@ func TestExpiredToken(t *testing.T) {
 						WithCredentials(func(context.Context) (username, password string, err error) {
 							return "user", "token", nil
 						}))
+					// The second round checks that a repeated refusal does not cause another reconnect.
 					for range 2 {
 						err := test.use(testContext(t, 20*time.Second), c)
 						if refusal.permanent {
@@ -163,7 +164,7 @@ func TestRefusedLoginBacksOff(t *testing.T) {
 }
 
 // Fetching the credentials does not count towards the connect timeout. The credentials are fetched only
-// once, even if Dial starts a second, parallel attempt (a hedge).
+// once, even if transport.Dial starts a second, parallel attempt (a hedge).
 func TestSlowCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout, fetchTime = 200 * time.Millisecond, 300 * time.Millisecond
@@ -219,7 +220,8 @@ func TestTimeoutIncludesTheRefusedLogin(t *testing.T) {
 		network := newMemoryNetwork()
 		b := serveFakeBroker(t, network.listen("broker:5672"), ackAll)
 		b.password = "right"
-		const pause = 1_000_000 * time.Hour // an upper bound; the actual delay is random
+		// The backoff delay is a random duration up to this bound, so it practically always outlasts the test.
+		const pause = 1_000_000 * time.Hour
 		c := newTestClient(t, []string{"amqp://user:wrong@broker:5672/"}, withNetwork(network),
 			WithReconnectBackoff(pause, pause))
 		// The first declaration fails as soon as the login is refused. The second times out during the backoff.

@@ -17,7 +17,7 @@ type memoryNetwork struct {
 	dialLimiter    transport.DialLimiter
 	mu             sync.Mutex
 	listeners      map[string]*memoryListener
-	refuseDials    bool // whether attempts to connect fail
+	refuseDials    bool // whether attempts to connect fail; see setRefuseDials
 	bytesPerSecond int  // bytes per second from each client; 0 for no limit
 }
 
@@ -112,7 +112,7 @@ func (l *memoryListener) Close() error {
 
 func (l *memoryListener) Addr() net.Addr { return l.address }
 
-// pipeBuffer is one direction of a connection.
+// pipeBuffer holds the bytes that one end of a connection has written and the other end has not read yet.
 type pipeBuffer struct {
 	mu           sync.Mutex
 	data         []byte

@@ -63,7 +63,8 @@ type Message struct {
 	// queues and streams still write it to disk.
 	Transient bool
 	// NotMandatory clears the mandatory flag of basic.publish. If no queue is bound, the message is then
-	// dropped and confirmed instead of failing with ErrUnroutable. It is never set on received messages.
+	// dropped and confirmed instead of failing with ErrUnroutable. NotMandatory is always false in received
+	// messages.
 	NotMandatory bool
 }
 
@@ -87,14 +88,15 @@ func (m *Message) setDefaults(now time.Time) {
 	}
 }
 
-// prepare validates the message and normalizes its headers. amqp091-go and the broker would detect invalid
-// values only by closing the connection. It returns the encoded size of the properties, in bytes.
+// prepare validates the message, normalizes its headers, and returns the encoded size of its properties, in
+// bytes. Without this validation, amqp091-go or the broker would react to an invalid value by closing the
+// connection.
 func (m *Message) prepare() (size int, err error) {
 	// The exchange and the routing key are sent in a different frame, so they do not count towards the size.
 	err = errors.Join(checkShortString("exchange", m.Exchange), checkShortString("routing key", m.RoutingKey))
 	size = 1 + 1 + 8 // delivery mode, priority, timestamp
 	checkField := func(name, s string) {
-		size += 1 + len(s)
+		size += 1 + len(s) // a length byte and the text
 		err = errors.Join(err, checkShortString(name, s))
 	}
 	checkField("id", m.ID)
@@ -213,8 +215,8 @@ func newUUID() string {
 	var b [16]byte
 	binary.LittleEndian.PutUint64(b[:8], rand.Uint64())
 	binary.LittleEndian.PutUint64(b[8:], rand.Uint64())
-	b[6] = b[6]&0x0f | 0x40
-	b[8] = b[8]&0x3f | 0x80
+	b[6] = b[6]&0x0f | 0x40 // version 4
+	b[8] = b[8]&0x3f | 0x80 // the variant of RFC 9562
 	const digits = "0123456789abcdef"
 	var text [36]byte
 	i := 0

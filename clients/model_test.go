@@ -67,8 +67,10 @@ type plannedStep struct {
 	Delay time.Duration // the delay, for steps that have one
 }
 
+// drawDuration generates durations of up to 10 s. Squaring the random number makes short durations more
+// likely.
 var drawDuration = rapid.Map(rapid.IntRange(0, 400), func(n int) time.Duration {
-	return time.Duration(n*n/16) * time.Millisecond // up to 10 s, often short
+	return time.Duration(n*n/16) * time.Millisecond
 })
 
 func drawSchedule(t *rapid.T) schedule {
@@ -234,8 +236,9 @@ func (b *modelBroker) returnMessage(c *fakeChannel, m published) {
 	c.returnUnroutable(m)
 }
 
-// sendConfirm sends an ack or a nack, unless an earlier confirm has already covered the message. Like a
-// real broker, it sets the multiple flag only for messages that have the same outcome.
+// sendConfirm sends an ack or a nack, unless an earlier confirm has already covered the message. A nack
+// with the multiple flag would be wrong if it covered a stored message, so in that case only the message
+// with the given tag is nacked.
 func (b *modelBroker) sendConfirm(c *fakeChannel, tag uint64, method uint32, multiple bool) {
 	b.mu.Lock()
 	ch := b.channels[c]
@@ -468,8 +471,9 @@ func TestSchedules(t *testing.T) {
 }
 
 // maxCopies returns the maximum number of times that a message is sent if its first connection is lost and
-// the broker then takes latency to confirm each copy. The producer sends another copy whenever its
-// first-confirm timeout expires, and increases that timeout each time, until it exceeds the latency.
+// the broker then takes latency to confirm each copy. After a reconnect, the producer waits only briefly
+// for the first confirm. Whenever this first-confirm timeout expires, the producer sends another copy and
+// increases the timeout, until the timeout is at least as long as the latency.
 func maxCopies(latency time.Duration) int {
 	copies := 1   // the copy on the lost connection
 	stalls := 0   // attempts that waited for the full confirm timeout

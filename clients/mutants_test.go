@@ -84,6 +84,7 @@ func (m mutant) check(t *testing.T) (output string, err error) {
 	command := exec.CommandContext(t.Context(), "go", "test", "-overlay", path, "-count=1", "-vet=off",
 		"-timeout=3m", "-run", "^(TestSchedules|TestSlowBroker|TestOverdueConfirmsAreDetected)$",
 		".", "-rapid.nofailfile", "-rapid.shrinktime=1s")
+	// Make TestSchedules run 3000 random schedules.
 	command.Env = append(os.Environ(), schedulesEnvVar+"=3000")
 	combined, err := command.CombinedOutput()
 	return string(combined), err

@@ -10,8 +10,9 @@ import (
 )
 
 // publishUntilAcked publishes one message to a broker that nacks every attempt until accepts returns true.
-// The arguments of accepts are the numbers of the attempt's connection and channel, starting at 1. The
-// results are the time that publishing took, and the numbers of channels and connections that were used.
+// Connections and channels are each numbered from 1, and accepts receives the numbers of those that the
+// attempt used. publishUntilAcked returns how long publishing took, and how many channels and connections
+// were used.
 func publishUntilAcked(
 	t *testing.T, accepts func(connection, channel int) bool,
 ) (took time.Duration, channels, connections int) {
@@ -58,6 +59,7 @@ func TestAnotherChannelWhenOneRefuses(t *testing.T) {
 func TestAnotherConnectionWhenChannelsRefuse(t *testing.T) {
 	took, channels, connections := publishUntilAcked(t, func(connection, _ int) bool { return connection > 1 })
 	require.Less(t, took, 4*time.Second)
+	// There are two channels on the first connection, and one on the second.
 	require.Equal(t, 3, channels)
 	require.Equal(t, 2, connections)
 }

@@ -67,10 +67,12 @@ type connectionConfig struct {
 	credentials    *credentialsFunc // if nil, the credentials in the endpoint URIs are used
 	heartbeat      time.Duration
 	connectTimeout time.Duration
-	hedgeDelay     time.Duration // see transport.Dial
-	reconnect      backoff       // the delay between attempts to connect
+	// hedgeDelay is how long a connection attempt may take before a second one is started in parallel. See
+	// transport.Dial.
+	hedgeDelay time.Duration
+	reconnect  backoff // the delay between attempts to connect
 
-	// These fields are set only in tests.
+	// These fields are set only in tests. network replaces the function that opens network connections.
 	network     func(ctx context.Context, network, address string) (net.Conn, error)
 	dialLimiter *transport.DialLimiter
 }
@@ -96,8 +98,8 @@ func (c connectionConfig) validate() error {
 	)
 }
 
-// checkSameConnection returns an error if c changes a setting that belongs to the client's shared
-// connection.
+// checkSameConnection returns an error if c, the configuration of a producer or consumer, differs from that
+// of its [Client] in a setting of the connection that they share.
 func (c connectionConfig) checkSameConnection(client connectionConfig) error {
 	if c.name != client.name || c.tls != client.tls || c.credentials != client.credentials ||
 		c.heartbeat != client.heartbeat ||
@@ -149,9 +151,10 @@ func WithHeartbeat(d time.Duration) Option {
 // WithConnectTimeout sets how long an endpoint can be silent while a connection is being established, and
 // how long opening a channel can take. The default is 1.5 s.
 //
-// The timeout increases after each failed round of attempts, up to five times d. A round is one attempt per
-// endpoint, but at least three attempts. A process makes at most 16 concurrent attempts per endpoint, and
-// the timeout of an attempt starts only when it gets its turn.
+// The timeout increases after each failed round of attempts, up to five times d. A round has as many
+// attempts as there are endpoints, but at least three. A process makes at most 16 concurrent attempts per
+// endpoint. Further attempts wait, and the time that they spend waiting does not count towards their
+// timeout.
 func WithConnectTimeout(d time.Duration) Option {
 	return connectionOption(func(c *connectionConfig) { c.connectTimeout = d })
 }
@@ -188,12 +191,14 @@ func atMost[T int | time.Duration](name string, value, maximum T) error {
 // password without a restart, for example by reading it from a file or a secret store.
 //
 // The time that f takes does not count towards [WithConnectTimeout]. The attempt fails if f returns an
-// error or its context expires, which happens after 10 s. The next attempt calls f again or, if the
-// previous call is still running, waits for its result. Clients that share f can call it concurrently.
+// error, or if the context that f receives expires, which happens after 10 s. The next attempt calls f
+// again or, if the previous call is still running, waits for its result. Clients that share f can call it
+// concurrently.
 //
 // f can also return an OAuth token as the password. RabbitMQ up to 4.2.5 keeps a connection open after its
-// token has expired, but refuses every operation on it. In that case the client reconnects, at most once a
-// minute, before it reports an error for a message or a queue.
+// token has expired, but refuses every operation on it. When an operation is refused, the client therefore
+// reconnects first, and only then reports an error for a message or a queue. It reconnects for this reason
+// at most once a minute.
 func WithCredentials(f func(ctx context.Context) (username, password string, err error)) Option {
 	return connectionOption(func(c *connectionConfig) {
 		c.credentials = nil

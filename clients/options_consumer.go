@@ -93,16 +93,17 @@ func WithConcurrency(handlers int) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.concurrency = handlers })
 }
 
-// WithDeduplication makes the consumer remember the IDs of the last window messages that it has handled. If
-// one of these messages is delivered again, it is acknowledged without calling the handler. Messages
-// without an ID are always handled. The default is 0, which disables deduplication.
+// WithDeduplication makes the consumer remember the IDs of the messages that it has handled most recently.
+// window is the number of IDs to remember. If one of these messages is delivered again, it is acknowledged
+// without calling the handler. Messages without an ID are always handled. The default is 0, which disables
+// deduplication.
 //
 // The IDs are kept in this consumer's memory, so only duplicates that reach the same running consumer
-// within the window are detected. Choose a window that is larger than the producer's window plus the
-// prefetch of all consumers.
+// within the window are detected. Choose a window that is larger than the producer's limit on unconfirmed
+// messages (see [WithWindow]) plus the prefetch of all consumers.
 //
-// If your handler republishes Delivery.Message, for example to a retry queue, clear its ID. Otherwise the
-// copy is treated as a duplicate.
+// If your handler republishes Delivery.Message, for example to a retry queue, clear the message's ID.
+// Otherwise the copy is treated as a duplicate.
 func WithDeduplication(window int) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.dedupWindow = window })
 }
@@ -125,19 +126,20 @@ func WithRequiredQueue() ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.requireQueue = true })
 }
 
-// WithProbe sets how long a consumer can be idle before it probes the queue to check that the queue is
-// still available. If the probe gets no response, the consumer moves to the next endpoint. While the
-// consumer stays idle, the interval doubles after each probe, up to 16 times idle. Each probe adds one
-// entry to the Raft log of a quorum queue.
+// WithProbe sets how long a consumer can be idle before it sends a probe, which is a basic.get that checks
+// whether the queue is still available. The default is 1 s. If the probe gets no response, the consumer
+// moves to the next endpoint. While the consumer stays idle, the interval doubles after each probe, up to
+// 16 times its initial value. Each probe adds one entry to the Raft log of a quorum queue.
 //
 // Queues with a single active consumer cannot be probed. For a stream, the consumer instead checks every 10
-// s whether the stream has grown. The default is 1 s. A value of 0 disables both kinds of check.
+// s whether the stream has grown. A value of 0 disables both the probes and the checks of streams.
 //
-// When a steady flow of deliveries stops, the first probe starts with a passive declaration. If the node
-// cannot reach the queue's leader, the consumer waits for a new leader instead of probing the old leader.
+// When a steady flow of deliveries stops, the consumer declares the queue passively before the first probe.
+// If that shows that the node cannot reach the queue's leader, the consumer waits for a new leader instead
+// of probing the old leader.
 //
 // The consumer also sends a probe before it resubscribes to a queue that did not respond to the previous
-// attempt. A message that is fetched by a probe does not count towards the prefetch.
+// attempt to subscribe. A message that is fetched by a probe does not count towards the prefetch.
 func WithProbe(idle time.Duration) ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.probeIdle = idle })
 }
@@ -160,9 +162,9 @@ func WithRetryBackoff(base, ceiling time.Duration) ConsumerOption {
 // the queue. Use it for quorum queues with delayed retry (see [Queue.DelayedRetry]), which delay messages
 // without using up the consumer's prefetch.
 //
-// The consumer cannot detect through AMQP whether a queue has delayed retry enabled. It does check the
-// broker's version. Before RabbitMQ 4.3, the consumer delays messages itself, as described for
-// [WithRetryBackoff].
+// The consumer cannot detect through AMQP whether a queue has delayed retry enabled. It checks only the
+// broker's version: if the broker is older than RabbitMQ 4.3, the consumer ignores this option and delays
+// messages itself, as described for [WithRetryBackoff].
 func WithRetryByQueue() ConsumerOption {
 	return consumerOption(func(c *consumerConfig) { c.retryByQueue = true })
 }

@@ -39,8 +39,9 @@ func newProducerConfig(connection connectionConfig, opts []ProducerOption) (prod
 	)
 }
 
-// maxUnconfirmed limits the number of messages in flight regardless of the window size, because the
-// producer reserves buffer space for a basic.return for each of them.
+// maxUnconfirmed limits the number of messages in flight, which have been sent but not yet confirmed,
+// regardless of the window size. The limit exists because the producer reserves buffer space for one
+// basic.return per message in flight.
 const maxUnconfirmed = 2048
 
 // maxUnconfirmed returns the maximum number of messages in flight.
@@ -57,10 +58,12 @@ func WithWindow(messages int) ProducerOption {
 // outstanding. When the timeout expires, the producer closes the connection and tries the next endpoint.
 // The default is 2.4 s.
 //
-// As long as other confirms arrive, an individual confirm can take four times as long. The timer does not
-// run while the connection is blocked or the message is still being written. The timeout doubles after one
-// round of consecutive connections has timed out, and is five times d after two rounds. A round is one
-// connection per endpoint, but at least three connections.
+// As long as other confirms arrive, an individual confirm can take up to four times the timeout. The timer
+// does not run while the connection is blocked or the message is still being written.
+//
+// The timeout grows if consecutive connections time out. These are counted in rounds of one connection per
+// endpoint, but at least three connections. The timeout is twice d after one round, and five times d after
+// two rounds.
 //
 // After a reconnect, the first confirm has a shorter timeout of four times the usual confirm latency, but
 // at least 25 ms. If it expires, the message is republished on a new channel, which finds any leader that
@@ -82,8 +85,8 @@ func WithPublishTimeout(d time.Duration) ProducerOption {
 // publishes to a single queue, and return the node that hosts the queue's leader, so that messages avoid an
 // extra network hop. The management API reports the leader of a quorum queue.
 //
-// The producer calls locate after the first confirm on a connection, or about two seconds later if the
-// connection replaced another, and then about every 30 s. If it is connected to a different node, it tries
+// The producer calls locate after the first confirm on a connection, with a delay of about two seconds if the
+// connection replaced an earlier one, and then about every 30 s. If it is on a different node, it tries
 // to open a second connection to the preferred node. It starts with the endpoint that most recently led to
 // that node, and then tries each other endpoint once. If there is only one endpoint, such as a load
 // balancer, it tries up to four times. The producer switches to the new connection once all messages in

@@ -34,7 +34,8 @@ func TestPublishErrorMatches(t *testing.T) {
 	require.EqualError(t, err, "publish m: nacked by the broker: cause (sent 2 times)")
 }
 
-// Offsets that the broker would always reject are rejected by NewConsumer.
+// NewConsumer accepts every valid form of stream offset, and rejects the offsets that the broker would
+// always reject.
 func TestStreamOffsets(t *testing.T) {
 	consumerWith := func(opt ConsumerOption) (*Consumer, error) {
 		return NewConsumer([]string{"amqp://h"}, "q", succeed, opt)

@@ -119,7 +119,8 @@ func (c *Consumer) probeTimeout(timeouts int) time.Duration {
 	return c.opener.connector.scaleTimeout(c.opener.silenceTimeout, timeouts)
 }
 
-// beginProbe counts a probe as timed out until it succeeds, and returns the timeout to use for it.
+// beginProbe returns the timeout to use for the next probe. It also increments probeTimeouts in advance, as
+// if the probe had timed out. A successful probe resets that counter.
 func (c *Consumer) beginProbe() time.Duration { return c.probeTimeout(int(c.probeTimeouts.Add(1) - 1)) }
 
 // probeOnce sends one probe. It uses a separate channel, so that a channel exception does not affect the
@@ -136,6 +137,8 @@ func (c *Consumer) probeOnce(
 			return amqp.Delivery{}, false, err
 		}
 	}
+	// Check the leader only for the first probe after a steady flow of deliveries has stopped, and only if the
+	// RabbitMQ user may declare the queue passively.
 	if !sub.steadyFlow.Swap(false) || c.passiveRefused.Load() {
 		return c.get(ctx, sub.probeChannel)
 	}
@@ -143,7 +146,8 @@ func (c *Consumer) probeOnce(
 		return amqp.Delivery{}, false, err
 	}
 	// Both this node and the leader are responsive. If the queue still does not respond, it has had no
-	// majority since the deliveries stopped, so the idle time counts towards the timeout.
+	// majority since the deliveries stopped. The time that the consumer has already been idle is therefore
+	// deducted from the timeout, but at most half of the timeout.
 	remaining := max(timeout-c.cfg.probeIdle, timeout/2)
 	ctx, cancel = transport.WithTimeout(ctx, remaining)
 	defer cancel()
@@ -151,9 +155,9 @@ func (c *Consumer) probeOnce(
 }
 
 // checkLeader makes up to leaderAttempts passive declarations, leaderInterval apart. Each takes 250 ms if
-// the leader is unresponsive, so together they outlast a short pause of the leader. A node that knows of no
-// leader responds immediately, so the attempts end soon after an election in which the node does not take
-// part.
+// the leader is unresponsive, so together they outlast a short pause of the leader. If the node knows of no
+// leader, it responds immediately. The attempts are then used up quickly, which is what happens when the
+// other nodes elect a leader without this node.
 const (
 	leaderAttempts = 16
 	leaderInterval = 25 * time.Millisecond
@@ -169,7 +173,7 @@ var (
 //
 // When a steady flow of deliveries stops, the leader may have been partitioned. The subscription would
 // resume automatically with the next leader. However, if a basic.get is waiting for the old leader, the
-// broker closes the whole connection (541) as soon as it gives up on that leader. A passive declaration is
+// broker closes the whole connection with INTERNAL_ERROR when it gives up on that leader. A passive declaration is
 // safe, because it simply reports zero consumers if the leader does not respond.
 func (c *Consumer) checkLeader(ctx context.Context, sub *subscription) error {
 	ch := sub.probeChannel
@@ -229,7 +233,7 @@ func (c *Consumer) mayProbe() bool {
 //
 // A quorum queue without a majority stores every basic.consume and applies them all once the majority is
 // back. It then finds that their channels are closed, and passes the same messages from one dead consumer
-// to the next. Each of these counts as a failed delivery, and the messages are dropped at the delivery
+// to the next. Each handover counts as a failed delivery, and the messages are dropped at the delivery
 // limit. Abandoned probes are safer, because they do not receive the messages that other abandoned probes
 // have returned.
 func (c *Consumer) probeAndSubscribe(ctx context.Context, ch *transport.Channel) (*subscription, error) {

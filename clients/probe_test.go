@@ -26,6 +26,8 @@ func TestLateProbeHoldsNoMessage(t *testing.T) {
 			b, _ := runConsumerFor(t, time.Minute, func(b *fakeBroker) {
 				var consumer, probe atomic.Pointer[fakeChannel]
 				b.afterSubscribe = func(c *fakeChannel) { consumer.Store(c) }
+				// If onGet returns true, the broker responds with basic.get-empty. If it returns false, the broker
+				// sends nothing. Only the first probe is answered late.
 				b.onGet = func(c *fakeChannel) bool {
 					if !probe.CompareAndSwap(nil, c) {
 						return true
@@ -94,7 +96,8 @@ func TestConsumerResubscribesToAStalledStream(t *testing.T) {
 	for name, test := range map[string]struct {
 		// messages returns the stream's message count at a given time since the start of the test.
 		messages func(since time.Duration) uint32
-		// These are the expected totals after four minutes. Only the first subscription gets a message.
+		// These are the expected totals after four minutes. Only the first subscription gets a message, so the
+		// consumer sees no further deliveries however the count changes.
 		subscriptions, connections int
 	}{
 		"grows":              {func(since time.Duration) uint32 { return 10 + uint32(since/time.Second) }, 4, 1},
@@ -127,7 +130,9 @@ func TestConsumerResubscribesToAStalledStream(t *testing.T) {
 // Repeated attempts would leave dead consumers behind, so the consumer must probe with basic.get, and
 // subscribe again only after the queue has responded.
 func TestASilentQueueGetsOneAttemptToSubscribe(t *testing.T) {
-	const responseTime = 900 * time.Millisecond // two such responses exceed the connect timeout
+	// responseTime is how long the broker takes to respond. Two responses in a row take longer than the
+	// consumer's connect timeout.
+	const responseTime = 900 * time.Millisecond
 	var unanswered atomic.Int32
 	var handled []string
 	runConsumerFor(t, 3*time.Minute, func(b *fakeBroker) {
@@ -180,8 +185,8 @@ func TestConsumerResubscribesWhenProbesAreRefused(t *testing.T) {
 	require.Equal(t, []string{"first"}, handled)
 }
 
-// A network partition stops a steady flow of deliveries. The consumer must reconnect if its own node is
-// partitioned, and stay connected if only the leader on another node is.
+// A network partition stops a steady flow of deliveries. The consumer must reconnect if the node that it is
+// connected to is cut off. It must stay connected if only the queue's leader, on another node, is cut off.
 func TestSilenceAfterASteadyFlow(t *testing.T) {
 	const (
 		detectionTime = 2200 * time.Millisecond // the time for the nodes to detect a partitioned leader
@@ -192,7 +197,7 @@ func TestSilenceAfterASteadyFlow(t *testing.T) {
 		leaderReachableAt time.Duration // when the node can reach a leader again
 		noMajority        bool          // whether basic.get gets no response on the first connection
 		forbidden         bool          // whether the passive declaration is refused
-		reconnectWithin   time.Duration // the deadline for reconnecting; 0 if the consumer must stay
+		reconnectWithin   time.Duration // the deadline for reconnecting; 0 if the consumer must stay connected
 	}{
 		"the leader on another node is partitioned": {leaderReachableAt: electionTime},
 		"this node is a partitioned leader": {noMajority: true,
@@ -211,7 +216,8 @@ func TestSilenceAfterASteadyFlow(t *testing.T) {
 				}
 				b.afterSubscribe = func(c *fakeChannel) {
 					reconnectedAfter = time.Since(began)
-					// Only the first subscription, which starts at time zero, gets the steady flow of deliveries.
+					// Only the first subscription, which starts at time zero, gets deliveries. These two are the test's
+					// "steady flow".
 					if reconnectedAfter == 0 {
 						c.deliver(1, "a")
 						c.deliver(2, "b")
@@ -251,7 +257,8 @@ func TestShortNodePauseCausesNoReconnect(t *testing.T) {
 		for _, ownNode := range []bool{true, false} {
 			b, _ := runConsumerFor(t, time.Minute, func(b *fakeBroker) {
 				began := time.Now()
-				// awaitPauseEnd waits up to limit for the pause to end, and reports whether the node is running.
+				// awaitPauseEnd waits up to limit for the pause to end, and reports whether the node is running. It
+				// returns true immediately if the pause has not started yet.
 				awaitPauseEnd := func(limit time.Duration) bool {
 					remaining := pauseStart + pause - time.Since(began)
 					if remaining > pause {

@@ -31,16 +31,16 @@ type Producer struct {
 	stop    context.CancelFunc
 	stopped chan struct{} // closed when run has returned
 	closing chan struct{} // closed when the producer stops accepting messages
-	work    chan struct{} // wakes the sender
-	hooks   callbackQueue // runs the functions that the publish hook has returned
-	// window limits the number of pending messages. Each message holds one of its permits until the outcome is
-	// known and the hook has run.
+	work    chan struct{} // wakes the goroutine that sends messages
+	hooks   callbackQueue // runs outcome callbacks: the functions that the publish hook returns
+	// window limits the number of pending messages. Each message holds one permit until its outcome is known
+	// and its outcome callback, if any, has run. The messages themselves are listed in tracker.window.
 	window semaphore
 
 	mu        sync.Mutex // guards the fields below; never held while blocking
 	tracker   *confirmTracker
 	closeCtx  context.Context // limits how long closing the connection can take
-	current   *session        // nil while disconnected
+	current   *session        // the channel that is used for publishing; nil while disconnected
 	successor *session        // replaces current once no confirms are outstanding; may be nil
 	reaper    *time.Timer     // periodically checks pending messages for timeouts; see reap
 	// failures and firstFailure summarize the PublishAsync failures that have not been logged yet.
@@ -91,11 +91,13 @@ func startProducer(connector *connector, cfg producerConfig) *Producer {
 		window:  make(semaphore, cfg.window),
 	}
 	p.opener.silenceTimeout = cfg.confirmTimeout
-	// A producer's channel exceptions are caused by messages, so they must not be mapped to queue errors.
+	// By default, the opener translates channel exceptions into errors about a queue. A producer's channel
+	// exceptions are caused by messages, so leave them unchanged.
 	p.opener.classify = func(err error) error { return err }
 	p.tracker = newConfirmTracker(&p.cfg, !connector.dedicated, connector.scaleTimeout, p)
 	p.ctx, p.stop = context.WithCancel(connector.ctx)
 	p.closeCtx = p.ctx
+	// Create the timer in the stopped state, so the duration is arbitrary. accept starts it.
 	p.reaper = time.AfterFunc(time.Hour, p.reap)
 	p.reaper.Stop() // the timer runs only while the window contains messages
 	go p.run()
@@ -158,8 +160,9 @@ func (p *Producer) publish(ctx context.Context, m Message, awaited bool) (*Confi
 	return c, err
 }
 
-// recoverHook wraps done so that a panic is logged. The hook usually runs on one of the producer's
-// goroutines, where a panic would crash the application. It returns nil if done is nil.
+// recoverHook wraps done, the outcome callback that the publish hook returned for the message with the
+// given ID, so that a panic is logged. The callback usually runs on one of the producer's goroutines, where
+// a panic would crash the application. recoverHook returns nil if done is nil.
 func (p *Producer) recoverHook(done func(error), id string) func(error) {
 	if done == nil {
 		return nil
@@ -234,6 +237,7 @@ func (p *Producer) Close(ctx context.Context) error {
 	close(p.closing)
 	p.mu.Unlock()
 
+	// Acquiring every permit waits until no message is pending. cause is nil unless ctx is done first.
 	cause := p.window.drain(ctx)
 
 	// A write may be blocked, so closing has a timeout even if ctx has no deadline.
@@ -265,7 +269,7 @@ func (p *Producer) isClosing() bool {
 }
 
 // stopTimeout is how long Close waits for the producer's goroutines after it has aborted the connection.
-// They could be blocked in the application's logger.
+// The wait needs a limit because a goroutine could be blocked in the application's logger.
 const stopTimeout = time.Second
 
 // awaitStop waits for the producer's goroutines to exit. If ctx is done first, it aborts a dedicated
@@ -313,7 +317,8 @@ func (p *Producer) retryAfter(m *pendingMessage, d time.Duration) *time.Timer {
 	})
 }
 
-// settleLocked reports the outcome of a message to the application.
+// settleLocked reports the outcome of a message to the application. outcomeErr is nil if the message was
+// confirmed. Otherwise, outcomeErr and cause become the Err and Cause of a PublishError. p.mu must be held.
 func (p *Producer) settleLocked(m *pendingMessage, outcomeErr, cause error) {
 	if outcomeErr != nil {
 		m.err = &PublishError{

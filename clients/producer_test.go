@@ -139,6 +139,8 @@ func TestRepublishedAfterReconnect(t *testing.T) {
 		}
 	}
 	require.Equal(t, []string{"0", "1", "2", "3", "4"}, firstConnIDs)
+	// Messages 2 to 4 were never confirmed, so they must be republished. Messages 0 and 1 may be republished
+	// too, if their confirms were lost with the connection.
 	require.Subset(t, secondConnIDs, []string{"2", "3", "4"})
 	require.IsIncreasing(t, secondConnIDs)
 	require.EqualValues(t, 1, p.Stats().Reconnects)
@@ -211,7 +213,8 @@ func TestRenewedChannel(t *testing.T) {
 }
 
 // publishAcrossReconnect publishes messages to a broker that drops the first connection while they are in
-// flight. The broker calls onPublish for the republished messages.
+// flight. It first publishes a message with the ID "before", which is confirmed, so that the first
+// connection is known to work. The broker calls onPublish for the republished messages.
 func publishAcrossReconnect(t *testing.T, messages []Message, onPublish func(c *fakeChannel, tag uint64,
 	m published)) (*fakeBroker, []*Confirmation) {
 	t.Helper()
@@ -255,7 +258,7 @@ func TestEveryDestinationNeedsAFirstConfirm(t *testing.T) {
 }
 
 // After a reconnect, only one message is in flight until the first confirm arrives, so that reopening the
-// channel does not duplicate the whole window. Here the broker confirms only the third copy of that
+// channel does not duplicate all unconfirmed messages. Here the broker confirms only the third copy of that
 // message.
 func TestOneMessageInFlightDuringProbation(t *testing.T) {
 	var calls atomic.Int64
@@ -341,7 +344,7 @@ func TestFailuresAreLogged(t *testing.T) {
 		}
 		require.ErrorIs(t, p.Publish(testContext(t, time.Second), Message{}), ErrUnconfirmed)
 		publish(3)
-		time.Sleep(2 * time.Second)
+		time.Sleep(2 * time.Second) // The first batch is logged during this pause.
 		publish(2)
 		require.NoError(t, p.Close(t.Context()))
 		synctest.Wait()

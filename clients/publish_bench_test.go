@@ -47,12 +47,16 @@ func serveBenchmarkConn(conn net.Conn) {
 	if _, err := r.Discard(8); err != nil {
 		return
 	}
+	// Send connection.start with version 0-9, no server properties, the mechanism PLAIN and the locale en_US.
 	c.send(0, connectionStart, appendLong(appendLong(appendLong([]byte{0, 9}, ""), "PLAIN"), "en_US"))
 	b := &fakeBroker{}
+	// A frame header contains the type (1 byte), the channel (2) and the payload size (4). The payload is
+	// followed by one frame-end byte.
 	var header [7]byte
 	buffer := make([]byte, 1<<18)
-	// Encode a basic.ack for channel 1 with the multiple flag. The loop fills in the delivery tag at offset
-	// 11.
+	// Encode a basic.ack. It consists of a frame header (type 1, channel 1, size 13), the class (60) and
+	// method (80), an 8-byte delivery tag, the multiple flag, and the frame-end byte (0xCE). The loop fills in
+	// the delivery tag, which starts at offset 11.
 	ack := binary.BigEndian.AppendUint32(append([]byte{1, 0, 1, 0, 0, 0, 13}, 0, 60, 0, 80), 0)
 	ack = append(ack, 0, 0, 0, 0, 1, 0xCE)
 	var tag, acked, size, bodyBytesRead uint64
@@ -83,15 +87,16 @@ func serveBenchmarkConn(conn net.Conn) {
 		case 3: // body
 			bodyBytesRead += uint64(len(payload) - 1)
 		}
-		// A content frame has completed the message. Frame type 8 is a heartbeat.
+		// A message is complete if this frame was a content header or a body, and the whole body has been read.
+		// Frame type 8 is a heartbeat.
 		if header[0] > 1 && header[0] != 8 && bodyBytesRead == size {
 			tag++
 		}
 	}
 }
 
-// publishWithPlainAMQP is the baseline. It publishes as efficiently as possible with plain amqp091-go and a
-// window of confirms.
+// publishWithPlainAMQP is the baseline for publishWithProducer. It publishes as efficiently as possible
+// with plain amqp091-go, with at most window unconfirmed messages at a time.
 func publishWithPlainAMQP(t testing.TB, uri string, messages, window int, body []byte) {
 	conn, err := amqp.Dial(uri)
 	require.NoError(t, err)
@@ -100,6 +105,7 @@ func publishWithPlainAMQP(t testing.TB, uri string, messages, window int, body [
 	require.NoError(t, err)
 	require.NoError(t, ch.Confirm(false))
 	inFlight := make([]*amqp.DeferredConfirmation, window)
+	// The last window iterations publish nothing, and only wait for the remaining confirms.
 	for i := range messages + window {
 		if c := inFlight[i%window]; c != nil {
 			require.True(t, c.Wait())
@@ -154,6 +160,7 @@ func TestAllocationsPerMessage(t *testing.T) {
 	uri := startBenchmarkBroker(t)
 	body := make([]byte, 1024)
 	perMessage := func(publish func(testing.TB, string, int, int, []byte)) float64 {
+		// Warm up before measuring.
 		publish(t, uri, 1000, 256, body)
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)

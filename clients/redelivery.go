@@ -16,6 +16,8 @@ type dedup struct {
 	next       int
 }
 
+// newDedup returns a dedup that remembers the IDs of the most recently handled messages. window is the
+// number of IDs to remember.
 func newDedup(window int) *dedup {
 	return &dedup{
 		inProgress: make(map[string]chan struct{}),
@@ -73,7 +75,7 @@ func (d *dedup) end(id string, handled bool) {
 const maxFailureCounts = 4096
 
 // failureCounts counts handler failures by message ID, for queues that do not count failed deliveries
-// themselves.
+// themselves. The count determines how long the consumer waits before it retries a message.
 type failureCounts struct {
 	mu     sync.Mutex
 	counts map[string]int
@@ -88,7 +90,9 @@ func (f *failureCounts) add(d *amqp.Delivery) int {
 	}
 	if d.MessageId == "" {
 		if d.Redelivered {
-			return 5 // the count is unknown; this gives a default delay of about 1.5 s
+			// Without an ID, the failures cannot be counted. Assume five, which with the default backoff gives a
+			// retry delay of 0.8 to 1.6 s.
+			return 5
 		}
 		return 1
 	}

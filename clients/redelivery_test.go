@@ -10,6 +10,7 @@ import (
 
 func TestDedup(t *testing.T) {
 	ctx := context.Background()
+	// d remembers the IDs of the last two messages that were handled.
 	d := newDedup(2)
 	// handle simulates a successful delivery, and reports whether the handler would have been called.
 	handle := func(id string) bool {
@@ -34,8 +35,8 @@ func TestDedup(t *testing.T) {
 	require.True(t, handle("failing"), "a failed message must be handled again")
 }
 
-// A duplicate of a message that is being handled waits for the result. It is skipped only if the handler
-// succeeds.
+// If a duplicate arrives while the original message is still being handled, the duplicate waits for the
+// result. The duplicate is skipped only if the original's handler succeeds.
 func TestDedupWaitsForTheFirst(t *testing.T) {
 	for _, succeeds := range []bool{true, false} {
 		d := newDedup(10)
@@ -67,12 +68,15 @@ func TestDedupWaitsForTheFirst(t *testing.T) {
 func TestStreamResumeOffset(t *testing.T) {
 	o := newStreamOffsets()
 	require.Nil(t, o.next(), "the first subscription must use the configured offset")
+	// The offsets 10 to 14 are delivered, but only 10 and 12 are handled.
 	for offset := range int64(5) {
 		o.begin(10 + offset)
 	}
 	o.end(10)
 	o.end(12)
 	require.EqualValues(t, 11, o.next(), "the consumer must resume at 11, the oldest unhandled offset")
+	// The new subscription delivers everything from 11 again. Once 11 is handled, the consumer must resume at
+	// 12, even though 12 was already handled during the first subscription.
 	o.begin(11)
 	o.end(11)
 	require.EqualValues(t, 12, o.next())
@@ -83,6 +87,8 @@ func TestStreamResumeOffset(t *testing.T) {
 func TestStreamKeepsItsFirstStartOffset(t *testing.T) {
 	start := time.Unix(1_800_000_000, 0)
 	beforeStart := func(d time.Duration) time.Time { return start.Add(-maxClockSkew - d) }
+	// Each key is a configured start offset, and each value is the offset at which the consumer must resume.
+	// An age that is too large to convert becomes "first".
 	for from, want := range map[any]any{
 		"next": beforeStart(0), "last": beforeStart(0), "90s": beforeStart(90 * time.Second),
 		"2D":    beforeStart(48 * time.Hour),
@@ -90,11 +96,13 @@ func TestStreamKeepsItsFirstStartOffset(t *testing.T) {
 	} {
 		o := newStreamOffsets()
 		o.recordStart(from, start)
+		// A second subscription, an hour later, must not move the start.
 		o.recordStart(from, start.Add(time.Hour))
 		require.Equal(t, want, o.next(), "%v", from)
 	}
 }
 
+// Quorum queues support delayed retry since RabbitMQ 4.3. An unknown version is assumed to support it.
 func TestDelayedRetryByVersion(t *testing.T) {
 	for version, want := range map[string]bool{
 		"3.13.7": false, "4.0.5": false, "4.2.9": false, "4.3.0": true, "4.3.0-rc.1": true, "4.10.0": true,

@@ -116,6 +116,8 @@ func (r *Requester) Request(ctx context.Context, m Message) (Delivery, error) {
 			return Delivery{}, fmt.Errorf("request %s: %w", m.ID, err)
 		}
 		delivery, err := r.roundTrip(ctx, ch, m, size)
+		// Repeat the request only if it was refused because the connection's OAuth token has expired. relogin
+		// then closes the connection, so that the next attempt logs in again.
 		if !errors.Is(err, ErrChannelException) || !r.opener.connector.relogin(ch.Conn, err) {
 			return delivery, err
 		}
@@ -247,6 +249,7 @@ func (r *Requester) run() {
 		_ = next.Close(closeCtx)
 		cancel()
 		if r.ctx.Err() == nil {
+			// Record the channel as one that did useful work, and on which no call was pending.
 			r.opener.recordLoss(next.Channel, true, false)
 		}
 	}
@@ -397,6 +400,7 @@ func (r *Requester) awaitConfirm(req *request, confirmation *amqp.DeferredConfir
 		case <-timeoutC:
 		}
 		cause := fmt.Errorf("%w: a request was not confirmed: %w", ErrConfirmTimeout, transport.Timeout(timeout))
+		// ReportSilence returns true if it has closed the connection.
 		if ch.lastServed.Since() >= timeout && ch.Conn.ReportSilence(cause, timeout) {
 			r.confirmTimeouts.Add(1)
 		}

@@ -18,6 +18,8 @@ func withRequester(t *testing.T, onRequest func(c *fakeChannel, m published),
 		network := newMemoryNetwork()
 		b := serveFakeBroker(t, network.listen("broker:5672"), func(c *fakeChannel, tag uint64, m published) {
 			c.ack(tag)
+			// Only the requester's channel has a consumer, for the replies. Messages on other channels are not
+			// requests.
 			if c.consumerTag != "" {
 				onRequest(c, m)
 			}
@@ -31,7 +33,8 @@ func withRequester(t *testing.T, onRequest func(c *fakeChannel, m published),
 // echoRequest sends the request back as its own reply.
 func echoRequest(c *fakeChannel, m published) { c.deliverRaw(1, c.rawProperties, m.body) }
 
-// A request expires at the deadline of its context, unless it has its own expiration.
+// A request's expiration, in milliseconds, is the time until the deadline of its context, unless the
+// request has its own expiration. The reply shows the request's expiration, because it is an echo.
 func TestRequestExpires(t *testing.T) {
 	withRequester(t, echoRequest, func(t *testing.T, _ *fakeBroker, _ *Client, r *Requester) {
 		for given, want := range map[string]string{"": "5000", "70": "70"} {
@@ -62,7 +65,8 @@ func TestCloseEndsRequests(t *testing.T) {
 	})
 }
 
-// Returns that arrive while a requester is closing do not block other users of the connection.
+// Unroutable messages that the broker returns (basic.return) while a requester is closing must not block
+// other users of the connection.
 func TestReturnsWhileARequesterCloses(t *testing.T) {
 	withRequester(t, echoRequest, func(t *testing.T, b *fakeBroker, c *Client, r *Requester) {
 		b.onChannelClose = func(c *fakeChannel) {
@@ -91,6 +95,8 @@ func TestRequesterLeavesANodeWithoutPeers(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			network := newMemoryNetwork()
 			onPublish := func(c *fakeChannel, tag uint64, m published) {
+				// The first connection leads to the node under test. If that node is partitioned, it confirms nothing,
+				// and otherwise everything except requests to "dead". Later connections confirm everything.
 				if c.connNumber > 1 || !partitioned && m.routingKey != "dead" {
 					c.ack(tag)
 					echoRequest(c, m)
@@ -122,6 +128,8 @@ func TestRequesterStaysWhenUnblocked(t *testing.T) {
 		network := newMemoryNetwork()
 		b := serveFakeBroker(t, network.listen("broker:5672"), func(c *fakeChannel, tag uint64, _ published) {
 			c.block()
+			// The connection is blocked for longer than the confirm timeout. The confirm then arrives within the
+			// timeout, counted from the unblocking.
 			time.Sleep(defaultConfirmTimeout * 3 / 2)
 			c.unblock()
 			time.Sleep(defaultConfirmTimeout * 3 / 4)
@@ -200,7 +208,7 @@ func TestRequestsToADeletedExchange(t *testing.T) {
 
 // RabbitMQ before 4.2 delivers a reply to a direct reply-to address, but also returns it as unroutable.
 // Respond therefore sends such replies without the mandatory flag. A reply to a deleted queue is counted as
-// returned, but the handler still succeeds, because the requester is gone.
+// returned. The handler still succeeds, because the requester is gone and a retry would not reach it.
 func TestUnroutableReplies(t *testing.T) {
 	b := startFakeBroker(t, func(c *fakeChannel, tag uint64, m published) {
 		// Return every message that has the mandatory flag.

@@ -148,8 +148,8 @@ func TestOverdueConfirmOfAnExpiredMessage(t *testing.T) {
 	eventually(t, func() bool { return p.Publish(testContext(t, 100*time.Millisecond), Message{}) == nil })
 }
 
-// If the broker takes 2 s to confirm after a failure, the message is confirmed without being sent dozens of
-// times.
+// The broker drops the first connection, and then takes 2 s for each confirm. The message must be confirmed
+// without being sent dozens of times.
 func TestBrokerThatIsSlowAfterAFailure(t *testing.T) {
 	received, err := publishToSlowBroker(t, 2*time.Second, 1, 1)
 	require.NoError(t, err)
@@ -255,7 +255,8 @@ func TestQueueThatIsNotAvailableYet(t *testing.T) {
 }
 
 // An idle consumer checks its queue with basic.get (a probe) on a second channel. If the RabbitMQ user is
-// limited to one channel, the consumer stops probing after the first attempt and keeps its new connection.
+// limited to one channel, the broker closes the connection at the first probe. The consumer must then
+// reconnect once and stop probing.
 func TestOneChannelAllowed(t *testing.T) {
 	b, stats := runConsumerFor(t, time.Hour, func(b *fakeBroker) {
 		b.limitChannels(1)
@@ -316,6 +317,8 @@ func TestDownstreamOutage(t *testing.T) {
 			}, WithPrefetch(messages))
 			require.EqualValues(t, messages, handled.Load())
 			require.Zero(t, deadLettered.Load())
+			// With the default backoff, the delays before a message's 13th attempt add up to more than the 30 s of
+			// the outage, so there are fewer than 14 attempts per message.
 			require.Less(t, handlerCalls.Load(), int64(messages*14),
 				"the retry backoff must limit the attempts per message")
 		})
@@ -362,7 +365,9 @@ func TestIdleConsumerProbesLessOften(t *testing.T) {
 			return true
 		}
 	}, succeed)
-	var before, after int // probes in the first idle minute before and after the delivery
+	// before counts the probes in the first minute after the consumer starts, and after counts those in the
+	// first minute after the delivery.
+	var before, after int
 	for _, probeTime := range probes {
 		if probeTime < time.Minute {
 			before++
@@ -484,6 +489,7 @@ func TestLargeMessageOnASlowLink(t *testing.T) {
 	network.bytesPerSecond = 1 << 20
 	serveFakeBroker(t, network.listen("broker:5672"), ackAll)
 	p := newTestProducer(t, []string{"amqp://user:password@broker:5672/"}, withNetwork(network),
-		WithConfirmTimeout(400*time.Millisecond)) // a single confirm can take at most 1.6 s
+		// A single confirm may take four times this timeout, or 1.6 s. Writing the message takes 2 s.
+		WithConfirmTimeout(400*time.Millisecond))
 	require.NoError(t, p.Publish(testContext(t, 20*time.Second), Message{Body: make([]byte, 2<<20)}))
 }

@@ -10,6 +10,7 @@ func (s semaphore) acquire(ctx context.Context, closing <-chan struct{}) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+	// Try without blocking first, so that an available permit is taken even if closing is already closed.
 	select {
 	case s <- struct{}{}:
 		return nil

@@ -14,6 +14,7 @@ func TestSemaphoreIsBounded(t *testing.T) {
 	}
 	cancelledCtx, cancel := context.WithCancel(t.Context())
 	cancel()
+	// Both permits are taken, so acquire and drain (which takes all permits) can only return with an error.
 	require.ErrorIs(t, sem.acquire(cancelledCtx, nil), context.Canceled)
 	require.ErrorIs(t, sem.drain(cancelledCtx), context.Canceled)
 	closing := make(chan struct{})

@@ -7,9 +7,10 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// send is the producer's sender. It writes messages until the session (the current channel) ends, the
-// session is ready to be replaced, or the producer is closed. While more messages are ready to be sent, the
-// socket is corked, which means that it buffers writes and sends them in batches.
+// send is the loop of the sender, the goroutine that writes the producer's messages. It runs until the
+// session (the current channel) ends, the session is ready to be replaced, or the producer is closed. While
+// more messages are ready to be sent, the socket is corked, which means that it buffers writes and sends
+// them in batches.
 func (p *Producer) send(s *session) {
 	corked := false
 	defer func() {
@@ -72,12 +73,12 @@ func (p *Producer) wakeSender() {
 	}
 }
 
-// next records that the previous message, if any, has been written. It then returns the next message to
-// send, or nil if there is none, and marks that message as sent. ok is false if the sender should stop
-// using the session.
+// next records that the previous message (written), if any, has been written to the connection, and that
+// confirmation will report its confirm. It then returns the next message to send, or nil if there is none,
+// and marks that message as sent. ok is false if the sender should stop using the session.
 //
-// The data to write is copied to out, because the message can be settled and its body released while the
-// write is in progress.
+// The data to write is copied to out, because the message can get its final outcome, and have its body
+// released, while the write is in progress.
 func (p *Producer) next(
 	s *session, written *pendingMessage, confirmation *amqp.DeferredConfirmation, out *outgoing,
 ) (m *pendingMessage, ok bool) {
@@ -117,12 +118,13 @@ func (p *Producer) noteBlockingLocked(s *session) {
 // continue to confirm.
 const scanInterval = 5 * time.Millisecond
 
-// collect processes the confirms of a session until the sender has stopped and no confirms are outstanding.
-// It always terminates, because amqp091-go completes all outstanding confirmations when the channel closes.
-// If the channel cannot be closed, the caller closes abandoned instead.
+// collect is the loop of the collector, the goroutine that processes the confirms of a session. It runs
+// until the sender has stopped and no confirms are outstanding. That normally happens once the channel
+// closes, because amqp091-go then completes all outstanding confirmations. If the AMQP channel cannot be
+// closed, the caller ends the loop by closing the Go channel abandoned.
 //
-// The collector sleeps only when no confirms are outstanding. A goroutine switch for every message would
-// cost more than all the other work combined.
+// The collector waits to be woken by the sender only when no confirms are outstanding. Waking it for every
+// message would cost more than all the other work combined.
 func (p *Producer) collect(s *session, abandoned <-chan struct{}) {
 	scanTicker := time.NewTicker(scanInterval)
 	defer scanTicker.Stop()
@@ -150,7 +152,8 @@ func (p *Producer) collect(s *session, abandoned <-chan struct{}) {
 }
 
 // oldestConfirm returns the oldest outstanding confirmation. If there is none, it returns nil, and ok
-// reports whether the sender is still running. If it is, the collector must sleep until it is woken.
+// reports whether the sender is still running. If the sender is running, the collector must then sleep
+// until wakeLocked wakes it.
 func (p *Producer) oldestConfirm(s *session) (confirmation *amqp.DeferredConfirmation, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

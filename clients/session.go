@@ -52,6 +52,7 @@ func (p *Producer) run() {
 			}
 			continue
 		}
+		// Count a reconnect only if the connection has changed, and not for a new channel on the same connection.
 		if last != nil && last != ch.Conn {
 			p.countReconnect()
 		}
@@ -106,7 +107,8 @@ func (p *Producer) closeContext() context.Context {
 
 // serve sends messages on a session until the session ends or the producer is closed. Meanwhile, a second
 // goroutine, the collector, processes the confirms. serve returns the next session, which is either on the
-// same connection or on the preferred node. It returns nil if the caller has to open the next session.
+// same connection or on the preferred node (the node that the Locator returns). It returns nil if the
+// caller has to open the next session.
 func (p *Producer) serve(s *session) *session {
 	delay := p.beginSession(s)
 	stopNodeSearch := p.startNodeSearch(s, delay)
@@ -117,13 +119,16 @@ func (p *Producer) serve(s *session) *session {
 	stopNodeSearch()
 	p.markSenderStopped(s)
 
+	// next is not nil if the node search has opened a session on the preferred node.
 	next := p.takeSuccessor()
 	step := p.nextRecovery(s)
 	_ = s.Close(p.closeContext())
+	// If the broker did not respond to the close, the outstanding confirms may not complete until the
+	// connection ends, so tell the collector not to wait for them.
 	if s.Abandoned() {
 		close(abandoned)
 	}
-	collector.Wait() // process all received confirms before marking any message as unknown
+	collector.Wait() // process all received confirms before requeuing the messages that have none
 	gotConfirm := p.requeue(s)
 	switch {
 	case next != nil && p.ctx.Err() != nil:
@@ -149,7 +154,7 @@ func (p *Producer) serve(s *session) *session {
 }
 
 // nextRecovery returns the recovery step to take after a session has ended. If the session is being
-// replaced because of nacks, it also records that as the cause.
+// replaced because of nacks, nextRecovery also records errOnlyNacks as the reason why the session ended.
 func (p *Producer) nextRecovery(s *session) recovery {
 	p.mu.Lock()
 	step := p.tracker.nackRecovery()
@@ -186,6 +191,8 @@ func (p *Producer) markSenderStopped(s *session) {
 // reports whether the session received any confirm.
 func (p *Producer) requeue(s *session) (gotConfirm bool) {
 	cause := s.Cause()
+	// If the session ended because its OAuth token expired, relogin closes the connection, so that the next
+	// session logs in with a new token.
 	if p.opener.connector.relogin(s.Conn, cause) {
 		cause = fmt.Errorf("%w: %w", errOldCredentials, cause)
 	}
@@ -196,8 +203,8 @@ func (p *Producer) requeue(s *session) (gotConfirm bool) {
 	return p.tracker.gotConfirm
 }
 
-// reopen replaces a session that received no confirms with a new channel on the same connection. It returns
-// nil if that fails.
+// reopen replaces a session that received no confirms, or only nacks, with a new channel on the same
+// connection. It returns nil if that fails.
 func (p *Producer) reopen(s *session) *session {
 	p.cfg.logger.Debug("opening a new channel", "endpoint", s.Conn.Endpoint, "reason", s.Cause())
 	if s.Conn.IsDone() {
@@ -235,6 +242,8 @@ func (p *Producer) reap() {
 		p.noteBlockingLocked(s)
 		p.checkConfirmsLocked(s, now)
 	}
+	// Schedule the next check only while there are messages to watch. The tracker's window lists all messages
+	// without an outcome, and sent lists those in flight on the current session.
 	switch {
 	case p.tracker.probation != nil && p.tracker.window.length > 0:
 		p.reaper.Reset(probationReapInterval)

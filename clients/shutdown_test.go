@@ -22,6 +22,7 @@ func TestLostAcknowledgementAtTheEnd(t *testing.T) {
 		return nil
 	}
 	const message = "the queue may redeliver"
+	// The numbers are how many connections the broker accepts, and when the consumer is stopped.
 	require.ErrorContains(t, runWithLostConnections(t, 1, 3*time.Second, slow), message)
 	require.ErrorContains(t, runWithLostConnections(t, 1, 10*time.Second, slow), message)
 	require.ErrorContains(t, runWithLostConnections(t, 2, 10*time.Second, slow), message)
@@ -35,8 +36,8 @@ func TestLostRejectionAtTheEnd(t *testing.T) {
 }
 
 // runWithLostConnections runs a consumer for the given duration and returns the result of Run. The first
-// connection delivers one message. Each connection is dropped after a second, and after the given number of
-// connections the broker becomes unreachable.
+// connection delivers one message. Each connection is dropped after a second. The broker becomes
+// unreachable once the consumer has connected as many times as the connections argument specifies.
 func runWithLostConnections(t *testing.T, connections int, duration time.Duration, h Handler,
 	opts ...ConsumerOption) (
 	err error,
@@ -93,6 +94,7 @@ func TestLongConnectionName(t *testing.T) {
 		tags <- c.consumerTag
 		c.deliver(1, "m")
 	}
+	// "é" takes two bytes, and the leading "x" makes every "é" start at an odd offset.
 	_, stop := startConsumer(t, b, succeed, WithConnectionName("x"+strings.Repeat("é", 200)))
 	eventually(t, func() bool { return len(b.settlements()) == 1 })
 	require.NoError(t, stop())

@@ -54,7 +54,8 @@ type StateChange struct {
 	At  time.Time // when the state changed
 }
 
-// maxPendingChanges is the maximum number of state changes that are queued for a slow callback.
+// maxPendingChanges is the maximum number of state changes that are queued for a slow callback. Beyond
+// that, the oldest are dropped.
 const maxPendingChanges = 100
 
 // stateTracker holds the state of one producer, consumer or requester, and reports changes in order, one at

@@ -23,7 +23,8 @@ type ProducerStats struct {
 	InFlight int `json:"inFlight" help:"Messages whose outcome is not known yet."`
 	// Published is the number of messages that were written to a connection, including retries.
 	Published int64 `json:"published" help:"Messages written to a connection, including retries."`
-	// NegativeConfirms is the number of nacks received, including nacks that were followed by a retry.
+	// NegativeConfirms is the number of nacks received. Unlike Nacked, which counts the messages that finally
+	// failed, it includes nacks that were followed by a retry.
 	NegativeConfirms int64 `json:"negativeConfirms" help:"Nacks received, including for retried messages."`
 	// Reconnects is the number of times that the producer reconnected after losing a connection.
 	Reconnects int64 `json:"reconnects" help:"Reconnects after a lost connection."`
@@ -31,7 +32,8 @@ type ProducerStats struct {
 	Moves int64 `json:"moves" help:"Switches to the node that hosts the queue's leader."`
 }
 
-// count increments the counter for an outcome.
+// count increments the counter for a message's outcome. A nil outcomeErr means that the message was
+// confirmed.
 func (s *ProducerStats) count(outcomeErr error) {
 	switch {
 	case outcomeErr == nil:
@@ -48,8 +50,8 @@ func (s *ProducerStats) count(outcomeErr error) {
 }
 
 // ConsumerStats contains the counters of a consumer. Delivered is the sum of Handled, Failed, DeadLettered,
-// Duplicates and the messages that are currently being handled. Streams are an exception, because Failed
-// counts every handler failure, and a single delivery can be retried many times.
+// Duplicates and the messages that are currently being handled. That sum does not hold for a stream, where
+// a single delivery can be retried many times and Failed counts every handler failure.
 type ConsumerStats struct {
 	// Delivered is the number of messages that were passed to a worker, including redeliveries.
 	Delivered int64 `json:"delivered" help:"Messages received, including redeliveries."`

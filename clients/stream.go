@@ -48,9 +48,9 @@ func checkOffset(offset any) error {
 	return nil
 }
 
-// absoluteOffset converts an offset that is relative to the given time into an offset that still refers to
-// the same position later. For example, reusing "next" after a reconnect would skip the messages that were
-// published in between.
+// absoluteOffset converts a relative offset, such as "next" or "1h", into one that still refers to the same
+// position later. now is the time that the offset is relative to. The conversion is needed because, for
+// example, reusing "next" after a reconnect would skip the messages that were published in between.
 func absoluteOffset(offset any, now time.Time) any {
 	text, _ := offset.(string)
 	interval := streamInterval.FindStringSubmatch(text)
@@ -128,10 +128,10 @@ func (o *streamOffsets) next() any {
 // count. The stream's leader updates the count every five seconds.
 const streamCountInterval = 10 * time.Second
 
-// maxStreamDoublings is the maximum number of times that streamCountInterval doubles while resubscribing
-// yields no messages. The resulting limit is about a week. The interval has to grow because, with a filter,
-// a node can read for a long time before a message matches, and it starts over when the consumer
-// resubscribes.
+// maxStreamDoublings limits the backoff of streamCountInterval, which doubles each time that resubscribing
+// yields no messages. The longest interval is therefore about a week. The interval has to grow because a
+// consumer can have a stream filter. A node may then read for a long time before a message matches, and it
+// starts over whenever the consumer resubscribes.
 const maxStreamDoublings = 16
 
 var errStalled = errors.New("the stream has new messages, but none are being delivered")
@@ -141,8 +141,9 @@ var errStalled = errors.New("the stream has new messages, but none are being del
 //
 // RabbitMQ reads from a stream when the local replica signals that there is new data. If that replica is
 // replaced while the node is frozen or partitioned, the consumer is not attached to the new replica and
-// receives no more messages (observed on 4.3.6). Streams do not support basic.get, but a passive
-// declaration queries the leader for the message count.
+// receives no more messages (observed on 4.3.6). To detect this, watchStream needs to know whether the
+// stream has new messages. Streams do not support basic.get, so it uses a passive declaration, which
+// queries the leader for the message count.
 func (c *Consumer) watchStream(ctx context.Context, sub *subscription) {
 	const unknownCount = -1
 	idle := streamCountInterval << min(c.streamStalls.Load(), maxStreamDoublings)

@@ -11,8 +11,8 @@ import (
 	"warren/clients/internal/transport"
 )
 
-// subscription is a channel with an active basic.consume. While it is idle, the consumer checks that the
-// queue is still available by sending basic.get, which is called a probe.
+// subscription is a channel with an active basic.consume. While no deliveries arrive, the Consumer sends
+// probes, which are basic.get requests that check that the queue is still available.
 type subscription struct {
 	*transport.Channel
 	tag          string               // the consumer tag
@@ -22,12 +22,12 @@ type subscription struct {
 	healthy      atomic.Bool          // whether a message has arrived or a probe has succeeded
 	prober       sync.WaitGroup       // the goroutine that sends the probes
 	probeChannel *transport.Channel   // the channel for probes, or nil
-	probePending bool                 // whether the subscription ended during a probe
+	probePending bool                 // whether a failed probe ended the subscription
 
 	unsettled    atomic.Int64        // deliveries that have not been acknowledged or rejected yet
-	lastActivity transport.Timestamp // the time of the last activity
+	lastActivity transport.Timestamp // when markActive was last called
 	lastDelivery transport.Timestamp // the time of the last delivery
-	steadyFlow   atomic.Bool         // whether deliveries were flowing steadily since the last probe
+	steadyFlow   atomic.Bool         // see beginDelivery; each probe resets it
 	acksLost     atomic.Int64        // handled messages that could not be acknowledged
 
 	mu      sync.Mutex
@@ -35,13 +35,14 @@ type subscription struct {
 	flushed bool                   // whether flushRetries has been called
 }
 
-// markActive records activity on the subscription.
+// markActive restarts the subscription's idle time, for example after a delivery or a successful probe.
 func (sub *subscription) markActive() { sub.lastActivity.Touch() }
 
 // steadyFlowInterval is the maximum time between two deliveries that still counts as a steady flow.
 const steadyFlowInterval = 250 * time.Millisecond
 
-// beginDelivery records that a delivery has been received and is being processed.
+// beginDelivery records that a delivery has been received and is being processed. It sets steadyFlow to
+// whether this delivery came within steadyFlowInterval of the previous one.
 func (sub *subscription) beginDelivery() {
 	sub.steadyFlow.Store(sub.lastDelivery.Since() < steadyFlowInterval)
 	sub.lastDelivery.Touch()
@@ -55,8 +56,9 @@ func (sub *subscription) endDelivery() {
 	sub.markActive()
 }
 
-// timeUntilIdle returns the minimum time until the subscription has been idle for the given duration. The
-// result is zero or negative if it has already been idle for that long.
+// timeUntilIdle returns how much longer the subscription must stay inactive to have been idle for the given
+// duration. The result is zero or negative if it has already been idle for that long. Idle time does not
+// begin while a delivery is being processed.
 func (sub *subscription) timeUntilIdle(idle time.Duration) time.Duration {
 	if sub.unsettled.Load() > 0 {
 		return idle

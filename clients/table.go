@@ -22,7 +22,8 @@ const (
 )
 
 // normalizeTable converts headers to an amqp.Table whose values amqp091-go encodes without loss. It also
-// returns the encoded size in bytes. The table is a copy, so the caller can continue to use the map.
+// returns the encoded size in bytes, which includes the table's 4-byte length prefix. The table is a copy,
+// so the caller can continue to use the map.
 func normalizeTable(headers map[string]any) (amqp.Table, int, error) {
 	if len(headers) == 0 {
 		return nil, 4, nil
@@ -35,7 +36,7 @@ func normalizeMap(headers map[string]any, depth int) (amqp.Table, int, error) {
 		return nil, 0, err
 	}
 	result := make(amqp.Table, len(headers))
-	size := 4
+	size := 4 // the length prefix
 	for name, value := range headers {
 		if len(name) > maxShortString {
 			return nil, 0, fmt.Errorf("the name %.20q... is %d bytes long, but the maximum is %d",
@@ -46,7 +47,7 @@ func normalizeMap(headers map[string]any, depth int) (amqp.Table, int, error) {
 			return nil, 0, fmt.Errorf("%q: %w", name, err)
 		}
 		result[name] = v
-		size += 1 + len(name) + n
+		size += 1 + len(name) + n // the name is preceded by its length, in one byte
 	}
 	return result, size, nil
 }
@@ -56,7 +57,7 @@ func normalizeArray(values []any, depth int) ([]any, int, error) {
 		return nil, 0, err
 	}
 	result := make([]any, len(values))
-	size := 4
+	size := 4 // the length prefix
 	for i, value := range values {
 		v, n, err := normalizeField(value, depth)
 		if err != nil {
@@ -79,7 +80,8 @@ func checkNesting(elements, depth int) error {
 }
 
 // normalizeField converts a value to a type that amqp091-go encodes without loss. It also returns the
-// encoded size in bytes.
+// encoded size in bytes, which is one byte for the type tag plus the size of the value. A string or a byte
+// slice also has a 4-byte length prefix.
 func normalizeField(value any, depth int) (any, int, error) {
 	switch v := value.(type) {
 	case nil:
@@ -124,6 +126,7 @@ func normalizeField(value any, depth int) (any, int, error) {
 // withTypeTag adds the one-byte type tag to the size of a table or an array.
 func withTypeTag[T any](value T, size int, err error) (any, int, error) { return value, 1 + size, err }
 
+// toSigned converts v to an int64. Its results are those of normalizeField.
 func toSigned(v uint64) (any, int, error) {
 	if v > math.MaxInt64 {
 		return nil, 0,
@@ -161,7 +164,8 @@ func headerInt(value any) int64 {
 	}
 }
 
-// checkShortString returns an error if s is too long for an AMQP short string.
+// checkShortString returns an error if s is too long for an AMQP short string. name describes s in the
+// error message.
 func checkShortString(name, s string) error {
 	if len(s) > maxShortString {
 		return fmt.Errorf("%s is %d bytes long, but the maximum is %d", name, len(s), maxShortString)

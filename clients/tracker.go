@@ -30,7 +30,7 @@ type trackerEvents interface {
 // broker. The producer holds its lock during every call.
 type confirmTracker struct {
 	cfg    *producerConfig
-	shared bool // whether the connection is shared
+	shared bool // whether the producer shares its connection with other users of a Client
 	// scaleTimeout increases a timeout after consecutive failures.
 	scaleTimeout func(timeout time.Duration, failures int) time.Duration
 	events       trackerEvents
@@ -46,11 +46,11 @@ type confirmTracker struct {
 	connectedAt  time.Time     // when the producer started using the connection
 	openDuration time.Duration // how long it took to open the channel
 	gotConfirm   bool          // whether any ack or nack has arrived
-	lost         int           // messages that were in flight when the channel closed
+	lost         int           // messages that markLost removed from sent; they will be sent again
 	blocked      bool          // whether the broker has blocked the connection
 	moving       bool          // whether sending has stopped so that the producer can switch nodes
-	// probation is nil unless the session is on probation, which means that it has replaced a lost session and
-	// must quickly receive a first confirm from each destination.
+	// probation is nil unless the session is on probation. A session is on probation if it has replaced a lost
+	// session and must quickly receive a first confirm from each destination (an exchange and routing key).
 	probation *probation
 
 	lastProgress    time.Time           // when the confirm timeout last restarted
@@ -94,7 +94,8 @@ func (t *confirmTracker) enqueue(m *pendingMessage) {
 
 // beginSession starts a session. connectedAt is when the producer started using the connection, and
 // openDuration is how long it took to open the channel. The result reports whether the session replaces an
-// earlier session.
+// earlier session. Earlier sessions count only if one of them received a confirm, which is when
+// smoothedLatency becomes positive.
 //
 // A replacement session is put on probation, unless the producer left the previous session voluntarily with
 // no confirms outstanding. In that case nothing was lost, and probation would only reorder messages.
@@ -143,7 +144,8 @@ func (t *confirmTracker) setBlocked(blocked bool, now time.Time) (changed bool) 
 // be sent now. If limit is positive, messages whose properties exceed limit bytes fail with
 // ErrInvalidMessage.
 func (t *confirmTracker) next(limit int, now time.Time) *pendingMessage {
-	// Expired messages count towards the maximum in flight for as long as their confirms are outstanding.
+	// A message that has timed out stays in t.sent until its confirm arrives, so it still counts towards
+	// maxUnconfirmed.
 	if t.blocked || t.moving || t.nacks.recovery != keepChannel || t.sent.length >= t.cfg.maxUnconfirmed() {
 		return nil
 	}
@@ -171,8 +173,9 @@ func (t *confirmTracker) next(limit int, now time.Time) *pendingMessage {
 	return nil
 }
 
-// markWritten records that a message has been written, and stores its confirmation. The confirm timeout
-// starts only now, because writing a large message can take a long time.
+// markWritten records that a message has been written to the connection, and stores the handle through
+// which its ack or nack will arrive. The confirm timeout starts only now, because writing a large message
+// can take a long time.
 func (t *confirmTracker) markWritten(
 	m *pendingMessage, confirmation *amqp.DeferredConfirmation, now time.Time,
 ) {
@@ -326,7 +329,8 @@ func (t *confirmTracker) clearSuspect(m *pendingMessage) {
 	}
 }
 
-// settle records and reports the outcome of a message. outcomeErr is nil if the message was confirmed.
+// settle records and reports the outcome of a message. outcomeErr is nil if the message was confirmed. This
+// is unrelated to settling a delivery in AMQP: nothing is sent to the broker.
 func (t *confirmTracker) settle(m *pendingMessage, outcomeErr, cause error) {
 	t.stats.count(outcomeErr)
 	t.clearSuspect(m)

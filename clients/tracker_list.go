@@ -3,8 +3,9 @@ package clients
 import "iter"
 
 // These are the kinds of list. A message can be on one list of each kind at once, and has separate links
-// for each. Every message without an outcome is on the window list. It is usually also on the list for its
-// current stage: waiting to be sent, held back after a reconnect, or sent.
+// for each. The window list (kind inWindow) contains every message that has no outcome yet. Such a message
+// is usually also on a stage list (kind inStage), of which there is one for each of these stages: waiting
+// to be sent, held back after a reconnect, and sent.
 const (
 	inWindow = iota
 	inStage
@@ -66,6 +67,7 @@ func (l *messageList) remove(m *pendingMessage) {
 
 // prepend moves all messages from other to the front of l, preserving their order.
 func (l *messageList) prepend(other *messageList) {
+	// Append the messages of l to other, and then move the combined list back to l.
 	for m := l.pop(); m != nil; m = l.pop() {
 		other.push(m)
 	}

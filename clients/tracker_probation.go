@@ -18,23 +18,26 @@ import (
 // timeout is 50% longer than the previous one, even across connections, until a confirm arrives.
 
 const (
-	// minFirstConfirmTimeout is the minimum timeout for a first confirm. It also determines how quickly a new
-	// leader is detected.
+	// minFirstConfirmTimeout is the minimum timeout for the first confirm from a destination (see probation).
+	// Each timeout leads to a new lookup of the leader, so this value also determines how quickly a new leader
+	// is detected.
 	minFirstConfirmTimeout = 25 * time.Millisecond
 	// firstConfirmGrowth is the factor by which the timeout grows after each attempt.
 	firstConfirmGrowth = 1.5
-	// reopenPeriod is how long the producer keeps opening new channels before it gives up on the connection,
-	// whose node may be in a minority. Almost all elections finish within this time.
+	// reopenPeriod is how long the producer keeps opening new channels on one connection. Almost all elections
+	// finish within this time. After that, the producer gives up on the connection, because its node may be in
+	// a minority.
 	reopenPeriod = 800 * time.Millisecond
-	// reopenFactor extends reopenPeriod on a busy broker to at least this multiple of the time that it took to
-	// open a channel. Moving all clients to another broker would only make that broker equally busy.
+	// reopenFactor extends reopenPeriod on a busy broker, to at least reopenFactor times as long as it took to
+	// open a channel. The producer is more patient with a busy broker because moving all clients to another
+	// broker would only make that one equally busy.
 	reopenFactor = 8
 )
 
 // probation is the initial phase of a session (the producer's channel) that replaces a lost session. Each
 // queue elects its own leader, so the producer needs a first confirm from every destination, that is, from
-// every pair of exchange and routing key. Until that confirm arrives, only one message at a time is sent to
-// the destination, to limit duplicates. Other destinations are not affected.
+// every pair of exchange and routing key. That confirm "proves" the destination. Until it arrives, only one
+// message at a time is sent to the destination, to limit duplicates. Other destinations are not affected.
 type probation struct {
 	// until is the end of the probation. If an election takes longer, the channels that exist at this time are
 	// notified of the new leader, so they do not need to be reopened.
@@ -77,8 +80,9 @@ func (t *confirmTracker) admit(m *pendingMessage, now time.Time) bool {
 	}
 }
 
-// pruneFirstAttempts removes the destinations that have no message in flight, because the number of
-// destinations is unbounded.
+// pruneFirstAttempts removes the destinations that have no message in flight from firstAttempts, which
+// counts the attempts to get a first confirm. The map could otherwise grow without limit, because a
+// producer can use any number of destinations.
 func (t *confirmTracker) pruneFirstAttempts() {
 	for d := range t.firstAttempts {
 		if t.probation.first[d] == nil {
@@ -127,8 +131,9 @@ func (t *confirmTracker) endProbation() {
 	}
 }
 
-// isFirstConfirmOverdue reports whether the first confirm from any destination is overdue. A message that
-// was slow to write is allowed the same amount of time to be confirmed.
+// isFirstConfirmOverdue reports whether the first confirm from any destination is overdue. limit caps the
+// timeout. If writing a message took longer than the timeout, its confirm may take as long as the write
+// did.
 func (t *confirmTracker) isFirstConfirmOverdue(now time.Time, limit time.Duration) bool {
 	timeout := t.firstConfirmTimeout(limit)
 	for _, m := range t.probation.first {
@@ -151,7 +156,8 @@ func (t *confirmTracker) firstConfirmTimeout(limit time.Duration) time.Duration 
 	return time.Duration(min(base*math.Pow(firstConfirmGrowth, float64(attempts-1)), float64(limit)))
 }
 
-// recordLatency updates the average and peak confirm latency.
+// recordLatency updates the moving average and the decaying peak of the confirm latency. Each new latency
+// has a weight of one eighth in the average, and the peak decays by one eighth each time.
 func (t *confirmTracker) recordLatency(latency time.Duration) {
 	if t.smoothedLatency == 0 {
 		t.smoothedLatency = max(latency, 1)
@@ -160,8 +166,9 @@ func (t *confirmTracker) recordLatency(latency time.Duration) {
 	t.peakLatency = max(latency, t.peakLatency-t.peakLatency/8)
 }
 
-// confirmTimeout returns how long the producer waits without receiving any confirm. The timeout is longer
-// if previous sessions timed out, or if recent confirms were slow.
+// confirmTimeout returns how long the producer waits without receiving any confirm. It is longer than the
+// configured timeout if previous sessions timed out. If recent confirms were slow, it is at least twice
+// their peak latency, up to five times the configured timeout.
 func (t *confirmTracker) confirmTimeout() time.Duration {
 	timeout := t.scaleTimeout(t.cfg.confirmTimeout, t.stalls)
 	return max(timeout, min(2*t.peakLatency, 5*t.cfg.confirmTimeout))

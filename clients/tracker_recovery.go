@@ -16,9 +16,10 @@ const (
 	confirmsOverdue
 )
 
-// checkOverdue checks whether the oldest confirm, or the first confirm from any destination, is overdue. It
-// returns the action to take and the timeout that expired. Confirms for expired messages still count, but a
-// message that is still being written does not.
+// checkOverdue checks whether the confirm of the oldest message is overdue. If the session is on probation
+// (see confirmTracker.probation), it also checks the first confirm from each destination. It returns the
+// action to take and, for confirmsOverdue, the timeout that expired. A confirm can be overdue even if its
+// message has expired, but not while the message is still being written.
 func (t *confirmTracker) checkOverdue(now time.Time) (step recovery, waited time.Duration) {
 	oldest := t.sent.front
 	if !t.open || oldest == nil || oldest.confirm == nil || t.blocked {
@@ -64,7 +65,7 @@ const (
 	// minNackTimeout is the initial time for which a destination can return only nacks before the session is
 	// replaced.
 	minNackTimeout = 250 * time.Millisecond
-	// maxNackDoublings limits the timeout to 16 s.
+	// maxNackDoublings is how often minNackTimeout can double, which limits the timeout to 16 s.
 	maxNackDoublings = 6
 	// nackTimeoutReset is the time after the last replacement at which the timeout returns to minNackTimeout.
 	nackTimeoutReset = time.Minute
@@ -114,6 +115,7 @@ func (n *nackStreaks) nack(d destination, now time.Time, limit int) {
 	n.recovery = reopenChannel
 	n.decidedAt = now
 	n.replacements++
+	// Every second replacement opens a new connection, unless the session has received an ack.
 	if n.replacements%2 == 0 && !n.acked {
 		n.recovery = reconnect
 	}
@@ -125,6 +127,7 @@ func (t *confirmTracker) nackRecovery() recovery {
 	switch {
 	case t.blocked || t.sent.length > 0 || t.lost > 0:
 		return keepChannel
+	// Other users of the Client depend on a shared connection, so only the channel is replaced.
 	case t.nacks.recovery == reconnect && t.shared:
 		return reopenChannel
 	}

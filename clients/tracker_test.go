@@ -34,8 +34,9 @@ func (events *eventLog) retryAfter(m *pendingMessage, pause time.Duration) *time
 
 const testConfirmTimeout = 3 * time.Second
 
-// newTestTracker returns a tracker that allows window messages in flight, and the log of its events. Its
-// confirm timeout doubles after each of the first two sessions that time out.
+// newTestTracker returns a tracker that allows window messages in flight, and the log of its events. A
+// session is the use of one channel by the producer. The tracker's confirm timeout doubles after each of
+// the first two sessions that time out.
 func newTestTracker(window int) (*confirmTracker, *eventLog) {
 	events := &eventLog{settled: make(map[string][]error)}
 	cfg := &producerConfig{
@@ -66,6 +67,7 @@ func acceptMessages(tr *confirmTracker, ids ...string) {
 
 // sendAll sends every message that the tracker allows, and returns those messages.
 func sendAll(tr *confirmTracker, now time.Time) (sent []*pendingMessage) {
+	// The 0 passed to next means that there is no limit on the size of a message's properties.
 	for m := tr.next(0, now); m != nil; m = tr.next(0, now) {
 		tr.markWritten(m, new(amqp.DeferredConfirmation), now)
 		sent = append(sent, m)
@@ -106,8 +108,8 @@ func TestListKeepsOrder(t *testing.T) {
 	require.Zero(t, l.length)
 }
 
-// Messages that were lost with their session (the producer's channel) are resent in order, before newer
-// messages. If they later fail, their outcome is unknown.
+// Messages that were in flight when their session ended are resent in order, before newer messages. If they
+// later fail, their outcome is unknown, because the broker may have stored the first copy.
 func TestRequeuedInOrder(t *testing.T) {
 	tr, events := newTestTracker(3)
 	acceptMessages(tr, "0", "1", "2", "3")
@@ -139,6 +141,7 @@ func TestOverdueConfirmsAreDetected(t *testing.T) {
 	tr, _ := newTestTracker(10)
 	acceptMessages(tr, "0")
 	now := epoch
+	// The values are multiples of testConfirmTimeout, for four consecutive sessions that time out.
 	for _, timeout := range []time.Duration{1, 2, 4, 4} {
 		timeout *= testConfirmTimeout
 		tr.beginSession(now, 0, now)
@@ -314,8 +317,8 @@ func TestTrackerInvariants(t *testing.T) {
 }
 
 // If the broker raises an exception while only one message is in flight, that message is the cause and
-// fails. However, if the exception closes a whole shared connection, another user may have caused it, so
-// the message fails only when this happens a second time.
+// fails. However, if the exception closes a whole connection that is shared with other producers or
+// consumers, one of those may have caused it. The message then fails only when this happens a second time.
 func TestCulpritOnASharedConnection(t *testing.T) {
 	// exceptions maps true to an exception that closes only the channel, and false to an exception that closes
 	// the connection.
@@ -375,8 +378,8 @@ func TestNackedSuspectIsCleared(t *testing.T) {
 	require.Equal(t, []string{"4", "5"}, messageIDs(sendAll(tr, epoch)))
 }
 
-// An exchange nacks a message if any of its queues is full. The other queues receive a copy on every
-// attempt, so the number of attempts must be small.
+// The broker nacks a message if any of the queues that its exchange routes it to is full. The other queues
+// receive a copy on every attempt, so the number of attempts must be small.
 func TestRefusedByAnExchange(t *testing.T) {
 	tr, events := newTestTracker(1)
 	m := newPending("0", "q")
@@ -398,6 +401,8 @@ func TestRefusedByAnExchange(t *testing.T) {
 // is still in flight, the new session is on probation, which means that it sends only one message per
 // routing key until the first confirm arrives.
 func TestMoveKeepsTheOrder(t *testing.T) {
+	// The keys are the number of messages in flight during the move, and the values are the messages that the
+	// new session sends at first.
 	for inFlight, want := range map[int][]string{0: {"1", "2", "3"}, 1: {"0", "3"}} {
 		tr, _ := newTestTracker(10)
 		acceptMessages(tr, "before", "0")
@@ -484,6 +489,7 @@ func TestManyNacksReplaceFewSessions(t *testing.T) {
 	replacements := 0
 	for now := epoch; now.Before(epoch.Add(10 * time.Minute)); now = now.Add(10 * time.Millisecond) {
 		key := now.Sub(epoch).Truncate(20 * time.Second).String() // each key is nacked for 20 s
+		// 100 is the maximum number of destinations to track.
 		streaks.nack(destination{routingKey: key}, now, 100)
 		if streaks.recovery != keepChannel {
 			replacements++

@@ -29,6 +29,7 @@ func (p *parser) check() {
 	}
 }
 
+// checkKind runs the checks that are specific to the entry's kind.
 func (p *parser) checkKind(e entry) {
 	switch e.Kind {
 	case User:
@@ -41,6 +42,7 @@ func (p *parser) checkKind(e entry) {
 		}
 	case Exchange, Queue:
 		p.checkNameNotReserved(e)
+		// A queue's type can be given both by the key "type" and by a queue argument, and the two must agree.
 		declaredType := Text(e.members["type"].data)
 		if e.Kind == Queue && declaredType != "" && declaredType != e.QueueType() {
 			conflict := fmt.Sprintf("has the type %s, which conflicts with %s: %s", declaredType,
@@ -57,8 +59,8 @@ func (p *parser) checkKind(e entry) {
 	}
 }
 
-// dropInternalUserEntries discards the permissions and limits of Warren's internal users, which appear in
-// exports.
+// dropInternalUserEntries discards the permissions and limits of the users that Warren creates for itself.
+// Such entries appear in definitions that were exported from a running stack.
 func (p *parser) dropInternalUserEntries() {
 	belongsToInternalUser := func(e entry) bool {
 		user := e.Text("user")
@@ -103,8 +105,9 @@ func (p *parser) checkVHostReference(e entry) {
 		"add it to vhosts"+suggest.DidYouMean(e.VHost, vhosts))
 }
 
-// checkReference reports a problem if the named exchange or queue is not defined. The relation describes
-// how the referrer uses it, such as "routes to".
+// checkReference reports a problem at position if the named exchange or queue is not defined. referrer is
+// the entry that uses the name, and relation is the phrase for that use in the error message, such as
+// "routes to".
 func (p *parser) checkReference(kind Kind, position Position, referrer ID, relation, name string) {
 	if kind == Exchange && IsPredeclared(name) ||
 		p.isDefined(ID{Kind: kind, VHost: referrer.VHost, Name: name}) {

@@ -125,10 +125,10 @@ func Diff(desired, actual *Application, owned Owned, passwords map[string]string
 // isImmutable reports whether definitions of this kind cannot be changed after they have been created.
 func isImmutable(kind Kind) bool { return kind == Exchange || kind == Queue }
 
-// diffUser returns the changes for one user. If an operator has deleted the user or changed its password
-// since the last declaration, the change is a Restore, which is not applied by default because the operator
-// presumably had a reason. Only the password is protected in this way. Privileges that were granted
-// manually at the same time are reverted as usual.
+// diffUser returns the changes for one user, which it creates with the change function. If an operator has
+// deleted the user or changed its password since the last declaration, the change is a Restore, which is
+// not applied by default because the operator presumably had a reason. Only the deletion and the password
+// are protected in this way. Privileges that were granted manually at the same time are reverted as usual.
 func diffUser(
 	change func(Verb, ...Difference) Change, want, existing Item, exists bool, owned Owned,
 	passwords map[string]string,
@@ -172,7 +172,9 @@ func samePassword(want Item, hash, hashing string, passwords map[string]string) 
 }
 
 // differences returns the properties of want that have a different value in existing. Properties that want
-// does not set are ignored. A property with a default value is always set.
+// does not set are ignored. This never applies to a property that has a default value, because want always
+// sets such a property. A property that is an object, such as a queue's arguments, is compared entry by
+// entry, including the entries that only existing has.
 func differences(want, existing Item) []Difference {
 	var diffs []Difference
 	for _, key := range slices.Sorted(maps.Keys(want.Properties)) {
@@ -305,6 +307,7 @@ func (o Owned) AfterPlan(plan Plan, skipped []Change, hashes map[string]string) 
 		switch {
 		case wasSkipped && wasOwned:
 			owned[change.ID] = o[change.ID]
+		// Do not record a definition that was never declared, or that has been removed.
 		case wasSkipped || change.Verb == Remove:
 		default:
 			owned.Add(change.ID, hashes)

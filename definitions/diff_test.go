@@ -135,8 +135,9 @@ func TestChangesToQueuesAndExchangesAreRefused(t *testing.T) {
 		{Property: "x-queue-type", Want: `"quorum"`, Found: `"classic"`},
 	}, plan.Changes[1].Differences)
 	assert.Equal(t, "2 that cannot be changed", plan.Summary())
-	// An existing queue without a type is a classic queue. A file that specifies no type matches any type.
+	// Queue r needs no change, because an existing queue without a type counts as classic.
 	assert.Contains(t, plan.Present, definitions.ID{Kind: definitions.Queue, VHost: "/", Name: "r"})
+	// A file that specifies no type for queue q matches whichever type the queue has.
 	assert.Empty(t, definitions.Diff(parse(t, "queues: [{name: q, arguments: {x-max-length: 5}}]"), actual, nil,
 		nil).Changes)
 }
@@ -173,6 +174,7 @@ func TestOnlyOwnedDefinitionsAreRemoved(t *testing.T) {
 		"{name: new}, {name: theirs}]\nbindings: [{source: e, destination: old}]")
 	previousFile := parse(t, "vhosts: [{name: /}]\nexchanges: [{name: e, type: topic}]\nqueues: [{name: "+
 		"old}]\nbindings: [{source: e, destination: old}]")
+	// owned is the cluster's record of the definitions that were declared from files, here from previousFile.
 	owned := definitions.Owned{}.AfterPlan(definitions.Diff(previousFile, actual, nil, nil), nil, nil)
 	desired := parse(t, "queues: [{name: new}]")
 	plan := definitions.Diff(desired, actual, owned, nil)
@@ -202,8 +204,10 @@ func TestOwnedSurvivesJSON(t *testing.T) {
 	assert.ErrorContains(t, json.Unmarshal([]byte(`{"version":2}`), &decoded), "version 2")
 }
 
-// Each case compares the same desired user with a different cluster and a different record of earlier
-// declarations. The recorded fingerprint shows whether a password was changed in the stack or manually.
+// Each case compares the same desired user, whose password in the stack is "mine", with a different
+// cluster. The owned field is the cluster's record of earlier declarations, and contains a fingerprint of
+// the password hash that was last declared. If the cluster's hash no longer matches that fingerprint, the
+// password was changed manually.
 func TestUsers(t *testing.T) {
 	id := definitions.ID{Kind: definitions.User, Name: "orders"}
 	desired := parse(t, "users: [{name: orders}]")
@@ -284,6 +288,7 @@ func TestExportsAreRead(t *testing.T) {
 			require.NoError(t, err)
 			assert.NotContains(t, string(text), "password_hash")
 			assert.NotContains(t, string(text), ":pw@")
+			// The export contains a URI with the password "pw", which must be replaced with a variable.
 			assert.Contains(t, string(text), "amqp://u:${SH_DEST_PASSWORD}@h")
 			reparsed, err := definitions.Parse(diffTarget, definitions.Source{Name: "reparsed", Text: text})
 			require.NoError(t, err, "%s", text)

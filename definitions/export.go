@@ -48,8 +48,9 @@ func FromExport(definitions, vhosts, exchanges []byte) (*Application, error) {
 	return New(maps.Values(seen)), nil
 }
 
-// knownProperties drops the properties that the section does not define, converts the others to the form
-// that files use, and fills in the defaults.
+// knownProperties returns a copy of properties without those that this section of a definitions file, such
+// as "queues", does not define. It converts the others to the form that definitions files use, and fills in
+// the defaults.
 func (s section) knownProperties(properties map[string]any) map[string]any {
 	result := map[string]any{}
 	for key, f := range s.Fields {
@@ -67,8 +68,8 @@ func (s section) knownProperties(properties map[string]any) map[string]any {
 	return result
 }
 
-// OwnedInExport extracts from a cluster's export the record of which definitions Warren has declared from
-// files.
+// OwnedInExport returns the record in which Warren keeps track of the definitions that it has declared from
+// files. It finds that record among the global parameters in a cluster's response to /api/definitions.
 func OwnedInExport(definitions []byte) (Owned, error) {
 	var export struct {
 		Parameters []struct {
@@ -182,8 +183,8 @@ func (i Item) WithDestination(queue string) Item {
 	return Item{ID: sectionOf(Binding).Identify(properties), Properties: properties}
 }
 
-// SameBinding reports whether a binding has the given routing key and arguments, as returned by the
-// management API.
+// SameBinding reports whether a binding has the given routing key and arguments. The caller passes these in
+// the form in which the management API returns them.
 func SameBinding(binding Item, routingKey string, arguments map[string]any) bool {
 	if arguments == nil {
 		arguments = map[string]any{}
@@ -305,8 +306,8 @@ func (v passwordVariables) hide(parameter string, value map[string]any) map[stri
 	return result
 }
 
-// hideInURI replaces the password in one URI. If the variable name is already used for a different
-// password, a number is appended to it.
+// hideInURI replaces the password in one URI with a placeholder for the environment variable name. If that
+// variable already stands for a different password, a number is appended to its name.
 func (v passwordVariables) hideInURI(address, name string) string {
 	u, hasPassword, err := ParseURI(address)
 	if err != nil || !hasPassword {
@@ -334,6 +335,7 @@ func variableName(s string) string {
 		}
 		return '_'
 	}, strings.ToUpper(s))
+	// Of the characters that remain, only the digits sort at or before '9'.
 	if name[0] <= '9' {
 		name = "_" + name
 	}

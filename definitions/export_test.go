@@ -37,6 +37,8 @@ parameters:
 	actual := parseWithVariables(file, map[string]string{"ONE": "1", "TWO": "2", "THREE": "3", "FOUR": "4"})
 	text, err := definitions.Render(actual)
 	require.NoError(t, err)
+	// Render names each variable after the parameter in which the password first appears. The password "1"
+	// appears twice, and gets only one variable.
 	reparsed := parseWithVariables(string(text),
 		map[string]string{"NORTH_PASSWORD": "1", "NORTH_PASSWORD_2": "2",
 			"NORTH_PASSWORD_3": "3", "_2ND_DC_SRC_PASSWORD": "4"})
@@ -50,8 +52,8 @@ func TestExportKeepsUsersPasswordless(t *testing.T) {
 	app, err := definitions.Parse(target, definitions.Source{Name: "app.yaml", Text: []byte(file)})
 	require.NoError(t, err)
 	assert.Empty(t, app.UsersWithoutHash())
-	// User a keeps its empty hash, and the real hash of user b is left out. No user has the internal tag
-	// "own".
+	// User a keeps its empty hash, and the real hash of user b is left out. Portable also omits reserved users
+	// and users with a given tag. Here no user is reserved, and none has the arbitrary tag "own".
 	text, err := definitions.Render(app.Portable(nil, "own"))
 	require.NoError(t, err)
 	assert.Equal(t, "users:\n  - name: a\n    password_hash: \"\"\n  - name: b\n", string(text))

@@ -12,7 +12,8 @@ import (
 
 // Note explains how and why an import changed a definition.
 type Note struct {
-	// Subject names the definition, such as "queue orders in vhost /". Text completes the sentence.
+	// Subject names the definition, such as "queue orders in vhost /". It is the subject of a sentence, and
+	// Text is the rest of that sentence.
 	Subject string `json:"thing"`
 	Text    string `json:"text"`
 	// NeedsAction is true if applications may stop working, or messages may be dropped, unless the operator
@@ -25,11 +26,12 @@ func (n Note) String() string { return n.Subject + " " + n.Text }
 const notImported = "it was not imported"
 
 // ParseExport parses definitions exported by RabbitMQ 3.6 or later, which may have been edited by hand. The
-// notes describe the problems that it tolerated. The error is a [topology.Problems] that lists the problems
-// for which RabbitMQ would also reject the file.
+// notes describe the problems that ParseExport tolerated. The error is a [topology.Problems] that lists the
+// problems for which RabbitMQ would also reject the file.
 //
 // In the export of a single virtual host, the entries do not name their virtual host. They are assigned to
-// vhost if it is not empty, otherwise to the virtual host recorded in the export, and otherwise to "/".
+// the vhost argument if that is not empty, otherwise to the virtual host recorded in the export, and
+// otherwise to "/".
 func ParseExport(source Source, vhost string) (*Application, []Note, error) {
 	p := &parser{seen: map[ID]Item{}, lenient: true}
 	root := p.parseDocument(source)
@@ -69,9 +71,9 @@ type Imported struct {
 	Plugins []string `json:"plugins"`
 }
 
-// Import adapts the definitions of another cluster to a target that already has the existing definitions.
-// The result does not repeat the existing definitions, but may refer to them. Every other change or
-// omission is explained in a note.
+// Import adapts old, the definitions of another cluster, to the target cluster. existing contains the
+// definitions that the target already has. The result does not repeat those, but may refer to them. Every
+// other change or omission is explained in a note.
 func Import(old *Application, target Target, existing *Application) Imported {
 	m := &importer{
 		Imported: Imported{Passwords: map[string]string{}}, old: old, target: target, existing: existing,
@@ -120,7 +122,8 @@ func (m *importer) warn(item Item, format string, args ...any) {
 	m.Notes[len(m.Notes)-1].NeedsAction = true
 }
 
-// skip adds a note that explains why an item is not imported. It always returns false.
+// skip adds a note that explains why an item is not imported. It always returns false, so that a convert
+// method can return its result.
 func (m *importer) skip(item Item, reason string) bool {
 	m.note(item, "%s: %s", reason, notImported)
 	return false
@@ -155,7 +158,9 @@ func (m *importer) keep(item Item) {
 	if item.Kind == VHostLimits {
 		vhost = item.Name
 	}
-	// In a definitions file, limits are part of the entry of their user or virtual host.
+	// In a definitions file, limits are part of the entry of their user or virtual host, so they cannot be
+	// imported if that entry already exists. For an item that is not a set of limits, the ID has no kind and
+	// matches nothing.
 	owner := ID{Kind: map[Kind]Kind{VHostLimits: VHost, UserLimits: User}[item.Kind], Name: item.Name}
 	if _, exists := m.existing.Find(owner); exists {
 		m.warn(item, "were not imported, because that %s already exists in the stack: add %s to its entry",
@@ -302,7 +307,7 @@ func (m *importer) convertPolicy(policy *Item) bool {
 }
 
 // convertQueue chooses the type of a queue, and removes the arguments that this type or the target's
-// release series does not support.
+// release series does not support. It modifies the queue's arguments in place.
 func (m *importer) convertQueue(queue Item) {
 	arguments := queue.Object("arguments")
 	oldDefault := m.old.defaultQueueType(queue.VHost)
@@ -394,9 +399,9 @@ func (m *importer) chooseQueueType(queue, policy Item, defaultsToQuorum bool) (q
 		return topology.ClassicQueue
 	}
 
-	// Keep the classic queue's unlimited redeliveries by setting x-delivery-limit to -1. RabbitMQ compares
-	// this argument only if an application redeclares the queue as a quorum queue, so it is not added where
-	// applications get a quorum queue by default. Their declarations would be rejected.
+	// Keep the classic queue's unlimited redeliveries by setting x-delivery-limit to -1. RabbitMQ rejects a
+	// redeclaration that lacks this argument, but only if the application declares a quorum queue. The
+	// argument is therefore not added where applications get a quorum queue by default.
 	suffix := ""
 	if !defaultsToQuorum && m.target.Series.LimitsDeliveries() {
 		queue.Object("arguments")["x-delivery-limit"] = int64(-1)

@@ -13,9 +13,11 @@ import (
 	"warren/definitions"
 )
 
-// Each case covers one difficulty in an export. The result must always be a valid definitions file.
+// Each case imports a definitions export from another cluster that has one difficulty. The result must
+// always be a valid definitions file.
 func TestImport(t *testing.T) {
-	// md5Hash is a password hash in the format that RabbitMQ used before 3.6.
+	// md5Hash is a hash of the password "old" with the salt "salt", in the format that RabbitMQ used before
+	// 3.6.
 	digest := md5.Sum([]byte("saltold"))
 	md5Hash := base64.StdEncoding.EncodeToString(append([]byte("salt"), digest[:]...))
 	const mirroringPolicy = `"policies": [{"name": "ha", "pattern": "^(?!amq\\.)", "definition": {"ha-mode": "all"}}]`

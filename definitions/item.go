@@ -14,7 +14,8 @@ import (
 // Kind is the type of a definition, such as a queue or a user.
 type Kind string
 
-// These are the kinds of definitions. [Kinds] lists them in declaration order.
+// These are the kinds of definitions. [Kinds] lists them in the order in which they are declared on a
+// cluster.
 const (
 	VHost           Kind = "vhost"
 	User            Kind = "user"
@@ -31,12 +32,13 @@ const (
 	Binding         Kind = "binding"
 )
 
-// Kinds lists all kinds in the order in which they are declared. They are deleted in reverse order.
+// Kinds lists all kinds in declaration order, which is the order in which definitions are created on a
+// cluster. They are deleted in reverse order.
 //
-// Topic permissions come before the permissions that they restrict. An upstream must exist before the
-// policy that uses it, and a policy before the queues that rely on its dead-letter exchange. Policies come
-// before operator policies, because a policy may make queues reject new messages when they reach the limit
-// that an operator policy sets.
+// Topic permissions come before the permissions that they restrict. A federation upstream, which is a
+// parameter, must exist before the policy that uses it, and a policy before the queues that rely on its
+// dead-letter exchange. Policies come before operator policies, because a policy may make queues reject new
+// messages when they reach the limit that an operator policy sets.
 var Kinds = []Kind{
 	VHost, User, VHostLimits, UserLimits, GlobalParameter,
 	Exchange, TopicPermission, Permission, Parameter, Policy, OperatorPolicy, Queue, Binding,
@@ -47,9 +49,10 @@ type ID struct {
 	Kind Kind `json:"kind"`
 	// VHost is empty for definitions that do not belong to a virtual host.
 	VHost string `json:"vhost,omitempty"`
-	// Name is unique among the definitions of one kind in a virtual host. For a permission it is the user
-	// name. For a topic permission it combines the user and the exchange, for a parameter the component and
-	// the parameter name, and for a binding all properties that distinguish it from other bindings.
+	// Name is unique among the definitions of one kind in a virtual host. For a permission, it is the user
+	// name. For a topic permission, it combines the user and the exchange. For a parameter, it combines the
+	// component and the parameter name. For a binding, it combines all properties that distinguish the binding
+	// from others.
 	Name string `json:"name"`
 }
 

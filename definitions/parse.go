@@ -55,9 +55,9 @@ func (t Target) HasPlugin(plugin string) bool {
 	})
 }
 
-// Parse reads an application from definitions files. The error is a [topology.Problems] that lists every
-// syntax error and every invalid name or reference. Validating arguments and policy keys is left to
-// RabbitMQ.
+// Parse reads an application, which is a set of definitions such as users, queues and policies, from
+// definitions files. The error is a [topology.Problems] that lists every syntax error and every invalid
+// name or reference. Validating arguments and policy keys is left to RabbitMQ.
 func Parse(target Target, sources ...Source) (*Application, error) {
 	p := &parser{target: target, seen: map[ID]Item{}}
 	for _, source := range sources {
@@ -105,9 +105,9 @@ type parser struct {
 	notes   []Note
 }
 
-// tolerate handles a problem that RabbitMQ's own import tolerates. Normally it reports the problem with the
-// remedy. In lenient mode it adds a note instead, in which fallback describes what was done about the
-// problem.
+// tolerate handles a problem that RabbitMQ's own import tolerates. Normally it reports an error that
+// consists of problem and remedy, which tells the user what to do. In lenient mode it adds a note instead,
+// which consists of problem and fallback, which says what the parser did about the problem.
 func (p *parser) tolerate(position Position, subject, problem, remedy, fallback string) {
 	if p.lenient {
 		p.notes = append(p.notes, Note{Subject: subject, Text: problem + ": " + fallback})
@@ -274,7 +274,8 @@ func (p *parser) accept(e entry) {
 		p.internalUsers = append(p.internalUsers, e.Name)
 		return
 	}
-	// Exports contain internal definitions, but they cannot be declared.
+	// A file exported from RabbitMQ contains internal definitions, which an application cannot declare. Skip
+	// them.
 	if e.IsInternal() {
 		if p.lenient && e.Kind == GlobalParameter {
 			p.notes = append(p.notes, Note{Subject: e.String(), Text: "belongs to the old cluster: " + notImported})
@@ -282,7 +283,8 @@ func (p *parser) accept(e entry) {
 		return
 	}
 	if first, duplicate := p.seen[e.ID]; duplicate {
-		// An export lists the limits of a virtual host in two places.
+		// An export lists the limits of a virtual host in two places, so identical limits are not reported as
+		// duplicates.
 		if e.Kind != VHostLimits ||
 			Canonical(first.Properties) != Canonical(e.Properties) {
 			p.tolerate(e.Position, e.String(), "is already defined in "+first.Position.String(),

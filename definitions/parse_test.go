@@ -151,6 +151,7 @@ func TestWarnings(t *testing.T) {
 		assert.Contains(t, warnings, want, file)
 		assert.Equal(t, want == "", warnings == "", "%s: %s", file, warnings)
 	}
+	// A negative delivery limit means "unlimited" only since RabbitMQ 4.0, so it causes a warning for 3.10.
 	app := parse(t, "queues: [{name: q, type: quorum, arguments: {x-delivery-limit: -1}}]")
 	assert.Contains(t, app.Warnings(targetOfSeries(3, 10).Series, app.Items)[0],
 		"drops every message that is requeued")

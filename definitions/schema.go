@@ -26,12 +26,14 @@ const (
 	typeAny     valueType = "a value"
 )
 
-// field describes one key of an entry.
+// field describes one key of an entry. An entry is one element of a section in a definitions file, such as
+// a single queue in "queues".
 type field struct {
 	// Type is the type of the key's value.
 	Type valueType
-	// Required fields must be present. Optional fields get the value Default. If Default is nil, the field is
-	// compared only when it is present.
+	// Required is true if every entry must have the key. Otherwise, an entry without the key gets the value
+	// Default. If Default is nil too, the key stays absent, and is ignored when the entry is compared with the
+	// cluster's definitions.
 	Required bool
 	Default  any
 	// MayBeEmpty allows the empty string as a value.
@@ -201,13 +203,15 @@ func (f field) convert(value any) (any, bool) {
 	}
 }
 
-// coerce converts a loosely typed value in an export to the field's type, for example "true" to true.
+// coerce converts a loosely typed value in a RabbitMQ export to the field's type, for example "true" to
+// true. It is only called for values that [field.convert] has rejected.
 func (f field) coerce(value any) any {
 	text, isText := value.(string)
 	switch {
 	case isText && (f.Type == typeBool || f.Type == typeInteger):
 		return ParseScalar(text)
 	case value == nil || text == "" && isText:
+		// Null or "" stands for an empty map or an empty pattern. For any other type, the lookup yields nil.
 		return map[valueType]any{typeMap: map[string]any{}, typePattern: ""}[f.Type]
 	}
 	if n, isNumber := value.(int64); isNumber {
@@ -248,7 +252,8 @@ func parseTags(data any) (any, bool) {
 	return elements, ok
 }
 
-// RabbitMQ exports these components as parameters, but this package treats them as separate kinds.
+// RabbitMQ exports virtual host limits and operator policies as parameters with these values of
+// "component". This package gives each of the two a [Kind] of its own.
 const (
 	vHostLimitsComponent    = "vhost-limits"
 	operatorPolicyComponent = "operator_policy"
@@ -345,8 +350,8 @@ func normalizeVHost(item Item) []Item {
 	for _, key := range []string{"metadata", "tracing", "cluster_state"} {
 		delete(p, key)
 	}
-	// Drop the property unless it is true, so that it is not compared. Warren never turns off deletion
-	// protection, because that is left to the operator.
+	// Drop the deletion protection property unless it is true, so that a false value is never reported as a
+	// difference from the cluster. Warren leaves it to the operator to turn the protection off.
 	if p[KeyProtected] != true {
 		delete(p, KeyProtected)
 	}
@@ -364,8 +369,8 @@ func normalizeVHost(item Item) []Item {
 	return []Item{item, limitsItem(item, VHostLimits, limits)}
 }
 
-// limitMap converts limits to a map. They are a map in files, but a list of names and values in some
-// exports.
+// limitMap converts the limits of a virtual host to a map from name to value. Definitions files already use
+// such a map, but some of RabbitMQ's exports use a list of objects with the keys "name" and "value".
 func limitMap(limits any) map[string]any {
 	result := map[string]any{}
 	switch l := limits.(type) {

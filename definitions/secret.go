@@ -34,8 +34,9 @@ func (e *missingVariablesError) Error() string {
 		strings.Join(e.Names, ", "))
 }
 
-// ExpandSecrets returns a copy of the application in which the placeholders in parameters are replaced with
-// the values that lookup returns. It returns a *missingVariablesError if a variable is unset or empty.
+// ExpandSecrets returns a copy of the application in which the placeholders in runtime parameters, such as
+// shovels, are replaced with the URL-escaped values that lookup returns. It returns a
+// *missingVariablesError if a variable is unset or empty.
 func (a *Application) ExpandSecrets(lookup func(string) (string, bool)) (*Application, error) {
 	var missing []string
 	expanded := Application{Items: slices.Clone(a.Items), secrets: map[string]string{}}
@@ -70,8 +71,9 @@ func (a *Application) ExpandSecrets(lookup func(string) (string, bool)) (*Applic
 	return &expanded, nil
 }
 
-// Redact replaces the secrets that ExpandSecrets inserted with their placeholders. Use it on any text that
-// may quote a secret, such as RabbitMQ's reason for rejecting a parameter.
+// Redact restores the placeholder of each secret that occurs in text. It knows the secrets only if a is the
+// result of ExpandSecrets. Use it on any text that may quote a secret, such as RabbitMQ's reason for
+// rejecting a parameter.
 func (a *Application) Redact(text string) string {
 	// Longer secrets are replaced first, because a shorter secret may be a prefix of a longer one.
 	longestFirst := func(a, b string) int { return len(b) - len(a) }
@@ -145,7 +147,8 @@ func (i Item) hasPassword() bool {
 	return Canonical(WithoutPasswords(i.Properties, "")) != Canonical(i.Properties)
 }
 
-// HashingAlgorithms lists RabbitMQ's password hashing algorithms. The last one, MD5, is insecure.
+// HashingAlgorithms lists RabbitMQ's password hashing algorithms: SHA-256, SHA-512 and MD5, which is
+// insecure. detectAlgorithm and saltedDigest depend on this order.
 var HashingAlgorithms = []string{
 	topology.PasswordHashing, "rabbit_password_hashing_sha512", "rabbit_password_hashing_md5",
 }
@@ -182,6 +185,8 @@ func VerifyPassword(hash, algorithm, password string) bool {
 	return subtle.ConstantTimeCompare(digest, saltedDigest(algorithm, salt, password)) == 1
 }
 
+// saltedDigest returns the digest of the salt followed by the password. It uses SHA-256 unless the
+// algorithm is SHA-512 or MD5.
 func saltedDigest(algorithm string, salt []byte, password string) []byte {
 	salted := slices.Concat(salt, []byte(password))
 	switch algorithm {

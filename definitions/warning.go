@@ -135,7 +135,8 @@ func (a *Application) Warnings(series topology.Series, items []Item) (lines []st
 }
 
 // Lint finds definitions that RabbitMQ accepts but that are probably mistakes, such as a misspelled
-// argument or a queue that drops messages.
+// argument or a queue that drops messages. It checks only the given items, and looks up the exchanges,
+// queues and policies that they depend on in a.
 func (a *Application) Lint(series topology.Series, items []Item) (problems topology.Problems) {
 	queuePolicies := compilePolicies(a.OfKind(Policy))
 	for _, item := range items {
@@ -215,6 +216,7 @@ func (a *Application) findMessageLoss(
 	case get("dead-letter-strategy") == "at-least-once" && get("overflow") != "reject-publish":
 		return "can lose dead-lettered messages although its dead-letter strategy is at-least-once",
 			"set overflow to reject-publish"
+	// In a series without a default delivery limit, a negative limit does not mean "unlimited".
 	case isQuorum && limit < 0 && !series.LimitsDeliveries():
 		return "drops every message that is requeued, because its delivery limit is negative",
 			"remove the limit: RabbitMQ " + series.String() + " has none by default"

@@ -19,7 +19,8 @@ type value struct {
 	list   []value
 }
 
-// member is a value in a map, with the position of its key.
+// member is a value in a map. Its own position field is the position of the key, and hides the position of
+// the embedded value.
 type member struct {
 	position Position
 	value
@@ -49,7 +50,8 @@ func (r yamlReader) readValue(node *yaml.Node, depth int) value {
 	v := value{position: r.positionOf(node)}
 	*r.valueCount++
 	if depth > maxDepth || *r.valueCount > maxValues {
-		if *r.valueCount <= maxValues { // Report the problem only once.
+		// Report the problem only once: raising the count to the limit makes all later calls skip the report.
+		if *r.valueCount <= maxValues {
 			*r.valueCount = maxValues
 			r.addProblem(v.position, "the value", "is nested too deeply",
 				"remove any aliases that refer to themselves")
@@ -104,7 +106,8 @@ func (r yamlReader) readMembers(object map[string]member, node *yaml.Node, depth
 	}
 	for _, content := range merged {
 		v := r.readValue(content, depth+1)
-		// The value of a merge key is either one map or a list of maps.
+		// The value of a merge key is either one map, v, or a list of maps, v.list. Only one of the two has
+		// members.
 		for _, source := range append(v.list, v) {
 			for key, m := range source.object {
 				if _, exists := object[key]; !exists {

@@ -31,12 +31,13 @@ import (
 	"warren/topology"
 )
 
-// settleTime is how long HAProxy's health checks and the management API's statistics may lag behind a
-// deployment.
+// settleTime is how long the test waits after a deployment for HAProxy's health checks and the management
+// API's statistics to reflect it.
 const settleTime = 5 * time.Minute
 
-// reloadGracePeriod is longer than the 30 seconds for which proxies typically keep existing connections
-// open after a reload.
+// reloadGracePeriod is how long the test waits after a reload of HAProxy before it uses an existing
+// connection again. It exceeds the 30 seconds after which proxies typically close the connections from
+// before a reload.
 const reloadGracePeriod = 45 * time.Second
 
 // TestClusterLifecycle deploys a cluster, changes it, repairs it and destroys it.
@@ -76,6 +77,7 @@ func TestClusterLifecycle(t *testing.T) {
 	defer connection.Close()
 	failures := collectFailures(t, 5*time.Millisecond,
 		func() error { return probeAMQP(out.LoadBalancer.AMQPPort) })
+	// The statistics password is part of HAProxy's configuration, so changing it causes a reload.
 	newPassword := auto.ConfigValue{Value: "another", Secret: true}
 	require.NoError(t, s.Pulumi.SetConfig(t.Context(), "warren:statsPassword", newPassword))
 	result, err = s.Up(t.Context())
@@ -205,6 +207,7 @@ func requireServersUp(t *testing.T, out topology.Outputs) {
 				return fmt.Errorf("server %s of %s is %s", server, proxy, state)
 			}
 		}
+		// Every node must be a server in two backends: one for AMQP and one for the management API.
 		if servers < 2*len(out.Nodes) {
 			return fmt.Errorf("there are only %d servers for AMQP and management", servers)
 		}
@@ -227,7 +230,8 @@ func requireAMQP(t *testing.T, url string) {
 func requireNoSecrets(t *testing.T, s *livestack.Stack, secrets ...string) {
 	t.Helper()
 	containers, _, _ := s.Leftovers(t.Context())
-	// The stack has at least three nodes, three join jobs, HAProxy, its config job and the reconcile job.
+	// Despite its name, Leftovers lists all of the stack's containers. There are at least nine: three nodes,
+	// three join jobs, HAProxy, its config job and the reconcile job.
 	require.GreaterOrEqual(t, len(containers), 9)
 	for _, name := range containers {
 		inspected, err := s.Docker.ContainerInspect(t.Context(), name,

@@ -69,7 +69,7 @@ func TestHostileCallersAndNames(t *testing.T) {
 		channel, err := conn.Channel()
 		require.NoError(t, err)
 		for i, name := range names {
-			// Every fourth name is a stream, and the others are quorum queues.
+			// The first name and every fourth one after it are streams, and the others are quorum queues.
 			kind := []string{"stream", "quorum", "quorum", "quorum"}[i%4]
 			_, err := channel.QueueDeclare(name, true, false, false, false, amqp.Table{"x-queue-type": kind})
 			require.NoError(t, err)
@@ -106,6 +106,7 @@ func TestHostileCallersAndNames(t *testing.T) {
 func flood(ctx context.Context, address string, reconnect bool) {
 	ctx, cancel := context.WithTimeout(ctx, 6*time.Second)
 	defer cancel()
+	// The requests have an unfinished header, a missing body, and an unfinished header of 64 KiB.
 	requests := [][]byte{
 		[]byte("GET /status HTTP/1.1\r\nHost: a\r\nX: " + strings.Repeat("x", 8000)),
 		[]byte("GET /status HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\n"),

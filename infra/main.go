@@ -1,6 +1,6 @@
-// Command infra is the Pulumi program in a clone of Warren. It turns a stack's configuration into a
-// RabbitMQ cluster with its load balancer and queues. Package topology describes the cluster, and package
-// component declares its resources.
+// Command infra is the Pulumi program for the stacks that are deployed from a git clone of Warren's
+// repository. It turns a stack's configuration into a RabbitMQ cluster with its load balancer and queues.
+// Package topology describes the cluster, and package component declares its resources.
 package main
 
 import (
@@ -15,6 +15,7 @@ import (
 )
 
 func main() {
+	// Clone selects the default settings for such a clone, such as locally built images.
 	err := program.Run(program.Clone)
 	if err == nil {
 		return
@@ -22,5 +23,6 @@ func main() {
 	if !errors.Is(err, component.ErrReported) {
 		fmt.Fprintln(os.Stderr, err)
 	}
+	// This exit status tells Pulumi that the error has already been shown.
 	os.Exit(constant.ExitStatusLoggedError)
 }

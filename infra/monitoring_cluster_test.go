@@ -37,7 +37,7 @@ func TestMonitoring(t *testing.T) {
 	require.NotNil(t, out.Monitoring)
 	prometheus := prometheusClient{t, out, out.Monitors()[0].PrometheusURL}
 
-	t.Log("the monitoring pages require the password")
+	t.Log("the monitoring pages require the statistics password")
 	for _, page := range []string{out.Monitors()[0].PrometheusURL, out.Monitors()[0].AlertmanagerURL} {
 		status, _ := httpGet(t.Context(), page+"/-/ready", "", "")
 		assert.Equal(t, 401, status, page)
@@ -50,6 +50,8 @@ func TestMonitoring(t *testing.T) {
 
 	t.Log("every target is scraped")
 	prometheus.eventually("all targets are up", func() error {
+		// Each of the three nodes is scraped for its own metrics, its queues and its agent. HAProxy, Prometheus
+		// and Alertmanager make up the other three targets.
 		if up := prometheus.query(`sum(up)`); up != "12" {
 			return fmt.Errorf("%s of 12 targets are up (nodes, queues, HAProxy, Prometheus, Alertmanager and agents)",
 				up)
@@ -209,7 +211,7 @@ func startExternalPrometheus(
 		require.NoErrorf(t, err, "%s", output)
 		return strings.TrimSpace(string(output))
 	}
-	// This fails if the container is already gone.
+	// The error is ignored, because the removal fails if the container is already gone.
 	stop = func() { _ = exec.Command("docker", "rm", "--force", name).Run() }
 	livestack.CleanUp(t, stop)
 	docker("run", "--detach", "--name", name, "--network", out.Network, "--publish", "127.0.0.1::9090",
@@ -232,6 +234,7 @@ func requireLogs(t *testing.T, s *livestack.Stack, out topology.Outputs) {
 			Container, Text string
 		}
 		require.NoError(t, decoder.Decode(&line))
+		// A line may be up to a second older than the line before it.
 		require.Less(t, last.Sub(line.Time), time.Second, "%s is out of order: %s", line.Container, line.Text)
 		last = line.Time
 		isJSON[line.Container] = isJSON[line.Container] || line.Text != "" && json.Valid([]byte(line.Text))
@@ -266,7 +269,8 @@ func (client prometheusClient) getData(path string, data any) {
 			func(ctx context.Context) error {
 				var status int
 				status, body = httpGet(ctx, client.url+"/api/v1/"+path, client.out.Username, client.out.StatsPassword)
-				if status == 0 { // This can happen on a busy machine.
+				// Status 0 means that there was no response, which can happen on a busy machine.
+				if status == 0 {
 					return errors.New("no response")
 				}
 				return nil
@@ -345,7 +349,8 @@ func (client prometheusClient) requireSeries(s monitoring.Stack) {
 // eventually waits until check returns nil.
 func (client prometheusClient) eventually(description string, check func() error) {
 	client.t.Helper()
-	const timeout = 2 * time.Minute // An alert is pending for 15 seconds, and the machine may be busy.
+	// An alert is pending for 15 seconds before it fires, and the machine may be busy.
+	const timeout = 2 * time.Minute
 	poll := func(context.Context) error { return check() }
 	require.NoError(client.t, wait.Within(client.t.Context(), timeout, time.Second, description, poll))
 }

@@ -34,7 +34,8 @@ func TestPulumiYAMLDeclaresTheSettings(t *testing.T) {
 // formatCluster formats a cluster for comparison. An empty list and a nil list have the same format.
 func formatCluster(c *topology.Cluster) string {
 	plain := *c
-	plain.Protect = nil // Pointers print as addresses. Protected contains the value.
+	// The pointer Protect would print as an address. The field Protected contains the same value.
+	plain.Protect = nil
 	return fmt.Sprintf("%+v", plain)
 }
 

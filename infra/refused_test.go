@@ -39,8 +39,8 @@ func containersOf(t *testing.T, s *livestack.Stack) string {
 
 // TestRefusedDeploymentsChangeNothing checks that a refused deployment changes neither the containers nor
 // the stack outputs, which all other commands use to find the cluster. It also checks that the Erlang
-// cookie does not depend on the passphrase, and that a second clone neither takes over nor deletes
-// anything.
+// cookie does not depend on Pulumi's passphrase. Finally, a second clone of the repository, which has its
+// own Pulumi state for the same stack, must neither take over nor delete anything.
 func TestRefusedDeploymentsChangeNothing(t *testing.T) {
 	s := livestack.New(t, nil)
 	out := s.MustUp()
@@ -85,6 +85,7 @@ func TestRefusedDeploymentsChangeNothing(t *testing.T) {
 	s.ChangePassphrase("another passphrase")
 	result, err := s.Up(t.Context())
 	require.NoError(t, err)
+	// Pulumi counts resources by operation, and "same" is the operation of an unchanged resource.
 	assert.Equal(t, []string{"same"}, mapKeys(*result.Summary.ResourceChanges))
 	assertUnchanged("another passphrase")
 

@@ -65,6 +65,7 @@ func TestRunbooks(t *testing.T) {
 	})}
 
 	t.Log("a first deployment that was interrupted is completed by the next")
+	// Interrupt the deployment as soon as one node container exists.
 	r.InterruptedUp(1, os.Interrupt)
 	result, err := r.Up(t.Context())
 	require.NoError(t, err)
@@ -81,8 +82,8 @@ func TestRunbooks(t *testing.T) {
 		{"new volume", replaceVolume},
 		{"maintenance", maintain},
 		{"stop the whole cluster", stopAndStart},
-		// From here until moveAndRebuild, the steps must not call Configure. It would drop the secrets that they
-		// write to the stack's configuration file.
+		// The steps from here on must not call Configure before moveAndRebuild does. Configure rewrites the
+		// stack's configuration file, and would drop the secrets that these steps store in it.
 		{"new passwords and certificates", rotateSecrets},
 		{"new cookie", rotateCookie},
 		{"a deleted queue", restoreQueue},
@@ -206,7 +207,8 @@ func checkProtection(r *operator) {
 	assert.Equal(t, before, r.NodeIDs())
 	r.Configure(map[string]any{"warren:protect": false})
 	// The refused commands have deleted nothing, except for the resource in the state that represents the
-	// application's definitions.
+	// application's definitions. That resource is a Stash, which only stores a value in the state, and it is
+	// the only one that the next deployment creates.
 	result, err := r.Up(t.Context())
 	require.NoError(t, err)
 	changes := *result.Summary.ResourceChanges
@@ -338,8 +340,9 @@ func importState(r *operator) {
 }
 
 // moveAndRebuild tests two runbooks. First it migrates the messages to a new stack, as an operator would
-// after losing the Pulumi state, and removes the old cluster with Docker commands. That leaves the old
-// stack with a state but without a cluster, so the step then rebuilds that stack with --lost.
+// after losing the Pulumi state, and removes the old cluster with Docker commands. In this test, the old
+// stack still has its state, and now has no cluster. That is the situation of the second runbook, so the
+// step then rebuilds the old stack with `warren up --lost`.
 func moveAndRebuild(r *operator) {
 	t := r.t
 	oldOutputs := r.Outputs()
@@ -456,8 +459,8 @@ func (r *operator) dial(c *cluster.Cluster, endpoint string) *amqp.Connection {
 	return connection
 }
 
-// channel opens a channel as the administrator through the load balancer. The connection is closed after
-// settleTime, because the library does not support deadlines.
+// channel opens a channel as the administrator through the load balancer. Calls in amqp091-go have no
+// deadlines, so the connection is closed after settleTime to end any call that hangs.
 func (r *operator) channel(c *cluster.Cluster) *amqp.Channel {
 	r.t.Helper()
 	connection := r.dial(c, c.Outputs().AsAdministrator().AMQPURL)
@@ -472,6 +475,8 @@ func (r *operator) publish(c *cluster.Cluster) {
 	r.t.Helper()
 	channel := r.channel(c)
 	defer channel.Close()
+	// The group size of 5 exceeds the number of nodes in every step, so that the queue should always have a
+	// replica on each node.
 	queue, err := channel.QueueDeclare(ordersQueue, true, false, false, false,
 		amqp.Table{topology.QueueTypeArgument: topology.QuorumQueue, "x-quorum-initial-group-size": 5})
 	require.NoError(r.t, err)
@@ -495,8 +500,8 @@ func (r *operator) consume(c *cluster.Cluster) {
 	for i := range backlog {
 		require.Equal(r.t, strconv.Itoa(i), string((<-deliveries).Body))
 	}
-	// Acknowledge all messages at once, because a closing channel drops the acknowledgements that it has held
-	// back for a busy queue.
+	// Acknowledge all messages with a single ack. With separate acks, RabbitMQ may hold some back while the
+	// queue is busy, and drops those when the channel closes.
 	require.NoError(r.t, channel.Ack(backlog, true))
 	// This returns once the queue has applied the ack and the cancel.
 	require.NoError(r.t, channel.Cancel(ordersQueue, false))

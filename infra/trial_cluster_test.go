@@ -14,8 +14,9 @@ import (
 	"warren/topology/certificate"
 )
 
-// TestTrials checks that no node is replaced if the new settings do not work, and that harmless settings
-// are deployed.
+// TestTrials checks the trial node, a short-lived node that validates new settings before they are applied
+// to the cluster. No node may be replaced if the new settings do not work, and harmless settings must be
+// deployed.
 func TestTrials(t *testing.T) {
 	s := livestack.New(t, nil)
 	s.MustUp()
@@ -29,6 +30,7 @@ func TestTrials(t *testing.T) {
 		{conf("default_consumer_timeout = 1000"), "You've tried to set default_consumer_timeout"},
 		{conf("ssl_options.cacertfile = /x.pem"), "is: ssl_options.cacertfile = /x.pem"},
 		{conf("channel_max = many"), "is: channel_max = many"},
+		// The key is misspelled on purpose. The error quotes the line, but must hide the password.
 		{conf("auth_ldap.pasword_of.password = s3cret"), "password = (hidden)"},
 		{conf("management.disable_basic_auth = true"), "the management API does not accept Warren's password"},
 		{conf("auth_mechanisms.1 = AMQPLAIN"), "a client cannot log in"},
@@ -36,10 +38,10 @@ func TestTrials(t *testing.T) {
 		{map[string]any{"warren:advancedConfig": map[string]string{"rabbit": "{a, b c}"}}, "syntax error"},
 		{map[string]any{"warren:logDriver": "no-such-driver"}, "no-such-driver"},
 		{map[string]any{
-			// The quote makes the plugin's description unreadable to Erlang.
+			// The version, 1", contains a quote, so Erlang cannot parse the plugin's application file.
 			"warren:pluginFiles": []string{pulumitest.PluginArchive(t, "ours-1.ez", "ours", `1"`)},
 			"warren:plugins":     []string{"ours"},
-		}, "erl_scan"}, // RabbitMQ does not name the plugin.
+		}, "erl_scan"}, // RabbitMQ's error names Erlang's tokenizer, not the plugin.
 	} {
 		s.Configure(c.config)
 		_, err := s.Up(t.Context())
@@ -52,6 +54,7 @@ func TestTrials(t *testing.T) {
 		}
 	}
 
+	// These settings are harmless. One of them refers to a file that warren:files provides.
 	s.Configure(conf("management.oauth_enabled = true\nhandshake_timeout = 30000\nlog.console = true\n" +
 		"ssl_options.cacertfile = /etc/rabbitmq/ca.pem"))
 	authority, err := certificate.NewAuthority("ldap", time.Now())

@@ -24,7 +24,9 @@ import (
 type benchFlags struct {
 	bench.Options
 	stack, outputs     string   // where to get the stack outputs: --stack and --outputs
-	comparisons, sides []string // what to measure: --only and --side (a side is a variant in a comparison)
+	// comparisons and sides select what to measure: --only and --side. A comparison is a benchmark that
+	// measures several variants, such as two settings or two clients. Each variant is called a side.
+	comparisons, sides []string
 	list, json         bool
 }
 
@@ -109,6 +111,7 @@ func (f *benchFlags) run(ctx context.Context, stdout, stderr io.Writer) error {
 	}
 
 	b := &bench.Bench{Options: f.Options, Outputs: f.readOutputs, Tables: stdout, Progress: progress.To(stderr)}
+	// Keep standard output free for the JSON.
 	if f.json {
 		b.Tables = stderr
 	}

@@ -7,6 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+// Each key contains the flags for `warren-lab bench`, and each value is part of the expected error. --only
+// selects a comparison, and --side selects one of the alternatives that are being compared.
 func TestBenchRejectsInvalidFlags(t *testing.T) {
 	for line, want := range map[string]string{
 		"--queues 1,0":   "must be greater than 0",

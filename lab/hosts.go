@@ -13,7 +13,7 @@ import (
 	"warren/lab/hosts"
 )
 
-// defaultLab is the lab name that is used when the user does not specify a name.
+// defaultLab is the name of the lab (a set of simulated hosts) if the user does not specify one.
 const defaultLab = "lab"
 
 // newHosts returns the command that manages simulated hosts. The host faults of `warren verify` call its
@@ -99,6 +99,7 @@ func newHostsUp() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			// Key is the lab's SSH key.
 			if l.Key == "" {
 				cmd.PrintErrln("The hosts have no SSH servers. To use ssh:// engines, install openssh-server before " +
 					"you create the lab.")

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// execute runs warren-lab with the given arguments and returns its standard output.
+// execute runs warren-lab with the space-separated arguments in line, and returns its standard output.
 func execute(t *testing.T, line string) (string, error) {
 	t.Helper()
 	var out strings.Builder

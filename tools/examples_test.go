@@ -81,9 +81,11 @@ func TestGoExamplesInTheDocumentationCompile(t *testing.T) {
 			examples = append(examples, exampleFile(page, line, string(text[match[2]:match[3]])))
 		}
 	}
+	// Make sure that the examples were found at all.
 	assert.Greater(t, len(examples), 7)
 	assert.Empty(t, typeCheck(t, imports, examples))
 
+	// Make sure that the check can fail. This made-up example starts at line 7 of a page named a.md.
 	invalid := exampleFile("a.md", 7, "message := clients.Message{Queue: 1}\nclient.Publish(ctx, message)\n")
 	errorText := strings.Join(typeCheck(t, imports, []string{invalid}), "\n")
 	assert.Contains(t, errorText, "a.md:7", "an unknown field must be reported")

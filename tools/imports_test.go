@@ -50,6 +50,8 @@ type sourcePackage struct {
 
 func TestImportsFollowTheLayering(t *testing.T) {
 	packages := readPackages(t, "..")
+	// Make sure that readPackages has found the packages and their imports. Otherwise the test would pass
+	// without checking anything.
 	require.Greater(t, len(packages), 30)
 	assert.Contains(t, packages, sourcePackage{path: "clients/metrics", imports: []string{"clients"}})
 	assert.Empty(t, violations(packages))
@@ -59,6 +61,7 @@ func TestImportsFollowTheLayering(t *testing.T) {
 func TestClientsRequireNeitherPulumiNorDocker(t *testing.T) {
 	for required := range requirements(t, "../clients/go.mod") {
 		assert.NotRegexp(t, "pulumi|docker|moby", required)
+		// The client library must not require Warren's main module either.
 		assert.NotEqual(t, modulePrefix, required+"/")
 	}
 }

@@ -37,6 +37,7 @@ const fakeBuild = `while [ $# -gt 0 ]; do [ "$1" != -o ] || { echo 'true' >"$2";
 func TestInstallUsesARecentInstalledPulumi(t *testing.T) {
 	p := newProject(t)
 	p.withoutDownloads()
+	// 3.250.0 is the oldest Pulumi version that tools/install accepts.
 	p.fakeProgram("pulumi", "[ $1 != version ] || echo v3.250.0")
 	p.fakeProgram("pulumi-language-go", "")
 	p.write("home/plugins/resource-docker-v4.10.0/pulumi-resource-docker", "")
@@ -85,6 +86,7 @@ func TestInstallUsesTheOfficialDownload(t *testing.T) {
 	assert.Contains(t, output, "The download was not run")
 	assert.NoFileExists(t, p.file(".warren/tools/pulumi"))
 
+	// Pin the checksums of the local archives, so that the second attempt accepts them.
 	pinned, err := runShell(t, release, "sha256sum *.tar.gz")
 	require.NoError(t, err, pinned)
 	p.write("internal/project/pulumi.sha256", pinned)
@@ -162,7 +164,8 @@ func TestInstallNeedsSpace(t *testing.T) {
 func TestInterruptedInstallStopsItsBuild(t *testing.T) {
 	p := newProject(t)
 	p.withoutDownloads()
-	// The fake build writes its process ID to the file "building", and then hangs.
+	// The fake go command succeeds for `go list`. For a build, it writes its process ID to the file
+	// "building", and then hangs.
 	p.withGo(`[ "$1" = list ] || { echo $$ >'` + p.file("building") + `'; exec sleep 600; }`)
 	command := exec.Command(p.file("tools/install"), "lint")
 	command.Env = []string{"PATH=" + p.fakes + ":" + p.tools}
@@ -178,6 +181,7 @@ func TestInterruptedInstallStopsItsBuild(t *testing.T) {
 	require.Error(t, command.Wait())
 	// 143 is 128 plus the number of SIGTERM.
 	assert.Equal(t, 143, command.ProcessState.ExitCode())
+	// Signal 0 only checks whether the process exists.
 	assert.Eventually(t, func() bool {
 		return syscall.Kill(pid, 0) != nil
 	}, time.Minute, 10*time.Millisecond, "the build must end")

@@ -20,7 +20,8 @@ var (
 	markdownLink    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	markdownHeading = regexp.MustCompile(`(?m)^#+ (.+)$`)
 	fencedCode      = regexp.MustCompile("(?ms)^ *```.*?^ *```")
-	// pageReference matches a reference to the documentation in a comment or a message.
+	// pageReference matches the path of a documentation page, with an optional anchor, in a file that is not
+	// Markdown, such as in a comment or an error message of a Go file.
 	pageReference = regexp.MustCompile(`\bdocs/[a-z-]+\.md(#[a-z0-9-]+)?`)
 	// notInAnchor matches the characters that GitHub omits when it derives an anchor from a heading.
 	notInAnchor = regexp.MustCompile(`[^\pL\pN _-]`)
@@ -50,8 +51,8 @@ func TestBrokenLinksAreFound(t *testing.T) {
 	}, files.brokenLinks())
 }
 
-// readRepository reads all files that git does not ignore, except for the directory seed, which contains
-// the tutorial that Warren started from.
+// readRepository reads all files that git does not ignore, except for those in the directory seed/. That
+// directory contains the tutorial that Warren started from, and has nothing to do with seed nodes.
 func readRepository(t *testing.T) repository {
 	t.Helper()
 	list := exec.CommandContext(t.Context(), "git", "ls-files", "-z", "--cached", "--others",

@@ -34,12 +34,14 @@ func TestMakeRejectsMistakesBeforeRunningAnything(t *testing.T) {
 		assert.Contains(t, output, want)
 		assert.NotContains(t, output, "bin/warren", command)
 	}
+	// STACK may be set in the environment if the command line overrides it.
 	output, err := runShell(t, "..", "STACK=prod make -n down STACK=staging")
 	require.NoError(t, err, output)
 	assert.Contains(t, output, "warren down --stack staging")
 }
 
 func TestMakePassesVariablesAsFlags(t *testing.T) {
+	// Each key is a make target and a variable. The flag must be passed only if the variable is 1.
 	for line, flag := range map[string]string{
 		"up LOST": "--lost", "down LOST": "--lost", "up YES": "--yes", "up UPGRADE": "--upgrade",
 	} {

@@ -9,8 +9,9 @@ import (
 )
 
 func TestModulePathIsChanged(t *testing.T) {
-	// In these files, @ stands for the module path, which is initially "burrow". Each literal "burrow" is
-	// something else, such as a command or an image name, and tools/module must leave it unchanged.
+	// In these files, @ stands for the module path, which is initially "burrow". Wherever "burrow" is spelled
+	// out, it is not the module path but, for example, a command or an image name, and tools/module must leave
+	// it unchanged.
 	files := map[string]string{
 		"go.mod":         "module @\n\nrequire @/clients v0.1.0\n\nreplace @/clients => ./clients\n",
 		"clients/go.mod": "module @/clients\n",
@@ -31,6 +32,7 @@ var _ = []string{"@/agent", "burrow", "burrow/", "burrow/rabbitmq:4.3", "burrow/
 	for name, text := range files {
 		p.write(name, strings.ReplaceAll(text, "@", "burrow"))
 	}
+	// The imports of this file change their order, because each new module path sorts after "bytes".
 	p.write("agent/b.go", "package agent\n\nimport (\n\t_ \"burrow/clients\"\n\t_ \"bytes\"\n)\n")
 	for _, path := range []string{"example.com/acme/burrow", "example.com/acme/burrow/agent", "example.org/b"} {
 		output, err := runShell(t, p.dir, "git init -q; tools/module "+path)

@@ -8,7 +8,8 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// shellcheck runs shellcheck with the given arguments and standard input, and returns its output.
+// shellcheck runs shellcheck in the repository root with the given standard input and arguments, and
+// returns its output. It skips the test if shellcheck is not installed.
 func shellcheck(t *testing.T, text string, args ...string) (string, error) {
 	t.Helper()
 	path, err := exec.LookPath("shellcheck")
@@ -26,6 +27,7 @@ func TestScriptsPassShellcheck(t *testing.T) {
 	output, err := shellcheck(t, "", "tools/cluster-tests", "tools/env", "tools/install", "tools/module",
 		"tools/language-go/pulumi-language-go", "images/build", ".ci/run")
 	assert.NoError(t, err, output)
+	// Check that this test can fail, by passing a faulty script on standard input.
 	_, err = shellcheck(t, "rm $1", "--shell=bash", "-")
 	assert.Error(t, err, "shellcheck must reject an unquoted variable")
 }

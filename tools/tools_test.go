@@ -29,6 +29,7 @@ type project struct {
 // newProject creates a project in which the scripts can find only standard Unix tools.
 func newProject(t *testing.T) *project {
 	t.Helper()
+	// The directory's name contains a space, so that missing quotes in the scripts are noticed.
 	p := &project{t: t, dir: filepath.Join(t.TempDir(), "a project"), fakes: t.TempDir(), tools: t.TempDir()}
 	for _, command := range []string{
 		"awk", "bash", "cat", "chmod", "cksum", "cp", "curl", "cut", "df", "dirname", "env", "flock", "grep",
@@ -59,6 +60,7 @@ func (p *project) copy(name string) {
 	p.write(name, string(content))
 }
 
+// file returns the full path of a file in the project.
 func (p *project) file(name string) string { return filepath.Join(p.dir, name) }
 
 func (p *project) write(name, content string) {
@@ -80,7 +82,7 @@ func (p *project) fakeProgram(name, script string) {
 	script = "#!/usr/bin/env bash\necho \"" + name + " $*\" >>'" + p.file("calls") + "'\n" + script + "\n"
 	file := filepath.Join(p.fakes, name)
 	if err := os.Remove(file); err != nil {
-		// The file is removed first because it could be a link to a real program, which must not be overwritten.
+		// An earlier fake with this name is removed above, but usually there is none.
 		require.ErrorIs(p.t, err, os.ErrNotExist)
 	}
 	require.NoError(p.t, os.WriteFile(file, []byte(script), 0o755))

@@ -13,10 +13,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The modules must require the same versions of their shared dependencies. Otherwise the first `make up`
-// would compile Pulumi's SDK and its imports once per module, because Go's cache reuses a compiled package
-// only if all of its imports have the same versions. golangci-lint and goreleaser are not compared, because
-// they share little with the other modules.
+// The Go modules in this repository must require the same versions of their shared dependencies. Otherwise
+// the first `make up` would compile Pulumi's SDK and its imports once per module, because Go's cache reuses
+// a compiled package only if all of its imports have the same versions. The modules that build
+// golangci-lint and goreleaser are not compared, because they share little with the other modules.
 func TestModulesRequireTheSameVersions(t *testing.T) {
 	const sdk, languageHost = "github.com/pulumi/pulumi/sdk/v3", "language-go/go.mod"
 	files := []string{"../go.mod", "../clients/go.mod", "pulumi/go.mod", "docker-provider/go.mod", languageHost}
@@ -27,7 +27,9 @@ func TestModulesRequireTheSameVersions(t *testing.T) {
 		required[file] = requirements(t, file)
 		assert.NotEmpty(t, required[file], file)
 	}
-	delete(required[languageHost], sdk) // Newer versions of the SDK do not contain the language host.
+	// The module that builds Pulumi's language host for Go may require an older SDK, because newer versions of
+	// the SDK no longer contain that program.
+	delete(required[languageHost], sdk)
 	assert.Empty(t, differences(required),
 		"upgrade the older versions with `go get MODULE@VERSION` in their directories")
 }

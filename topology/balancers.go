@@ -61,9 +61,9 @@ func (b Balancer) KeepalivedContainerName() string {
 	return b.Cluster.NetworkName() + "-" + b.KeepalivedName()
 }
 
-// PublishAddress returns the address on which the client ports are published. With a virtual address it
-// returns the wildcard address, because Docker cannot publish a port on an address that the host does not
-// have yet.
+// PublishAddress returns the address on which the client ports are published. If the stack has a virtual
+// address, it returns the wildcard address, because Docker cannot publish a port on an address that the
+// host does not have yet.
 func (b Balancer) PublishAddress() string {
 	virtual, err := netip.ParseAddr(b.Cluster.VirtualAddress)
 	switch {
@@ -79,7 +79,7 @@ func (b Balancer) PublishAddress() string {
 // BalancerPort is a load balancer port that is published on an address of its host.
 type BalancerPort struct {
 	PublishedPort
-	// Address is the IP address of the host on which the port is published.
+	// Address is the IP address on which the host publishes the port.
 	Address string
 	// UsedByOtherHosts reports whether other hosts of the stack connect to the port.
 	UsedByOtherHosts bool
@@ -91,7 +91,7 @@ func (b Balancer) Ports() []BalancerPort {
 	var ports []BalancerPort
 	amqp := b.Cluster.balancedAMQPPort()
 	for _, p := range b.Cluster.LoadBalancerPorts() {
-		// The nodes' agents probe this port to find out whether the virtual address responds.
+		// The nodes' agents probe the AMQP port to find out whether the virtual address responds.
 		isProbed := b.Cluster.VirtualAddress != "" && p.HostPort == amqp
 		ports = append(ports, BalancerPort{p, b.PublishAddress(), isProbed})
 	}
@@ -111,8 +111,8 @@ func (b Balancer) Ports() []BalancerPort {
 }
 
 // KeepalivedAddress returns the IP address at which keepalived checks the health of the HAProxy on the same
-// host. The check connects to BalancerMetricsPort and does not support TLS, so a stack with TLS publishes
-// that port on the loopback address only.
+// host. The check connects to BalancerMetricsPort and cannot use TLS. A stack with TLS therefore publishes
+// that unencrypted port on the loopback address only.
 func (b Balancer) KeepalivedAddress() string {
 	if b.Cluster.HasTLS() {
 		return "127.0.0.1"

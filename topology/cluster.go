@@ -29,7 +29,8 @@ type Cluster struct {
 	// LoadBalancerHosts lists the hosts that run a load balancer. If the stack runs on a single Docker engine,
 	// it contains one empty name.
 	LoadBalancerHosts []string
-	// MonitoringHosts lists the hosts that run a [Monitor] if the stack has its own Prometheus.
+	// MonitoringHosts lists the hosts that run a [Monitor]. It applies only if the stack has its own
+	// Prometheus, rather than an external one.
 	MonitoringHosts []string
 }
 
@@ -43,7 +44,7 @@ type PluginFile struct {
 
 // Node is one node of a cluster.
 type Node struct {
-	// Name is the host name inside the stack's network, such as "rabbit1".
+	// Name is the node's DNS name inside the stack's network, such as "rabbit1". It is unrelated to Host.
 	Name string   `json:"name"`
 	Type NodeType `json:"type,omitempty"`
 	// AMQPPort and ManagementPort are published on the host.
@@ -70,9 +71,9 @@ func (c *Cluster) NodesOfType(t NodeType) []string {
 // SeedCount is the number of seed nodes.
 const SeedCount = 3
 
-// Seeds returns the first nodes of the cluster, which a new node contacts to find the cluster. The
-// configuration files list only the seeds, so adding or removing any other node does not change the files
-// of the remaining nodes.
+// Seeds returns the first SeedCount nodes of the cluster, which a new node contacts to find the cluster.
+// The configuration files list only the seeds, so adding or removing any other node does not change the
+// files of the remaining nodes.
 func (c *Cluster) Seeds() []Node { return c.Nodes[:min(SeedCount, len(c.Nodes))] }
 
 // Host describes a machine with its own Docker engine that runs part of a stack.
@@ -95,8 +96,8 @@ type Host struct {
 	DataDirectory string `json:"dataDirectory,omitempty"`
 }
 
-// HostPorts returns the ports of a node's container that are published for the other hosts, in addition to
-// the client ports.
+// HostPorts returns the ports of a node's container that must be reachable from the other hosts, and are
+// therefore published. The ports for clients are not included.
 func (c *Cluster) HostPorts() []int {
 	metrics, _ := MetricsPorts(c.HasTLS())
 	ports := []int{EPMDPort, DistributionPort, metrics, AgentPort}

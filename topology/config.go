@@ -68,7 +68,8 @@ type Config struct {
 
 	// MemoryLimit is the memory limit of each node's container, or "none".
 	MemoryLimit Size
-	// MemoryHighWatermark is the fraction of its memory at which a node raises a memory alarm.
+	// MemoryHighWatermark is the fraction of a node's available memory that the node may use before it raises
+	// a memory alarm.
 	MemoryHighWatermark float64
 	// DiskFreeLimit is the amount of free disk space below which a node raises a disk alarm.
 	DiskFreeLimit Size
@@ -102,18 +103,18 @@ type Config struct {
 
 	// Username is the name of RabbitMQ's administrator.
 	Username string
-	// Application lists the paths of the definitions files, which declare the application's queues, exchanges
-	// and users.
+	// Application lists the paths of the definitions files, which declare the queues, exchanges and users that
+	// the operator's own programs need.
 	Application FilesConfig
 }
 
-// FilesConfig is a setting that accepts a single file or a list of files. A nil value selects the default,
-// and an empty list means no files.
+// FilesConfig is a setting that accepts a single file path or a list of paths. A nil value selects the
+// default, and an empty list means no files.
 type FilesConfig []string
 
 // NodesConfig is a setting that accepts a number of nodes or a list of nodes. A count of 3 creates rabbit1
-// to rabbit3. In a list, a port of 0 is derived from [PortsConfig] and the node's position, and nodes
-// without a host are spread across the zones.
+// to rabbit3. If a node in the list has a port of 0, that port is derived from [PortsConfig] and the node's
+// position. Nodes that do not name a host are spread across the hosts' failure domains (see [Host.Zone]).
 type NodesConfig struct {
 	// Count is the number of nodes. It is used only if List is empty.
 	Count int
@@ -230,9 +231,10 @@ func (s Size) Bytes() int64 {
 // sizePattern splits a size into its number and its unit.
 var sizePattern = regexp.MustCompile(`^([0-9]+(?:\.[0-9]+)?)([A-Za-z]*)$`)
 
-// sizeUnits maps lower-case units to bytes. K, M, G and T on their own are powers of 1000, as in Kubernetes
-// and in RabbitMQ since 3.13. Sizes are always rendered in bytes, because older series treat these units as
-// powers of 1024, and no series supports all of the units.
+// sizeUnits maps lower-case units to bytes. The single-letter units K, M, G and T are powers of 1000, as in
+// Kubernetes and in RabbitMQ since 3.13. Warren always writes sizes to configuration files in bytes,
+// because older release series of RabbitMQ treat the single-letter units as powers of 1024, and no series
+// supports all of the units in this map.
 var sizeUnits = map[string]float64{
 	"": 1, "b": 1,
 	"k": 1e3, "m": 1e6, "g": 1e9, "t": 1e12,
@@ -285,7 +287,8 @@ const (
 	// DetectFast detects a killed node immediately, and a partitioned or frozen node within 2 to 6 seconds. It
 	// is intended for nodes in a single data centre.
 	DetectFast FailureDetection = "fast"
-	// DetectRelaxed allows four times as long, for slow or lossy networks.
+	// DetectRelaxed makes nodes wait four times as long as DetectFast before they consider a peer lost. It is
+	// intended for slow or lossy networks.
 	DetectRelaxed FailureDetection = "relaxed"
 	// DetectStock keeps the defaults of Erlang, RabbitMQ and HAProxy. When a node stops, leadership transfer
 	// is left to RabbitMQ's maintenance mode.

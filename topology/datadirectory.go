@@ -7,8 +7,9 @@ import (
 )
 
 // A node stores its data either in its Docker volume or in a directory on its host. The volume exists in
-// both cases and records where the data is. This lets a node distinguish an unmounted disk from a first
-// start without any data.
+// both cases and records where the data is. If the node finds its directory empty, that record tells it
+// whether the data is missing, for example because a disk is not mounted, or whether this is its first
+// start.
 const (
 	// NodeVolumePath is where a node's volume is mounted when a host directory is mounted at [DataPath].
 	NodeVolumePath = "/var/lib/warren-volume"
@@ -31,9 +32,9 @@ type DataLocation struct {
 	// Token is a random string that identifies the data in the directory. It changes when Warren moves or
 	// restores the data.
 	Token string `json:"token,omitempty"`
-	// Leftover is set while a move of the data between two locations is unfinished. It names the other
-	// directory, which contains an incomplete or obsolete copy of the data. An empty string stands for the
-	// volume.
+	// Leftover is nil unless a move of the data between two locations is unfinished. It then names the
+	// location that is not in use, which contains an incomplete or obsolete copy of the data. The value is a
+	// directory, or an empty string for the volume.
 	Leftover *string `json:"leftover,omitempty"`
 }
 

@@ -6,7 +6,7 @@ import "regexp"
 // registry.
 const ImagePrefix = "warren/"
 
-// The official images, pinned to specific releases.
+// The official images, pinned to specific releases. OfficialImage is the RabbitMQ image.
 const (
 	OfficialImage             = "rabbitmq:4.3.6-management"
 	OfficialHAProxyImage      = "haproxy:3.2.26"
@@ -14,7 +14,8 @@ const (
 	OfficialAlertmanagerImage = "prom/alertmanager:v0.33.1"
 )
 
-// The images that Warren builds. The first four are the defaults in a clone of the repository.
+// The images that Warren builds. Those named Default are the defaults only for stacks in a clone of the
+// repository. Other stacks use the official images by default.
 const (
 	// DefaultImage is the RabbitMQ image.
 	DefaultImage = ImagePrefix + "rabbitmq:4.3"

@@ -13,6 +13,7 @@ func TestImagesAreRecognizedByTheirReferences(t *testing.T) {
 		assert.True(t, IsOfficialImage(image), image)
 		assert.False(t, IsOwnImage(image), image)
 	}
+	// An "own" image is one that Warren builds, such as DefaultImage.
 	for _, image := range []string{DefaultImage, "docker.io/" + DefaultImage} {
 		assert.True(t, IsOwnImage(image), image)
 		assert.False(t, IsOfficialImage(image), image)

@@ -6,7 +6,8 @@ const (
 	LabelStack = "warren.stack"
 	// LabelRole contains the purpose of a container or volume, as one of the Role constants.
 	LabelRole = "warren.role"
-	// LabelNode is the host name of the node that a container or volume belongs to.
+	// LabelNode is the name of the node that a container or volume belongs to, such as "rabbit1". That name is
+	// the node's host name, and not the name of the Docker host.
 	LabelNode = "warren.node"
 	// LabelSeries is the RabbitMQ series that a node's container was created for.
 	LabelSeries = "warren.series"
@@ -27,8 +28,8 @@ const (
 	LabelOwner = "warren.owner"
 	// LabelArchive identifies the backup archive that a volume was restored from.
 	LabelArchive = "warren.archive"
-	// LabelOpenFiles is the open file limit of a node's container. It is 0 if Warren had to guess the limit
-	// when it created the container.
+	// LabelOpenFiles is the open file limit of a node's container. It is 0 if the limit for the node's host
+	// could not be measured when the container was created, so that Warren had to guess it.
 	LabelOpenFiles = "warren.open-files"
 	// LabelDistribution records how a node communicates with other nodes. Its value is DistributionTLS or
 	// DistributionPlain.

@@ -19,8 +19,9 @@ const (
 	descriptorsPerProxiedConnection = 2
 	balancerDescriptors             = 1024
 
-	// These are the connection limits of HAProxy's other ports. They are separate from the AMQP limit, so that
-	// the management UI and the statistics page still respond when AMQP clients have reached theirs.
+	// These are the connection limits of HAProxy's ports other than the AMQP port. They are separate from the
+	// AMQP limit, so that the management UI and the statistics page still respond when the AMQP limit has been
+	// reached.
 	maxManagementConnections = 512
 	maxStatsConnections      = 64
 	maxMetricsConnections    = 16
@@ -30,13 +31,14 @@ const (
 	// previous worker keeps running until its last connection closes.
 	maxOldWorkers = 5
 
-	// connectionMemory is the memory that HAProxy needs per connection. An idle connection uses 9 KiB
-	// (measured with HAProxy 3.2), plus table entries of 128 bytes each in all workers. It is not multiplied
-	// by the number of workers, because a connection belongs to only one worker, and a reload does not raise
-	// the nodes' connection limits.
+	// connectionMemory is the memory that HAProxy needs per connection, in bytes. An idle connection uses 9
+	// KiB (measured with HAProxy 3.2), and the rest covers table entries of 128 bytes each in all workers. The
+	// 9 KiB is not multiplied by the number of workers: a connection belongs to only one worker, and the
+	// nodes' connection limits cap the total for all workers, however often HAProxy reloads.
 	connectionMemory = 10 << 10
-	// balancerMemory is the memory for HAProxy's processes: the master, the current worker, the old workers,
-	// and one more during a reload. Each uses 5 MiB on 2 cores and 13 MiB on 32 (measured with HAProxy 2.6).
+	// balancerMemory is the memory for HAProxy's processes, in bytes. Besides the old workers, there are
+	// three: the master, the current worker, and one more during a reload. Each uses 5 MiB on 2 cores and 13
+	// MiB on 32 cores (measured with HAProxy 2.6).
 	balancerMemory = (maxOldWorkers + 3) * (16 << 20)
 	// minBalancerMemory is the lowest memory limit of HAProxy's container, in bytes.
 	minBalancerMemory = 256 << 20

@@ -13,10 +13,13 @@ func TestWALSize(t *testing.T) {
 		watermark float64
 		want      int64
 	}{
-		{0, 0.6, 0}, // Without a memory limit, RabbitMQ's default is kept.
-		// The size is a fifth of the memory at the watermark, which is a tenth of the 1 GiB limit.
+		// A size of 0 keeps RabbitMQ's default size for the write-ahead log. That applies without a memory limit.
+		{0, 0.6, 0},
+		// The size is a fifth of the memory at the watermark. With a watermark of 0.5, that is a tenth of the
+		// limit of 1 GiB.
 		{1 << 30, 0.5, 1 << 30 / 10},
-		{8 << 30, 0.6, 0}, // RabbitMQ's default is small enough.
+		// With a limit of 8 GiB, RabbitMQ's default is small enough.
+		{8 << 30, 0.6, 0},
 	} {
 		c := Cluster{Config: Config{MemoryLimit: Size(fmt.Sprint(tc.limit)), MemoryHighWatermark: tc.watermark}}
 		require.Equal(t, tc.want, c.WALSize(), "%d bytes, %g", tc.limit, tc.watermark)

@@ -18,7 +18,7 @@ const WatchdogReceiver = "watchdog"
 // HasPrometheus reports whether the stack has a Prometheus and an Alertmanager of its own.
 func (c *Cluster) HasPrometheus() bool { return c.Monitoring.Enabled && c.Monitoring.Remote == "" }
 
-// HasGrafana reports whether the stack also has its own Grafana.
+// HasGrafana reports whether the stack has its own Grafana in addition to its own Prometheus.
 func (c *Cluster) HasGrafana() bool { return c.HasPrometheus() && c.Monitoring.GrafanaImage != "" }
 
 // Monitor is a Prometheus and an Alertmanager on one host. A stack on several hosts has two monitors. Both
@@ -57,8 +57,10 @@ func (m Monitor) HasGrafana() bool {
 	return m.Cluster.HasGrafana() && m.Host == m.Cluster.MonitoringHosts[0]
 }
 
-// Name returns the name within the stack of one of the monitor's programs, such as "prometheus-h1". The
-// program argument is [PrometheusHost], [AlertmanagerHost] or [GrafanaHost].
+// Name returns the name within the stack of one of the monitor's programs, such as "prometheus-h1", or just
+// "prometheus" on a single Docker engine. The program argument is [PrometheusHost], [AlertmanagerHost] or
+// [GrafanaHost]. These constants are the host names of containers, and do not name a machine as
+// Monitor.Host does.
 func (m Monitor) Name(program string) string { return strings.TrimSuffix(program+"-"+m.Host, "-") }
 
 // ContainerName returns the name of the container that runs a program. See [Monitor.Name].
@@ -161,7 +163,8 @@ const MaxQueuePattern = 2000
 // whole name.
 func QueuePattern(queues []string) string { return "^(?:(?:" + strings.Join(queues, ")|(?:") + "))$" }
 
-// WatchedQueues returns the expressions for all queues whose individual metrics Prometheus needs.
+// WatchedQueues returns regular expressions for the names of all queues whose individual metrics Prometheus
+// needs. These are the expressions in queues, and those that the backlog alerts apply to.
 func WatchedQueues(queues []string, backlogs []Backlog) []string {
 	watched := slices.Clone(queues)
 	for _, backlog := range backlogs {

@@ -13,8 +13,8 @@ const (
 	ReconcileJobHost = "reconcile"
 	// BalancerConfigHost is the host name of the container that installs HAProxy's configuration.
 	BalancerConfigHost = LoadBalancerHost + ConfigSuffix
-	// TrialHost names the container of the trial node, which boots new settings before the real nodes receive
-	// them.
+	// TrialHost is the last part of the container name of the trial node, which boots with new settings before
+	// the real nodes receive them.
 	TrialHost = "trial"
 	// KeepalivedHost is the prefix of the names of the keepalived instances, which manage the virtual address.
 	KeepalivedHost = "keepalived"
@@ -39,8 +39,8 @@ const (
 	JoinJobSuffix = "-join"
 	// VolumeSuffix marks a data volume.
 	VolumeSuffix = "-data"
-	// MinoritySuffix marks the backup servers in haproxy.cfg, which are used while no node is part of a
-	// majority.
+	// MinoritySuffix marks the server entries in haproxy.cfg that have HAProxy's "backup" option. HAProxy uses
+	// them while no node is part of a majority.
 	MinoritySuffix = "-minority"
 	// ConfigSuffix marks the job and the volume that deliver HAProxy's configuration.
 	ConfigSuffix = "-config"
@@ -52,7 +52,8 @@ const (
 const (
 	AMQPPort       = 5672
 	ManagementPort = 15672
-	// PrometheusPort serves a node's metrics.
+	// PrometheusPort is where RabbitMQ's Prometheus plugin serves a node's metrics. Prometheus itself listens
+	// on PrometheusWebPort.
 	PrometheusPort = 15692
 	// StatsPort serves HAProxy's statistics page.
 	StatsPort = 8404
@@ -133,8 +134,8 @@ func (c *Cluster) TrialContainerName() string { return c.NetworkName() + "-" + T
 // ReconcileJobName returns the container name of the reconcile job.
 func (c *Cluster) ReconcileJobName() string { return c.NetworkName() + "-" + ReconcileJobHost }
 
-// OwnerResource is the name of the Pulumi resource that identifies a stack's state. Programs that read the
-// state look it up by this name.
+// OwnerResource is the name of the Pulumi resource that stores the owner, the ID that tells one Pulumi
+// state from another. Programs that read the state look the resource up by this name.
 const OwnerResource = "owner"
 
 // AuthorityResource is the name of the Pulumi resource that stores the key and certificate of the stack's
@@ -142,8 +143,8 @@ const OwnerResource = "owner"
 const AuthorityResource = "ca"
 
 // ProtectResource is the name of the resource that prevents Pulumi from destroying a protected stack. It is
-// named after the setting, because the resource name is the only part of Pulumi's error message that Warren
-// controls.
+// named after the setting warren:protect so that Pulumi's error message points the operator to that
+// setting. The resource name is the only part of the message that Warren controls.
 const ProtectResource = "warren:protect"
 
 // EngineResource returns the name of a host's Docker provider in the stack's state. EngineResource("")
@@ -177,9 +178,9 @@ const (
 )
 
 // UnreachableEngine is the placeholder address for the Docker provider of a host that does not respond. It
-// is an ssh:// address because the provider always pings an engine that is reached in any other way, and a
-// failed ping makes the provider fail even for unchanged resources (see provider/image.go in pulumi-docker
-// 4.10). The placeholder cannot be resolved, so no other engine can be modified by accident.
+// is an ssh:// address because the provider pings the engine for every other kind of address, and a failed
+// ping makes the provider fail even for unchanged resources (see provider/image.go in pulumi-docker 4.10).
+// The placeholder cannot be resolved, so no other engine can be modified by accident.
 const UnreachableEngine = "ssh://host-was-unreachable.run-pulumi-up-first.invalid"
 
 // The queue types, and the queue argument that selects the type.
@@ -192,7 +193,8 @@ const (
 )
 
 // Names used by the sample definitions in examples/application/app.yaml and
-// examples/application/tutorial.yaml.
+// examples/application/tutorial.yaml. They are also the defaults of `warren produce` and `warren consume`.
+// DefaultExchange is unrelated to AMQP's nameless default exchange.
 const (
 	DefaultExchange   = "ha_exchange"
 	DefaultQueue      = "ha_queue"
@@ -220,7 +222,8 @@ const (
 const TaskParameterPrefix = "warren_task."
 
 // BackupKeyUsername is the user whose tags record the cluster's backup key. Nobody can log in as this user.
-// A global parameter would be unsafe, because every policymaker can read and replace global parameters.
+// Storing the key in a global parameter would be unsafe, because every user with the policymaker tag can
+// read and replace global parameters.
 const BackupKeyUsername = "warren-backup-key"
 
 // DefaultVirtualHost is the virtual host that every cluster has.

@@ -17,7 +17,7 @@ type Outputs struct {
 	// such user. It is secret.
 	AMQPURL string `json:"amqpUrl"`
 	// BalancedAMQPURLs lists the endpoints of all load balancers, including credentials. Without a virtual
-	// address, the first entry equals AMQPURL. It is secret.
+	// address, the first entry equals AMQPURL. The list is secret.
 	BalancedAMQPURLs []string `json:"balancedAmqpUrls"`
 	// AMQPURLs lists the direct endpoints of the nodes in the order of Nodes, including credentials. It is
 	// secret.
@@ -96,9 +96,10 @@ type Outputs struct {
 // the state.
 const ClusterType = "warren:index:Cluster"
 
-// AddressesVariable is an environment variable. If it is set, the Pulumi program writes the stack outputs,
-// without secrets, to the file that it names. Reading that file is faster than querying Pulumi for the
-// outputs, which would take a sixth of the time of a deployment that changes nothing.
+// AddressesVariable is the name of an environment variable. If the variable is set, the Pulumi program
+// writes the stack outputs, without secrets, to the file that it names. Reading that file is faster than
+// querying Pulumi for the outputs. For a deployment that changes nothing, that query would account for a
+// sixth of the total time.
 const AddressesVariable = "WARREN_ADDRESSES"
 
 // HasTLS reports whether the URLs and ports refer to TLS listeners.
@@ -241,6 +242,7 @@ func (o Outputs) Redacted() Outputs {
 // AsUser returns a copy of the outputs whose endpoints log in as the named entry of Users.
 func (o Outputs) AsUser(name string) Outputs { return o.withUser(o.Users[name]) }
 
+// withUser returns a copy of the outputs with the AMQP endpoints of the given user.
 func (o Outputs) withUser(user UserOutput) Outputs {
 	o.AMQPURL = user.AMQPURL
 	o.AMQPURLs = user.AMQPURLs

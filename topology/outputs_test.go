@@ -95,14 +95,16 @@ func TestNamesIncludeTheStackName(t *testing.T) {
 	assert.Equal(t, "rabbit@rabbit1", n.NodeName())
 }
 
-// The default endpoints log in as an application user. Commands that operate on the stack itself switch to
-// the administrator.
+// AsUser switches the AMQP URLs in the outputs to an application user, as the default endpoints have it.
+// AsAdministrator switches them back, for commands that operate on the stack itself.
 func TestEndpointsOfUsers(t *testing.T) {
 	c, err := stackconfig.New("dev", topology.Config{TLS: topology.TLSRequired})
 	require.NoError(t, err)
 	adminOutputs := c.Outputs(topology.Secrets{AdminPassword: "admin's"})
 	adminOutputs.Users = map[string]topology.UserOutput{"app": c.UserOutput("app", "p@ss", "shop")}
 	appOutputs := adminOutputs.AsUser("app")
+	// The TLS ports are the default plain-text ports plus 100: 5671 for the load balancer, and 5673 for the
+	// second node.
 	assert.Equal(t, "amqps://app:p%40ss@127.0.0.1:5771/shop", appOutputs.AMQPURL)
 	assert.Equal(t, []string{appOutputs.AMQPURL}, appOutputs.BalancedAMQPURLs)
 	assert.Equal(t, "amqps://app:p%40ss@127.0.0.1:5773/shop", appOutputs.AMQPURLs[1])

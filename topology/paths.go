@@ -19,13 +19,15 @@ const (
 	AdvancedConfigPath = RabbitMQConfDir + "/advanced.config"
 	EnabledPluginsPath = RabbitMQConfDir + "/enabled_plugins"
 
-	// UploadPath is the directory for files that only Warren's own programs read.
+	// UploadPath is the directory for the files that are copied ("uploaded") into a container when it is
+	// created, and that only Warren's own programs read.
 	UploadPath = "/etc/warren"
 	// AgentPath is the executable of the agent, Warren's helper program inside the containers.
 	AgentPath = UploadPath + "/agent"
 	// CookiePath is the uploaded copy of the Erlang cookie. Only root can read it.
 	CookiePath = UploadPath + "/erlang.cookie"
-	// UploadedDefinitionsPath is the uploaded copy of the boot definitions. Only root can read it.
+	// UploadedDefinitionsPath is the uploaded copy of the RabbitMQ definitions that create Warren's users.
+	// Only root can read it.
 	UploadedDefinitionsPath = UploadPath + "/definitions.json"
 	// UploadedCertificatePath contains a node's certificate and key, and UploadedAuthorityPath contains the CA
 	// certificate. Both are uploaded to the node's join job, the container that makes the node a member of the
@@ -34,8 +36,8 @@ const (
 	UploadedAuthorityPath   = UploadPath + "/ca.pem"
 	// UploadedClientAuthorityPath is the certificate of the CA that signs client certificates.
 	UploadedClientAuthorityPath = UploadPath + "/client-ca.pem"
-	// UploadedInterNodePath and UploadedInterNodeAuthorityPath are the certificate with its key and the CA
-	// certificate for connections between nodes and from command-line tools.
+	// UploadedInterNodePath and UploadedInterNodeAuthorityPath are the uploaded copies of [InterNodePath] and
+	// [InterNodeAuthorityPath].
 	UploadedInterNodePath          = UploadPath + "/inter-node.pem"
 	UploadedInterNodeAuthorityPath = UploadPath + "/inter-node-ca.pem"
 	// UploadedReachPath is the uploaded copy of [ReachPath].
@@ -55,9 +57,10 @@ const (
 	TrialAnswersPath  = RunPath + "/answers.json"
 	// PauseSocketPath is the socket through which a backup requests that the agent stop RabbitMQ temporarily.
 	PauseSocketPath = RunPath + "/pause.sock"
-	// StopAllPath is a file that `warren stop --all` creates just before it stops the node's container.
+	// StopAllPath is a file that `warren stop --all` creates just before it stops the node's container. It
+	// tells the agent that all other nodes are being stopped too.
 	StopAllPath = RunPath + "/stop-all"
-	// DefinitionsPath is the file from which a node imports its boot definitions.
+	// DefinitionsPath is the file of RabbitMQ definitions that a node imports when it boots.
 	DefinitionsPath = RunPath + "/definitions.json"
 
 	// TLSPath is the mount point of the volume through which a node receives its certificate from its join

@@ -38,7 +38,8 @@ func PluginName(file string) string {
 }
 
 // CheckPlugin returns an error unless content is a valid archive of the plugin that the file is named
-// after. The error is worded to follow the file name.
+// after. The error text has no subject, as in "is not a plugin archive", so the caller must put the file
+// name in front of it.
 func CheckPlugin(file string, content []byte) error {
 	archive, err := zip.NewReader(bytes.NewReader(content), int64(len(content)))
 	if err != nil {
@@ -63,8 +64,8 @@ func CheckPlugin(file string, content []byte) error {
 	return nil
 }
 
-// ShippedPlugins maps each plugin that ships with RabbitMQ to the first series that includes it. The zero
-// Series means that all series include it.
+// ShippedPlugins maps each plugin that ships with RabbitMQ to the first release series, such as 4.1, that
+// includes it. The zero Series means that all series include it.
 var ShippedPlugins = map[string]Series{
 	"rabbitmq_amqp1_0":                        {},
 	"rabbitmq_auth_backend_cache":             {},

@@ -18,13 +18,15 @@ type Problem struct {
 	// Key names the subject of the problem. It is either a setting without its namespace, such as
 	// "nodes[1].name", or an object in a file, such as "queue orders".
 	Key string
-	// Description continues a sentence that begins with Key, and explains what is wrong. Remedy explains how
-	// to fix it. Neither contains a secret.
+	// Description explains what is wrong. It continues a sentence that begins with Key, as in "is empty".
+	// Remedy explains how to fix the problem. Neither contains a secret.
 	Description, Remedy string
 }
 
 // String formats the problem as a single line.
 func (p Problem) String() string {
+	// A setting is shown with its namespace, as in "warren:nodes". A problem in a file starts with "FILE:LINE:
+	// " instead, or with "FILE: " if the line is unknown.
 	prefix := "warren:"
 	if p.File != "" {
 		prefix = strings.TrimSuffix(fmt.Sprintf("%s:%d", p.File, p.Line), ":0") + ": "

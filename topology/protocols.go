@@ -13,16 +13,17 @@ type Protocol struct {
 	Name, Key string
 	// Port and TLSPort are the ports inside the container of a node or load balancer.
 	Port, TLSPort int
-	// HostPort is the load balancer's published plain-text port. Node i, counting from 1, uses HostPort+i. In
-	// a multi-host stack, every node uses HostPort+1.
+	// HostPort is the plain-text port that the load balancer publishes on its host. On a single Docker engine,
+	// node i, counting from 1, publishes HostPort+i. In a multi-host stack, every node publishes HostPort+1.
 	HostPort int
 }
 
 // StreamProtocol is the Key of the stream protocol.
 const StreamProtocol = "stream"
 
-// Protocols returns the protocols whose plugins are enabled. Every bundled plugin that enables a protocol
-// has the protocol's key in its name, as in rabbitmq_web_mqtt and rabbitmq_stream_management.
+// Protocols returns the protocols whose plugins are enabled, either directly or as a dependency of another
+// plugin. A substring match finds both, because every shipped plugin that enables a protocol has the
+// protocol's key in its name. For example, rabbitmq_web_mqtt enables both "web_mqtt" and "mqtt".
 func (c *Cluster) Protocols() []Protocol {
 	all := []Protocol{
 		{"MQTT", "mqtt", 1883, 8883, c.Ports.MQTT},

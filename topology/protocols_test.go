@@ -15,9 +15,11 @@ func TestPluginsPublishTheirProtocols(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		config topology.Config
-		// mqtt and stream are the expected ports of the three nodes for each protocol.
+		// mqtt and stream are the expected ports of the three nodes for each protocol. With TLS, they are the TLS
+		// ports, which are 100 higher. Nodes on different hosts all use the same port.
 		mqtt, stream []int
-		// published is the expected number of client ports that each node publishes.
+		// published is the expected number of client ports that each node publishes: one each for AMQP,
+		// management and the plugins' protocols, and twice as many if TLS is optional.
 		published int
 	}{
 		{"no plugin", topology.Config{}, nil, nil, 2},

@@ -17,7 +17,8 @@ type Schema struct {
 	Properties           map[string]*Schema `json:"properties,omitempty"`
 	PatternProperties    map[string]*Schema `json:"patternProperties,omitempty"`
 	AdditionalProperties any                `json:"additionalProperties,omitempty"`
-	// Secret reports whether the value must be stored encrypted.
+	// Secret reports whether the value must be stored encrypted. It is Warren's own addition, and is not part
+	// of JSON Schema.
 	Secret bool `json:"-"`
 }
 

@@ -91,9 +91,10 @@ const (
 	ManagedTag = "warren"
 )
 
-// PasswordTag returns a user tag that records which password the stack last assigned to the administrator.
-// The tag survives a manual password change, so Warren overwrites the password only when the configured
-// password changes. The tag grants no permissions, and reveals nothing without the Erlang cookie.
+// PasswordTag returns a RabbitMQ user tag for the administrator, whose name is username. The tag contains a
+// keyed hash of the name and of AdminPassword, and so records which password the stack last assigned. It
+// survives a manual password change, so Warren overwrites the password only when the configured password
+// changes. The tag grants no permissions, and reveals nothing without the Erlang cookie.
 func (s Secrets) PasswordTag(username string) string {
 	const length = 6
 	mac := hmac.New(sha256.New, []byte(s.ErlangCookie))
@@ -108,9 +109,10 @@ func (c *Cluster) ManagedUsers() []string {
 
 // StaleUsers returns the users that Warren created for an earlier configuration and that are no longer
 // managed, such as the administrator under a previous username. Importing definitions cannot delete users,
-// so the caller must delete them once no node imports the old definitions any more.
+// so the caller must delete the stale users, once no node imports the old definitions any more.
 //
-// The tags argument maps every user of the cluster to its tags. An operator can keep a user by removing its
+// The managed argument lists the users of the current configuration; see [Cluster.ManagedUsers]. The tags
+// argument maps every user of the cluster to its tags. An operator can keep a user by removing its
 // [ManagedTag].
 func StaleUsers(managed []string, tags map[string][]string) []string {
 	var stale []string

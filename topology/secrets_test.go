@@ -14,6 +14,7 @@ import (
 func TestSecretsAreRedacted(t *testing.T) {
 	s := Secrets{AdminPassword: "hunter2", StatsPassword: "hunter2", ErlangCookie: "hunter2"}
 	var log bytes.Buffer
+	// Log and encode the secrets both as a value ("s") and through a pointer ("p").
 	slog.New(slog.NewTextHandler(&log, nil)).Info("secrets", "s", s, "p", &s)
 	asJSON, err := json.Marshal(map[string]any{"s": s, "p": &s})
 	require.NoError(t, err)
@@ -22,7 +23,7 @@ func TestSecretsAreRedacted(t *testing.T) {
 		fmt.Sprintf("%+v", struct{ S Secrets }{s}), fmt.Sprintf("%+v", &s), log.String(), string(asJSON),
 	} {
 		assert.NotContains(t, output, "hunter2")
-		assert.NotContains(t, output, "68756e74657232", "the secret must not appear in hexadecimal either")
+		assert.NotContains(t, output, "68756e74657232", "hunter2 must not appear in hexadecimal either")
 		assert.Contains(t, output, "redacted")
 	}
 }

@@ -49,8 +49,8 @@ func (f Feature) Consequence() string { return consequences[f] }
 // SelfTest is the result of testing Warren's Erlang modules against the RabbitMQ version in an image. The
 // zero value means that no test has run and no feature is disabled.
 type SelfTest struct {
-	// Images are the fingerprints of the images that were tested, sorted. The hosts of a stack can have
-	// different images under the same name.
+	// Images are the fingerprints (content identifiers) of the images that were tested, sorted. There can be
+	// several, because the hosts of a stack can have different images under the same name.
 	Images []string `json:"images,omitempty"`
 	// ModulesVersion identifies the version of Warren's Erlang modules that was tested.
 	ModulesVersion string `json:"version"`
@@ -116,13 +116,12 @@ func CheckOTPForData(dataOTP, nextOTP int) error {
 		"OTP %d", dataOTP, nextOTP)
 }
 
-// CheckOTPForRollingRestart is like [CheckOTPForData], but for a rolling restart of a cluster of the given
-// series. During the restart, nodes that still use runningOTP must work together with nodes that already
-// use nextOTP.
-//
-// Erlang nodes can communicate across two major versions (https://www.erlang.org/doc/system/misc.html).
-// With Khepri, RabbitMQ 4.3 and older do not support a rolling upgrade from OTP 27 to a later version
-// (https://www.rabbitmq.com/docs/which-erlang).
+// CheckOTPForRollingRestart is like [CheckOTPForData], but for a rolling restart of a cluster that runs the
+// given RabbitMQ release series. During the restart, nodes that still use runningOTP must work together
+// with nodes that already use nextOTP. There are two further restrictions. First, the major versions of
+// Erlang nodes that communicate can differ by at most two (https://www.erlang.org/doc/system/misc.html).
+// Second, with Khepri, RabbitMQ 4.3 (NewestSeries) and older do not support a rolling upgrade from OTP 27
+// or earlier to a version after 27 (https://www.rabbitmq.com/docs/which-erlang).
 func CheckOTPForRollingRestart(runningOTP, nextOTP int, series Series) error {
 	const lastOTPBeforeBreak = 27
 	switch {

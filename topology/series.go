@@ -117,8 +117,7 @@ func (s Series) CoordinatesFormation() bool { return s.atLeast(3, 13) }
 func (s Series) HasQueueMasterLocator() bool { return !s.atLeast(4, 0) }
 
 // RefusesConnections reports whether a node at its connection limit refuses further connections. In 3.10
-// such connections hang instead. That includes the connections of health checks, which then mark the node
-// as dead.
+// such connections hang instead. The connections of health checks hang too, so the node is marked as dead.
 func (s Series) RefusesConnections() bool { return s.atLeast(3, 11) }
 
 // ConnectionLimitKey returns the rabbitmq.conf key that limits the number of connections to a node. The key
@@ -130,15 +129,16 @@ func (s Series) ConnectionLimitKey() string {
 	return "connection_max"
 }
 
-// HasAnonymousLogin reports whether clients can log in without a username unless anonymous_login_user is
-// set to none.
+// HasAnonymousLogin reports whether the series lets clients log in without a username by default. Setting
+// anonymous_login_user to none disables such logins.
 func (s Series) HasAnonymousLogin() bool { return s.atLeast(4, 0) }
 
 // LimitsDeliveries reports whether quorum queues have a delivery limit by default.
 func (s Series) LimitsDeliveries() bool { return s.atLeast(4, 0) }
 
-// DropsReturnedMessages reports whether a quorum queue drops a message that consumers have returned too
-// often. Since 4.3, only failed deliveries count towards the limit.
+// DropsReturnedMessages reports whether every requeue by a consumer counts towards a quorum queue's
+// delivery limit, so that the queue drops a message that is requeued too often. Since 4.3, only failed
+// deliveries count towards the limit.
 func (s Series) DropsReturnedMessages() bool { return !s.atLeast(4, 3) }
 
 // WaitsForDisconnectedConsumers reports whether a quorum queue waits for consumer_disconnected_timeout
@@ -174,8 +174,9 @@ func (s Series) HasMirroredQueues() bool { return !s.atLeast(4, 0) }
 // queues are unavailable by default.
 func (s Series) DeniesDeprecatedFeatures() bool { return s.atLeast(4, 3) }
 
-// directUpgrades maps each series to the older series that can be upgraded to it in place, according to its
-// release notes. A series that is not listed accepts upgrades only from its direct predecessor.
+// directUpgrades maps each series to the older series that can be upgraded to it in place, according to the
+// newer series' release notes. A series that is not listed accepts upgrades only from its direct
+// predecessor.
 var directUpgrades = map[Series][]Series{
 	{3, 11}: {{3, 10}},
 	{3, 12}: {{3, 11}},

@@ -46,7 +46,7 @@ func TestSeriesAreOrderedByNumbersNotText(t *testing.T) {
 func TestCapabilities(t *testing.T) {
 	allSeries := []Series{{3, 10}, {3, 12}, {3, 13}, {4, 0}, {4, 1}, {4, 2}, {4, 3}, {5, 0}}
 	for name, capability := range map[string]struct {
-		// has must return true for exactly the series in the range when.
+		// has must return true for the series that are in the range, and false for all others.
 		has  func(Series) bool
 		when SeriesRange
 	}{

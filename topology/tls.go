@@ -85,8 +85,8 @@ func (c *Cluster) publishedPorts(endpoints []endpoint) []PublishedPort {
 	return ports
 }
 
-// clientPort returns the published port that clients should use instead of the given plain-text port. This
-// is the corresponding TLS port if the stack uses TLS.
+// clientPort returns the published port that clients should use, given the published plain-text port. This
+// is the corresponding TLS port if the stack uses TLS, and the plain-text port otherwise.
 func (c *Cluster) clientPort(plain int) int {
 	if c.HasTLS() {
 		return plain + c.Ports.TLSOffset
@@ -122,8 +122,8 @@ func (c *Cluster) scheme(plain string) string {
 
 // ServerNames returns the names and addresses that external clients use to reach the stack. These are the
 // entries of warren:tlsNames or, if that is empty, the addresses on which ports are published. If the load
-// balancers connect to the nodes over TLS, the result also includes the names that they expect from the
-// nodes. Unlike [Cluster.CertificateNames], it omits internal names.
+// balancers connect to the nodes over TLS, the result also includes the names that the load balancers
+// expect in the nodes' certificates. Unlike [Cluster.CertificateNames], it omits internal names.
 func (c *Cluster) ServerNames() []string {
 	names := slices.Clone(c.TLSNames)
 	if len(names) == 0 {
@@ -153,9 +153,10 @@ func (c *Cluster) BackendName(n Node) string {
 	return n.Name
 }
 
-// CertificateNames returns the names and addresses for the certificate of the node or load balancer with
-// the given host name. They are the host name itself, the name of the load balancers (which pass TLS
-// through to the nodes), the loopback names, and the names and addresses that external clients use.
+// CertificateNames returns the names and addresses for the certificate of a node or load balancer. host is
+// the host name of its container, not the name of a Docker host. The result contains that host name, the
+// name of the load balancers (which pass TLS through to the nodes), the loopback names, and the names and
+// addresses that external clients use.
 func (c *Cluster) CertificateNames(host string) []string {
 	names := []string{host, LoadBalancerHost, "localhost", "127.0.0.1", "::1"}
 	for _, h := range c.HostNames() {
@@ -206,8 +207,8 @@ func (o Outputs) TLSConfig() (*tls.Config, error) {
 // host are reached in plain text over the shared Docker network. Nodes on other hosts are reached over TLS
 // on their published ports. With the zero value, all nodes are reached in plain text.
 type Reach struct {
-	// Local lists the host names of the load balancer and of the nodes that run on the same host as the
-	// agents.
+	// Local lists the containers that run on the same Docker host as the agents, by the containers' host
+	// names. These are the load balancer and the local nodes.
 	Local []string `json:"near"`
 	// TLSPortOffset is the difference between a published TLS port and the corresponding plain-text port.
 	TLSPortOffset int `json:"tlsPortOffset"`
@@ -230,8 +231,9 @@ func (c *Cluster) ReachFrom(host string) Reach {
 	return r
 }
 
-// Port returns the port to connect to in order to reach containerPort of the named container, and reports
-// whether the connection must use TLS. Ports that have no TLS variant are published under the same number.
+// Port returns the port to connect to in order to reach containerPort of the container whose host name is
+// host, and reports whether the connection must use TLS. Ports that have no TLS variant are published under
+// the same number.
 func (r Reach) Port(host string, containerPort int) (port int, overTLS bool) {
 	if r.Local == nil || slices.Contains(r.Local, host) {
 		return containerPort, false

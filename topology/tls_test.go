@@ -41,20 +41,22 @@ func TestPortsWithTLS(t *testing.T) {
 	multiHost, err := stackconfig.New("test",
 		topology.Config{TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c")})
 	require.NoError(t, err)
+	// On several hosts, each node uses the ports that the first node uses on a single machine.
 	assert.Equal(t, []int{5772, 15772, 5771, 15771, 8504}, hostPorts(multiHost))
 	assert.NotContains(t, multiHost.HostPorts(), topology.AMQPPort)
 	assert.NotContains(t, multiHost.HostPorts(), topology.ManagementPort)
 }
 
-// In a multi-host stack, metrics are published for a Prometheus on another host, over TLS if it is enabled.
-// Keepalived's check uses plain text and runs on the same host.
+// A multi-host stack publishes its metrics ports, because Prometheus may run on another host. If TLS is
+// enabled, Prometheus uses the TLS ports. Keepalived's check needs the load balancer's plain-text metrics
+// port, which is then published only on 127.0.0.1.
 func TestMetricsPortsArePublishedOnlyWithHosts(t *testing.T) {
 	for name, test := range map[string]struct {
 		config topology.Config
 		// node is the metrics port that the nodes must publish.
 		node int
 		// want lists the load balancer's ports other than its client ports, each as "address:port
-		// usedByOtherHosts".
+		// usedByOtherHosts". Its metrics port is 8405, or 8406 with TLS.
 		want []string
 	}{
 		"one engine": {config: topology.Config{TLS: topology.TLSRequired}},
@@ -113,7 +115,9 @@ func TestNamesOfCertificates(t *testing.T) {
 	assert.Equal(t, []string{"127.0.0.1"}, clusterWithTLS(t, topology.TLSOptional).ServerNames())
 }
 
-// HAProxy verifies a node on another host by host name, so a custom certificate must include that name.
+// HAProxy verifies a node on another host by host name, never by IP address, so a custom certificate must
+// include that name. ServerNames therefore adds the nodes' names if TLS is required and warren:tlsNames
+// contains no host name.
 func TestNamesBetweenHosts(t *testing.T) {
 	for name, test := range map[string]struct {
 		mode topology.TLS

@@ -10,7 +10,9 @@ import (
 )
 
 // agentCheckHandler responds to HAProxy's agent checks, with which a load balancer polls whether to send
-// clients to this node. It records the last response sent to each load balancer.
+// clients to this node. "Agent check" is HAProxy's own term for this kind of check. The handler records the
+// last response sent to each load balancer, so that countUninformed can tell whether all of them know the
+// node's state.
 type agentCheckHandler struct {
 	// current returns the node's readiness at the time of the call.
 	current func() readiness
@@ -75,8 +77,8 @@ func (h *agentCheckHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.recordResponse(r.RemoteAddr, current.State, time.Now())
 }
 
-// recordResponse records the state that was sent to the load balancer at address. A new address is ignored
-// if maxBalancers recently seen addresses are already recorded.
+// recordResponse records the state that was sent to the load balancer at address. If maxBalancers other
+// addresses have been seen within balancerTimeout, a new address is not recorded.
 func (h *agentCheckHandler) recordResponse(address string, state readinessState, now time.Time) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
@@ -95,8 +97,8 @@ func (h *agentCheckHandler) recordResponse(address string, state readinessState,
 	h.balancers[host] = lastResponse{state, now}
 }
 
-// countUninformed returns the number of recently seen load balancers whose last response was not the given
-// state.
+// countUninformed returns the number of recently seen load balancers that have not been told the given
+// state, because the last response that they were sent contained a different one.
 func (h *agentCheckHandler) countUninformed(state readinessState, now time.Time) int {
 	h.mu.Lock()
 	defer h.mu.Unlock()

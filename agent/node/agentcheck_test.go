@@ -12,7 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// sendAgentCheck sends an agent check as HAProxy does, and returns the response.
+// sendAgentCheck sends an agent check, HAProxy's request for the state of a server, and returns the
+// response.
 func sendAgentCheck(t *testing.T, address string) string {
 	t.Helper()
 	conn, err := net.Dial("tcp", address)
@@ -31,6 +32,8 @@ func TestAgentCheckResponses(t *testing.T) {
 	server := httptest.NewServer(handler)
 	defer server.Close()
 	address := server.Listener.Addr().String()
+	// In a response, the first word says whether the node gets new clients ("ready" or "drain"), and the
+	// second whether it keeps its existing clients ("up" or "down"). The text after "#" is the reason.
 	for _, c := range []struct {
 		readiness readiness
 		answer    string
@@ -44,8 +47,9 @@ func TestAgentCheckResponses(t *testing.T) {
 	}
 }
 
-// A load balancer is identified by its IP address. It counts as uninformed until it has received the given
-// state, or until it has sent no check for balancerTimeout.
+// countUninformed returns the number of load balancers that have not yet been told a given state of the
+// node. A load balancer is identified by its IP address, whatever its port. It is no longer counted once it
+// has sent no check for balancerTimeout.
 func TestAgentCheckTracksLoadBalancers(t *testing.T) {
 	handler := newAgentCheckHandler(nil)
 	now := time.Now()

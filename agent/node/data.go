@@ -22,8 +22,9 @@ type nodeData struct {
 // directory returns RabbitMQ's data directory for the node.
 func (d nodeData) directory() string { return filepath.Join(d.volumePath, "mnesia", d.node) }
 
-// identityFile returns the path of the file that records which cluster the data belongs to. The agent needs
-// this record while RabbitMQ is not running and so cannot be queried.
+// identityFile returns the path of the file in which the agent records the origin of the data: the cluster
+// and the RabbitMQ version that wrote it. The agent needs this record while RabbitMQ is not running and so
+// cannot be queried.
 func (d nodeData) identityFile() string { return filepath.Join(d.volumePath, topology.IdentityFile) }
 
 // serialFile returns the path of the file in which RabbitMQ counts its boots.
@@ -51,6 +52,8 @@ func (d nodeData) initialized() bool {
 // Khepri deletes that file too. In a release series that supports the migration, wasReset therefore also
 // requires the message stores to be missing, as they are after a reset with Mnesia.
 func (d nodeData) wasReset() bool {
+	// The agent records a version only once RabbitMQ is running, so a valid version shows that the node was
+	// up.
 	series, wasUp := plan.SeriesOf(d.origin().Version)
 	if !wasUp || !isMissing(d.serialFile()) {
 		return false
@@ -142,11 +145,10 @@ func (d nodeData) discardFirstBoot() (string, error) {
 
 // removeEmptyFlagsFile removes the feature flags file if it is empty, and reports whether it did. A node
 // that is killed while writing that file cannot boot again. Without the file, the node boots with its data
-// and the flags that its series requires. It gets the remaining flags from the other nodes or from the
-// reconcile job.
-//
-// This is unsafe in series where a feature flag selects between Mnesia and Khepri, because the node could
-// form another cluster. In those series the file is kept, and the node stays down.
+// and the flags that its release series requires. It gets the remaining flags from the other nodes or from
+// the reconcile job. Removing the file is unsafe in a series where a feature flag selects between Mnesia
+// and Khepri, because the node could form another cluster. In such a series, a node with initialized data
+// keeps the empty file, and stays down.
 func (d nodeData) removeEmptyFlagsFile(series topology.Series) (bool, error) {
 	if d.initialized() && series.CanMoveToKhepri() {
 		return false, nil

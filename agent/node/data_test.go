@@ -15,7 +15,7 @@ import (
 
 var series43 = topology.Series{Major: 4, Minor: 3}
 
-// emptyVolume returns the data of a node whose volume is an empty temporary directory.
+// emptyVolume returns a nodeData whose volume is an empty temporary directory.
 func emptyVolume(t *testing.T) nodeData {
 	return nodeData{volumePath: t.TempDir(), node: "rabbit@rabbit1"}
 }
@@ -106,7 +106,8 @@ func TestFailedFirstBootIsDiscarded(t *testing.T) {
 	assert.Empty(t, destination, "a node with a serial file may have messages")
 	assert.True(t, d.exists())
 
-	// RabbitMQ 4.0 to 4.2 delete the serial file when they migrate to Khepri.
+	// RabbitMQ 4.0 to 4.2 delete the serial file when they migrate to Khepri. The agent's identity file still
+	// shows that the node has been up, so the data must be kept.
 	require.NoError(t, d.recordIdentity(rabbitmq.Identity{ClusterID: "id-1", Version: "4.2.9"}))
 	require.NoError(t, os.Remove(filepath.Join(d.directory(), "rabbit_serial")))
 	destination, err = d.discardFirstBoot()
@@ -115,8 +116,9 @@ func TestFailedFirstBootIsDiscarded(t *testing.T) {
 	assert.True(t, d.initialized())
 }
 
-// Each case describes the files of a node. wasReset must recognize the files that `rabbitmqctl reset`
-// leaves behind, and no others.
+// Each case describes the files of a node. wasReset must return true only for the files that `rabbitmqctl
+// reset` leaves behind. A reset deletes the serial file, rabbit_serial. With Mnesia, it also deletes the
+// message stores, msg_stores.
 func TestResetIsDetected(t *testing.T) {
 	for name, test := range map[string]struct {
 		// version is the RabbitMQ version that the agent has recorded, or empty if the node was never up.

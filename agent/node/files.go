@@ -66,8 +66,9 @@ func PrepareFiles() error {
 }
 
 // prepareCertificate installs a node's certificates in the volume that the node shares with its join job,
-// if the stack uses TLS. The certificates are uploaded to the job, because the job's container can be
-// replaced while the node keeps running.
+// if the stack uses TLS. The join job is the container that makes the node a member of the cluster. The
+// certificates are uploaded to the job rather than to the node, because the job's container can be replaced
+// while the node keeps running.
 func prepareCertificate(owner account) error {
 	// The reconcile job gets certificates but has no shared volume, so the directory has to be created.
 	if _, err := os.Stat(topology.UploadedInterNodePath); err == nil {
@@ -109,6 +110,7 @@ func prepareCertificate(owner account) error {
 // to the current job. It does nothing in a node's own container, to which no certificates are ever
 // uploaded.
 func removeStaleFile(file string) error {
+	// Only a job's container has an uploaded certificate.
 	_, err := os.Stat(topology.UploadedCertificatePath)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

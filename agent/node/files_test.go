@@ -18,6 +18,8 @@ func TestFirstMissingFile(t *testing.T) {
 	write := func(name string) {
 		require.NoError(t, os.WriteFile(filepath.Join(directory, name), nil, 0o600))
 	}
+	// The arguments after the directory are configuration files. One that does not exist is skipped. The
+	// result is the first file in the directory that a configuration file refers to, but that does not exist.
 	assert.Equal(t, directory+"/certificate.pem", firstMissingFile(directory, absent, conf))
 	write("certificate.pem")
 	assert.Equal(t, directory+"/client-ca.pem", firstMissingFile(directory, absent, conf))

@@ -9,8 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A pulse is the JSON health report that a RabbitMQ node sends to its agent. Whatever a pulse contains, the
-// agent's response to HAProxy must be a single line with a known state.
+// A pulse is the JSON health report that a RabbitMQ node sends to its agent. The agent derives its response
+// to HAProxy's agent check from the pulses. Whatever a pulse contains, that response must be a single line
+// with a state that HAProxy knows.
 func FuzzEveryPulseGivesOneLine(f *testing.F) {
 	f.Add([]byte(`{"tickSeconds":60,"members":3,"present":1,"draining":false,"lost":["quorum_queues"]}`))
 	f.Add([]byte(`{"tickSeconds":-1,"members":0,"present":-1}`))

@@ -15,7 +15,7 @@ import (
 
 // health protects a pulseTracker with a mutex. A pulse is a short health report that the RabbitMQ node
 // sends to its agent over UDP several times a second. The agent uses the tracker to answer the load
-// balancers' checks.
+// balancers' health checks.
 type health struct {
 	mu      sync.Mutex
 	tracker pulseTracker
@@ -74,8 +74,9 @@ func (a *Agent) receiveUntilError(ctx context.Context) error {
 	}
 }
 
-// probeSilentNode makes an AMQP connection to the node whenever it has stopped sending pulses, until ctx is
-// done. Missing pulses alone are not enough to mark the node as down.
+// probeSilentNode tries an AMQP connection to the node whenever the node has stopped sending pulses. It
+// runs until ctx is done. The probe is needed because missing pulses alone are not enough to mark the node
+// as down.
 func (a *Agent) probeSilentNode(ctx context.Context) {
 	const interval = time.Second
 	for wait.Sleep(ctx, interval) == nil {
@@ -95,9 +96,9 @@ func (a *Agent) probeSilentNode(ctx context.Context) {
 	}
 }
 
-// awaitLoadBalancers waits until every load balancer has learned that the node is stopping, and so sends it
-// no new clients. The load balancers check several times a second. The wait is limited, because a load
-// balancer may have disappeared.
+// awaitLoadBalancers waits until every load balancer has learned that the node is stopping, and therefore
+// no longer sends new clients to the node. The load balancers check several times a second. The wait is
+// limited, because a load balancer may have disappeared.
 func (a *Agent) awaitLoadBalancers(ctx context.Context) {
 	const (
 		limit    = 3 * time.Second

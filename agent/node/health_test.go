@@ -42,7 +42,8 @@ func TestReadinessFollowsThePulses(t *testing.T) {
 		}, 20*time.Second, 200*time.Millisecond)
 	}
 	// "present" is the number of members that the node is connected to, including itself, so 1 of 3 is a
-	// minority. "lost" lists the node's Raft systems that are no longer running.
+	// minority. "lost" lists the node's Raft systems that are no longer running. "tickSeconds" is the node's
+	// net_ticktime.
 	awaitState(stateDown, `{"tickSeconds":60,"members":3,"present":1,"draining":false,"lost":[]}`)
 	awaitState(stateReady, `{"tickSeconds":60,"members":3,"present":2,"draining":false,"lost":[]}`)
 	awaitState(stateDrain, `{"tickSeconds":60,"members":3,"present":2,"draining":true,"lost":[]}`)
@@ -50,14 +51,14 @@ func TestReadinessFollowsThePulses(t *testing.T) {
 	awaitState(stateReady, `{"tickSeconds":60,"members":3,"present":2,"draining":false,"lost":[]}`)
 	assert.False(t, a.status().Node.QueuesStopped)
 	awaitState(stateDown, `{"tickSeconds":60,"members":3,"present":3,"draining":false,"lost":["quorum_queues"]}`)
-	assert.True(t, a.status().Node.QueuesStopped, "the status for other agents must report it too")
+	assert.True(t, a.status().Node.QueuesStopped, "the status for other agents must also report that the queues have stopped")
 }
 
 func TestStoppingNodeWaitsForLoadBalancers(t *testing.T) {
 	a := New(plan.Desired{Self: "rabbit@rabbit1"}, "COOKIE", slog.New(slog.DiscardHandler))
 	server := httptest.NewServer(a.handler())
 	defer server.Close()
-	// sendCheck sends an agent check as a load balancer does.
+	// sendCheck sends an agent check, the request with which HAProxy polls the agent for the node's state.
 	sendCheck := func() {
 		conn, err := net.Dial("tcp", server.Listener.Addr().String())
 		require.NoError(t, err)
@@ -80,5 +81,6 @@ func TestStoppingNodeWaitsForLoadBalancers(t *testing.T) {
 	}
 	sendCheck()
 	<-waitEnded
+	// Every load balancer must have been told to drain the node.
 	assert.Zero(t, a.agentCheck.countUninformed(stateDrain, time.Now()))
 }

@@ -30,13 +30,14 @@ func checkDataLocation(volumePath, dataPath string) error {
 	var location topology.DataLocation
 	text, err := os.ReadFile(filepath.Join(volumePath, topology.LocationFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		text = []byte("{}")
+		text = []byte("{}") // Without a record, the data is in the volume itself.
 	} else if err != nil {
 		return err
 	}
 	if err := json.Unmarshal(text, &location); err != nil {
 		return fmt.Errorf("parsing %s: %w", topology.LocationFile, err)
 	}
+	// The record and the container's mounts must agree on whether the data is in a host directory.
 	if usesHostDirectory != (location.Directory != "") {
 		return errors.New("the node's data was moved to a location that this container does not mount: run " +
 			"`warren up`")

@@ -12,9 +12,9 @@ import (
 	"warren/topology"
 )
 
-// checkDataLocation takes two paths. If a node keeps its data in a host directory, they are the mount
-// points of the node's Docker volume and of that directory. Otherwise the first path does not exist, and
-// the volume is mounted at the second.
+// checkDataLocation takes two paths. If a node keeps its data in a host directory, the first is the mount
+// point of the node's Docker volume, and the second is the mount point of that directory. Otherwise the
+// first path does not exist, and the volume is mounted at the second.
 func TestCheckDataLocation(t *testing.T) {
 	volume, data := t.TempDir(), t.TempDir()
 	noVolume := filepath.Join(volume, "absent")
@@ -35,5 +35,5 @@ func TestCheckDataLocation(t *testing.T) {
 	assert.Equal(t, missing, checkDataLocation(volume, data), "another disk is mounted")
 	write(data, topology.TokenFile, "current")
 	require.NoError(t, checkDataLocation(volume, data))
-	require.ErrorContains(t, checkDataLocation(noVolume, volume), "was moved", "only the volume is mounted")
+	require.ErrorContains(t, checkDataLocation(noVolume, volume), "was moved", "the volume records a host directory, but only the volume is mounted")
 }

@@ -36,7 +36,7 @@ const (
 	// which draining and stopping have each taken half a minute.
 	peerWaitTimeout = 30 * time.Second
 	// bootingPeerWaitTimeout replaces peerWaitTimeout while another node is booting. A boot has taken 46 s on
-	// a slow machine.
+	// a slow machine. The timeout is 90 s, which leaves 30 s for the drain before the shutdown must begin.
 	bootingPeerWaitTimeout = StopTimeout - shutdownTime - 30*time.Second
 	// shutdownTime is the part of StopTimeout that is reserved for RabbitMQ's shutdown, however long the drain
 	// or the observation of a cluster with many queues takes.
@@ -126,7 +126,9 @@ func (a *Agent) Run(ctx context.Context, stop <-chan struct{}) error {
 			return err
 		}
 	}
-	if err := os.RemoveAll(topology.StopAllPath); err != nil { // This marker is left over from the previous run.
+	// `warren stop --all` creates this file just before it stops the container. If the file exists now, it is
+	// left over from the previous run.
+	if err := os.RemoveAll(topology.StopAllPath); err != nil {
 		return err
 	}
 
@@ -261,7 +263,8 @@ func (a *Agent) recordIdentity(ctx context.Context) {
 	}
 }
 
-// Start starts RabbitMQ.
+// Start starts the RabbitMQ process, with the Erlang modules of Warren that the environment lists. The
+// control loop calls it, like Stop and SetDataAside, when the planner asks for that action.
 func (a *Agent) Start(context.Context) error {
 	script, err := erlang.ModulesScript(cmp.Or(os.Getenv(topology.ModulesVariable), "{}"))
 	if err != nil {
@@ -304,7 +307,7 @@ func (a *Agent) startServer(startupScript string) error {
 	return nil
 }
 
-// Stop stops RabbitMQ and its Erlang VM.
+// Stop stops RabbitMQ and its Erlang VM at once, without taking the node out of service first.
 func (a *Agent) Stop(ctx context.Context) error {
 	if err := a.server.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err

@@ -19,7 +19,8 @@ import (
 // network connection or its output is blocked.
 const pauseTimeout = 2 * time.Minute
 
-// pauseRequests returns a channel that receives the connection of the first backup that requests a pause.
+// pauseRequests starts listening on the pause socket. The returned channel receives the connection of the
+// first backup that requests a pause. If listening fails, the channel never receives anything.
 func (a *Agent) pauseRequests(ctx context.Context) <-chan net.Conn {
 	requests := make(chan net.Conn, 1)
 	_ = os.Remove(topology.PauseSocketPath) // The socket may be left over from the previous run.
@@ -44,6 +45,7 @@ func holdPause(backup net.Conn, timeout time.Duration, stop <-chan struct{}) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
+		// A single newline tells the backup that RabbitMQ has stopped.
 		if _, err := backup.Write([]byte{'\n'}); err != nil {
 			return
 		}
@@ -51,6 +53,7 @@ func holdPause(backup net.Conn, timeout time.Duration, stop <-chan struct{}) {
 			if err := backup.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 				return
 			}
+			// Any data counts as a keepalive, so the content is discarded.
 			if _, err := backup.Read(make([]byte, 64)); err != nil {
 				return
 			}
@@ -62,8 +65,10 @@ func holdPause(backup net.Conn, timeout time.Duration, stop <-chan struct{}) {
 	}
 }
 
-// Pause asks the agent in this container to stop RabbitMQ, and writes a line to output once it has stopped.
-// RabbitMQ stays stopped for as long as input keeps arriving. The container is then restarted.
+// Pause is the backup's end of a pause. It asks the agent in this container to stop RabbitMQ, and writes a
+// line to output once RabbitMQ has stopped. Everything read from input is forwarded to the agent as a
+// keepalive, so RabbitMQ stays stopped for as long as input keeps arriving. When the pause ends, the
+// container is restarted.
 func Pause(ctx context.Context, input io.Reader, output io.Writer) error {
 	agent, err := new(net.Dialer).DialContext(ctx, "unix", topology.PauseSocketPath)
 	if err != nil {

@@ -22,6 +22,7 @@ func TestPauseEndsAutomatically(t *testing.T) {
 		"the container stops":    {func(_ net.Conn, stop chan struct{}) { close(stop) }, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
+			// The pipe stands for the connection between the agent and the backup.
 			agent, backup := net.Pipe()
 			began := time.Now()
 			stop := make(chan struct{})

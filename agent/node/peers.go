@@ -18,10 +18,10 @@ import (
 // metrics.
 const exporterCheckInterval = 5 * time.Second
 
-// exportClusterMetrics exports the metrics of the whole cluster whenever this agent's node is the first
-// seed that is up, until ctx is done. The seeds are the first three nodes of the stack. Only one agent
-// exports the metrics, because listing many queues is expensive. During a partition, several agents may
-// export them, so the alerts aggregate over all agents.
+// exportClusterMetrics runs until ctx is done, and exports the metrics of the whole cluster whenever this
+// agent's node is the first seed that is up. The seeds are the first three nodes of the stack. Normally
+// only one agent exports the metrics, because listing many queues is expensive. During a partition, several
+// agents may export them, so the alerts aggregate over all agents.
 func (a *Agent) exportClusterMetrics(ctx context.Context) {
 	var watched []plan.NodeName
 	stop := func() {}
@@ -30,6 +30,7 @@ func (a *Agent) exportClusterMetrics(ctx context.Context) {
 		if a.isExporter(ctx) {
 			var err error
 			nodes, err = a.members(ctx)
+			// If the members cannot be listed, keep exporting the metrics of the nodes that are already known.
 			if err != nil && watched != nil {
 				continue
 			}
@@ -78,9 +79,9 @@ func (a *Agent) watchMetrics(ctx context.Context, nodes []plan.NodeName) (stop f
 	}
 }
 
-// members returns the sorted names of the stack's nodes. The agent's configuration only lists the seeds, so
-// it queries its own node for the other members. If that fails, it returns the configured nodes together
-// with the error.
+// members returns the sorted names of the stack's nodes. The agent's configuration lists only the seeds and
+// the agent's own node, so members queries that node for the others. If the query fails, members returns
+// the configured nodes together with the error.
 func (a *Agent) members(ctx context.Context) ([]plan.NodeName, error) {
 	names := a.desired.Names()
 	members, err := a.rabbit.Nodes(ctx, string(a.desired.Self))
@@ -98,9 +99,9 @@ func (a *Agent) allStopping(ctx context.Context) bool {
 	if !a.announceStop(ctx, a.desired.Names()) {
 		return false
 	}
-	// The configuration only lists the seeds and this node, so query RabbitMQ for the other members. That can
-	// take a minute while some of them are shutting down. If the query times out, only the seeds are
-	// considered.
+	// The configuration only lists the seeds and this node, so query RabbitMQ for the other members. The query
+	// could take a minute while some of them are shutting down, so it has a short timeout. If it times out,
+	// only the seeds are considered.
 	const membersTimeout = time.Second
 	listCtx, cancel := context.WithTimeout(ctx, membersTimeout)
 	defer cancel()

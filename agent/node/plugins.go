@@ -15,9 +15,9 @@ const pluginsVariable = "RABBITMQ_PLUGINS_DIR"
 // shippedPlugins matches the directory in which Debian's package installs RabbitMQ's own plugins.
 const shippedPlugins = "/usr/lib/rabbitmq/lib/rabbitmq_server-*/plugins"
 
-// pluginsEnvironment returns the environment variables that RabbitMQ needs to find plugins added by the
-// operator, or nil if it needs none. By default, Debian's package only finds the plugins that it ships.
-// root is the root of the file system, which is "/" except in tests.
+// pluginsEnvironment returns the environment variables that RabbitMQ needs to find third-party plugins, or
+// nil if it needs none. They are needed with Debian's package, which by default only finds the plugins that
+// it ships. root is the root of the file system, which is "/" except in tests.
 func pluginsEnvironment(root string) []string {
 	if os.Getenv(pluginsVariable) != "" {
 		return nil

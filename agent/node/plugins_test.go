@@ -11,6 +11,7 @@ import (
 
 func TestCustomPluginsAreFound(t *testing.T) {
 	root := t.TempDir()
+	// shipped contains the plugins of Debian's RabbitMQ package, and custom those that the operator adds.
 	shipped := filepath.Join(root, "usr/lib/rabbitmq/lib/rabbitmq_server-4.3.6/plugins")
 	custom := filepath.Join(root, "usr/lib/rabbitmq/plugins")
 	require.NoError(t, os.MkdirAll(shipped, 0o750))

@@ -8,8 +8,8 @@ import (
 )
 
 // A node sends its agent a short health report, called a pulse, several times a second. The agent derives
-// the node's readiness from these pulses, so it can respond to a load balancer quickly even if the node is
-// busy or has a lot of data.
+// the node's readiness from these pulses, so it can answer a load balancer's health check quickly even if
+// the node is busy or has a lot of data.
 
 // readinessState describes whether a node can serve clients.
 type readinessState string
@@ -37,7 +37,7 @@ type pulseReport struct {
 	// TickSeconds is the node's net_ticktime.
 	TickSeconds int `json:"tickSeconds"`
 	// Members is the number of members in the node's cluster, or 0 if the node does not know them. Present is
-	// the number of members that it is connected to, including itself.
+	// the number of members that the node is connected to, including itself.
 	Members int `json:"members"`
 	Present int `json:"present"`
 	// Draining reports whether the node is in maintenance mode.
@@ -57,7 +57,8 @@ type healthState struct {
 	// has started.
 	Pulse   *pulseReport
 	Silence time.Duration
-	// ProbeFailed is true if the node has also failed to respond to an AMQP probe since the last pulse.
+	// ProbeFailed is true if the node has failed to respond to an AMQP probe since the last pulse. The agent
+	// probes a node only when its pulses have stopped arriving.
 	ProbeFailed bool
 	// MinorityFor is how long consecutive pulses have reported that the node is in a minority. RaftStoppedFor
 	// is how long they have reported that a Raft system is no longer running.
@@ -65,8 +66,9 @@ type healthState struct {
 }
 
 const (
-	// minorityThreshold is how long a node must be in a minority before it is marked as down. It requires two
-	// pulses, because a single pulse may have been sent while a connection was being replaced.
+	// minorityThreshold is how long a node must be in a minority before it is marked as down. Reaching it
+	// takes at least two pulses, because a single pulse may have been sent while a connection between nodes
+	// was being replaced.
 	minorityThreshold = 150 * time.Millisecond
 	// raftStoppedThreshold is how long a Raft system must be stopped before the node is marked as down. A
 	// supervisor restarts a Raft system within milliseconds, or within a few seconds if the write-ahead log is
@@ -74,8 +76,9 @@ const (
 	raftStoppedThreshold = 3 * time.Second
 )
 
-// timeout returns how long a node may go without sending a pulse. By then its peers have given up on it
-// too, because they consider a node down after 0.75 to 1.25 times net_ticktime without traffic.
+// timeout returns how long a node may go without sending a pulse: 1.25 times net_ticktime. By then its
+// peers have given up on it too, because they consider a node down after 0.75 to 1.25 times net_ticktime
+// without traffic.
 func (p pulseReport) timeout() time.Duration {
 	return time.Duration(p.TickSeconds) * time.Second * 5 / 4
 }

@@ -9,9 +9,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// healthy returns the health state of a node without problems. Its last pulse, which is the health report
-// that a node sends several times a second, arrived 100 ms ago. Its net_ticktime is 4 s, so its peers
-// tolerate at most 5 s of silence.
+// healthy returns the health state of a node without problems. A pulse is the health report that a node
+// sends several times a second. The last pulse arrived 100 ms ago, and says that the node is connected to
+// all three members (Present). The node's net_ticktime is 4 s, so its peers tolerate at most 5 s of
+// silence.
 func healthy() healthState {
 	return healthState{Pulse: &pulseReport{TickSeconds: 4, Members: 3, Present: 3},
 		Silence: 100 * time.Millisecond}
@@ -108,6 +109,8 @@ func TestPulseTrackerMeasuresDurations(t *testing.T) {
 	assert.Zero(t, tracker.snapshot(at(800)).MinorityFor, "a healthy pulse must reset the duration")
 }
 
+// A probe is an AMQP connection attempt that the agent makes when the pulses stop. The arguments of
+// addProbe are whether the node responded, and when the probe started.
 func TestPulseTrackerProbesSilentNode(t *testing.T) {
 	start := time.Now()
 	var tracker pulseTracker
@@ -129,6 +132,7 @@ func TestPulseTrackerProbesSilentNode(t *testing.T) {
 
 func TestPulseIsDecoded(t *testing.T) {
 	var p pulseReport
+	// The key "lost" lists the Raft systems that have stopped.
 	require.NoError(t, json.Unmarshal([]byte(
 		`{"tickSeconds":5,"members":3,"present":2,"draining":false,"lost":["coordination","quorum_queues"]}`), &p))
 	assert.Equal(t, pulseReport{5, 3, 2, false, []string{"coordination", "quorum_queues"}}, p)

@@ -46,7 +46,7 @@ func (s *statusStore) set(phase peer.Phase, reason string) {
 	s.status.Phase, s.status.Reason = phase, reason
 }
 
-// get returns the status without its Node field.
+// get returns the stored status. Its Node field is not set, because Agent.status fills it in.
 func (s *statusStore) get() peer.Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -59,7 +59,8 @@ func (s *statusStore) setMetrics(metrics []prometheus.Metric) {
 	s.metrics = metrics
 }
 
-// Describe sends no descriptors, because the set of metrics depends on what could be observed.
+// Describe sends no descriptors, which tells the Prometheus registry not to expect a fixed set of metrics.
+// The cluster's metrics vary, depending on which values the agent was able to read.
 func (*statusStore) Describe(chan<- *prometheus.Desc) {}
 
 // Collect collects the metrics of the agent and of the cluster.
@@ -120,13 +121,16 @@ func (a *Agent) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+peer.StatusPath, func(w http.ResponseWriter, r *http.Request) {
 		status := a.status()
+		// An agent that is stopping includes its node's name in the request. If this agent is stopping too, it
+		// records that, because a node does not wait for a majority when all nodes are stopping.
 		if sender := r.URL.Query().Get(peer.StoppingParameter); sender != "" && status.Phase == peer.Stopping {
 			a.setPeerStopping(plan.NodeName(sender), true)
 		}
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(status) // This only fails if the client has disconnected.
 	})
-	// The response is small, and compression would cost the agent a megabyte of memory.
+	// The response is small, so compression would gain little, and it would cost the agent a megabyte of
+	// memory.
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true}))
 	mux.Handle("GET "+topology.AgentCheckPath, a.agentCheck)
 	mux.HandleFunc("GET "+topology.AlivePath, func(w http.ResponseWriter, _ *http.Request) {

@@ -55,6 +55,7 @@ func TestStatus(t *testing.T) {
 func TestMetricsIncludePhaseAndTime(t *testing.T) {
 	testAgents, _ := startAgents(t, "rabbit@rabbit1")
 	testAgents[0].store.set(peer.Stopping, "some reason")
+	// warren_ends is a made-up metric, which shows that the agent serves the metrics in its store.
 	expiryDesc := prometheus.NewDesc("warren_ends", "When it ends.", []string{"host"}, nil)
 	testAgents[0].store.setMetrics([]prometheus.Metric{
 		prometheus.MustNewConstMetric(expiryDesc, prometheus.GaugeValue, 0.5, "rabbit2"),
@@ -62,6 +63,7 @@ func TestMetricsIncludePhaseAndTime(t *testing.T) {
 	body := assert.HTTPBody(testAgents[0].handler().ServeHTTP, http.MethodGet, "/metrics", nil)
 	assert.Contains(t, body, `warren_agent_phase{phase="stopping"} 1`)
 	assert.Contains(t, body, `warren_agent_phase{phase="running"} 0`)
+	// The current Unix time is between 1e9 and 2e9 seconds.
 	assert.Regexp(t, `warren_agent_time_seconds 1\.\d+e\+09\n`, body)
 	assert.Contains(t, body, `warren_ends{host="rabbit2"} 0.5`)
 	assert.NotContains(t, body, "some reason", "each reason would create a new time series")

@@ -22,7 +22,9 @@ const (
 	// trialTimeout limits a trial, which is a test boot that validates new settings before they are applied to
 	// the cluster. A node without data boots in 5 to 50 s.
 	trialTimeout = 5 * time.Minute
-	// missingPluginsPath is the file in which the node lists its missing plugins after it has booted.
+	// missingPluginsPath is the file in which the node lists the configured plugins that it is not running.
+	// The node writes the file after it has booted, even if the list is empty, so the file also signals the
+	// end of the boot.
 	missingPluginsPath = topology.RunPath + "/missing"
 )
 
@@ -84,9 +86,10 @@ func (a *Agent) Trial(ctx context.Context, cookie string) error {
 	return a.runRequests(context.WithoutCancel(ctx), self)
 }
 
-// runRequests sends the management API requests that were uploaded for the trial. It writes a JSON array to
-// [topology.TrialAnswersPath] with one string for each request. The string is the reason why the node
-// rejected the request, or is empty if the request succeeded.
+// runRequests sends the management API requests in [topology.TrialRequestsPath], if that file exists. They
+// let the trial node validate definitions. runRequests writes a JSON array to [topology.TrialAnswersPath]
+// with one string for each request. The string is the reason why the node rejected the request, or is empty
+// if the request succeeded.
 func (a *Agent) runRequests(ctx context.Context, node string) error {
 	var requests []rabbitmq.Request
 	text, err := os.ReadFile(topology.TrialRequestsPath)

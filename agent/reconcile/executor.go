@@ -29,7 +29,8 @@ type RabbitMQ interface {
 	ChangeReplica(ctx context.Context, node string, queue rabbitmq.QueueName, member string, add bool) error
 }
 
-// Host performs the actions that are only possible inside the node's own container.
+// Host performs the actions that are only possible inside the node's own container. The node's agent
+// implements it.
 type Host interface {
 	// Start starts RabbitMQ.
 	Start(ctx context.Context) error
@@ -71,6 +72,7 @@ func (e *Executor) do(ctx context.Context, action plan.Action, state plan.State)
 	case plan.StartNode, plan.BootstrapCluster, plan.StopNode, plan.SetDataAside:
 		return e.onHost(ctx, action.Verb)
 	case plan.RestartNode:
+		// Stopping is enough, because the container is then restarted.
 		return e.run(ctx, rabbitmq.CTL, node, "stop")
 	case plan.DrainNode:
 		return e.run(ctx, rabbitmq.Upgrade, node, "drain")
@@ -81,10 +83,13 @@ func (e *Executor) do(ctx context.Context, action plan.Action, state plan.State)
 	case plan.StopApp:
 		return e.run(ctx, rabbitmq.CTL, node, "stop_app")
 	case plan.ResetNode:
-		// Stop the Erlang VM as well. Otherwise a reset that is hanging in it could take effect later.
+		// The final "stop" ends the Erlang VM. Otherwise a reset that is hanging in the VM could take effect
+		// later.
 		return e.runSequence(ctx, node, []string{"stop_app"}, []string{"reset"}, []string{"stop"})
 	}
 
+	// The remaining actions need a running member to receive the request, which may differ from the node that
+	// they affect.
 	member, err := chooseMember(state, action.Node)
 	if err != nil {
 		return err
@@ -164,9 +169,10 @@ func chooseMember(state plan.State, node plan.NodeName) (string, error) {
 	return best, nil
 }
 
-// changeReplica adds or removes a replica. It uses a command-line tool where the management API cannot be
-// used: before RabbitMQ 3.13, for streams, for names that cannot appear in a URL, and for a node that is
-// not a member, such as one that was reset.
+// changeReplica asks a running member to add or remove the replica on the action's node. It prefers the
+// management API (AddReplica and RemoveReplica), and uses a command-line tool (ChangeReplica) where the API
+// cannot be used: before RabbitMQ 3.13, for streams, for names that cannot appear in a URL, and for a node
+// that is not a member, such as one that was reset.
 func (e *Executor) changeReplica(
 	ctx context.Context, action plan.Action, state plan.State, member string,
 ) error {
@@ -198,8 +204,9 @@ func (e *Executor) enableFlags(ctx context.Context, state plan.State, member str
 	return nil
 }
 
-// Transfer transfers the leadership of one or more queues away from a single node. It makes a single call,
-// because each call starts an Erlang VM and so delays the node's stop.
+// Transfer transfers the leadership of one or more queues away from a single node. actions must not be
+// empty. It makes one call for all queues, because each call starts an Erlang VM, which would delay a node
+// that is handing over its queues in order to stop.
 func (e *Executor) Transfer(ctx context.Context, actions []plan.Action) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

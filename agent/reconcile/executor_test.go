@@ -20,7 +20,8 @@ const rabbit1, rabbit2 = "rabbit@rabbit1", "rabbit@rabbit2"
 // callRecorder records every call that the executor makes.
 type callRecorder struct {
 	calls []string
-	// failPrefix, if not empty, makes a call fail if its description starts with this prefix.
+	// failPrefix, if not empty, makes a call fail if the format string that it passes to record starts with
+	// this prefix.
 	failPrefix string
 }
 
@@ -94,8 +95,9 @@ func twoNodeState(version string) plan.State {
 }
 
 // Each case lists an action, the RabbitMQ version of the cluster if that matters, and the one call that
-// callRecorder must record. A call that starts with "eval" uses a command-line tool instead of the
-// management API.
+// callRecorder must record. In a recorded call, the first node is the one that the call is sent to. A call
+// that starts with "eval" is ChangeReplica, which uses a command-line tool instead of the management API.
+// Its final true or false says whether the replica is added or removed.
 func TestEveryActionIsOneCall(t *testing.T) {
 	queue := plan.QueueID{VHost: "/", Name: "q"}
 	quorum := plan.Action{Node: rabbit1, Queue: queue, QueueType: plan.Quorum}

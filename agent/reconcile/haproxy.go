@@ -21,8 +21,9 @@ const (
 )
 
 // SetHAProxyFile replaces a [CertificateFile] or a [CAFile] in a running HAProxy, using its runtime API
-// (management guide, section 9.3). New connections use the new file, and open connections are not affected.
-// The error never contains the file's text.
+// (section 9.3 of HAProxy's management guide). file is the path by which HAProxy knows the file, and text
+// is the new content. New connections use the new content, and open connections are not affected. The error
+// never contains the content.
 func SetHAProxyFile(ctx context.Context, socket, kind, file, text string) error {
 	if strings.Contains(text, "\n\n") {
 		return fmt.Errorf("%s contains an empty line, at which HAProxy would stop reading", file)
@@ -31,6 +32,7 @@ func SetHAProxyFile(ctx context.Context, socket, kind, file, text string) error 
 	if _, err := sendCommand(ctx, socket, "abort ssl "+kind+" "+file+"\n"); err != nil {
 		return err
 	}
+	// An empty line ends the payload. HAProxy's response says that a transaction was "created for" the file.
 	payload := strings.TrimRight(text, "\n") + "\n\n"
 	if err := expectResponse(ctx, socket, "set ssl "+kind+" "+file+" <<\n"+payload, "created for"); err != nil {
 		return err

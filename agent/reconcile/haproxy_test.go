@@ -80,6 +80,7 @@ func TestSetHAProxyFileErrors(t *testing.T) {
 	err := SetHAProxyFile(t.Context(), socket, CertificateFile, "/c", "secret\n")
 	require.ErrorContains(t, err, "unable to load certificate")
 	assert.NotContains(t, err.Error(), "secret")
+	// The two commands are "abort", which discards any unfinished transaction, and "set".
 	assert.Len(t, stopAndListCommands(), 2, "a rejected certificate must not be committed")
 
 	assert.ErrorContains(t, SetHAProxyFile(t.Context(), socket, CertificateFile, "/c", "a\n\nb"), "empty line")

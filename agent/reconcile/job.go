@@ -17,8 +17,8 @@ import (
 )
 
 // stallTimeout is how long a job may run without progress. Progress means a new action, a new condition to
-// wait for, or more data copied to a replica. The timeout is many times longer than the start of a node
-// with a lot of data. The total run time is not limited, because adding replicas to 1,000 queues, one at a
+// wait for, or more data copied to a replica. The timeout is many times longer than a node with a lot of
+// data takes to start. The total run time is not limited, because adding replicas to 1,000 queues, one at a
 // time, can take a long time.
 const stallTimeout = 15 * time.Minute
 
@@ -47,10 +47,10 @@ type job struct {
 	log      *slog.Logger
 }
 
-// RunJob runs a join job or the reconcile job, depending on desired.Scope. It expects to be the first
-// process in its container. It returns nil when the desired state is reached, and an error if the planner
-// refuses or the job stalls. A job keeps no state between runs, so it can be killed and restarted at any
-// time.
+// RunJob runs a join job or the reconcile job, depending on desired.Scope. It expects to run as PID 1 of
+// its container, and therefore reaps child processes. It returns nil when the desired state is reached, and
+// an error if the planner refuses or the job stalls. A job keeps no state between runs, so it can be killed
+// and restarted at any time.
 func RunJob(ctx context.Context, desired plan.Desired, cookie string, log *slog.Logger) error {
 	var reaper Reaper
 	go reaper.Reap()
@@ -94,7 +94,8 @@ func (j *job) converge(ctx context.Context) (plan.State, error) {
 	return l.State, err
 }
 
-// report publishes the job's status. A failure to save it is only logged.
+// report writes the job's status file, and tells the watchdog what the job is waiting for. A failure to
+// write the file is only logged.
 func (j *job) report(status JobStatus) {
 	j.watchdog.recordStep(status.Waiting)
 	if err := saveStatus(status); err != nil {
@@ -137,8 +138,9 @@ func (w *watchdog) recordStep(description string) {
 	}
 }
 
-// recordCopied records the result of [plan.State.CopyProgress], which is 0 if no replica is being copied.
-// Any change to a non-zero value counts as progress.
+// recordCopied records the result of [plan.State.CopyProgress], which is the sum of the log positions of
+// the replicas that are catching up, or 0 if there are none. A result counts as progress if it is not 0 and
+// differs from the last non-zero result.
 func (w *watchdog) recordCopied(count int64) {
 	if count != 0 && count != w.lastCopied {
 		w.lastCopied = count

@@ -46,6 +46,8 @@ func TestChangingErrorsDoNotCountAsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		j := &job{log: slog.New(slog.DiscardHandler), watchdog: newWatchdog(func() { cancel(errStalled) })}
+		// Every attempt fails with a different error text. "it works" only names the awaited condition for the
+		// log.
 		err := j.retry(ctx, "it works", func(context.Context) error { return errors.New(time.Now().String()) })
 		assert.ErrorIs(t, err, errStalled)
 	})

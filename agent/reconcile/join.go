@@ -63,11 +63,12 @@ func (j *job) retry(ctx context.Context, goal string, try func(context.Context) 
 }
 
 // announceAddress sends the address of this node's host to all serving nodes. The calls continue in the
-// background.
+// background, and are added to the wait group calls.
 //
-// If this node has moved, the other nodes' containers still have its old address, and they are only
-// replaced after this node has joined. However, this node cannot finish joining without its stream
-// replicas, and to create those, each stream's leader connects to this node by name.
+// If this node has moved to another address, the other nodes' containers still map its name to the old
+// address, and those containers are only replaced after this node has joined. However, this node cannot
+// finish joining without its stream replicas, and to create those, each stream's leader connects to this
+// node by name.
 func (j *job) announceAddress(ctx context.Context, calls *sync.WaitGroup) {
 	address, err := netip.ParseAddr(j.desired.Address)
 	if err != nil || !address.Is4() {

@@ -65,8 +65,8 @@ type Loop struct {
 	// State is the observed state on which the last decision was based.
 	State plan.State
 
-	// lastLogged is the text of the last decision, and unchangedSince is the time at which that text last
-	// changed.
+	// lastLogged is the text that logDecision built for the last decision, from its waits, refusals and
+	// notices. unchangedSince is the time at which that text last changed.
 	lastLogged     string
 	unchangedSince time.Time
 	// retriedAfterSkip is true if the loop planned again immediately after skipping an action, and has not run
@@ -108,8 +108,9 @@ func (l *Loop) Run(ctx context.Context, finalVerbs ...plan.Verb) (plan.Decision,
 	}
 }
 
-// decide observes the cluster and calls the planner. It skips the expensive observation of the queues while
-// it is only waiting for nodes, and when the stack is being destroyed.
+// decide observes the cluster and calls the planner. It first plans with only the state of the nodes. If
+// that decision is just to wait for nodes, or if the stack is being destroyed, decide returns it. Otherwise
+// it makes the expensive observation of the queues, and plans again.
 func (l *Loop) decide(ctx context.Context) (plan.State, plan.Decision) {
 	state := l.Observer.ObserveNodes(ctx)
 	desired := l.Desired()
@@ -136,11 +137,11 @@ func needsQueues(c plan.Condition) bool {
 }
 
 // execute runs actions in order, and checks the preconditions of each against a fresh observation. After an
-// action is skipped or fails, only the actions for other queues are run.
+// action is skipped or fails, only the remaining actions that concern a different queue are run.
 //
 // The result planNow reports whether to plan again without a pause. It is false if there were no actions,
-// if an action failed, or if actions were skipped in two consecutive calls. The result finished reports
-// whether an action with one of the finalVerbs has succeeded.
+// if an action failed, or if both this call and the previous one skipped an action. The result finished
+// reports whether an action with one of the finalVerbs has succeeded.
 func (l *Loop) execute(
 	ctx context.Context, actions []plan.Action, state plan.State, finalVerbs []plan.Verb,
 ) (planNow, finished bool) {

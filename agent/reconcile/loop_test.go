@@ -113,6 +113,7 @@ func (cluster *fakeCluster) loop(d plan.Desired) *reconcile.Loop {
 	}, Log: slog.New(slog.DiscardHandler)}
 }
 
+// The last argument of Run is a final verb. The loop returns once an action with that verb has succeeded.
 func TestActionsRunInOrderUntilFinalVerb(t *testing.T) {
 	cluster := servingCluster()
 	_, err := cluster.loop(plan.Desired{Scope: plan.ScopeStop, Self: r1}).Run(t.Context(), plan.StopNode)
@@ -140,6 +141,8 @@ func TestActionWithUnmetPreconditionIsSkipped(t *testing.T) {
 	assert.Empty(t, cluster.attempted)
 }
 
+// While the loop only waits for a node, it must call ObserveNodes instead of Observe, which also lists the
+// queues.
 func TestWaitingForNodesDoesNotObserveQueues(t *testing.T) {
 	cluster := servingCluster()
 	cluster.node(r1).State = plan.Starting
@@ -166,7 +169,8 @@ func TestWaitingLoopPauses(t *testing.T) {
 		cluster.node(r1).State = plan.Starting
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		const maxObservations = 21 // One observation every half second.
+		// Allow one observation at the start, and one every half second for 10 s.
+		const maxObservations = 21
 		l := cluster.loop(plan.Desired{Scope: plan.ScopeJoin, Self: r1})
 		l.OnDecision = func(plan.Decision) {
 			if cluster.nodeObservations > maxObservations {

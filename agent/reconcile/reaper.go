@@ -10,8 +10,9 @@ import (
 )
 
 // Reaper reaps orphaned processes. As the first process in a container, the agent inherits processes whose
-// parents have exited, such as Erlang's port mapper. They would remain as zombies unless it waited for
-// them. Commands that are started through the Reaper are left for their callers to wait for.
+// parents have exited, such as Erlang's port mapper. They would remain as zombies unless the agent waited
+// for them. The Reaper does not reap commands that were started with [Reaper.Start], so that their callers
+// can get the exit status.
 type Reaper struct {
 	mu sync.RWMutex
 	// started contains the process IDs of the commands that were started with Start and not yet waited for.
@@ -63,7 +64,7 @@ func (r *Reaper) reapOne() bool {
 	return err == nil
 }
 
-// These are Linux's constants for waitid.
+// These are Linux's constants P_ALL, WEXITED and WNOWAIT for waitid(2).
 const (
 	pAll    = 0
 	wExited = 0x00000004

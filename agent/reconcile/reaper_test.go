@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+// Reaper.Start registers the process, so the reaper must leave its exit status for Reaper.Wait to collect.
 func TestRegisteredProcessIsNotReaped(t *testing.T) {
 	var reaper Reaper
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", "exit 3")

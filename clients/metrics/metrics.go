@@ -108,7 +108,8 @@ type statsField struct {
 
 var upperCaseLetter = regexp.MustCompile(`[A-Z]`)
 
-// newStatsCollector returns a collector for a subsystem, which is also the name of the label.
+// newStatsCollector returns a collector for a subsystem, "producer" or "consumer". The subsystem is part of
+// each metric's name, and is also the name of the label that distinguishes the producers or consumers.
 func newStatsCollector[S any](subsystem string) *statsCollector[S] {
 	c := &statsCollector[S]{sources: make(map[string][]func() S)}
 	for field := range reflect.TypeFor[S]().Fields() {

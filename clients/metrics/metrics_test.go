@@ -51,8 +51,8 @@ func TestEveryMetricHasHelp(t *testing.T) {
 	m.producers.add("p", func() clients.ProducerStats { return clients.ProducerStats{} })
 	m.consumers.add("not UTF-8: \xff", func() clients.ConsumerStats { return clients.ConsumerStats{} })
 	text := scrape(t, m)
-	// Match each HELP line that contains a full sentence, and capture its metric name and that of the TYPE
-	// line below it.
+	// Match each HELP line whose text is a full sentence, together with the TYPE line below it. The two groups
+	// capture the metric names in these lines.
 	withHelp := regexp.MustCompile(`(?m)^# HELP (\w+) [A-Z].+\.\n# TYPE (\w+) `).FindAllStringSubmatch(text, -1)
 	assert.Len(t, withHelp, strings.Count(text, "# TYPE "))
 	for _, names := range withHelp {
@@ -89,6 +89,7 @@ func TestHistogramsCountUpToEachBound(t *testing.T) {
 // that fail.
 func TestOnlyConfirmsAreTimed(t *testing.T) {
 	m := NewCollector()
+	// Each hook starts a measurement, and returns a function that ends it with the given outcome.
 	m.TimeConfirms(t.Context(), nil)(errors.New("nacked"))
 	assert.Contains(t, scrape(t, m), "warren_producer_confirm_seconds_count 0\n")
 	m.TimeConfirms(t.Context(), nil)(nil)

@@ -18,7 +18,8 @@ const alertsTimeout = 3 * time.Second
 
 // firingAlerts is the part of the status that comes from Prometheus.
 type firingAlerts struct {
-	// Firing is nil if the stack has no Prometheus, or if the query failed with AlertsError.
+	// Firing lists the alerts that are firing. It is nil if the stack has no Prometheus, or if the query
+	// failed.
 	Firing []prometheus.Alert `json:"alerts,omitempty"`
 	// AlertsError is the error of the query, or empty if the query succeeded.
 	AlertsError   string `json:"alertsError,omitempty"`

@@ -25,6 +25,7 @@ func outputsWithPrometheus(t *testing.T, response string) topology.Outputs {
 }
 
 func TestStatusShowsTheAlertsThatFire(t *testing.T) {
+	// This is 30 s after the activeAt time of the firing alert below.
 	now := time.Date(2026, 1, 2, 3, 4, 35, 0, time.UTC)
 	for name, tc := range map[string]struct {
 		outputs topology.Outputs

@@ -27,8 +27,9 @@ func applicationFiles(outputs topology.Outputs) []string {
 	return files
 }
 
-// checkPrune returns an error unless files includes all of stackFiles. Pruning with an incomplete list
-// would remove everything that the missing files declare.
+// checkPrune returns an error unless files, the definitions files given to the command, includes all of
+// stackFiles, the files in warren:application. Pruning with an incomplete list would remove everything that
+// the missing files declare.
 func checkPrune(files, stackFiles []string) error {
 	passed := map[string]bool{}
 	for _, file := range files {
@@ -46,7 +47,8 @@ func checkPrune(files, stackFiles []string) error {
 	return nil
 }
 
-// readApplication reads definitions files and validates them for the cluster with the given state.
+// readApplication reads definitions files and validates them for the cluster with the given state. An
+// "application" is the set of users, queues, policies and other definitions in those files.
 func readApplication(state *live.State, files []string) (*definitions.Application, error) {
 	var sources []definitions.Source
 	for _, file := range files {

@@ -16,8 +16,9 @@ func TestShortestPath(t *testing.T) {
 	assert.Equal(t, "files.go", shortestPath("files.go"))
 }
 
-// `warren declare --prune` removes the items that the given definitions files do not declare. It must
-// therefore be given all of the stack's files, in any order and by any path.
+// `warren declare --prune` removes the items that were declared earlier and are not in the given
+// definitions files. It must therefore be given all of the stack's files. Their order, and whether their
+// paths are relative or absolute, do not matter.
 func TestPruningNeedsAllFilesOfTheStack(t *testing.T) {
 	workingDir, err := os.Getwd()
 	require.NoError(t, err)

@@ -35,6 +35,7 @@ type archiveFlags struct {
 	yes, changeKey bool
 }
 
+// register adds the --key flag. Each command adds the other flags that it needs itself.
 func (f *archiveFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.keyPath, "key", "",
 		"`FILE` with the archive's age private key (default ~/.warren/backup.key)")
@@ -235,7 +236,7 @@ func (o *options) archiveOptions(cmd *cobra.Command, yes bool) backup.Options {
 	return backup.Options{
 		Progress: progress.To(cmd.ErrOrStderr()),
 		Confirm:  func(text string) error { return confirm(cmd, yes, text) },
-		// The function returns the stack's files to include in the archive, and descriptions of anything that is
+		// Stack returns the stack's files to include in the archive, and descriptions of anything that is
 		// omitted.
 		Stack: func(ctx context.Context) (map[string][]byte, []string, error) {
 			if root, _ := project.Find("."); o.outputsFile != "" || project.Read(root).HasCustomProgram() {
@@ -254,6 +255,7 @@ func (o *options) archiveOptions(cmd *cobra.Command, yes bool) backup.Options {
 func (o *options) writeBackup(cmd *cobra.Command, c *cluster.Cluster, name string, flags backupFlags) error {
 	directory := archiveDirectory{name, o.stack}
 	if isDirectory(name) {
+		// Refuse a directory that holds the archives of another cluster of the same name.
 		if err := directory.claim(c.Outputs().Owner); err != nil {
 			return fmt.Errorf("no archive was created: %w", err)
 		}
@@ -274,6 +276,7 @@ func (o *options) writeBackup(cmd *cobra.Command, c *cluster.Cluster, name strin
 	out := cmd.OutOrStdout()
 	if name == "-" {
 		err = write(out)
+		// Standard output carries the archive, so print the summary to standard error.
 		out = cmd.ErrOrStderr()
 	} else {
 		err = backup.WriteFile(name, write)

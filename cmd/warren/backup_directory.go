@@ -24,7 +24,7 @@ const (
 )
 
 // isDirectory reports whether name refers to a directory. A name with a trailing slash always does, so that
-// the path of a missing directory is not used as the name of an archive.
+// the path of a missing directory is not used as the name of an archive. The name "-" never does.
 func isDirectory(name string) bool {
 	info, err := os.Stat(name)
 	return strings.HasSuffix(name, "/") || err == nil && info.IsDir() && name != "-"
@@ -32,8 +32,9 @@ func isDirectory(name string) bool {
 
 // claim records that the stack's archives in this directory belong to the cluster with the given owner ID.
 // The owner ID identifies the Pulumi state that manages a cluster, so it distinguishes clusters of the same
-// name. claim returns an error if the archives belong to another such cluster, because --keep would
-// otherwise delete them. A restored cluster has the same owner ID as the cluster that was backed up.
+// name. claim returns an error if the archives belong to another cluster of the same name, because --keep
+// would otherwise delete that cluster's archives. A restored cluster has the same owner ID as the cluster
+// that was backed up.
 func (d archiveDirectory) claim(owner string) error {
 	file := filepath.Join(d.path, "."+d.stack+".owner")
 	recorded, err := os.ReadFile(file)
@@ -90,8 +91,9 @@ func (d archiveDirectory) newest() (string, error) {
 }
 
 // prune deletes the oldest archives until only keep archives remain. written is the path of the archive
-// that was just created. It is always kept, even if the clock was set back. prune also deletes the partial
-// files that killed backups left behind, if they are older than written.
+// that was just created. That archive is always kept, even if it does not have the newest timestamp because
+// the clock was set back. prune also deletes the partial files that killed backups left behind, if they are
+// older than that archive.
 func (d archiveDirectory) prune(written string, keep int, out io.Writer) error {
 	archives, err := d.files("")
 	if err != nil {

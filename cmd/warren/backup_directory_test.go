@@ -18,7 +18,8 @@ func TestRetentionDeletesOnlyTheOldestArchivesOfTheStack(t *testing.T) {
 	const written = "prod-20260103T030000Z.warren"
 	kept := []string{
 		written,
-		"prod-20270101T030000Z.warren",         // This archive was written while the clock was ahead.
+		// This archive is dated in the future, because the clock was wrong when it was written.
+		"prod-20270101T030000Z.warren",
 		"prod-20260104T030000Z.warren.partial", // This newer file belongs to a backup that is still running.
 		// These names are not those of timestamped archives of the stack prod, so the files must be ignored.
 		"prod-eu-20250101T030000Z.warren", "prod-before-upgrade.warren", "prod.warren", "notes.txt",
@@ -43,8 +44,9 @@ func TestADirectoryWithoutArchivesHasNothingToCheck(t *testing.T) {
 
 func TestClustersWithTheSameNameCannotShareADirectory(t *testing.T) {
 	d := archiveDirectory{t.TempDir(), "prod"}
-	// The first cluster to back up to a directory claims it for its stack name, by recording its unique owner
-	// ID there. "first" and "second" are the owner IDs of two different clusters.
+	// The first cluster to back up to a directory claims the directory for its stack name, by recording its
+	// owner there. The owner is an ID that is unique to a cluster's Pulumi state. "first" and "second" are the
+	// owners of two different clusters.
 	require.NoError(t, d.claim("first"))
 	require.NoError(t, d.claim("first"))
 	require.ErrorContains(t, d.claim("second"), "another cluster named prod")

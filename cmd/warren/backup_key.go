@@ -36,9 +36,10 @@ func (f *archiveFlags) identities() ([]age.Identity, error) {
 	return identities, nil
 }
 
-// givenKey returns the key from --recipient, or else the key in the key file. The result is empty if there
-// is neither. A backup.Key maps each public key to a secret for signing archives. That secret is empty for
-// a key from --recipient, because only the public key is known.
+// givenKey returns the public keys from --recipient, or else those of the private keys in the key file. The
+// result is empty if there is neither. Despite its name, a backup.Key can hold several keys: it maps each
+// public key to a secret for signing archives. That secret is derived from the private key, so it is empty
+// for a key from --recipient.
 func (f *archiveFlags) givenKey() (backup.Key, error) {
 	if len(f.recipients) > 0 {
 		key := backup.Key{}
@@ -63,7 +64,7 @@ func (f *archiveFlags) givenKey() (backup.Key, error) {
 
 // backupKey returns the key to encrypt a backup with. archive is the path that the backup will be written
 // to. current is the key that the stack already has, if any, and is only replaced with --change-key. A new
-// key is created only for a stack's first backup, or with that flag.
+// key is generated only if none is given, and either the stack has no key yet or --change-key is set.
 func (f *archiveFlags) backupKey(out io.Writer, current backup.Key, archive string) (backup.Key, error) {
 	given, err := f.givenKey()
 	if err != nil {
@@ -92,7 +93,8 @@ func (f *archiveFlags) backupKey(out io.Writer, current backup.Key, archive stri
 	return key, nil
 }
 
-// keepCurrentKey returns the stack's current key, or an error if the command line specifies a different key.
+// keepCurrentKey returns the stack's current key, completed with any signing secrets that given has for the
+// same public keys. It returns an error if the command line specifies a different key.
 func (f *archiveFlags) keepCurrentKey(current, given backup.Key) (backup.Key, error) {
 	matching := backup.Key{}
 	for public, secret := range given {
@@ -130,8 +132,8 @@ func isArchiveForOtherKey(name string, key backup.Key) bool {
 
 // recoveryKey returns the key for the archive that `warren recover` writes. That command has to decrypt the
 // archive again, so it needs a private key. If the key file is not on this machine, recoveryKey creates a
-// key for this archive only, and sets f.keyPath to the new file. In either case, the stack's key can decrypt
-// the archive and remains the key for later backups.
+// key for this archive only, and sets f.keyPath to the new file. Whether or not it creates a key, the
+// stack's key (current) can decrypt the archive too, and remains the key for later backups.
 func (f *archiveFlags) recoveryKey(
 	out io.Writer, current backup.Key, archive string,
 ) (backup.Key, error) {
@@ -157,7 +159,8 @@ func (f *archiveFlags) recoveryKey(
 
 // createKey writes a new private key into a file that does not exist yet.
 func createKey(name string) (backup.Key, error) {
-	// Use Lstat, because the name may be a symbolic link to a key on a disk that is not mounted.
+	// Use Lstat, so that a dangling symbolic link counts as existing. It may point to a key on a disk that is
+	// not mounted.
 	if _, err := os.Lstat(name); err == nil {
 		return nil, fmt.Errorf("%s already exists, and was not replaced with a new key", name)
 	}

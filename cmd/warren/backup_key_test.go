@@ -16,7 +16,8 @@ import (
 func TestAStackKeepsItsBackupKey(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("HOME", t.TempDir())
-	// The stack's first backup creates its key, in the file "first".
+	// The second argument of backupKey is the key that the stack already has, and the third is the path of the
+	// archive. The stack's first backup creates its key, in the file "first".
 	stackKey, err := (&archiveFlags{keyPath: "first"}).backupKey(io.Discard, nil, "archive")
 	require.NoError(t, err)
 	// Create a second key in the default key file, as the first backup of another stack would.
@@ -24,7 +25,8 @@ func TestAStackKeepsItsBackupKey(t *testing.T) {
 	require.NoError(t, err)
 	otherKeyFile := filepath.Join(os.Getenv("HOME"), ".warren", "backup.key")
 
-	// Later backups keep using the stack's key, and do not need its key file.
+	// Later backups keep using the stack's key, and do not need its key file. The path "moved" does not exist,
+	// and stands for a key file that has been moved away.
 	for name, flags := range map[string]archiveFlags{
 		"the key file exists": {keyPath: "first"}, "the key was moved": {keyPath: "moved"}, "no flag": {},
 		"its public key": {recipients: stackKey.PublicKeys()},

@@ -10,7 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// completions returns the shell completions for a command line.
+// completions returns the output of Cobra's hidden __complete command for a command line whose last
+// argument is the word to complete. Each suggestion is on its own line, with any description after a tab.
 func completions(t *testing.T, args ...string) string {
 	t.Helper()
 	var out bytes.Buffer

@@ -15,7 +15,7 @@ import (
 	"warren/topology"
 )
 
-// consumeFlags contains the flags of `warren consume`.
+// consumeFlags contains the flags of `warren consume`, and implements the command.
 type consumeFlags struct {
 	*options
 	endpoints endpointFlags
@@ -69,6 +69,7 @@ immediately.`,
 }
 
 func (c *consumeFlags) run(ctx context.Context, out, errOut io.Writer) error {
+	// outputs are the stack's Pulumi outputs, from which the TLS configuration is derived.
 	urls, outputs, err := c.endpoints.resolve(ctx, c.options)
 	if err != nil {
 		return err

@@ -33,12 +33,13 @@ type deadLetterFlags struct {
 	// selection contains the filters other than age. buildSelection adds olderThan and newerThan to it.
 	selection            deadletters.Selection
 	olderThan, newerThan time.Duration
-	// all confirms that resend or drop should act on every message, without a filter.
+	// all is the --all flag. resend and drop require it if no filter is given, so that they do not act on
+	// every message by accident.
 	all bool
 }
 
-// deadLetterFunc implements a dead-letters subcommand. queues contains exactly one queue, except for the
-// list subcommand.
+// deadLetterFunc implements a dead-letters subcommand. The list subcommand can get several queues. All
+// other subcommands get exactly one.
 type deadLetterFunc = func(cmd *cobra.Command, queues []deadletters.Queue,
 	selection deadletters.Selection) error
 
@@ -251,7 +252,8 @@ type deadLetterGroup struct {
 	From     string `json:"from"`
 	Reason   string `json:"reason"`
 	Messages int    `json:"messages"`
-	// LastHour, LastDay and Older break the count down by age. They omit messages of unknown age.
+	// LastHour, LastDay and Older break the count down by age: less than an hour, between an hour and a day,
+	// and more than a day. They omit messages of unknown age.
 	LastHour int `json:"lastHour"`
 	LastDay  int `json:"lastDay"`
 	Older    int `json:"older"`
@@ -341,8 +343,8 @@ func (o *options) listDeadLetters(
 func (o *options) showDeadLetters(
 	cmd *cobra.Command, queues []deadletters.Queue, selection deadletters.Selection,
 ) error {
-	// Collect the messages and print them only after they are back in the queue, because a pager could block
-	// the output for hours.
+	// Inspect holds the messages while it runs, and then returns them to the queue. Print them only
+	// afterwards, because a pager could block the output for hours.
 	matches := []messages.Message{}
 	err := queues[0].Inspect(cmd.Context(), selection, func(m messages.Message) { matches = append(matches, m) })
 	if err != nil {
@@ -351,6 +353,7 @@ func (o *options) showDeadLetters(
 	out := cmd.OutOrStdout()
 	return o.print(out, matches, func() error {
 		if len(matches) == 0 {
+			// This prints that no messages were found.
 			return printDeadLetterGroups(out, nil)
 		}
 		for _, m := range matches {
@@ -426,6 +429,7 @@ func (o *options) dropDeadLetters(
 	cmd *cobra.Command, q deadletters.Queue, selection deadletters.Selection, saveFile string, yes bool,
 ) error {
 	counter := deadLetterCounter{}
+	// shown selects exactly the messages in the summary, by their digests.
 	shown := deadletters.Selection{Digests: map[deadletters.Digest]bool{}}
 	err := q.Inspect(cmd.Context(), selection, func(m messages.Message) {
 		counter.add(q.Name, m)

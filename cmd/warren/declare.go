@@ -71,6 +71,8 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 		files = applicationFiles(c.Outputs())
 	}
 	if flags.prune {
+		// Definitions that the Pulumi program declares itself are in none of the files, so they would look as if
+		// they had been deleted.
 		if c.Outputs().InlineDefinitions {
 			return fmt.Errorf("--prune would remove the items that the Pulumi program defines: run `%s=1 pulumi "+
 				"up` instead",
@@ -111,7 +113,8 @@ func (o *options) declare(cmd *cobra.Command, c *cluster.Cluster, flags declareF
 	return errors.Join(printErr, err, passwordErr)
 }
 
-// newTrial returns a trial that validates definitions on a temporary node of the stack.
+// newTrial returns a [live.Trial], which validates definitions on a short-lived node before they are
+// applied to the cluster.
 func newTrial(cmd *cobra.Command, c *cluster.Cluster) live.Trial {
 	return live.Trial{Engines: c.Engines(), Stack: c.Stack(), OnStart: func() {
 		cmd.PrintErrln("Validating the definitions on a temporary node.")
@@ -171,7 +174,8 @@ func (o *options) printResults(w io.Writer, results []live.Result) error {
 	return printDeclared(w, results)
 }
 
-// printDeclared prints a line for each definition that was not already present, and a count of the others.
+// printDeclared prints a line for each definition that differed from the cluster, followed by the number of
+// definitions that were already up to date.
 func printDeclared(w io.Writer, results []live.Result) error {
 	present := 0
 	for _, r := range results {

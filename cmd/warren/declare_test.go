@@ -16,6 +16,8 @@ func TestCheckFailsOnDrift(t *testing.T) {
 	plan := definitions.Plan{
 		Changes: []definitions.Change{{ID: id, Verb: definitions.Update,
 			Differences: []definitions.Difference{{Property: "max-length", Want: "6", Found: "5"}}}},
+		// Present lists the definitions that already match the files. The report only counts them, so the same ID
+		// can serve here.
 		Present: []definitions.ID{id},
 	}
 	var text bytes.Buffer

@@ -75,6 +75,8 @@ Arguments after "--" are passed to Pulumi.`,
 			return err
 		}
 		if len(outputs.Monitors()) > 0 {
+			// The deployment has started any nodes that `warren stop` had stopped, so remove the silences of their
+			// alerts.
 			if err := opts.endMaintenance(cmd); err != nil {
 				cmd.PrintErrf("If `warren stop` has silenced alerts, run `warren start --all` to remove the silences: "+
 					"%v\n", err)
@@ -184,6 +186,7 @@ func (o *options) checkStackSelection(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
 		return fmt.Errorf("%s does not accept the argument %s: select a stack with --stack", cmd.Name(), args[0])
 	}
+	// These flags are global, but do not apply to commands that deploy or delete a whole Pulumi stack.
 	for _, flag := range []string{"outputs", "json", "cluster"} {
 		if cmd.Flags().Changed(flag) {
 			return fmt.Errorf("%s does not accept --%s", cmd.Name(), flag)

@@ -97,8 +97,9 @@ func printDeadLetterHint(ctx context.Context, out io.Writer, c *cluster.Cluster,
 }
 
 // healLeftoverFaults undoes the faults that a killed `warren verify` left behind, and waits for the cluster
-// to recover. Remaining problems are left to the diagnoses. It only returns an error if it was interrupted,
-// or if the faults belong to a run that is still in progress.
+// to recover. A failure to heal or recover is only printed, because the diagnoses that follow describe what
+// is still wrong. The function returns an error only if ctx is canceled, or if a `warren verify` is still
+// running and holds the lock that [fault.Claim] takes.
 func healLeftoverFaults(ctx context.Context, c *cluster.Cluster, out io.Writer) error {
 	release, err := fault.Claim(ctx, c)
 	if err != nil {

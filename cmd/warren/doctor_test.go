@@ -19,6 +19,7 @@ func TestInterruptDoesNotCutRepairsShort(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"GET /images/": enginetest.NotFound,
+		// Healing lists the containers, so this handler interrupts it midway.
 		"GET /containers/json": func(w http.ResponseWriter, r *http.Request) {
 			interrupt()
 			enginetest.RespondJSON("[]")(w, r)

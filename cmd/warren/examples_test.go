@@ -14,7 +14,8 @@ import (
 
 var (
 	// warrenInvocation matches a call of warren in a shell command line, and captures its arguments up to the
-	// next pipe, redirection, comment or closing parenthesis.
+	// next pipe, redirection, comment, ";", "&" or closing parenthesis. The call must be at the start of the
+	// line, or follow "|", "(", "&", "--" or a variable assignment.
 	warrenInvocation = regexp.MustCompile(`(?:^|[|(&]|--|\w=\S+)\s*warren\s+([^|<>#;&)]*)`)
 	// shellWord matches a quoted or unquoted word.
 	shellWord = regexp.MustCompile(`"[^"]*"|'[^']*'|\S+`)
@@ -52,7 +53,8 @@ func parseCommandLine(args []string) (*cobra.Command, error) {
 	}
 	positional := cmd.Flags().Args()
 	if !cmd.Runnable() {
-		// A command that only groups subcommands would print its help instead of rejecting an unknown one.
+		// For a command that only groups subcommands, cobra would print the help instead of rejecting an unknown
+		// subcommand. Reject any remaining argument here.
 		return cmd, cobra.NoArgs(cmd, positional)
 	}
 	if err := cmd.ValidateArgs(positional); err != nil {

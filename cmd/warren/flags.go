@@ -80,8 +80,9 @@ func (f *endpointFlags) register(flags *pflag.FlagSet) {
 
 // resolve returns the AMQP URLs to connect to. They contain passwords, so never print them.
 //
-// URLs from a stack use the administrator, who can access every queue, and are returned with the stack
-// outputs. For URLs given with --url, the outputs are nil and the system's CAs apply.
+// Without --url, the URLs come from the stack and log in as the administrator, who can access every queue.
+// The stack outputs are then returned too. With --url, the returned outputs are nil, so TLS certificates
+// are verified with the system's CAs.
 func (f *endpointFlags) resolve(ctx context.Context, opts *options) ([]string, *topology.Outputs, error) {
 	if len(f.urls) > 0 {
 		if f.direct {

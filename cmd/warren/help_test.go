@@ -26,6 +26,7 @@ func TestFlagPlaceholdersAreValid(t *testing.T) {
 func TestHelpFitsATerminal(t *testing.T) {
 	eachCommand(newRoot(), func(cmd *cobra.Command) {
 		for _, line := range strings.Split(cmd.Long+"\n"+cmd.UsageString(), "\n") {
+			// No line of the help may be wider than 110 columns.
 			assert.LessOrEqual(t, len(line), 110, "%s: %s", cmd.CommandPath(), line)
 		}
 	})

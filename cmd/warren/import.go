@@ -24,8 +24,8 @@ import (
 // importFlags contains the flags of `warren import`.
 type importFlags struct {
 	oldClusterFlags
-	// vhost is the target virtual host for an export of a single virtual host. outputFile is the definitions
-	// file to write (--to).
+	// vhost is the virtual host to import into, if the input is the export of a single virtual host (--vhost).
+	// outputFile is the definitions file to write (--to).
 	vhost, outputFile string
 }
 
@@ -107,6 +107,7 @@ func (o *options) importDefinitions(
 	}
 
 	imported := definitions.Import(old, target, existing)
+	// The notes from reading the input come before those from the conversion.
 	imported.Notes = slices.Concat([]definitions.Note{}, notes, imported.Notes)
 	text, err := definitions.Render(imported.Application)
 	if err != nil {
@@ -232,6 +233,7 @@ func formatKindCounts(count map[definitions.Kind]int) string {
 	var parts []string
 	for _, kind := range definitions.Kinds {
 		if count[kind] > 0 {
+			// Some kinds are already plural, so remove the "s" before Plural adds one.
 			parts = append(parts, english.Plural(count[kind], strings.TrimSuffix(string(kind), "s")))
 		}
 	}

@@ -22,6 +22,8 @@ import (
 func newInit(opts *options) *cobra.Command {
 	var choices deploy.Choices
 	var yes bool
+	// The flags that fill in choices have their own set, so that the command can tell whether any of them was
+	// given.
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.StringArrayVar(&choices.Hosts, "host", nil, "`HOST` to run a node on, as USER@MACHINE for SSH or "+
 		"as a Docker engine URL, with =ADDRESS appended if it is reached at another address (repeat for three "+
@@ -64,6 +66,7 @@ secrets or import a state before the first deployment.`,
 				stack = args[0]
 			}
 
+			// If the stack file already exists, keep it, and only create the stack in Pulumi below.
 			if slices.Contains(project.Stacks("."), stack) {
 				if anyFlagChanged(flags) {
 					return fmt.Errorf("%s already exists and was not changed: edit the file instead",

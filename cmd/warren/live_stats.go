@@ -9,8 +9,8 @@ import (
 	"warren/internal/progress"
 )
 
-// startLiveStats prints the elapsed time and the result of stats every second, and once more when stop is
-// called. It prints nothing with --json.
+// startLiveStats prints a line with the elapsed time and the result of stats every second. The returned
+// function stop prints one last line and ends the output. With --json, nothing is printed.
 func (o *options) startLiveStats(out io.Writer, stats func() string) (stop func()) {
 	if o.json {
 		return func() {}

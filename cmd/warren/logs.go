@@ -44,6 +44,7 @@ Docker keeps the last 30 MB of each container's log. When a container is replace
 			}
 
 			out := bufio.NewWriter(cmd.OutOrStdout())
+			// The names of the stack's containers start with the name of its network, which is left out.
 			printLine := logPrinter(out, c.Outputs().Network+"-", containers)
 			if opts.json {
 				encoder := json.NewEncoder(out)

@@ -24,7 +24,8 @@ func main() {
 	os.Exit(run())
 }
 
-// run returns the exit status. It is separate from main because os.Exit does not run deferred calls.
+// run runs the command and returns the exit status. It is separate from main because os.Exit does not run
+// deferred calls.
 func run() int {
 	// When this binary is installed under the name of Warren's Pulumi provider plugin, it acts as that plugin
 	// instead of as the command-line tool.

@@ -15,7 +15,8 @@ import (
 	"warren/topology"
 )
 
-// nodeOrAll accepts the name of one node, or no argument together with --all.
+// nodeOrAll returns an argument validator that accepts either the name of one node, or --all without any
+// arguments.
 func nodeOrAll(all *bool) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		if *all && len(args) == 0 || !*all && len(args) == 1 {
@@ -143,7 +144,8 @@ Nodes that are already running are not restarted.`,
 	return cmd
 }
 
-// endMaintenance removes the alert silences of stopped nodes that a deployment has started again.
+// endMaintenance is called after a deployment, which starts any stopped nodes again. It removes the alert
+// silences that `warren stop` created for the nodes that are now serving clients.
 func (o *options) endMaintenance(cmd *cobra.Command) error {
 	c, err := o.open(cmd.Context())
 	if err != nil {

@@ -257,7 +257,8 @@ func (c *migrateCommand) withMigration(
 	})
 }
 
-// connect reads the definitions of both clusters.
+// connect reads the definitions of both clusters, and returns the migration between them. With `finish
+// --force`, it continues even if the old cluster cannot be read.
 func (c *migrateCommand) connect(cmd *cobra.Command, stack *cluster.Cluster) (*migrate.Migration, error) {
 	amqp, err := c.amqpAddresses()
 	if err != nil {
@@ -268,6 +269,7 @@ func (c *migrateCommand) connect(cmd *cobra.Command, stack *cluster.Cluster) (*m
 		return nil, err
 	}
 	if err != nil {
+		// The migration's user is left behind in the old cluster, because `finish --force` cannot reach it there.
 		cmd.PrintErrf("warning: cannot remove the user %s from the old cluster: %v\n", definitions.MigrationName,
 			err)
 	}
@@ -319,7 +321,8 @@ func (c *migrateCommand) amqpAddresses() ([]*url.URL, error) {
 
 func (c *migrateCommand) plan(cmd *cobra.Command, m *migrate.Migration) error {
 	plan, err := m.Plan(cmd.Context())
-	// A plan without definitions could not be computed. Any other plan is printed, even after an error.
+	// Application contains the plan's definitions. If it is nil, no plan could be computed. Otherwise the plan
+	// is printed, even after an error.
 	if plan.Application == nil {
 		return err
 	}
@@ -334,7 +337,8 @@ func (c *migrateCommand) plan(cmd *cobra.Command, m *migrate.Migration) error {
 
 func (c *migrateCommand) start(cmd *cobra.Command, m *migrate.Migration) error {
 	plan, err := m.Start(cmd.Context())
-	// A plan without definitions could not be computed. Any other plan is printed, even after an error.
+	// Application contains the plan's definitions. If it is nil, no plan could be computed. Otherwise the plan
+	// is printed, even after an error.
 	if plan.Application == nil {
 		return err
 	}
@@ -459,6 +463,7 @@ func printMigrationStatus(w io.Writer, status migrate.Status) error {
 
 func printMigrationQueues(w io.Writer, queues []migrate.QueueStatus) error {
 	count := func(usage migrate.QueueUsage) string {
+		// A negative count means that the number of messages is unknown.
 		if usage.Messages < 0 {
 			return "?"
 		}

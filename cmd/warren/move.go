@@ -21,8 +21,8 @@ import (
 // moveFlags contains the flags of `warren move-queue`.
 type moveFlags struct {
 	vhost, queueType string
-	// arguments contains the queue arguments to set on the new queue. An empty value omits an argument of the
-	// old queue.
+	// arguments contains the queue arguments to set on the new queue. An empty value means that the new queue
+	// does not inherit that argument from the old queue.
 	arguments map[string]string
 	// acceptChanges allows the move even if messages will expire, be dead-lettered or be routed differently.
 	acceptChanges bool
@@ -84,6 +84,7 @@ func (o *options) moveQueue(cmd *cobra.Command, c *cluster.Cluster, flags moveFl
 		}
 		move.New = &queue
 	} else {
+		// If the new queue does not exist yet but is in the definitions files, it is declared from them.
 		move.New, err = missingQueue(state, move.ID(to), applicationFiles(c.Outputs()))
 		if err != nil {
 			return err

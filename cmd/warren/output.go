@@ -86,6 +86,8 @@ func printAddresses(out io.Writer, o topology.Outputs, stack string) error {
 			row("", address, "all of them: ", "balancedAmqpUrls")
 		}
 	}
+	// List the ports of the protocols that plugins add, such as MQTT. They are on the same host as the
+	// management UI.
 	for _, key := range slices.Sorted(maps.Keys(o.LoadBalancer.ProtocolPorts)) {
 		if u, err := url.Parse(o.ManagementURL); err == nil {
 			address := net.JoinHostPort(u.Hostname(), strconv.Itoa(o.LoadBalancer.ProtocolPorts[key]))
@@ -94,6 +96,7 @@ func printAddresses(out io.Writer, o topology.Outputs, stack string) error {
 	}
 	row("management", o.ManagementURL, admin, "password")
 	row("HAProxy", o.StatsURL, admin, "statsPassword")
+	// The monitoring services use the same password as HAProxy's statistics page.
 	for _, m := range o.Monitors() {
 		row("Prometheus", m.PrometheusURL, admin, "statsPassword")
 		row("Alertmanager", m.AlertmanagerURL, admin, "statsPassword")

@@ -75,6 +75,8 @@ The exit status is 1 if any message was not confirmed.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !cmd.Flags().Changed("exchange") && !cmd.Flags().Changed("routing-key") {
+				// Without any destination flag, use the sample queue of `warren init`. Outside such a project, the
+				// queue stays empty, and the defaults of --exchange and --routing-key apply.
 				p.queue = cmp.Or(p.queue, initialQueue())
 			}
 			return p.run(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr())
@@ -116,6 +118,7 @@ func (p *produceFlags) run(ctx context.Context, out, errOut io.Writer) error {
 	}
 
 	var locate clients.Locator
+	// outputs is nil with --url, because no stack is read then.
 	if queue := p.targetQueue(); p.affinity && queue != "" && outputs != nil {
 		c, err := cluster.Open(*outputs)
 		if err != nil {
@@ -188,8 +191,8 @@ func serveInBackground(ctx context.Context, address string, handler http.Handler
 	return stop, nil
 }
 
-// validate checks the flags and returns the message size in bytes. It also translates --queue into the
-// default exchange and a routing key.
+// validate checks the flags and returns the message size in bytes. It also translates --queue into AMQP's
+// nameless default exchange, with the queue's name as the routing key.
 func (p *produceFlags) validate() (size int, err error) {
 	err = errors.Join(checkNotNegative("count", p.count), checkNotNegative("rate", p.rate),
 		checkPositive("timeout", p.timeout))
@@ -215,6 +218,7 @@ func (p *produceFlags) targetQueue() string {
 	switch {
 	case p.exchange == "":
 		return p.routingKey
+	// topology.DefaultExchange is Warren's default for --exchange, and not AMQP's nameless default exchange.
 	case p.exchange == topology.DefaultExchange && p.routingKey == topology.DefaultRoutingKey:
 		return topology.DefaultQueue
 	}

@@ -25,7 +25,8 @@ func TestTutorialMessage(t *testing.T) {
 		require.Equal(t, "Cluster message #7", message["text"])
 		require.Contains(t, message, "timestamp")
 		require.Contains(t, message, "priority")
-		// The sizes 0 and 10 are smaller than the message without padding, so they cannot be matched exactly.
+		// The sizes 0 and 10 are smaller than the message without padding, so the body cannot have exactly those
+		// sizes.
 		if size >= 150 {
 			require.Len(t, body, size)
 		}
@@ -88,6 +89,8 @@ func TestProduceTargetQueue(t *testing.T) {
 	}
 }
 
+// The summary shows the requested messages as the sum of their outcomes. The first outcome, "confirmed",
+// follows the equals sign.
 func TestSummaryIsShownAsASum(t *testing.T) {
 	var out strings.Builder
 	summary := traffic.Summary{Requested: 110, ProducerStats: clients.ProducerStats{Confirmed: 100}}

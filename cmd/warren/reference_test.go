@@ -33,6 +33,7 @@ func TestCommandReferenceIsUpToDate(t *testing.T) {
 	require.NoError(t, err)
 
 	// Some flag defaults depend on the project in the working directory, or could contain the home directory.
+	// Use an empty directory for both, so that the page is the same on every machine.
 	emptyDir := t.TempDir()
 	t.Chdir(emptyDir)
 	t.Setenv("HOME", emptyDir)

@@ -29,7 +29,7 @@ const certbotDirectoryVariable = "RENEWED_LINEAGE"
 type renewFlags struct {
 	// certificateFile and keyFile are the paths of a new certificate and its private key.
 	certificateFile, keyFile string
-	// alertAfter is the time after which an alert fires, unless another renewal has succeeded.
+	// alertAfter is how long after this renewal an alert fires, unless another renewal has succeeded by then.
 	alertAfter time.Duration
 }
 
@@ -81,8 +81,10 @@ hook, it finds the certificate through the ` + certbotDirectoryVariable + ` envi
 	return cmd
 }
 
-// prepare loads the stack's CA, and the certificate that the user supplies instead of one from that CA, if
-// any. If a new certificate was passed, prepare validates it and stores it in the stack's configuration.
+// prepare returns a Renewal with the CA that Warren generated for the stack and the user's own certificate,
+// as far as they exist. Throughout this file, an "own certificate" is one that the user supplies instead of
+// having Warren's CA issue it. If a new one was passed, prepare validates it and stores it in the stack's
+// configuration.
 func (f renewFlags) prepare(
 	cmd *cobra.Command, stack string, outputs topology.Outputs,
 ) (renew.Renewal, error) {
@@ -124,8 +126,8 @@ func (f renewFlags) prepare(
 			"will reinstall the old certificate.\n", project.StackFile(stack))
 		renewal.Own = newPair
 		renewal.Force = true
-	// Install the stored certificate again, because an earlier run may have stored it without reaching every
-	// host.
+	// In the next case, no new certificate was passed. Install the stored one again, because an earlier run
+	// may have stored it without reaching every host.
 	case usesOwnCertificate:
 		stored, err := s.OwnCertificate(ctx)
 		if err != nil {

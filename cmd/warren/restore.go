@@ -121,6 +121,8 @@ func unpackProject(cmd *cobra.Command, a *backup.Archive, flags restoreFlags) er
 	printField(cmd.ErrOrStderr(), "Hosts", engines...)
 	printField(cmd.ErrOrStderr(), "Files", unpackPlan.Files...)
 
+	// A signature does not excuse settings that can run commands on this machine, because every administrator
+	// of the cluster can sign an archive.
 	hasUnsignedRisks := len(unpackPlan.Risks) > 0 && !a.Signed
 	if hasUnsignedRisks || unpackPlan.RunsCommands {
 		if err := flags.confirmTrust(cmd, unpackPlan.Risks...); err != nil {
@@ -155,8 +157,9 @@ func isArchive(name string) bool {
 	return backup.IsArchive(beginning)
 }
 
-// openForRestore opens a stack of the project in the working directory. Pulumi's output goes to standard
-// error, because standard output is reserved for the report.
+// openForRestore opens a stack of the project in the working directory. lost confirms that the cluster in
+// Pulumi's state no longer exists. Pulumi's output goes to standard error, because standard output is
+// reserved for the report.
 func openForRestore(cmd *cobra.Command, stack string, lost bool) (*deploy.Stack, error) {
 	stderr := cmd.ErrOrStderr()
 	return deploy.Open(cmd.Context(), ".", stack, deploy.Options{Lost: lost, Stdout: stderr, Stderr: stderr})
@@ -191,7 +194,8 @@ func (o *options) restoreOptions(cmd *cobra.Command) backup.RestoreOptions {
 	}
 }
 
-// restorePrinter implements [backup.Printer]. Only the report goes to standard output.
+// restorePrinter implements [backup.Printer]. It prints the report, which accounts for the restored
+// messages, to standard output, and everything else to standard error.
 type restorePrinter struct {
 	cmd  *cobra.Command
 	opts *options
@@ -305,6 +309,7 @@ func (o *options) recoverStack(cmd *cobra.Command, args []string, flags *archive
 		return err
 	}
 	defer target.Close()
+	// Refuse to recover while an earlier restore is unfinished.
 	if err := stack.CheckRestored(); err != nil {
 		return err
 	}

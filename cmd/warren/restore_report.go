@@ -21,7 +21,7 @@ func (o *options) printReport(out io.Writer, r backup.Report) error {
 			return err
 		}
 		printManifest(out, r.Manifest)
-		if r.EstimateSeconds > 0 {
+		if r.EstimateSeconds > 0 { // Only the rehearsal of a restore makes an estimate.
 			fmt.Fprintf(out, "A restore on this engine takes about %s.\n",
 				(time.Duration(r.EstimateSeconds) * time.Second).Round(10*time.Second))
 		}

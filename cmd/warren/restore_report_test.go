@@ -11,6 +11,8 @@ import (
 	"warren/operate/backup"
 )
 
+// A queue that was saved without messages gets no row in the table. If that applies to all queues, not even
+// the table's heading is printed.
 func TestAReportHasNoTableWithoutRows(t *testing.T) {
 	var out strings.Builder
 	require.NoError(t, printCounts(&out, make([]backup.Count, 2)))

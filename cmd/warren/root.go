@@ -148,8 +148,9 @@ func (o *options) withCluster(run clusterFunc) func(*cobra.Command, []string) er
 	}
 }
 
-// openForFaults is like open, for commands that inject faults. It refuses a protected stack, and claims the
-// cluster so that only one such command runs at a time. The caller must call done when it is finished.
+// openForFaults is like open, for commands that inject faults. It refuses a protected stack, and takes a
+// lock so that only one such command on this machine uses the cluster at a time. The caller must call done
+// when it is finished.
 func (o *options) openForFaults(ctx context.Context) (c *cluster.Cluster, done func(), err error) {
 	c, err = o.open(ctx)
 	if err != nil {

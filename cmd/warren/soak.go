@@ -49,6 +49,7 @@ command heals the cluster before it exits.`,
 			v.seed = cmp.Or(v.seed, newSeed())
 			cfg.Rig = v.newRig(c, workload)
 			cfg.Seed = v.seed
+			// The total of 0 means that the number of scenarios is not known in advance.
 			cfg.Suite, err = v.suite(cfg.Rig, 0)
 			if err != nil {
 				return err

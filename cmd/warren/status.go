@@ -133,7 +133,8 @@ func watchStatus(
 // statusFormat selects how a status is printed.
 type statusFormat struct {
 	json bool
-	// allQueues lists every queue, instead of only those with a problem.
+	// allQueues lists every queue and every problem. Otherwise, a long list of queues is reduced to those with
+	// a problem.
 	allQueues bool
 }
 
@@ -144,6 +145,7 @@ func (d statusFormat) print(out io.Writer, status doctor.Status, alerts firingAl
 		}
 		return alerts.Print(out, status.Time)
 	}
+	// The problems are appended to an empty slice, so that "no problems" is encoded as [] instead of null.
 	return printJSON(out, struct {
 		doctor.Status
 		Healthy  bool             `json:"healthy"`

@@ -31,6 +31,7 @@ func printStatus(out io.Writer, status doctor.Status, all bool) error {
 	table := &statusTable{tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)}
 	table.writeNodes(status)
 	table.writeQueues(status.Queues, problems, all)
+	// Spread is the result of a test that opens connections to see how the load balancer distributes them.
 	if status.Spread != nil {
 		table.row()
 		table.row("NODE", "SESSIONS BEFORE", fmt.Sprintf("OF %d NEW CONNECTIONS", status.Spread.Opened))
@@ -52,7 +53,7 @@ func printStatus(out io.Writer, status doctor.Status, all bool) error {
 	return err
 }
 
-// countRunningSidecars returns the number of sidecars that are working. Sidecars are the monitoring and
+// countRunningSidecars returns the number of sidecars whose status is OK. Sidecars are the monitoring and
 // keepalived containers.
 func countRunningSidecars(sidecars []doctor.SidecarStatus) int {
 	n := 0
@@ -64,8 +65,8 @@ func countRunningSidecars(sidecars []doctor.SidecarStatus) int {
 	return n
 }
 
-// writeProblems writes a line for each problem. Unless all is true, it summarizes the problems of a kind
-// that exceed maxProblemsPerKind.
+// writeProblems writes a line for each problem. Unless all is true, it writes at most maxProblemsPerKind
+// problems of each kind, followed by the number of those that it omitted.
 func writeProblems(text *strings.Builder, problems []doctor.Problem, all bool) {
 	if len(problems) == 0 {
 		text.WriteString("Nothing is wrong.\n")
@@ -189,7 +190,8 @@ func (t *statusTable) writeQueueList(queues []plan.Queue, all bool) {
 	}
 	more := 0
 	if !all && len(queues) > maxListedQueues {
-		// When a node is down, every queue is missing a replica. List the queues without a leader first.
+		// When a node is down, every queue is missing a replica and so has a problem. List the queues without a
+		// leader first, so that they are not cut off.
 		queues = slices.Concat(
 			slices.DeleteFunc(slices.Clone(queues), func(q plan.Queue) bool { return q.HasLeader() }),
 			slices.DeleteFunc(slices.Clone(queues), func(q plan.Queue) bool { return !q.HasLeader() }))

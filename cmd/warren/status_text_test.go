@@ -18,8 +18,8 @@ import (
 	"warren/topology/monitoring"
 )
 
-// runningQueue returns a queue with a target of two replicas. It has a replica on each of the given nodes,
-// and the first node is the leader.
+// runningQueue returns a queue that is supposed to have two replicas. It actually has a replica on each of
+// the given nodes, and the first node is the leader.
 func runningQueue(name string, queueType plan.QueueType, nodes ...string) plan.Queue {
 	q := plan.Queue{QueueID: plan.QueueID{VHost: "/", Name: name}, Type: queueType, Status: "running",
 		RequestedReplicas: 2,
@@ -189,13 +189,15 @@ func TestStatusOfManyQueuesIsReadable(t *testing.T) {
 	assert.Less(t, strings.Count(text, "\n"), 60)
 	assert.Regexp(t, `(?m)^quorum +1000 +900 +1000 +0$`, text)
 	assert.Regexp(t, `(?m)^classic +10000 +10000 +- +0$`, text)
-	// Of the 100 queues that are missing a replica, 20 are listed. Only 5 problems of each kind are printed.
+	// Of the 100 queues that are missing a replica, 20 are listed in the table of queues. Only 5 problems of
+	// each kind are printed: 5 of those 100, and 5 of the 10,000 classic queues.
 	assert.Contains(t, text, "and 80 more (use --queues to list all)")
 	assert.Contains(t, text, "FAILURE  and 95 more of this kind (too-few-replicas)")
 	assert.Contains(t, text, "WARNING  and 9995 more of this kind (not-replicated)")
 	assert.NotContains(t, text, "quorum-0001")
 
 	out.Reset()
+	// The argument true asks for every queue and every problem.
 	require.NoError(t, printStatus(&out, statusWithManyQueues(), true))
 	assert.Contains(t, out.String(), "quorum-0001")
 	assert.NotContains(t, out.String(), "of this kind")

@@ -29,8 +29,8 @@ type timerFlags struct {
 	unitDirectory, backupDirectory, keyFile string
 	// keep is the number of backup archives to keep.
 	keep int
-	// noCheck omits the weekly backup check. remove stops the alerts about the tasks, instead of writing
-	// units.
+	// noCheck omits the weekly backup check. If remove is true, the command writes no units, and instead turns
+	// off the alert that fires when a scheduled task is overdue.
 	noCheck, remove bool
 }
 
@@ -185,6 +185,7 @@ func (o *options) writeTimers(cmd *cobra.Command, c *cluster.Cluster, flags time
 			}
 			files = append(files, file)
 		}
+		// From now on, an alert fires unless the task succeeds within timer.AlertAfter.
 		if err := c.ExpectTask(cmd.Context(), timer.Task, time.Now().Add(timer.AlertAfter)); err != nil {
 			return err
 		}
@@ -223,6 +224,8 @@ func printInstallation(out io.Writer, stack string, selected []timers.Timer, fil
 	return err
 }
 
+// removeTimers turns off the alerts about overdue tasks, and prints the commands that disable the timers.
+// It does not remove any units itself.
 func removeTimers(cmd *cobra.Command, c *cluster.Cluster) error {
 	var names []string
 	for _, task := range []topology.Task{topology.TaskBackup, topology.TaskBackupCheck, topology.TaskRenew} {

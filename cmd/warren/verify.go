@@ -38,8 +38,8 @@ type verifyFlags struct {
 	faults []string
 	// list prints the faults and workloads instead of running anything.
 	list bool
-	// duration is the duration of each fault, or of the whole schedule with --random or --overlap. 0 selects
-	// the default.
+	// duration is the duration of each fault. With --random or --overlap, it is the duration of the whole
+	// schedule of faults instead. 0 selects the default.
 	duration time.Duration
 	// randomFaultCount is the number of random faults to inject in a single scenario, or 0 for one scenario
 	// per fault.
@@ -173,8 +173,8 @@ func (v *verifyFlags) selectWorkload() (traffic.Workload, error) {
 }
 
 // defaultFaults returns the faults to inject or list if --fault is not given. With --alerts, they include
-// the harmless faults, during which no alert may fire. A random schedule excludes the harmless faults,
-// because the longest of them lasts ten minutes regardless of --duration.
+// the harmless faults, during which no alert may fire. With --random, the harmless faults are left out even
+// then, because the longest of them lasts ten minutes regardless of --duration.
 func (v *verifyFlags) defaultFaults() []fault.Fault {
 	faults := fault.Standard()
 	switch {
@@ -237,15 +237,16 @@ func (v *verifyFlags) run(ctx context.Context, out io.Writer) error {
 	return v.finish(ctx, out, run, err)
 }
 
-// openHealed opens the cluster and heals any faults that a killed run left behind. Healing must come before
-// the faults for this run are selected, because a host that is still switched off cannot report which
-// faults it supports.
+// openHealed opens the cluster and heals any faults that a killed run left behind. The caller must call
+// done when it has finished with the cluster. Healing must come before the faults for this run are
+// selected, because a host that is still switched off cannot report which faults it supports.
 func (v *verifyFlags) openHealed(ctx context.Context) (c *cluster.Cluster, done func(), err error) {
 	c, done, err = v.openForFaults(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	// The error is ignored because Heal reports anything that it cannot reach.
+	// The list is only used for the message. The error is ignored, because scenario.Heal below reports
+	// anything that cannot be reached.
 	leftovers, _ := fault.Leftovers(ctx, c)
 	if len(leftovers) > 0 {
 		fmt.Fprintf(os.Stderr,
@@ -392,6 +393,7 @@ type listEntry struct {
 // listEntries returns an entry for each fault and then for each workload, with its guarantee.
 func listEntries(faults []fault.Fault, workloads []traffic.Workload) []listEntry {
 	entries := make([]listEntry, len(faults))
+	// The empty name stands for the default workload.
 	defaultGuarantee, _ := checker.GuaranteeOf("")
 	for i, f := range faults {
 		entries[i] = listEntry{Name: f.Name, Description: f.Description,

@@ -18,7 +18,7 @@ import (
 )
 
 // remoteFlags contains the flags for verifying a remote cluster, which is a cluster that Warren can only
-// reach through its AMQP URLs. They specify those URLs, and the shell commands that inject and heal a
+// reach through its AMQP URLs. The flags specify those URLs, and the shell commands that inject and heal a
 // fault.
 type remoteFlags struct {
 	urls []string
@@ -69,11 +69,13 @@ func (v *verifyFlags) verifyRemote(ctx context.Context, out io.Writer, workload 
 	defer stopNotice()
 	suite := scenario.Suite{
 		Runner: scenario.Runner{Rig: rig, Limits: scenario.DefaultLimits(), Progress: printer.Show},
-		Run:    rig.Run(),
-		Dir:    v.reportDir,
-		Done:   printer.Done,
+		// rig.Run runs nothing. It returns the initial report, which describes the cluster.
+		Run:  rig.Run(),
+		Dir:  v.reportDir,
+		Done: printer.Done,
 	}
 	commandFault := scenario.CommandFault(v.injectCommand, v.healCommand, os.Stderr)
+	// The fault stays in effect for at least ten seconds.
 	scenarios := []scenario.Scenario{scenario.Single(commandFault, max(v.duration, 10*time.Second))}
 	run, err := suite.RunAll(ctx, slices.Values(scenarios))
 	return v.finish(ctx, out, run, err)

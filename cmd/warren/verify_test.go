@@ -78,15 +78,17 @@ func TestRateMustKeepEveryQueueActive(t *testing.T) {
 		_, err := execute(t, append([]string{"verify", "--list", "--workload", "many-queues"}, args...)...)
 		return err
 	}
-	// The minimum rate is a fifth of the number of queues, which is 100 by default.
+	// The minimum rate is a fifth of the number of queues. Without --queues there are 100 queues, so the
+	// minimum is 20.
 	assert.NoError(t, verify("--queues", "5000"), "without --rate, the rate must rise to the minimum")
 	assert.NoError(t, verify("--queues", "5000", "--rate", "1000"))
 	assert.ErrorContains(t, verify("--queues", "5000", "--rate", "100"), "at least --rate 1000")
 	assert.ErrorContains(t, verify("--rate", "1"), "at least --rate 20")
 }
 
-// With --alerts, a run normally includes ten minutes without faults (history.Nothing). A random schedule
-// omits that period, because it is longer than most values of --duration.
+// With --alerts, a run normally includes ten minutes without faults, which are listed as a pseudo-fault
+// named history.Nothing. A random schedule omits that period, because ten minutes is longer than most
+// values of --duration.
 func TestRandomScheduleOmitsTheQuietPeriod(t *testing.T) {
 	assert.Contains(t, fault.Names((&verifyFlags{alerts: true}).defaultFaults()), history.Nothing)
 	assert.NotContains(t, fault.Names((&verifyFlags{alerts: true, randomFaultCount: 3}).defaultFaults()),
@@ -125,12 +127,13 @@ func TestRandomScheduleUsesOnlyAvailableFaults(t *testing.T) {
 		assert.Equal(t, "leader-killed", step.Fault.Name)
 	}
 
+	// Without leader-killed, none of the faults is available, which is an error.
 	_, err = v.scenarios(t.Context(), scenario.ClusterRig{Cluster: c}, faults[1:])
 	assert.ErrorContains(t, err, "majorities-ring: needs 5 nodes, but the stack has 3")
 }
 
-// An unavailable fault that was requested with --fault is an error. If it were only skipped, the run would
-// still count as passed.
+// Naming an unavailable fault with --fault is an error. If the fault were only skipped, the run would still
+// count as passed.
 func TestAFaultAskedForByNameMustBeAvailable(t *testing.T) {
 	c, err := cluster.Open(topology.Outputs{
 		ManagementURL: "http://127.0.0.1:15671", Nodes: make([]topology.NodeOutput, 3),
@@ -222,8 +225,8 @@ func TestJudgeChecksSavedHistories(t *testing.T) {
 }
 
 // With --no-faults or --inject, `warren verify` accepts an outputs file that contains only AMQP URLs. The
-// URL here is rejected because of its virtual host. That error shows that the file was read, and must not
-// reveal the password.
+// URL here is rejected because of its virtual host, which proves that the file was read. The error message
+// must not reveal the URL's password.
 func TestVerifyTakesAddressesFromAFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "cluster.json")
 	require.NoError(t, os.WriteFile(file, []byte(`{"amqpUrls": ["amqp://a:secret@host/shop"]}`), 0o600))

@@ -39,7 +39,8 @@ type buildInfo struct {
 	Go string `json:"go"`
 }
 
-// readBuildInfo returns the build information that is embedded in the running binary.
+// readBuildInfo returns the build information that the Go toolchain embedded in the running binary. It
+// leaves Version empty, for the caller to fill in.
 func readBuildInfo() buildInfo {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {

@@ -24,7 +24,8 @@ func (s *State) Outputs() topology.Outputs { return s.cluster.Outputs() }
 // Node returns the node that requests are sent to.
 func (s *State) Node() topology.NodeOutput { return s.node }
 
-// Get sends a GET request to the management API and decodes the response.
+// Get sends a GET request for a path of the management API to [State.Node], and decodes the JSON response
+// into the value that into points to.
 func (s *State) Get(ctx context.Context, path string, into any) error {
 	return s.cluster.RabbitMQ().Do(ctx, s.node.NodeName, changeTimeout, http.MethodGet, path, nil, into)
 }
@@ -65,9 +66,10 @@ func (s *State) Declare(ctx context.Context, items []definitions.Item) error {
 	return nil
 }
 
-// Remove deletes definitions in reverse declaration order. It skips definitions that are not in Actual, so
-// call [State.Refresh] first if they were declared after the state was read. It fails rather than delete a
-// queue that has messages or consumers, or an exchange that still has bindings. It does not update Actual.
+// Remove deletes definitions in the reverse of the order in which they would be declared. It skips
+// definitions that are not in State.Actual, the snapshot of the cluster's definitions, so call
+// [State.Refresh] first if they were declared after the state was read. It fails rather than delete a queue
+// that has messages or consumers, or an exchange that still has bindings. It does not update State.Actual.
 func (s *State) Remove(ctx context.Context, ids []definitions.ID) error {
 	return (&applier{state: s}).removeAll(ctx, s.removeChangesFor(ids))
 }

@@ -60,7 +60,8 @@ const (
 	Skipped Outcome = "skipped"
 )
 
-// CheckPasswords returns an error if the stack outputs contain a password that the cluster does not accept.
+// CheckPasswords returns an error if the results of [State.Apply] show that the cluster does not accept one
+// of the passwords. passwords contains the passwords from the stack outputs, by user name.
 func CheckPasswords(results []Result, passwords map[string]string) error {
 	var users []string
 	for _, r := range results {
@@ -83,8 +84,9 @@ func CheckPasswords(results []Result, passwords map[string]string) error {
 // is in use, Apply changes only user passwords. Passwords are always changed, because the stack outputs
 // already contain the new ones.
 //
-// After an error, the results describe the changes that were applied before it, and the cluster records
-// those definitions as owned, which means that they were declared from files and may be pruned later.
+// The cluster keeps a record of the definitions that are "owned", which means that they were declared from
+// files and may be pruned later. After an error, the results describe the changes that were applied before
+// the error, and the record includes those changes.
 func (s *State) Apply(
 	ctx context.Context, desired *definitions.Application, options Options,
 ) ([]Result, error) {
@@ -297,8 +299,8 @@ func (r *applier) recordResults(ctx context.Context) error {
 			fingerprint, wasOwned := r.state.Owned[result.ID]
 			owned.Add(result.ID, r.hashes)
 			if wasOwned && result.Kind == definitions.User && !definitions.IncludesPassword(result.Differences) {
-				// Keep the recorded fingerprint, so that a password that was changed outside Warren is still detected
-				// as such.
+				// Keep the recorded fingerprint of the user's password hash. If the current hash were recorded instead,
+				// a password that was changed outside Warren would no longer be detected.
 				owned[result.ID] = fingerprint
 			}
 		case Removed:
@@ -323,7 +325,7 @@ func (r *applier) skip(change definitions.Change) {
 	switch {
 	case change.Verb == definitions.Restore &&
 		slices.ContainsFunc(change.Differences, func(d definitions.Difference) bool {
-			return d.Property == "user"
+			return d.Property == "user" // The user itself is missing, not just its password.
 		}):
 		r.deletedUsers = append(r.deletedUsers, change.Name)
 		reason = "deleted outside Warren: use --restore-users to recreate it"
@@ -493,12 +495,15 @@ func (s *State) saveOwned(ctx context.Context, owned definitions.Owned) error {
 	return nil
 }
 
-// RestoreQueues declares the named queues and their bindings from an export, skipping queues that already
-// exist. It also declares their virtual host and the source exchanges of the bindings if these are missing.
-// It returns the definitions that it declared, which do not become part of the application.
+// RestoreQueues declares the named queues and their bindings from an export of a cluster's definitions,
+// skipping queues that already exist. It also declares their virtual host and the source exchanges of the
+// bindings if these are missing. It returns the definitions that it declared. They are not recorded as
+// owned, so pruning leaves them alone.
 func (s *State) RestoreQueues(
 	ctx context.Context, export []byte, vhost string, names []string,
 ) (declared []definitions.ID, err error) {
+	// FromExport takes the lists of virtual hosts and exchanges separately. Here they come from the export
+	// itself.
 	var lists struct{ VHosts, Exchanges json.RawMessage }
 	if err := json.Unmarshal(export, &lists); err != nil {
 		return nil, err
@@ -508,6 +513,8 @@ func (s *State) RestoreQueues(
 		return nil, err
 	}
 	missing := map[definitions.ID]definitions.Item{}
+	// add marks a definition for declaration if it is in the export, is not in the cluster, and has not been
+	// marked yet.
 	add := func(id definitions.ID) {
 		_, exists := s.Actual.Find(id)
 		if item, known := saved.Find(id); known && !exists && missing[id].Kind == "" {

@@ -109,7 +109,8 @@ func TestAFailureLeavesNoQueueWithoutReplicas(t *testing.T) {
 	const queueResponse = `{"vhost":"/","name":"q","type":"quorum","state":"running","leader":"rabbit@rabbit1",
 		"members":["rabbit@rabbit1"],"online":["rabbit@rabbit1"]}`
 	for name, test := range map[string]struct {
-		// status is the response to the declaration, and replica is the Raft state of the queue's only replica.
+		// status is the HTTP status of the response to the declaration. replica is the Raft state of the queue's
+		// only replica, which is "noproc" if it is not running. deleted is whether Apply must delete the queue.
 		status  int
 		replica string
 		deleted bool
@@ -182,8 +183,8 @@ permissions: [{user: admin, vhost: mine, configure: .*, write: .*, read: .*}]`)
 		"permissions are not needed when nothing changes")
 }
 
-// The stack outputs contain a new password before it is declared, so the password must be applied even if
-// other changes are refused.
+// A new password appears in the stack outputs before the definitions are applied, so it must be set in the
+// cluster even if other changes are refused. Here, the change to the queue's arguments is refused.
 func TestPasswordsChangeEvenIfOtherChangesAreRefused(t *testing.T) {
 	b := &fakeBroker{}
 	state := b.startCluster(t,

@@ -30,11 +30,11 @@ type fakeBroker struct {
 	responses map[string]string
 	// unauthorized makes every GET request return 401.
 	unauthorized bool
-	// getsWithoutStatistics is the number of initial GET requests during which the node responds as if it had
-	// not collected any statistics yet.
+	// getsWithoutStatistics is the number of initial GET requests, to any path, during which a request for
+	// "nodes/..." is answered as if the node had not collected any statistics yet.
 	getsWithoutStatistics int32
-	// onChange, if set, is called for every request other than GET, and returns the response status. The
-	// change argument has the same format as the entries of changes.
+	// onChange, if set, is called for every request other than GET, and returns the response status. Its
+	// change argument is the request's method and path, such as "PUT queues/%2F/q".
 	onChange func(r *http.Request, change string) int
 	// errorReason, if set, is sent as the "reason" in the response to every request other than GET.
 	errorReason string
@@ -113,10 +113,11 @@ func (b *fakeBroker) startCluster(
 	return &State{Actual: actual, cluster: c, node: outputs.Nodes[0]}
 }
 
-// amqpReplies maps the AMQP methods that are needed to inspect a queue to their replies. Keys and values
-// both start with the class ID and the method ID.
+// amqpReplies maps the AMQP methods that a client sends in order to inspect a queue to the server's
+// replies. A key is a class ID followed by a method ID, two bytes each. A value is the same for the reply,
+// followed by the reply's arguments. The comment on each line names the client's method.
 var amqpReplies = map[string]string{
-	"\x00\x0a\x00\x0b": "\x00\x0a\x00\x1e\x07\xff\x00\x02\x00\x00\x00\x00",           // start-ok: tune
+	"\x00\x0a\x00\x0b": "\x00\x0a\x00\x1e\x07\xff\x00\x02\x00\x00\x00\x00",           // connection.start-ok
 	"\x00\x0a\x00\x28": "\x00\x0a\x00\x29\x00",                                       // connection.open
 	"\x00\x0a\x00\x32": "\x00\x0a\x00\x33",                                           // connection.close
 	"\x00\x14\x00\x0a": "\x00\x14\x00\x0b\x00\x00\x00\x00",                           // channel.open

@@ -233,6 +233,7 @@ func TestLargeApplication(t *testing.T) {
 }
 
 // testDrift makes manual changes of the kind that an operator might make, and then declares the file again.
+// Here and in the other helpers, file is the text of a definitions file, not its path.
 func testDrift(t *testing.T, c *cluster.Cluster, file string) {
 	callAPI(t, c, func(api *rabbithole.Client) (*http.Response, error) { return api.DeleteQueue("v2", "q002") })
 	callAPI(t, c, func(api *rabbithole.Client) (*http.Response, error) {
@@ -261,8 +262,8 @@ func testDrift(t *testing.T, c *cluster.Cluster, file string) {
 
 	count, err := applyFile(t, c, file, live.Options{})
 	require.NoError(t, err)
-	// The skipped definitions are the two users, plus the limits and the three permissions of the deleted
-	// user.
+	// Six definitions are skipped: the users u1 and u2, and the limits and the three permissions of the
+	// deleted user u2.
 	assert.Equal(t, 6, count[live.Skipped])
 	requireLogin(t, c, "u1", "by hand", "v0") // A manually set password is kept.
 	requireLoginRefused(t, c, "u2", "pass-2", "v0")
@@ -376,6 +377,7 @@ func testExportAndRestore(t *testing.T, c *cluster.Cluster, file string) {
 	state, _ := readAndParse(t, c, "")
 	exported, err := state.Export()
 	require.NoError(t, err)
+	// The export must contain no passwords, no hashes and not the administrator.
 	for _, secret := range append([]string{"password", "hash", c.Outputs().Username}, "pass-3") {
 		assert.NotContains(t, string(exported), secret)
 	}
@@ -396,6 +398,7 @@ func testExportAndRestore(t *testing.T, c *cluster.Cluster, file string) {
 func pruneAll(t *testing.T, c *cluster.Cluster) {
 	require.NoError(t, wait.Within(t.Context(), 2*time.Minute, time.Second, "an empty cluster",
 		func(context.Context) error {
+			// "users: []" is a valid file that declares nothing.
 			_, err := applyFile(t, c, "users: []", live.Options{Prune: true})
 			return err
 		}))

@@ -7,17 +7,19 @@ import (
 	"warren/definitions"
 )
 
-// groupInSafeOrder sorts changes into groups, such that no messages are lost at any point between two
-// groups. The changes within a group may be applied concurrently. Removals use the reverse order. The item
-// function returns the definition that a change applies to.
+// groupInSafeOrder sorts changes into groups. If the groups are applied in order, no messages are lost at
+// any point between two groups. The changes within a group may be applied concurrently. For removals, the
+// caller applies the groups in reverse order. The item function returns the definition that a change
+// applies to.
 //
 // Kinds follow the order of [definitions.Kinds], with these refinements:
 //
 //   - Shovels come last, because a shovel would otherwise create its queues with its own properties.
 //   - Policies are sorted by descending priority. Otherwise the limits of a broad policy would briefly apply
 //     to queues that a more specific policy covers.
-//   - A binding to an exchange comes after the bindings from that exchange, because RabbitMQ passes a message
-//     to an alternate exchange only if no binding matches.
+//   - A binding to an exchange comes after the bindings from that exchange. RabbitMQ passes a message to an
+//     alternate exchange only if no binding matches, so a binding to an exchange that cannot route the
+//     message yet would keep the message from reaching the alternate exchange.
 func groupInSafeOrder(
 	changes []definitions.Change, item func(definitions.Change) definitions.Item,
 ) [][]definitions.Change {
@@ -62,8 +64,9 @@ func boundExchanges(i definitions.Item) (from, to string) {
 	return i.VHost + "/" + i.Text("source"), i.VHost + "/" + i.Text("destination")
 }
 
-// chainLengths returns, for each exchange, the length of the longest chain of bindings that starts there.
-// Bindings can form cycles, so the length is capped at limit.
+// chainLengths returns, for each exchange, the length of the longest chain of exchange-to-exchange bindings
+// that starts there. destinations maps each exchange to the exchanges that it is bound to. Bindings can
+// form cycles, so the length is capped at limit.
 func chainLengths(destinations map[string][]string, limit int) map[string]int {
 	longest := map[string]int{}
 	for range limit {

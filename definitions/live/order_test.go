@@ -41,6 +41,9 @@ parameters:
 		}
 		order = append(order, names)
 	}
+	// Each inner list is a group of changes that may be applied concurrently. A policy precedes those with a
+	// lower priority, a chain of bindings is built backwards from its queue, and the shovel comes last. See
+	// groupInSafeOrder for the reasons.
 	assert.Equal(t, [][]string{
 		{"exchange in", "exchange middle", "exchange out"},
 		{"policy orders"}, {"policy all"}, {"operator policy most"},
@@ -51,6 +54,8 @@ parameters:
 }
 
 func TestBindingsMayFormACycle(t *testing.T) {
+	// Exchanges a and b are bound to each other, so the chain is endless. Its length is capped at the limit,
+	// 3.
 	assert.Equal(t, 3, chainLengths(map[string][]string{"a": {"b"}, "b": {"a"}}, 3)["a"])
 }
 

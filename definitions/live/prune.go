@@ -31,8 +31,9 @@ func (e *inUseError) Error() string {
 }
 
 // findInUse returns an *inUseError for each removal that would lose messages, take a queue away from its
-// consumers, or also delete a definition that was never in the files. The removing set contains all
-// definitions that are being removed.
+// consumers, or also delete a definition that was never in the definitions files. removals lists the
+// removals to check, whereas removing contains all definitions that are being removed. The second result is
+// an error that prevented the check.
 func (s *State) findInUse(
 	ctx context.Context, removals []definitions.Change, removing map[definitions.ID]bool,
 ) ([]error, error) {
@@ -95,7 +96,8 @@ func (s *State) countRemovedShovels(queue definitions.ID, removing map[definitio
 }
 
 // isLocalSource reports whether a shovel is certain to read from the given virtual host of its own cluster.
-// A shovel can pick any of its URIs, and a URI with a host name may refer to another cluster.
+// uri is the shovel's src-uri, which is one URI or a list. A shovel can pick any of its URIs, and a URI
+// with a host name may refer to another cluster.
 func isLocalSource(uri any, vhost string) bool {
 	addresses, isList := uri.([]any)
 	if !isList {
@@ -115,8 +117,9 @@ func isLocalSource(uri any, vhost string) bool {
 }
 
 // usesOfQueue returns the reasons why a queue cannot be removed. It queries both the queue itself and its
-// statistics, because only the statistics count unacknowledged messages. The shovels argument is the number
-// of the queue's consumers that are shovels and are being removed too. They do not prevent the removal.
+// statistics, because only the statistics count unacknowledged messages. removedShovelCount is the number
+// of the queue's consumers that are shovels and are being removed too. Those consumers do not prevent the
+// removal.
 func (s *State) usesOfQueue(
 	ctx context.Context, inspector *queueInspector, id definitions.ID, removedShovelCount int,
 ) ([]string, error) {
@@ -157,8 +160,9 @@ func (s *State) usesOfQueue(
 	return reasons, nil
 }
 
-// usesOfExchange reports the bindings of an exchange that are not being removed. It queries the bindings
-// from the exchange separately, because the exported definitions omit bindings to exclusive queues.
+// usesOfExchange reports the bindings of an exchange that are not being removed. The incoming bindings are
+// taken from the exported definitions. The outgoing bindings are queried from the cluster, because the
+// export omits bindings to exclusive queues.
 func (s *State) usesOfExchange(
 	ctx context.Context, id definitions.ID, removing map[definitions.ID]bool,
 ) ([]string, error) {

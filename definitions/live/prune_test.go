@@ -21,8 +21,9 @@ func removalsOf(app *definitions.Application) []definitions.Change {
 }
 
 // Each case is the management API's response for a queue with or without a leader. Over AMQP, all of these
-// queues appear to be empty, but only those with a known message count may be pruned. A classic queue is
-// the exception, because it has no leader that it could lose.
+// queues appear to be empty, but a replicated queue may be pruned only if it is running and the API reports
+// its message count. A classic queue may be pruned even without a count, because it has no leader that it
+// could lose.
 func TestQueuesWithoutALeaderAreNotAssumedEmpty(t *testing.T) {
 	for name, test := range map[string]struct {
 		// queue is the JSON response, and empty is whether the queue must be treated as empty.
@@ -75,6 +76,7 @@ topic_permissions:
 	for _, permission := range actual.OfKind(definitions.TopicPermission) {
 		require.NoError(t, s.remove(t.Context(), permission, nil))
 	}
+	// In the paths of the management API, amq.default stands for the exchange with the empty name.
 	assert.Equal(t, []string{"DELETE topic-permissions/%2F/u/amq.default", "DELETE topic-permissions/%2F/u/old"},
 		b.changes)
 }
@@ -98,8 +100,8 @@ bindings: [{source: e, vhost: v, destination: mine}, {source: e, vhost: v, desti
 		require.NoError(t, err)
 		return ofExchange, ofVHost
 	}
-	// First remove everything except the queue "theirs" and its binding, which represent definitions that were
-	// never in the files.
+	// First mark everything for removal except the queue "theirs" and its binding. These two represent unowned
+	// definitions, which were never in the definitions files.
 	for _, item := range actual.Items {
 		removing[item.ID] = item.Name != "theirs" && item.Properties["destination"] != "theirs"
 	}
@@ -162,6 +164,7 @@ func TestProtectedVirtualHostsAreNotPruned(t *testing.T) {
 	actual := parse(t, "vhosts: [{name: v, protected_from_deletion: true}]\nqueues: [{name: q, vhost: v}]")
 	b := &fakeBroker{responses: map[string]string{"queues/v": `[{"name":"q"}]`}}
 	s := b.startCluster(t, actual)
+	// Record all definitions as owned (declared earlier by the definitions files), so that they can be pruned.
 	s.Owned = definitions.Owned{}
 	for _, item := range actual.Items {
 		s.Owned.Add(item.ID, nil)
@@ -210,5 +213,6 @@ parameters:
 		queue := actual.OfKind(definitions.Queue)[0].ID
 		assert.Equal(t, want, (&State{Actual: actual}).countRemovedShovels(queue, idsOf(removalsOf(actual))), uri)
 	}
+	// A URI without a host or a path refers to the default virtual host of the shovel's own cluster.
 	assert.True(t, isLocalSource("amqp://", "/"))
 }

@@ -29,7 +29,8 @@ type Remote struct {
 	TLS *tls.Config
 }
 
-// Read reads the cluster's definitions.
+// Read reads the cluster's definitions. It first checks that the user is an administrator. The error
+// messages are written for a migration, in which this cluster is "the old cluster" that --from names.
 func (r Remote) Read(ctx context.Context) (*State, error) {
 	if r.Username == definitions.MigrationName {
 		return nil, errors.New("the user name " + r.Username +
@@ -43,6 +44,8 @@ func (r Remote) Read(ctx context.Context) (*State, error) {
 	}
 	c.client = rabbitmq.New(rabbitmq.Config{
 		Username: r.Username, Password: r.Password, Timeout: changeTimeout, ListTimeout: listTimeout,
+		// Locate returns the address of a node's management API, including any path prefix, and whether it uses
+		// TLS.
 		Locate: func(host string, _ int) (string, bool, error) {
 			return host + strings.TrimSuffix(urlByHost[host].EscapedPath(), "/"), urlByHost[host].Scheme == "https",
 				nil
@@ -53,8 +56,9 @@ func (r Remote) Read(ctx context.Context) (*State, error) {
 		},
 	})
 	s := &State{cluster: c}
-	var user struct{ Tags any } // either a list or a comma-separated string
+	var user struct{ Tags any } // Tags is a list or a comma-separated string.
 	err := s.onAnyNode(ctx, c.outputs.Nodes, func() error { return s.Get(ctx, "whoami", &user) })
+	// Split the printed tags, which look like either "[a b]" or "a,b".
 	tags := strings.FieldsFunc(fmt.Sprint(user.Tags),
 		func(c rune) bool { return strings.ContainsRune("[], ", c) })
 	var statusErr *rabbitmq.StatusError

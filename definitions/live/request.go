@@ -107,8 +107,9 @@ var bodyKeys = map[definitions.Kind][]string{
 	definitions.Binding:         {"routing_key", "arguments"},
 }
 
-// declareRequests returns the requests that create or update an item. For a user, hash is the password hash
-// and algorithm is the hashing algorithm. An empty algorithm selects RabbitMQ's configured default.
+// declareRequests returns the requests that create or update an item. actual contains the definitions that
+// the cluster has now. For a user, hash is the password hash and algorithm is the hashing algorithm. An
+// empty algorithm selects RabbitMQ's configured default.
 func declareRequests(
 	item definitions.Item, actual *definitions.Application, hash, algorithm string,
 ) []request {
@@ -116,8 +117,8 @@ func declareRequests(
 	method := http.MethodPut
 	settings := requestBody(item)
 	var followUps []request
-	// Only the import endpoint accepts names that cannot appear in a path, and topic permissions for an
-	// exchange that does not exist.
+	// Two cases need the endpoint that imports definitions. Only that endpoint accepts a topic permission for
+	// an exchange that does not exist, and only that endpoint accepts a name that cannot appear in a path.
 	if item.Kind == definitions.TopicPermission || hasUnaddressableName(item) {
 		return []request{{method: http.MethodPost, path: "definitions", body: item.AsExport()}}
 	}
@@ -151,6 +152,7 @@ func declareRequests(
 // hasUnaddressableName reports whether an exchange, a queue or a binding has a name such as "..", which
 // cannot be used in a path because the path would refer to a different resource.
 func hasUnaddressableName(item definitions.Item) bool {
+	// Queue and Binding are the last two entries of definitions.Kinds.
 	isQueueOrBinding := slices.Index(definitions.Kinds, item.Kind) >= slices.Index(definitions.Kinds,
 		definitions.Queue)
 	return (isQueueOrBinding || item.Kind == definitions.Exchange) &&
@@ -195,8 +197,9 @@ func (s *State) send(ctx context.Context, requests ...request) error {
 	return nil
 }
 
-// deleteIncomplete deletes a quorum queue that a failed declaration has left without replicas. The next
-// declaration would otherwise assume that the queue is complete.
+// deleteIncomplete is called after the declaration of a queue has failed with declareErr. If the failure
+// has left a quorum queue without online replicas, it deletes that queue. The next declaration would
+// otherwise assume that the queue is complete.
 func (s *State) deleteIncomplete(ctx context.Context, id definitions.ID, declareErr error) error {
 	if code := rabbitmq.StatusCode(declareErr); code != 0 && code < http.StatusInternalServerError {
 		return nil // The request was rejected, so it did not create a queue.
@@ -218,7 +221,8 @@ func (s *State) deleteIncomplete(ctx context.Context, id definitions.ID, declare
 	return nil
 }
 
-// remove deletes an existing definition. The removing set contains all definitions that are being removed.
+// remove deletes an existing definition. The set named removing contains this and all other definitions
+// that are being removed.
 func (s *State) remove(ctx context.Context, item definitions.Item, removing map[definitions.ID]bool) error {
 	suffix := ""
 	switch item.Kind {
@@ -248,6 +252,7 @@ func (s *State) remove(ctx context.Context, item definitions.Item, removing map[
 	return s.delete(ctx, itemPath(item)+suffix)
 }
 
+// delete sends a DELETE request. It is not an error if the resource does not exist.
 func (s *State) delete(ctx context.Context, path string) error {
 	return ignoreNotFound(s.send(ctx, request{method: http.MethodDelete, path: path}))
 }

@@ -58,6 +58,7 @@ func TestEveryKindHasItsRequest(t *testing.T) {
 		items := parse(t, test.file).OfKind(test.kind)
 		require.Len(t, items, 1, test.file)
 		var paths []string
+		// The last two arguments are the password hash and its algorithm, which matter only for users.
 		for _, r := range declareRequests(items[0], &definitions.Application{}, "hash", "") {
 			paths = append(paths, r.method+" "+r.path)
 			assert.NotNil(t, r.body)
@@ -94,12 +95,15 @@ func TestFallbackGivesEachNewUserAPassword(t *testing.T) {
 	assert.NotContains(t, passwords, "old", "a new password would lock out the clients of an existing user")
 }
 
-// If the limit took effect first, a classic queue would drop the messages over the limit.
+// A policy sets both a length limit and overflow: reject-publish. If the limit took effect first, a classic
+// queue would drop the messages over the limit. The policy is therefore declared twice, first without the
+// limit.
 func TestClassicQueueGetsOverflowSettingBeforeLimit(t *testing.T) {
 	policy := func(definitions string) definitions.Item {
 		return parse(t, `policies: [{name: p, pattern: '.*', definition: `+definitions+`}]`).Items[0]
 	}
 	withLimitAndOverflow := policy("{max-length: 9, overflow: reject-publish, message-ttl: 1}")
+	// The second argument is the existing policy, and the third says whether there are classic queues.
 	requests := policyRequests(withLimitAndOverflow, definitions.Item{}, true)
 	assert.Len(t, requests, 2)
 	assert.Equal(t, map[string]any{"overflow": "reject-publish", "message-ttl": int64(1)},

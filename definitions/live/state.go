@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// listTimeout is the timeout for exporting all definitions of a cluster. The export is not paginated,
-	// because RabbitMQ sorts all queues again for every page.
+	// listTimeout is the timeout for exporting all definitions of a cluster, and for the other reads that make
+	// up a State. The export is not paginated, because RabbitMQ sorts all queues again for every page.
 	listTimeout = time.Minute
 	// changeTimeout is the timeout for one change. A busy cluster takes seconds to create a quorum queue, and
 	// an abandoned request can leave a queue whose replicas are not running.
@@ -85,7 +85,7 @@ func read(ctx context.Context, c Cluster, withPlugins bool) (*State, error) {
 	return nil, fmt.Errorf("reading the cluster's definitions: %w", err)
 }
 
-// onAnyNode calls try with each node in turn as the current node, until try succeeds.
+// onAnyNode sets s.node to each node in turn and calls try, until try succeeds.
 func (s *State) onAnyNode(ctx context.Context, nodes []topology.NodeOutput, try func() error) error {
 	failures := []error{observe.ErrNoNodeAnswers}
 	for _, node := range nodes {
@@ -134,7 +134,8 @@ func (s *State) readPlugins(ctx context.Context) error {
 		var node struct {
 			Plugins []string `json:"enabled_plugins"`
 		}
-		// The name is requested too, because RabbitMQ encodes an object without fields as [].
+		// The name is requested too, so that the response always has a field. RabbitMQ encodes an object without
+		// fields as [], which cannot be decoded into a struct.
 		path := pathOf("nodes", s.node.NodeName) + "?columns=name,enabled_plugins"
 		if err := s.Get(ctx, path, &node); err != nil {
 			return wait.Abort(err)
@@ -165,13 +166,15 @@ func (s *State) Export() ([]byte, error) {
 	return definitions.Render(s.Actual.Portable(s.reservedUsers(), topology.ManagedTag))
 }
 
-// maxListed is the number of names that [State.ForeignDefinitions] lists. Further names are only counted.
+// maxListed is the maximum number of names that [State.ForeignDefinitions] lists. Further names are only
+// counted.
 const maxListed = 5
 
 // ForeignDefinitions lists the cluster's definitions that are missing from the given application or differ
 // from it, and that may therefore belong to another application. The result is empty for a new cluster, and
 // for a cluster that contains only a subset of the given application.
 func (s *State) ForeignDefinitions(app *definitions.Application) []string {
+	// The default virtual host exists in every cluster, so it is never foreign.
 	matching := map[definitions.ID]bool{{Kind: definitions.VHost, Name: "/"}: true}
 	for _, id := range definitions.Diff(app, s.Actual, s.Owned, nil).Present {
 		matching[id] = true

@@ -20,6 +20,7 @@ func TestRejectedAdministratorIsReported(t *testing.T) {
 		"definitions": "{}", "vhosts": "[]", "exchanges": "[]",
 		"nodes/rabbit@rabbit2": `{"enabled_plugins": []}`,
 	}}
+	// This cluster has two nodes: rejectingNode is rabbit1, and acceptingNode is rabbit2.
 	state, err := Read(t.Context(), rejectingNode.startCluster(t, nil, acceptingNode).cluster)
 	require.NoError(t, err, "only one node rejects the credentials")
 	assert.Equal(t, "rabbit2", state.node.Name)
@@ -29,7 +30,8 @@ func TestRejectedAdministratorIsReported(t *testing.T) {
 		"other failures must not be reported as rejected credentials")
 }
 
-// `make up` declares the application seconds after the nodes have started, before they have any statistics.
+// `make up` applies the definitions files seconds after the nodes have started. At that time the nodes have
+// not collected any statistics yet, so the management API does not list their plugins.
 func TestReadWaitsUntilTheNodeReportsItsPlugins(t *testing.T) {
 	b := &fakeBroker{
 		responses: map[string]string{
@@ -44,9 +46,8 @@ func TestReadWaitsUntilTheNodeReportsItsPlugins(t *testing.T) {
 }
 
 // An export must be valid as a definitions file even if the cluster has unusual definitions: the guest
-// user, references to a missing exchange, and a queue named "..". The user that `warren migrate` creates
-// for itself must be left out. The topic permission and the queue can only be declared through the import
-// endpoint (POST definitions).
+// user, references to a missing exchange, and a queue named "..". The export must leave out
+// warren-migration, the user that `warren migrate` creates for itself.
 func TestExportCanBeDeclared(t *testing.T) {
 	actual := parse(t, `
 users: [{name: guest}, {name: warren-migration}]
@@ -58,11 +59,14 @@ queues: [{name: .., arguments: {x-ha-policy: all, x-dead-letter-exchange: gone}}
 	_, err = b.startCluster(t, &definitions.Application{}).Apply(t.Context(), parse(t, string(export)),
 		Options{Passwords: map[string]string{"guest": "generated"}})
 	require.NoError(t, err)
+	// The topic permission and the queue can only be declared through the import endpoint, so each causes one
+	// "POST definitions".
 	assert.Equal(t, []string{"PUT users/guest", "POST definitions", "POST definitions"}, b.changes[:3])
 }
 
-// A definition in the cluster is foreign if the given file does not contain it, or specifies it
-// differently.
+// ForeignDefinitions lists the cluster's definitions that the given file does not contain, or specifies
+// differently. A cluster that has only a part of the file's definitions, as after an interrupted restore,
+// therefore has no foreign ones.
 func TestPartiallyRestoredDefinitionsAreNotForeign(t *testing.T) {
 	s := (&fakeBroker{}).startCluster(t, parse(t, "{users: [{name: app}], queues: [{name: a}]}"))
 	assert.Empty(t, s.ForeignDefinitions(parse(t, "{users: [{name: app}], queues: [{name: a}, {name: b}]}")))

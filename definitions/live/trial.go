@@ -31,8 +31,9 @@ type Trial struct {
 	OnStart func()
 }
 
-// Validate declares the items on the trial node, together with their dependencies from known. If RabbitMQ
-// rejects any of the items, the error is a [topology.Problems] that lists them all.
+// Validate declares the items on the trial node. It also declares the definitions that the items depend on,
+// such as their virtual hosts, and looks these up in known. If RabbitMQ rejects any of the items, the error
+// is a [topology.Problems] that lists them all.
 func (t Trial) Validate(
 	ctx context.Context, items []definitions.Item, known ...*definitions.Application,
 ) error {
@@ -74,6 +75,8 @@ func probesFor(items []definitions.Item, known []*definitions.Application) (prob
 	toSend := map[definitions.ID]definitions.Item{}        // the definitions to send
 	represented := map[definitions.ID][]definitions.Item{} // the items that each sent definition represents
 	firstQueue := map[string]definitions.ID{}              // the first queue with each set of properties
+	// add schedules an item for sending, along with those of its dependencies that are in known and have not
+	// been scheduled yet.
 	var add func(item definitions.Item)
 	add = func(item definitions.Item) {
 		toSend[item.ID] = item
@@ -112,6 +115,7 @@ func probesFor(items []definitions.Item, known []*definitions.Application) (prob
 				continue
 			}
 			for _, r := range declareRequests(item, &definitions.Application{}, "", "") {
+				// Replace each password with a placeholder, and then the placeholder with the dummy password "x".
 				text := definitions.Canonical(definitions.WithoutPasswords(r.body, "PASSWORD"))
 				request := rabbitmq.Request{
 					Method: r.method, Path: r.path, Body: json.RawMessage(strings.ReplaceAll(text, "${PASSWORD}", "x")),
@@ -123,7 +127,8 @@ func probesFor(items []definitions.Item, known []*definitions.Application) (prob
 	return probes
 }
 
-// dependencies returns the definitions that must exist before an item can be declared.
+// dependencies returns the definitions that must exist before an item can be declared. The result can
+// contain IDs with an empty name, for dependencies that this kind of item does not have.
 func dependencies(item definitions.Item) []definitions.ID {
 	vhost := item.VHost
 	user := item.Text("user")
@@ -150,7 +155,8 @@ func dependencies(item definitions.Item) []definitions.ID {
 var localVHostURI = regexp.MustCompile(`"amqp://(?:[^"/]*@)?/([^"?]+)`)
 
 // rejectedItems returns a problem for each item whose probe was rejected, unless one of the item's
-// dependencies was rejected too.
+// dependencies was rejected too. answers[i] is the reason why probes[i] was rejected, or "" if it was
+// accepted.
 func rejectedItems(probes []probe, answers []string) (problems topology.Problems) {
 	rejected := map[definitions.ID]bool{}
 	for i, p := range probes {
@@ -163,6 +169,7 @@ func rejectedItems(probes []probe, answers []string) (problems topology.Problems
 				continue
 			}
 			reason := strings.Join(strings.Fields(answers[i]), " ")
+			// Several queues can share a probe, so put this item's name into RabbitMQ's message.
 			if item.Kind == definitions.Queue {
 				reason = strings.ReplaceAll(reason, "'"+p.id.Name+"'", "'"+item.Name+"'")
 			}
@@ -175,10 +182,12 @@ func rejectedItems(probes []probe, answers []string) (problems topology.Problems
 	return problems.Sorted()
 }
 
-// send boots the trial node and returns its reason for rejecting each request, or "" for a request that it
-// accepted. The node exits by itself, even if this process stops waiting for it.
+// send boots the trial node and sends it the requests. It returns one answer per request: the node's reason
+// for rejecting the request, or "" if the node accepted it. The node exits by itself, even if this process
+// stops waiting for it.
 func (t Trial) send(ctx context.Context, requests []rabbitmq.Request) (answers []string, err error) {
 	name := (&topology.Cluster{Stack: t.Stack}).TrialContainerName()
+	// Find the engine that has the trial node's container.
 	i := slices.IndexFunc(t.Engines, func(docker *engine.Client) bool {
 		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 		defer cancel()

@@ -10,9 +10,11 @@ import (
 )
 
 // New definitions are validated by sending requests, called probes, to a short-lived trial node. The probes
-// must include only one of the two identical queues, and must leave out the unused virtual host and the
-// password. The test then simulates the rejection of the exchange, the queue and the binding. Both queues
-// must be reported, but not the binding, which fails only because its exchange was rejected.
+// must include only one of the two queues that differ only in their names, and must leave out the unused
+// virtual host and the password. The binding is redirected to an extra queue named "warren-trial".
+//
+// The test then simulates the rejection of the exchange, the queue and the binding. Both queues must be
+// reported, but not the binding, which fails only because its exchange was rejected.
 func TestTrialSendsMinimalProbesAndReportsRootCauses(t *testing.T) {
 	app, err := parse(t, `
 vhosts: [{name: v}, {name: unused}]
@@ -24,8 +26,8 @@ bindings: [{source: e, vhost: v, destination: a}]
 parameters: [{component: federation-upstream, name: u, value: {uri: 'amqp://u:${P}@h'}}]`).
 		ExpandSecrets(func(string) (string, bool) { return "s3cret", true })
 	require.NoError(t, err)
-	// The first two items are the virtual hosts. They are left out, so that they are sent only as
-	// dependencies.
+	// The first two items are the virtual hosts. They are not passed as items to validate, so a virtual host
+	// is only sent if another item depends on it.
 	probes := probesFor(app.Items[2:], []*definitions.Application{app})
 	var paths, answers []string
 	for _, p := range probes {

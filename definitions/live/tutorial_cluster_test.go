@@ -30,9 +30,11 @@ func TestTutorialsSetupRuns(t *testing.T) {
 	require.NoError(t, err)
 	count, err := applyFile(t, c, string(file), live.Options{})
 	require.NoError(t, err)
+	// The three definitions are the queue, the exchange and the binding.
 	assert.Equal(t, map[live.Outcome]int{live.Present: 3}, count,
 		"the deployment should have declared all definitions")
 
+	// These three calls repeat the requests of the tutorial's setup script.
 	callAPI(t, c, func(api *rabbithole.Client) (*http.Response, error) {
 		return api.DeclareQueue("/", "ha_queue", rabbithole.QueueSettings{Durable: true, Arguments: map[string]any{
 			"x-queue-type": "quorum", "x-quorum-initial-group-size": 3,

@@ -38,15 +38,16 @@ const (
 	hashSuffix = ".hash"
 )
 
-// FaultTools maps the directory of each fault injection image to the package of the program in it.
+// FaultTools maps the directory name of each fault injection image to the Go package of the program that
+// the image contains.
 var FaultTools = map[string]string{
 	"nettools": "verify/fault/netfault", "disktools": "verify/fault/faultydisk",
 }
 
 // agentDir is the directory for the agent binary, relative to the working directory of the Pulumi program.
-// The Docker provider reads the binary from there. Pulumi gives the provider the same working directory,
-// which is `main` in Pulumi.yaml and is not necessarily the project root. The path is recorded in the
-// state, so it must be the same in every clone.
+// The Docker provider reads the binary from there, and Pulumi gives it the same working directory as the
+// program. That directory is the one that the `main` key in Pulumi.yaml names, and is not necessarily the
+// project root. The binary's path is recorded in the state, so it must be the same in every clone.
 const agentDir = ".warren/agent"
 
 // Binary describes a compiled agent.
@@ -189,6 +190,8 @@ func (b builder) hash(ctx context.Context, file string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	// The cache file contains the checksum of the binary, followed by the hash. It is out of date if it starts
+	// with another checksum.
 	cacheFile := file + hashSuffix
 	if text, err := os.ReadFile(cacheFile); err == nil {
 		if hash, upToDate := strings.CutPrefix(string(text), checksum); upToDate {
@@ -223,8 +226,9 @@ func fileChecksum(file string) (string, error) {
 	return fmt.Sprintf("%x", sha256.Sum256(content)), err
 }
 
-// overlay copies the agent's source files from this module to dir, without comments and line breaks. It
-// returns the path of a file for the -overlay flag of `go build`.
+// overlay writes a copy of each source file of the agent that belongs to Warren's module to dir. Comments
+// are removed from the Go and Erlang files, and line breaks from the Go files. It returns the path of a
+// file for the -overlay flag of `go build`, which substitutes the copies for the originals.
 func (b builder) overlay(ctx context.Context, dir string) (string, error) {
 	listTemplate := `{{if and .Module (eq .Module.Path "` + module + `")}}` +
 		`{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}` +

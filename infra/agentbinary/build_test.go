@@ -26,7 +26,8 @@ func TestBuild(t *testing.T) {
 	assert.Empty(t, libraries, "the agent must be statically linked")
 }
 
-// A new hash restarts all nodes, so changes that do not affect the agent's behavior must keep the hash.
+// When the agent's hash changes, the next deployment restarts all nodes. Changes to the source that do not
+// affect the agent's behavior must therefore keep the hash.
 func TestTheHashOnlyChangesWithTheAgentsBehavior(t *testing.T) {
 	// hashWith builds a tiny agent that imports a package with the given source, and returns the agent's hash.
 	hashWith := func(library string) string {
@@ -47,7 +48,7 @@ func TestTheHashOnlyChangesWithTheAgentsBehavior(t *testing.T) {
 	const library = "const Advice = `call\nsomebody`\n\nfunc Say() {\n\tprintln(`hello`)\n}\n"
 	hash := hashWith(library)
 	assert.Equal(t, hash, hashWith("// A comment.\n\n"+library),
-		"a comment and another directory must not matter")
+		"neither a comment nor the build directory may change the hash")
 	assert.Equal(t, hash, hashWith(strings.Replace(library, "call", "do\nnot\ncall", 1)),
 		"unused code must not matter")
 	assert.NotEqual(t, hash, hashWith(strings.Replace(library, "hello", "goodbye", 1)))

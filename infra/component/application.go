@@ -29,15 +29,17 @@ import (
 	"warren/topology"
 )
 
-// The application's users, queues and policies are not Pulumi resources, because Pulumi saves its whole
-// state after each resource and there may be thousands of them. Instead, a deployment compares the
-// definitions with the cluster, shows the differences, and applies them as its last step.
+// The "application" is the set of users, queues, policies and other definitions that the operator declares
+// for the cluster. They are not Pulumi resources, because there may be thousands of them, and Pulumi saves
+// its whole state after each resource. Instead, a deployment compares the definitions with the cluster,
+// shows the differences, and applies them as its last step.
 
 // userPasswordsKey is the setting that contains the passwords of the application's users.
 const userPasswordsKey = "userPasswords"
 
-// readApplication parses the inline definitions and the definitions files, whose paths are relative to the
-// project directory. The error lists every problem in them.
+// readApplication parses the definitions in inline, which the Pulumi program supplies as text, and those in
+// the cluster's definitions files. The paths of the files are relative to the directory project. The error
+// lists every problem in the definitions.
 func readApplication(
 	project string, cluster *topology.Cluster, inline string,
 ) (*definitions.Application, error) {
@@ -133,6 +135,7 @@ func (d *deployment) planApplication(ctx *pulumi.Context) error {
 	for _, item := range d.app.Items {
 		d.changes = append(d.changes, "? "+item.String())
 	}
+	// err is from ExpandSecrets, and lists the environment variables that are missing.
 	if err != nil {
 		return warn(err.Error() + ". Without them, the deployment fails at its last step")
 	}
@@ -228,9 +231,9 @@ func describeChanges(changes []definitions.Change) (lines []string) {
 
 // declareApplication declares a resource that represents the application's definitions, and that is created
 // after predecessor. The resource is a stash, which is a Pulumi resource that only stores a value in the
-// state. Its value changes whenever the definitions change, and a hook applies them to the cluster before
-// Pulumi records the change. As a result, the next deployment retries after a failure, and --target skips
-// the definitions.
+// state. The value changes whenever definitions have to be changed in the cluster, and a hook applies the
+// definitions before Pulumi records the new value. If the hook fails, the next deployment therefore tries
+// again. A deployment with --target that does not include the stash leaves the definitions alone.
 func (d *deployment) declareApplication(
 	ctx *pulumi.Context, predecessor pulumi.Resource,
 ) (*pulumi.Stash, error) {
@@ -247,6 +250,7 @@ func (d *deployment) declareApplication(
 	}
 	hooks := []*pulumi.ResourceHook{apply}
 	option := pulumi.ResourceHooks(&pulumi.ResourceHookBinding{BeforeCreate: hooks, BeforeUpdate: hooks})
+	// The value contains the current time, so it must be ignored if there is nothing to apply.
 	if len(d.changes) == 0 {
 		option = pulumi.IgnoreChanges([]string{"input"})
 	}
@@ -358,6 +362,7 @@ func (d *deployment) newNodeClient(user, password string) nodeClient {
 	c := nodeClient{deployment: d, user: user, password: password, nodes: d.outputs.Nodes}
 	c.client = rabbitmq.New(rabbitmq.Config{
 		Username: user, Password: password, Timeout: reportInterval, ListTimeout: time.Minute,
+		// Address each node by its host name, without TLS. The transport below does the tunneling.
 		Locate: func(host string, _ int) (string, bool, error) { return host, false, nil },
 		Transport: &http.Transport{
 			MaxIdleConnsPerHost: rabbitmq.Concurrency, IdleConnTimeout: time.Second,

@@ -100,6 +100,8 @@ func TestTheStacksEndpointsAreForTheFirstUser(t *testing.T) {
 		"first line wins": {[]string{"users: [{name: a, password_hash: " + fakePasswordHash +
 			"},\n{name: orders},\n{name: b}]" +
 			permissionsFor("b", "orders", "a")}, "orders"},
+		// The blank lines put "orders" on a later line than "mail", to show that the order of the files counts
+		// first.
 		"first file wins": {[]string{"\n\nusers: [{name: orders}]" + permissionsFor("orders"),
 			"users: [{name: mail}]" + permissionsFor("mail")},
 			"orders"},
@@ -128,14 +130,17 @@ permissions: [{user: orders, vhost: shop, configure: a, write: a, read: a}]`)
 	users := userOutputs(cluster, secrets, app, map[string]string{"mail": "p@ss"})
 	require.Len(t, users, 2)
 	assert.Equal(t, "amqp://mail:p%40ss@127.0.0.1:5671/%2F", users["mail"].AMQPURL)
+	// "orders" has no configured password, so it gets one that is derived from the Erlang cookie.
 	assert.Len(t, users["orders"].Password, 32)
 	assert.Equal(t, "amqp://orders:"+users["orders"].Password+"@127.0.0.1:5671/shop", users["orders"].AMQPURL)
+	// There is one URL for each of the three nodes.
 	assert.Len(t, users["orders"].AMQPURLs, 3)
 	assert.NotEqual(t, secrets.UserPassword("orders"), secrets.UserPassword("mail"))
 
 	// Invalid values of warren:userPasswords are reported without revealing the password.
 	for name, test := range map[string]struct {
 		text      string
+		// encrypted lists the settings that are stored as Pulumi secrets.
 		encrypted []string
 		want      string
 	}{

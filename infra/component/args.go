@@ -12,9 +12,9 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// ClusterArgs contains the arguments of [NewCluster]. The zero value describes a protected three-node
-// cluster that uses the official images, with a load balancer on RabbitMQ's conventional ports on
-// 127.0.0.1. All secrets in the arguments are stored encrypted.
+// ClusterArgs contains the arguments of [NewCluster]. The zero value describes a three-node cluster that is
+// protected against deletion and uses the official images, with a load balancer on RabbitMQ's conventional
+// ports on 127.0.0.1. All secrets in the arguments are stored encrypted.
 type ClusterArgs struct {
 	// Name appears in the names and labels of all the cluster's Docker objects. It must be unique on the
 	// engine, and cannot be changed later. The default is "<project>-<stack>-<component>".
@@ -46,8 +46,8 @@ type ClusterArgs struct {
 	// PlainNames names the component's child resources "rabbit1" instead of "<component>-rabbit1". Only use it
 	// in a program with a single cluster, because the names of two clusters would clash.
 	PlainNames bool
-	// Development selects the defaults for a clone of Warren, which are locally built images and the ports
-	// used in the tutorial.
+	// Development selects the defaults for stacks that are deployed from a clone of Warren's repository:
+	// locally built images, and the ports used in the tutorial.
 	Development bool
 
 	// parseProblems contains the problems that ParseArgs found.
@@ -123,8 +123,8 @@ func (a *ClusterArgs) resolve(now time.Time) (*topology.Cluster, error) {
 		joinProblems(err, problems.Err(), stackconfig.ValidateSecrets(withDefaults(a.Secrets, placeholders)))
 }
 
-// conflicts returns the arguments that contradict the cluster's settings, and the client CA certificates
-// that have expired.
+// conflicts returns a problem for each argument that contradicts the cluster's settings, and for each
+// client CA certificate that has expired.
 func (a *ClusterArgs) conflicts(cluster *topology.Cluster, now time.Time) (problems topology.Problems) {
 	if a.AlertReceivers != "" && !cluster.HasPrometheus() {
 		problems.Add(stackconfig.ReceiversSetting, "is set, but the stack has no Alertmanager",
@@ -140,7 +140,8 @@ func (a *ClusterArgs) conflicts(cluster *topology.Cluster, now time.Time) (probl
 			fmt.Sprintf("is %d bytes long, but HAProxy accepts at most %d", size, certificate.MaxHAProxyPEMBytes),
 			"include only the certificate of the CA that signed yours")
 	}
-	authorities, _ := certificate.Parse(cluster.TLSClientAuthority) // This has already been validated.
+	// The error can be ignored, because stackconfig.New has already validated this setting.
+	authorities, _ := certificate.Parse(cluster.TLSClientAuthority)
 	for _, authority := range authorities {
 		if now.After(authority.NotAfter) {
 			problems.Add("tlsClientCaCertificate", fmt.Sprintf("contains the certificate of %q, which expired on %s",

@@ -31,6 +31,7 @@ func TestTwoClustersInOneProgram(t *testing.T) {
 	assert.Len(t, containers, 2*10)
 	assert.Equal(t, "warren-warren-test-orders-rabbit1",
 		containers["orders-rabbit1"].Inputs["name"].StringValue())
+	// "make-way-for-" names the hook that removes a node's old container before the new one is created.
 	assert.Equal(t, []string{"make-way-for-payments-rabbit1"}, containers["payments-rabbit1"].BeforeCreate)
 }
 
@@ -75,9 +76,10 @@ func TestClusterArgsAreOptional(t *testing.T) {
 }
 
 // Pulumi's Docker provider may use a different engine from the one that Warren inspected, for example if
-// the provider comes from a resource option or from the parent. Warren would find no volumes, and Pulumi
-// would replace all volumes on the provider's engine. The deployment must be refused even if another
-// cluster has left resources on the inspected engine.
+// the provider is set by a resource option or inherited from the parent resource. Warren would find no
+// volumes on the inspected engine, and Pulumi would replace all volumes on the provider's engine. The
+// deployment must be refused, even if the inspected engine does have volumes because another cluster has
+// left them there.
 func TestNothingIsDeclaredOnAnEngineThatWasNotInspected(t *testing.T) {
 	deploy := func(docker *enginetest.Fake) error {
 		r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}

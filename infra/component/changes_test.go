@@ -16,7 +16,7 @@ import (
 )
 
 // TestContainersReplacedByAChange checks which containers have different inputs after a change of settings.
-// These are the containers that a deployment replaces.
+// These are the containers that a deployment replaces. Containers that the change adds are not included.
 func TestContainersReplacedByAChange(t *testing.T) {
 	const (
 		// nodes lists the containers that have the node settings, including the trial node, which tests new
@@ -79,6 +79,8 @@ func comparedInputs(res pulumitest.Resource) any {
 }
 
 func TestUnsetFieldsDoNotAffectTheDigest(t *testing.T) {
+	// digest returns the digest of a container option. The option's name, "ports", and the HMAC key are
+	// arbitrary.
 	digest := func(value any) string {
 		text, err := formatDigests(map[string]any{"ports": value}, "key")
 		assert.NoError(t, err)

@@ -56,7 +56,8 @@ type Cluster struct {
 	CACertificate pulumi.StringOutput
 
 	// Outputs contains the fields of [topology.Outputs] under their JSON names, such as "password" and
-	// "users". These outputs do not wait until the cluster is ready. Use [Cluster.Output] for that.
+	// "users". These outputs can resolve before the cluster is ready. For an output that resolves only once
+	// the cluster is ready, use [Cluster.Output].
 	Outputs pulumi.Map
 }
 
@@ -111,6 +112,7 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 	for _, n := range c.Nodes {
 		balancerDependencies = append(balancerDependencies, created(n.Container))
 	}
+	// order has more than one group of nodes in a rolling restart.
 	if len(order) > 1 {
 		balancerDependencies = append(balancerDependencies, ready...)
 	}
@@ -159,9 +161,10 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 		monitorDependencies = slices.Concat(monitorDependencies, m.ready)
 	}
 
-	// The protect resource is a stash, which only stores a value in the state, and it depends on all the other
-	// resources. As long as it is protected, Pulumi therefore deletes nothing. It also makes any resource that
-	// depends on the component wait until the cluster is ready.
+	// The protect resource is a stash, a Pulumi resource that only stores a value in the state. It depends on
+	// all the resources above, so Pulumi would have to delete it before any of them. As long as the stash is
+	// protected, Pulumi therefore deletes nothing. The stash also makes any resource that depends on the
+	// component wait until the cluster is ready.
 	protect, err := pulumi.NewStash(ctx, d.name(topology.ProtectResource),
 		&pulumi.StashArgs{Input: pulumi.Bool(true)},
 		pulumi.Parent(c), pulumi.Protect(d.Topology.Protected), after(ready...))
@@ -180,8 +183,10 @@ func (d *deployment) declare(ctx *pulumi.Context) error {
 	return nil
 }
 
-// declareNodes declares the nodes in the order that the planner has chosen. It returns dependencies that
-// resolve when all nodes are members of the cluster.
+// declareNodes declares the nodes in the order that the planner has chosen. order divides the nodes into
+// groups, and the nodes of one group are changed together. declareNodes returns dependencies that resolve
+// when all nodes are members of the cluster. In the diagram, "join" is the job that waits until a node is a
+// running member, and "reconcile" is the reconcile job.
 //
 //	together:  node 1 ─ join 1      node 2 ─ join 2      node 3 ─ join 3  ─▶ reconcile
 //
@@ -247,6 +252,7 @@ func (d *deployment) export(ctx *pulumi.Context) error {
 	if err != nil {
 		return err
 	}
+	// Make sure that the output caCertificate exists even if the JSON omits it because TLS is off.
 	values := map[string]any{"caCertificate": ""}
 	if err := json.Unmarshal(text, &values); err != nil {
 		return err

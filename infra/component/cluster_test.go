@@ -131,8 +131,8 @@ func TestAllResourcesHaveOwnerAndStackLabels(t *testing.T) {
 }
 
 // Version 3.x of the Docker provider removes a stopped container that has mustRun set, even during a
-// preview. Warren therefore leaves mustRun unset, and replaces a stopped container by incrementing its
-// generation label.
+// preview. Warren therefore leaves mustRun unset. To make Pulumi replace a stopped container, it increments
+// the number in the container's generation label.
 func TestStoppedContainersAreReplacedByTheProgramNotByTheProvider(t *testing.T) {
 	docker := servingEngine()
 	docker.Containers[1].State, docker.Containers[1].Status = "exited", "Exited (0) 1 minute ago"
@@ -273,6 +273,7 @@ func TestAJobThatFailsFailsTheProgram(t *testing.T) {
 		return err
 	}, pulumitest.WithRecorder(r))
 	require.ErrorIs(t, err, ErrReported)
+	// The resource that protects the stack must not be declared after the failure.
 	assert.NotContains(t, r.OfType(pulumitest.Stash), "c-"+topology.ProtectResource)
 }
 
@@ -332,7 +333,8 @@ func TestARAMNodeIsGivenItsType(t *testing.T) {
 }
 
 // Agents need the addresses of the load balancers in order to export the expiry times of the load
-// balancers' certificates to Prometheus.
+// balancers' certificates to Prometheus. rabbit1 reaches the load balancer on its own host by name, and the
+// other one by its host's address.
 func TestAgentsAreGivenTheLoadBalancersWithCertificates(t *testing.T) {
 	assert.Equal(t, map[string]string{"haproxy-h1": "haproxy", "haproxy-h2": "192.0.2.2"},
 		desiredStateOf(t, "rabbit1", topology.Config{Hosts: threeHosts(), TLS: topology.TLSOptional}).LoadBalancers)

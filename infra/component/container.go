@@ -20,9 +20,9 @@ import (
 
 var (
 	// lowCPUShares is the CPU weight of jobs and monitoring containers. Nodes have Docker's default of 1024. A
-	// job runs RabbitMQ's CLI tools, each of which is an Erlang VM, just when a node is rejoining and all
-	// nodes are busy. With the low weight, a shortage of CPU slows down those tools instead of delaying
-	// publisher confirms.
+	// job runs RabbitMQ's CLI tools, each of which starts an Erlang VM, and it does so at the worst time:
+	// while a node is rejoining and all nodes are busy. With the low weight, a shortage of CPU slows down
+	// those tools instead of delaying publisher confirms.
 	lowCPUShares = pulumi.Int(256)
 	// stopGrace is the stop timeout for containers whose process exits immediately on SIGTERM. Most of it is a
 	// margin for busy machines.
@@ -36,7 +36,7 @@ type labels map[string]pulumi.StringInput
 // and generation, and include any extra labels. An empty role or generation is omitted.
 //
 // The generation is a label whose only purpose is to make Pulumi recreate the object when the value
-// changes. A lost object, or a job that has work to do, is given a new generation.
+// changes. An object that no longer works, or a job that has to run again, is given a new generation.
 func (h *dockerHost) resourceLabels(
 	role, generation string, extra labels,
 ) iter.Seq2[pulumi.String, pulumi.StringInput] {
@@ -178,8 +178,8 @@ func secretFile(path, content string) docker.ContainerUploadArgs {
 }
 
 // readableSecretFile is like secretFile, but every user in the container can read the file, because the
-// server does not run as root. Configuration files are uploaded this way, because an operator's custom
-// settings may contain passwords.
+// container's server, such as RabbitMQ, does not run as root. Configuration files are uploaded this way
+// rather than with publicFile, because an operator's custom settings may contain passwords.
 func readableSecretFile(path, content string) docker.ContainerUploadArgs {
 	f := secretFile(path, content)
 	f.Permissions = pulumi.String("0444")

@@ -69,14 +69,14 @@ func (h *dockerHost) newStoppedContainer(
 		return nil, err
 	}
 
-	// With these options, the provider only creates the container, and later removes it if it still exists.
-	// Attach is set because the provider never tries to stop a container that it has attached to. Attaching
-	// does not block, because the container has not been started.
+	// With Start, Attach and MustRun set as follows, the provider only creates the container, and later
+	// removes it if it still exists. Attach is set because the provider never tries to stop a container that
+	// it has attached to. Attaching does not block, because the container has not been started.
 	args.Start = pulumi.Bool(false)
 	args.Attach = pulumi.Bool(true)
 	args.MustRun = pulumi.Bool(false)
 	args.LogDriver = pulumi.String(h.Topology.LogDriver)
-	// The options are secret, because some log drivers accept a token as an option.
+	// The log options are marked as secret, because some log drivers accept a token as an option.
 	options := pulumi.ToStringMap(h.Topology.LogOptions).ToStringMapOutput()
 	args.LogOpts = pulumi.ToSecret(options).(pulumi.StringMapOutput)
 	// A process that has dropped its root privileges must not be able to regain them.
@@ -121,9 +121,9 @@ func errIrreplaceable(description string) error {
 		description)
 }
 
-// comparedProperties lists the container properties that the provider compares with the state. The provider
-// never fills them in with the engine's defaults when it reads them back. It can update memory, memorySwap,
-// cpuShares and restart without replacing the container.
+// comparedProperties lists the container properties whose changes the provider may detect by itself. That
+// is safe because the provider never fills these properties in with the engine's defaults when it reads a
+// container back. It can update memory, memorySwap, cpuShares and restart without replacing the container.
 var comparedProperties = []string{
 	"name", "image", "envs", "labels", "volumes", "networksAdvanced",
 	"memory", "memorySwap", "cpuShares", "restart",
@@ -155,8 +155,8 @@ func (h *dockerHost) digests(args *docker.ContainerArgs) (ignored []string, labe
 // not restart a node.
 var commentLines = regexp.MustCompile(`(?m)^[ \t]*([#%].*)?\n`)
 
-// formatDigests returns a digest of each value. The digests are HMACs, so the values cannot be guessed
-// without the key.
+// formatDigests returns a space-separated list with a "name=digest" entry for each value, and for each file
+// in the value "uploads". The digests are HMACs, so the values cannot be guessed without the key.
 func formatDigests(values map[string]any, key string) (string, error) {
 	uploads, _ := values["uploads"].([]docker.ContainerUpload)
 	delete(values, "uploads")
@@ -179,13 +179,15 @@ func formatDigests(values map[string]any, key string) (string, error) {
 	return strings.Join(digests, " "), nil
 }
 
-// unsetField matches a null field in JSON, or the comma before a field, in which case group 2 captures the
-// field name. Replacing each match with group 2 removes the null fields and the commas between fields. That
-// keeps the digests stable when a newer SDK adds optional fields.
+// unsetField is used to remove null fields from JSON before it is hashed, which keeps the digests stable
+// when a newer SDK adds optional fields. Its first alternative matches a null field. Its second matches a
+// comma and the name of any other field, and captures the name in group 2. Replacing each match with group
+// 2 therefore also removes the commas between fields, so that a null first field leaves no comma behind.
 var unsetField = regexp.MustCompile(`(,?"\w+":null)|,("\w+":)`)
 
-// await returns a dependency on a container that resolves when the container has reached its goal. If it
-// does not reach the goal, the deployment fails and all other waits are canceled. A preview does not wait.
+// await returns a dependency that resolves when container c has reached its goal: a job must exit with
+// status 0, and a server must become healthy. If the container does not reach the goal, the deployment
+// fails and all other waits are canceled. There is no wait during a preview, or if the host is unreachable.
 func (h *dockerHost) await(ctx *pulumi.Context, c *docker.Container, g goal) pulumi.ResourceArrayOutput {
 	if ctx.DryRun() || h.unreachable {
 		return created(c)

@@ -54,7 +54,8 @@ type deployment struct {
 	// Live describes the stack as it was before this deployment.
 	Live *preflight.LiveState
 
-	// report and selfTest contain the results of the preflight checks.
+	// report contains the results of the preflight checks of the machines, and selfTest the result of the
+	// RabbitMQ image's self-test.
 	report   preflight.Report
 	selfTest topology.SelfTest
 
@@ -69,8 +70,8 @@ type deployment struct {
 	stashes []pulumi.Resource
 	// outputs contains the stack outputs that this deployment exports.
 	outputs topology.Outputs
-	// protectIdentity is a resource option that refuses to replace the owner, the secrets, or the component
-	// with its outputs.
+	// protectIdentity is a resource option that makes the deployment fail rather than replace a resource. It
+	// protects the stack's identity: the owner, the secrets, and the component that holds the outputs.
 	protectIdentity pulumi.ResourceOption
 
 	// Agents maps the name of each host to the agent binary for its architecture.
@@ -82,7 +83,8 @@ type deployment struct {
 	// changes describes the changes to the application's definitions, in human-readable form.
 	changes []string
 	// trialItems lists the definitions that are validated on a trial node, a short-lived node outside the
-	// cluster, before any real node is changed. They may refer to the definitions in trialContext.
+	// cluster, before any real node is changed. trialContext contains other definitions that those items may
+	// refer to.
 	trialItems   []definitions.Item
 	trialContext []*definitions.Application
 	// prune is true if the deployment removes definitions that are no longer in the files.
@@ -130,7 +132,8 @@ func (d *deployment) run(ctx *pulumi.Context) (*Cluster, error) {
 
 // register declares the component itself.
 func (d *deployment) register(ctx *pulumi.Context) (err error) {
-	// The hook looks for the resource in the state instead of checking the stack outputs, because a first
+	// The hook runs before Pulumi creates a resource. If the resource is already in the state, Pulumi is
+	// replacing it. The hook does not use the stack outputs to tell whether the stack exists, because a first
 	// deployment that was killed has resources but no outputs.
 	d.protectIdentity, err = beforeCreate(ctx, "keep-"+d.name("secrets"), func(urn pulumi.URN) error {
 		exists, err := preflight.InState(ctx, urn)
@@ -247,8 +250,8 @@ func showProgress(ctx *pulumi.Context) progress.Func {
 	}
 }
 
-// runChecks checks the machines and tests the image at the same time. It logs a warning for each check that
-// could not run, and for each feature that does not work with the image.
+// runChecks runs the preflight checks of the machines and the self-test of the image concurrently. It logs
+// a warning for each check that could not run, and for each feature that does not work with the image.
 func (d *deployment) runChecks(ctx *pulumi.Context) error {
 	pinned, err := d.pinnedImages(ctx)
 	if err != nil {

@@ -29,6 +29,7 @@ func TestTheNodesSettingDeterminesTheNodes(t *testing.T) {
 func TestTheComponentRunsThePreflightChecks(t *testing.T) {
 	r := &pulumitest.Recorder{}
 	err := pulumi.RunErr(func(ctx *pulumi.Context) error {
+		// The fake engine has too little memory for any cluster.
 		_, err := newCluster(ctx, "orders", ClusterArgs{}, &enginetest.Fake{Memory: 1})
 		return err
 	}, pulumitest.WithRecorder(r))
@@ -38,6 +39,7 @@ func TestTheComponentRunsThePreflightChecks(t *testing.T) {
 
 func TestAllInvalidSettingsAreReportedAtOnce(t *testing.T) {
 	r, err := deploy(t, &enginetest.Fake{},
+		// The three mistakes are a count that is not a number, a misspelled key, and an unencrypted password.
 		map[string]string{"nodes": "zero", "imgae": "rabbitmq:4.3", "adminPassword": "plain"})
 	for _, want := range []string{"3 mistakes", "warren:nodes", "warren:imgae", "warren:adminPassword"} {
 		assert.ErrorContains(t, err, want)
@@ -61,6 +63,7 @@ func TestANewerStackIsRefused(t *testing.T) {
 	assert.Empty(t, r.Resources)
 }
 
+// Outputs in these two forms identify a stack that a development build of Warren deployed.
 func TestAStackFromADevelopmentBuildIsRefused(t *testing.T) {
 	for name, change := range map[string]func(outputs map[string]any){
 		"without a self-test": func(outputs map[string]any) { delete(outputs, "selfTest") },
@@ -134,8 +137,8 @@ var testAgent = agentbinary.Binary{Source: "agent", Hash: "hash"}
 
 func getTestAgent(context.Context, string, string) (agentbinary.Binary, error) { return testAgent, nil }
 
-// parseDevArgs returns the arguments for a development stack with the given settings. The keys in encrypted
-// count as stored encrypted.
+// parseDevArgs returns the arguments for a development stack with the given settings. encrypted lists the
+// settings that are treated as if they were encrypted in the stack file.
 func parseDevArgs(settings map[string]string, encrypted ...string) *ClusterArgs {
 	args := ParseArgs(settings, func(key string) bool { return slices.Contains(encrypted, key) })
 	args.Name = enginetest.Stack

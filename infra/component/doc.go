@@ -11,7 +11,7 @@
 //
 // Package topology describes a cluster, and this package turns that description into resources of Pulumi's
 // Docker provider. The component is only ready when the cluster works. At that point every node is a running
-// member with all its replicas online, HAProxy is serving clients, and the application's definitions exist.
+// member with all its replicas online, HAProxy is serving clients, and the declared users and queues exist.
 //
 // In the first deployment, all nodes start at once. Later changes are applied with a rolling restart, as
 // described in docs/architecture.md.

@@ -14,8 +14,9 @@ import (
 	"warren/test/livestack"
 )
 
-// TestClusterInAUsersOwnStack deploys examples/component. The example's service has published an order by
-// the time the deployment succeeds.
+// TestClusterInAUsersOwnStack deploys examples/component, a Pulumi program that declares a cluster and a
+// service that uses it. The service runs in a container, and has published an order by the time the
+// deployment succeeds.
 func TestClusterInAUsersOwnStack(t *testing.T) {
 	s := livestack.NewExample(t, "component", "shop")
 	service := s.Cluster + "-orders"

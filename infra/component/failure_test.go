@@ -26,8 +26,9 @@ func TestFailureNamesTheNodeAndShowsItsLog(t *testing.T) {
 	assert.Contains(t, message, "rabbit2 did not become a running member")
 	assert.Contains(t, message, "    bad_key is not a setting\n    stopped\n")
 	assert.Contains(t, message, "run `pulumi up` again")
+	// The fake engine has no log for the join job, as if its container had been removed.
 	assert.Contains(t, message, "The container warren-test-rabbit2-join no longer exists",
-		"the log of a pruned job is no longer available")
+		"the message must say that the job's container was removed")
 }
 
 func TestRelevantLinesOfALog(t *testing.T) {

@@ -32,7 +32,8 @@ func TestScriptsPassShellcheck(t *testing.T) {
 }
 
 // fakeHAProxy is a script that replaces HAProxy. It accepts any configuration that does not contain
-// "broken", and records each start, reload and stop in a file.
+// "broken", and records each start, reload and stop in the file bin/notes. Its empty for loop sets $file to
+// the last argument, which is the configuration file.
 const fakeHAProxy = `#!/bin/sh
 note() { echo "$*" >>"$(dirname "$0")/notes"; }
 for file; do :; done
@@ -155,8 +156,8 @@ func TestScriptsAndGoUseTheSamePaths(t *testing.T) {
 }
 
 // HAProxy must receive a certificate before the configuration that refers to it, and must switch to a new
-// certificate without a reload. The CA certificate for the nodes is kept for as long as the configuration
-// refers to it.
+// certificate without a reload. The CA certificate that verifies the nodes is removed from the shared
+// volume once it is no longer uploaded and the configuration does not refer to it.
 func TestCertificates(t *testing.T) {
 	s := newSandbox(t)
 	// The fake agent records its subcommand and the certificate in the shared volume as an event.

@@ -47,7 +47,7 @@ func (d *deployment) declareHosts(ctx *pulumi.Context) (hosts map[string]*docker
 			host: host, engine: d.Engines.On(host), unreachable: d.Live.IsUnreachable(host),
 		}
 		hosts[host] = h
-		if host != "" {
+		if host != "" { // In a cluster without hosts, the only host name is empty.
 			provider, err := newProvider(ctx, d.name(topology.EngineResource(host)), d.Topology.Host(host),
 				h.unreachable, pulumi.Parent(d.cluster))
 			if err != nil {
@@ -90,6 +90,8 @@ func withHostSuffix(part, host string) string {
 func newProvider(
 	ctx *pulumi.Context, name string, host topology.Host, unreachable bool, opts ...pulumi.ResourceOption,
 ) (*docker.Provider, error) {
+	// The provider pings its engine unless the address is an ssh:// address, and fails if there is no
+	// response. Give it a placeholder ssh:// address that cannot be resolved.
 	if unreachable && !strings.HasPrefix(host.Engine, "ssh://") {
 		host = topology.Host{Engine: topology.UnreachableEngine}
 	}
@@ -162,8 +164,8 @@ func (h *dockerHost) newNetwork(ctx *pulumi.Context, name string) (*docker.Netwo
 	if err != nil {
 		return nil, err
 	}
-	// The stashes store the stack's owner and secrets in the state. Depending on them makes Pulumi delete them
-	// last, so that an interrupted destroy can be resumed.
+	// A stash is a Pulumi resource that stores a value in the state, such as the stack's owner or its secrets.
+	// Depending on the stashes makes Pulumi delete them last, so that an interrupted destroy can be resumed.
 	opts := append(slices.Clip(h.resourceOpts), noReplace, pulumi.DependsOn(h.stashes), ignoreNetworkDefaults)
 	// renewal is a new label value that forces Pulumi to replace a lost network. The new network has a
 	// different ID, so Pulumi can delete the old network afterwards. If the network is not lost, renewal is

@@ -57,6 +57,7 @@ func TestEveryHostHasAProvider(t *testing.T) {
 func TestContainersAreReachedFromOtherHosts(t *testing.T) {
 	config := topology.Config{Hosts: threeHosts()}
 	containers := declare(t, &enginetest.Fake{}, config).OfType(pulumitest.Container)
+	// ports maps each published port of a container to the IP address on which it is published.
 	ports := func(name string) map[float64]string {
 		addresses := map[float64]string{}
 		for _, p := range pulumitest.Array(containers[name].Inputs["ports"]) {
@@ -76,6 +77,7 @@ func TestContainersAreReachedFromOtherHosts(t *testing.T) {
 	assert.Empty(t, ports("reconcile"))
 	assert.Empty(t, ports("rabbit2-join"), "a join job accepts no connections")
 
+	// hosts returns a container's extra /etc/hosts entries, as a map from host name to IP address.
 	hosts := func(name string) map[string]string {
 		addresses := map[string]string{}
 		for _, h := range pulumitest.Array(containers[name].Inputs["hosts"]) {
@@ -111,8 +113,8 @@ func TestNodesOnOtherHostsAreReachedOverTLS(t *testing.T) {
 	}
 	for _, upload := range pulumitest.Array(containers["rabbit2-join"].Inputs["uploads"]) {
 		if fields := upload.ObjectValue(); fields["file"].StringValue() == topology.UploadedReachPath {
-			// The file tells the job which containers are on its own host, and the offset of the TLS ports with
-			// which it reaches the others.
+			// The file tells the job which containers are on its own host ("near"), and what to add to a plain-text
+			// port to get the TLS port with which it reaches the other containers.
 			assert.JSONEq(t, `{"near": ["haproxy", "rabbit2"], "tlsPortOffset": 100}`, fields["content"].StringValue())
 		}
 	}
@@ -138,8 +140,9 @@ func unreachableNode(name plan.NodeName) plan.Node {
 	return plan.Node{Name: name, State: plan.Down, Member: plan.Known(true), Deployed: plan.Known(true)}
 }
 
-// assertUnchanged checks which resources of a monitored cluster are left unchanged while a host is
-// unreachable. want maps resource names to whether they must be left unchanged.
+// assertUnchanged declares a cluster with monitoring while the given host is unreachable, and checks which
+// resources are left unchanged. want maps resource names to whether they must be left unchanged. nodes are
+// the observed nodes.
 func assertUnchanged(t *testing.T, host string, want map[string]bool, nodes ...plan.Node) {
 	t.Helper()
 	config := monitoredConfig

@@ -11,9 +11,9 @@ import (
 )
 
 // loadIdentity sets the cluster's secrets and its owner, which is the label value that ties Docker objects
-// to this Pulumi state. They are generated randomly in the first deployment and then stored in the stack's
-// state, so they do not change with the passphrase, the directory or the configuration. Secrets in the
-// arguments override those in the state.
+// to this Pulumi state. The secrets and the owner are generated randomly in the first deployment and then
+// stored in the stack's state, so they do not change with the passphrase, the directory or the
+// configuration. Secrets in the component's arguments override those in the state.
 func (d *deployment) loadIdentity(ctx *pulumi.Context) error {
 	// rand.Text returns 128 random bits as letters and digits, which need no quoting in any file or URL.
 	owner, err := d.stash(ctx, topology.OwnerResource, pulumi.String(rand.Text()), d.protectIdentity)
@@ -34,8 +34,9 @@ func (d *deployment) loadIdentity(ctx *pulumi.Context) error {
 	return nil
 }
 
-// stash declares a resource that stores a value in the state permanently. In the first deployment it stores
-// and returns initial. Later deployments return the stored value.
+// stash declares a resource that stores a value in the state permanently. The resource's name is derived
+// from part. In the first deployment, stash stores and returns initial. In later deployments, it returns
+// the stored value.
 func (d *deployment) stash(
 	ctx *pulumi.Context, part string, initial pulumi.Input, opts ...pulumi.ResourceOption,
 ) (any, error) {

@@ -74,7 +74,8 @@ func TestSecretsAndOwnerComeFromTheState(t *testing.T) {
 	}
 }
 
-// An attacker who guesses the passphrase must not be able to derive the cookie without the state.
+// The secrets must not be derived from Pulumi's passphrase. Otherwise an attacker who guesses the
+// passphrase could compute the Erlang cookie without access to the state.
 func TestTheSecretsOfANewStackAreRandom(t *testing.T) {
 	first, err := deploy(t, &enginetest.Fake{}, nil)
 	require.NoError(t, err)
@@ -85,6 +86,7 @@ func TestTheSecretsOfANewStackAreRandom(t *testing.T) {
 
 func TestChangingTheCookieIsRefused(t *testing.T) {
 	r := &pulumitest.Recorder{Outputs: previousOutputs(), Stashes: previousStashes()}
+	// The last argument marks the setting as encrypted.
 	err := deployWith(t, r, deployedEngine(), map[string]string{"erlangCookie": "NEW"},
 		"erlangCookie")
 	require.ErrorContains(t, err, "cookie")
@@ -95,13 +97,14 @@ func TestChangingTheCookieIsRefused(t *testing.T) {
 // not take over the cluster that is already on the engine.
 func TestAnotherCloneIsRefused(t *testing.T) {
 	r := &pulumitest.Recorder{}
+	// The error says that the cluster belongs to another Pulumi state.
 	require.ErrorContains(t, deployWith(t, r, deployedEngine(), nil), "another")
 	assert.Empty(t, r.OfType(pulumitest.Container))
 	assert.Empty(t, r.OfType(pulumitest.Volume))
 }
 
-// A state without outputs has not deployed anything, so resources without an owner label cannot belong to
-// it.
+// A Pulumi state without outputs has not completed any deployment. If the engine has containers and volumes
+// without an owner label, that state must not assume that they are its own.
 func TestANewStateDoesNotAdoptResourcesWithoutAnOwner(t *testing.T) {
 	docker := &enginetest.Fake{VolumeCount: 3, Containers: enginetest.Nodes("healthy", "healthy", "healthy")}
 	r := &pulumitest.Recorder{}

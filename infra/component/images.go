@@ -25,19 +25,25 @@ func (h *dockerHost) newImage(
 	opts = slices.Clip(opts)
 	remote := &docker.RemoteImageArgs{Name: pulumi.String(reference), KeepLocally: pulumi.Bool(true)}
 	renewalOption := pulumi.IgnoreChanges([]string{"triggers"})
-	// If the image is missing from the engine, a new trigger value makes Pulumi pull it again.
+	// renewal is a token that is set only if the image is missing from the engine and must be pulled again. As
+	// a new trigger value, it makes Pulumi do that. Otherwise, changes to the triggers are ignored.
 	if renewal := h.Live.ImageRenewal(h.host, reference); renewal != "" {
 		remote.Triggers = pulumi.StringMap{"renewed": pulumi.String(renewal)}
+		// An empty composite option does nothing, so the triggers are no longer ignored.
 		renewalOption = pulumi.Composite()
 	}
 	image, err := docker.NewRemoteImage(ctx, name, remote, append(opts, renewalOption)...)
 	if err != nil {
 		return nil, err
 	}
+	// Find the ID of the image that the reference points to now. Prefer the engine's answer to the Pulumi
+	// state.
 	var tagged pulumi.StringInput = image.ImageId
 	if id := h.Live.ImageID(h.host, reference); id != "" {
 		tagged = pulumi.String(id)
 	}
+	// The stash keeps the first ID that it was given. Only an upgrade replaces it, and thereby pins the new
+	// ID.
 	followTag := pulumi.IgnoreChanges([]string{"input"})
 	if os.Getenv(topology.UpgradeVariable) == "1" {
 		followTag = pulumi.ReplaceOnChanges([]string{"input"})
@@ -63,8 +69,9 @@ func (h *dockerHost) newImage(
 	}).(pulumi.StringOutput), nil
 }
 
-// pinName returns the name of the resource that pins the ID of an image. That resource is a stash, which
-// only stores a value in the state.
+// pinName returns the name of the resource that pins the ID of an image, given the image's resource name
+// and its reference. The pin is a pulumi.Stash, a resource that does nothing but store a value in the
+// state.
 func pinName(image, reference string) string { return image + "@" + reference }
 
 // nodeImageName returns the resource name of the RabbitMQ image on a host.
@@ -93,8 +100,8 @@ func (d *deployment) pinnedImages(ctx *pulumi.Context) (map[string]string, error
 }
 
 // compareImages returns a warning if the pinned image differs from the image that currently has the tag, or
-// from the image that the containers with this role are running. It returns an error if the pinned image no
-// longer exists.
+// from the image that the containers with this role are running. pinned and tagged are image IDs. It
+// returns an error if the tag has moved and the pinned image no longer exists.
 func (h *dockerHost) compareImages(
 	ctx context.Context, reference, role, pinned, tagged string,
 ) (string, error) {

@@ -11,9 +11,10 @@ import (
 )
 
 // A job is a container that does its work and exits. The exited container is the Pulumi resource. A job has
-// no restart policy, so it only runs during a deployment, and an operator's manual changes remain until
-// then. It runs again when Pulumi replaces it, either because its inputs have changed or because package
-// preflight has changed its generation, a label that exists only to force a replacement.
+// no restart policy, so it only runs during a deployment. An operator's manual changes to the cluster
+// therefore remain until the next deployment. A job runs again when Pulumi replaces it, either because its
+// inputs have changed or because package preflight has changed its generation, a label that exists only to
+// force a replacement.
 
 // newJoinJob declares the job that makes a node a member of the cluster, with its replicas online. The job
 // also installs the node's certificates and the administrator user, so these can change without a restart
@@ -43,9 +44,9 @@ func newJoinJob(
 }
 
 // newReconcileJob declares the job that runs after all nodes have joined, and makes the cluster's
-// membership match the stack. It adds missing replicas to queues and streams, removes other nodes from the
-// cluster, and enables the feature flags that came with an upgrade. If a node cannot be removed without
-// losing data, the job reports why and changes nothing.
+// membership match the stack. It adds missing replicas to queues and streams, removes the members that are
+// no longer in the stack, and enables the feature flags that came with an upgrade. If a node cannot be
+// removed without losing data, the job reports why and changes nothing.
 //
 // Pulumi deletes the containers of removed nodes at the very end of a deployment, and therefore after this
 // job.
@@ -60,8 +61,8 @@ func (h *dockerHost) newReconcileJob(
 		h.TLS.reconcileFiles(cluster))
 	job.Labels = h.containerLabels(topology.RoleReconcileJob,
 		h.Live.AgentJobGeneration(cluster.ReconcileJobHostName(), cluster.ReconcileJobName(), desired), nil)
-	// The previous job may be on another host, and must not run at the same time as the new job. It needs no
-	// graceful shutdown, so Pulumi can delete it first.
+	// The reconcile job of the previous deployment may be on another host, and must not run at the same time
+	// as the new job. The previous job needs no graceful shutdown, so Pulumi can delete it first.
 	return h.newContainer(ctx, name, job, nil, append(opts, pulumi.DeleteBeforeReplace(true))...)
 }
 

@@ -30,7 +30,9 @@ const (
 	reportInterval = 15 * time.Second
 	// crashLimit is the number of crashes after which Warren stops waiting for a container.
 	crashLimit = 3
-	// serverTimeout is how long a server may take to become healthy. It normally takes a few seconds.
+	// serverTimeout is how long a server may take to become healthy, which normally takes a few seconds. In
+	// this file, a server is a container that keeps running, such as HAProxy, as opposed to a job, which exits
+	// when it has done its work.
 	serverTimeout = 3 * time.Minute
 )
 
@@ -72,14 +74,18 @@ func removeContainer(ctx context.Context, docker *engine.Client, name, stack, ow
 // goal describes when a container counts as ready. A job must exit with status 0, and a server must become
 // healthy.
 type goal struct {
-	// container is the name of the container. failure is the sentence to report if it does not reach the goal.
+	// container is the name of the container. failure is the sentence to report if the container does not
+	// reach the goal.
 	container, failure string
-	// job is true for a job. A job needs no timeout, because it exits by itself if it makes no progress.
+	// job is true for a job, and false for a server. A job needs no timeout, because it exits by itself if it
+	// makes no progress.
 	job bool
 	// subject is the name of the container that a job works on, if any, such as the node of a join job. The
 	// wait fails if that container keeps crashing.
 	subject string
-	// rerun reports whether a job has to run even though Pulumi may not have replaced it. It may be nil.
+	// rerun reports whether the job's container must be started again. A job normally runs because Pulumi
+	// replaces its container, but `pulumi up --target` can replace a node without replacing its job. rerun may
+	// be nil.
 	rerun func() bool
 }
 
@@ -241,7 +247,8 @@ func runToCompletion(ctx context.Context, docker *engine.Client, name string) er
 const (
 	// logTailLines is the number of log lines to read. It is more than a node writes between two crashes.
 	logTailLines = 200
-	// errorLines is the number of error lines that a failure message shows, counted from the first error.
+	// errorLines is the maximum number of error lines that a failure message shows. The earliest ones are
+	// shown.
 	errorLines = 8
 	// endLines is the number of final lines that a failure message also shows, because the cause may not have
 	// been logged as an error.
@@ -293,8 +300,9 @@ func relevantLines(log string) []string {
 	for line := range strings.Lines(log) {
 		line = logPrefix.ReplaceAllString(strings.TrimRight(line, " \r\n"), "$1")
 		if noise.MatchString(line) {
-			// Erlang wraps a long term after a comma, and the reason is often at the end of the term. Such lines are
-			// joined.
+			// Erlang wraps a long term after a comma, and indents the rest, which therefore looks like noise. The
+			// reason for a crash is often at the end of the term, so append such a continuation to the previous line
+			// instead of dropping it.
 			last := len(lines) - 1
 			if last < 0 || !strings.HasSuffix(lines[last], ",") {
 				continue

@@ -50,6 +50,8 @@ func TestAwaitGoal(t *testing.T) {
 	unhealthy := enginetest.State{Health: container.Unhealthy}
 	done := enginetest.State{Exited: true}
 	failed := enginetest.State{Exited: true, ExitCode: 1}
+	// A goal is what a deployment waits for: a job must exit successfully, and a server must become healthy. A
+	// join job also fails if its subject, the node's container, keeps crashing.
 	job := goal{container: "c", failure: "Failed.", job: true}
 	server := goal{container: "c", failure: "Failed."}
 	join := goal{container: "c", failure: "Failed.", job: true, subject: "node"}
@@ -71,6 +73,8 @@ func TestAwaitGoal(t *testing.T) {
 		"a job was removed":                {job, 0, nil, "", "The container c no longer exists"},
 		"a job was killed":                 {job, 0, states{{Exited: true, ExitCode: 137}}, "", "Failed."},
 		"the node of a job keeps crashing": {join, time.Hour, states{running, running, {Restarts: 3}}, "", "node"},
+		// Only the restarts since the first inspection count: three mean that the server keeps crashing, but two
+		// do not.
 		"a server keeps crashing": {server, 0, states{{Restarts: 7}, {Restarts: 10}, healthy}, "",
 			"Failed."},
 		"a server crashed earlier": {server, 0, states{{Restarts: 7}, {Restarts: 9}, healthy}, "", ""},

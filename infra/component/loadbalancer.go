@@ -38,7 +38,8 @@ type loadBalancerArgs struct {
 	*dockerHost
 	balancer topology.Balancer
 	// dependsOn lists the resources that must be ready before the load balancer is created, and that are
-	// deleted after it. Unlike the DependsOn resource option, it applies to the component's children.
+	// deleted after it. It is an argument rather than a DependsOn resource option on the component, because it
+	// must apply to the component's children.
 	dependsOn []pulumi.ResourceArrayOutput
 }
 
@@ -139,7 +140,8 @@ func (lb *LoadBalancer) newConfigJob(
 	return args.newContainer(ctx, name, container, nil, opts...)
 }
 
-// baseContainerArgs returns the arguments that the HAProxy container and the config job share.
+// baseContainerArgs returns the arguments that the HAProxy container and the config job share. generation
+// is the value of a label that is changed to make Pulumi replace a lost container.
 func (lb *LoadBalancer) baseContainerArgs(
 	args loadBalancerArgs, image pulumi.StringInput, role, name, generation string,
 ) *docker.ContainerArgs {
@@ -242,7 +244,7 @@ const (
 	// HAProxyConfPath is where ConfigScript expects haproxy.cfg.
 	HAProxyConfPath = topology.UploadPath + "/haproxy.cfg"
 	// CertificatePath is where ConfigScript expects HAProxy's certificate if the stack uses TLS. In that case,
-	// the agent is uploaded as well.
+	// the agent is uploaded as well, because ConfigScript runs its certificate subcommand.
 	CertificatePath = topology.UploadPath + "/certificate.pem"
 	// AuthorityPath is where ConfigScript expects the CA certificate for nodes on other hosts, if HAProxy
 	// connects to them over TLS.

@@ -61,6 +61,8 @@ func newMonitoring(
 	if err != nil {
 		return nil, err
 	}
+	// stack describes the stack as this host's Prometheus sees it. The configuration files are rendered from
+	// it.
 	stack := monitoring.FromHost(h.Topology.Outputs(topology.Secrets{}), monitor.Host)
 	// webFiles returns the files that configure the web server of Prometheus or Alertmanager.
 	webFiles := func(host string) docker.ContainerUploadArray {
@@ -84,6 +86,7 @@ func newMonitoring(
 	if err != nil {
 		return nil, err
 	}
+	// OwnRuleFile contains Warren's alert rules. The operator's rule files are added below, at OwnRulesPath.
 	prometheusFiles := append(slices.Concat(webFiles(topology.PrometheusHost), authorityFile(h)),
 		publicFile(monitoring.PrometheusPath, monitoring.PrometheusConf(stack)),
 		publicFile(monitoring.RulesPath, monitoring.OwnRuleFile(stack)),
@@ -254,7 +257,8 @@ func (s monitoringService) declare(
 		StopSignal:       pulumi.String("SIGTERM"),
 		StopTimeout:      stopGrace,
 		Capabilities:     noCapabilities(),
-		Labels:           h.containerLabels(s.role, h.Live.Generation(h.host, containerName), nil),
+		// The generation label changes if the container was lost, which makes Pulumi replace it.
+		Labels: h.containerLabels(s.role, h.Live.Generation(h.host, containerName), nil),
 	}, nil, parent, dependsOn)
 	if err != nil {
 		return nil, err

@@ -30,6 +30,7 @@ func TestMonitoringStartsAfterTheCluster(t *testing.T) {
 	r := declare(t, &enginetest.Fake{}, monitoredConfig)
 	for _, name := range []string{"prometheus", "alertmanager"} {
 		c := r.OfType(pulumitest.Container)[name]
+		// "reconcile" is the reconcile job, the container that finishes the deployment of the cluster.
 		assert.Contains(t, c.DependsOn, "reconcile", "%s must be created last and deleted first", name)
 		assert.Equal(t, "monitoring", c.Parent)
 		assert.Equal(t, "warren-test-"+name, c.Inputs["name"].StringValue())
@@ -61,7 +62,8 @@ func TestGrafanaIsDeployedIfItsImageIsConfigured(t *testing.T) {
 	}
 }
 
-// Changing an alert must not replace any node.
+// Enabling monitoring must not change the files or dependencies of the cluster's other containers.
+// Otherwise, changing an alert could replace a node.
 func TestNodesDoNotDependOnMonitoring(t *testing.T) {
 	without := declare(t, servingEngine(), topology.Config{})
 	with := declare(t, servingEngine(), monitoredConfig)
@@ -77,6 +79,7 @@ func TestMonitoringRevealsNoSecret(t *testing.T) {
 	for _, name := range []string{"prometheus", "alertmanager"} {
 		for key, value := range r.OfType(pulumitest.Container)[name].Inputs {
 			if key != "uploads" {
+				// "s3cret-s" is the statistics password that declare gives the stack.
 				assert.NotContains(t, fmt.Sprint(pulumitest.Plain(value)), "s3cret-s", "%s of %s", key, name)
 				continue
 			}
@@ -118,6 +121,7 @@ func TestMonitoringRunsOnTwoHosts(t *testing.T) {
 	config.Hosts = threeHosts()
 	r := declare(t, &enginetest.Fake{}, config)
 	for _, host := range []string{"h1", "h2"} {
+		// The Docker provider for a host is named "engine-HOST".
 		assert.Equal(t, "engine-"+host, r.OfType(pulumitest.Container)["prometheus-"+host].Provider)
 		assert.Equal(t, "engine-"+host, r.OfType(pulumitest.Container)["alertmanager-"+host].Provider)
 	}
@@ -126,5 +130,6 @@ func TestMonitoringRunsOnTwoHosts(t *testing.T) {
 	for _, p := range pulumitest.Array(r.OfType(pulumitest.Container)["haproxy-h2"].Inputs["ports"]) {
 		ports = append(ports, p.ObjectValue()["external"].NumberValue())
 	}
+	// 8405 is the port on which HAProxy serves its metrics.
 	assert.Contains(t, ports, 8405.0, "the Prometheus on the other host scrapes this port")
 }

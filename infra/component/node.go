@@ -44,10 +44,12 @@ type Node struct {
 type nodeArgs struct {
 	*dockerHost
 	node topology.Node
-	// group is the group of nodes that the planner changes together with this node.
+	// group contains this node and the nodes that the planner changes at the same time. Groups are changed one
+	// after another.
 	group preflight.Group
-	// dependsOn must resolve before any of the node's resources is changed. Unlike the DependsOn resource
-	// option, it applies to the component's children.
+	// dependsOn must resolve before any of the node's resources is changed. It is applied to each of those
+	// resources, because Pulumi's DependsOn option on the Node component would not make the component's
+	// children wait.
 	dependsOn []pulumi.ResourceArrayOutput
 	// hadData is true if the stack already had data when the node's container was created. Such a node never
 	// forms a new cluster.
@@ -66,6 +68,7 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 		replaced.Store(true)
 		return args.removeOldContainer(ctx.Context(), ctx)
 	})
+	// The node also waits until the container of its host's trial node has been created.
 	dependencies := append(slices.Clip(args.dependsOn), created(args.trial))
 	if args.Live.IsMoving(args.Topology, args.node) {
 		// When a node moves to another host, Pulumi deletes the old volume, and with it the old container, before
@@ -81,8 +84,9 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 	}
 	dependsOn := after(dependencies...)
 
-	// The volumes also wait for the previous group, because a node with a volume counts as a member, and
-	// because replacing a volume replaces its container.
+	// Like the container, the volumes wait for the previous group of nodes. There are two reasons: a node with
+	// a volume counts as a member of the cluster, and replacing a volume also replaces the container that
+	// mounts it.
 	var err error
 	n.Volume, err = args.newVolume(ctx, name+topology.VolumeSuffix, args.Topology.VolumeName(args.node),
 		topology.RoleNode, labels{topology.LabelNode: pulumi.String(args.node.Name)}, parent, dependsOn)
@@ -106,7 +110,7 @@ func newNode(ctx *pulumi.Context, name string, args nodeArgs, opts ...pulumi.Res
 		container: args.Topology.JoinJobName(args.node), job: true,
 		subject: args.Topology.ContainerName(args.node),
 		failure: args.node.Name + " did not become a running member of the cluster.",
-		rerun:   replaced.Load, // `pulumi up --target` replaces the node without replacing its job.
+		rerun:   replaced.Load, // Rerun the job for a replaced node, as `pulumi up --target` may not replace the job.
 	})
 	return n, ctx.RegisterResourceOutputs(n, pulumi.Map{
 		"nodeName":  pulumi.String(args.node.NodeName()),
@@ -154,6 +158,8 @@ func (a nodeArgs) removeOldContainer(ctx context.Context, pulumiCtx *pulumi.Cont
 		return err
 	}
 
+	// Live.Last is the last deployment, so this is the node's data directory on its previous host, if it had
+	// one.
 	oldDirectory := a.Live.Last.Data[a.node.Name].Path
 	if oldDirectory == "" || !a.Live.IsMoving(cluster, a.node) {
 		return nil
@@ -247,9 +253,9 @@ func dataMounts(volume *docker.Volume, directory string) docker.ContainerVolumeA
 			docker.ContainerVolumeArgs{VolumeName: volume.Name, ContainerPath: pulumi.String(topology.DataPath)},
 		}
 	}
-	// With this kind of bind mount, the container starts even if the disk is not mounted. The agent then
-	// exits, and the engine keeps restarting the container until the disk is back. The engine would not retry
-	// a container that failed to start.
+	// Mounting the directory by its HostPath lets the container start even if the disk that holds the
+	// directory is not mounted on the host. The agent then exits, and the engine keeps restarting the
+	// container until the disk is back. The engine would not retry a container that failed to start.
 	return docker.ContainerVolumeArray{
 		docker.ContainerVolumeArgs{
 			HostPath: pulumi.String(directory), ContainerPath: pulumi.String(topology.DataPath),
@@ -281,6 +287,7 @@ func (a nodeArgs) placeData(ctx *pulumi.Context, n *Node) error {
 func desiredAtStart(cluster *topology.Cluster, node topology.Node, hadData bool) plan.Desired {
 	desired := plan.Desired{
 		Scope: plan.ScopeStart, Self: plan.NodeName(node.NodeName()), Series: cluster.Series, StackHadData: hadData,
+		// With RabbitMQ's default ("stock") failure detection, the agent does not transfer leaders before a stop.
 		DrainOnly: cluster.FailureDetection == topology.DetectStock,
 	}
 	desired.VirtualAddress = cluster.VirtualAMQP()

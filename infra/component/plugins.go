@@ -10,8 +10,8 @@ import (
 	"warren/topology"
 )
 
-// readPlugins validates the plugin files, whose paths are relative to the project directory, and stores
-// their hashes in cluster. The error lists every invalid file.
+// readPlugins validates the files in cluster.PluginFiles, and sets the Hash field of each. Relative paths
+// are resolved against the project directory. The error lists every invalid file.
 func readPlugins(project string, cluster *topology.Cluster) error {
 	var problems topology.Problems
 	for i, file := range cluster.PluginFiles {

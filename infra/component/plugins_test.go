@@ -35,6 +35,7 @@ func TestPluginFilesAreUploadedToEveryNode(t *testing.T) {
 				paths[fields["file"].StringValue()] = true
 				hashes[fields["sourceHash"].StringValue()] = true
 			}
+			// The file is uploaded to each of the directories in which an image may keep its plugins.
 			assert.Equal(t, map[string]bool{
 				"/usr/lib/rabbitmq/plugins/our_plugin-1.ez": true, "/opt/rabbitmq/plugins/our_plugin-1.ez": true,
 			}, paths, node)

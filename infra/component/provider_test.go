@@ -20,15 +20,17 @@ func fullConfig() topology.Config {
 	return config
 }
 
-// Warren itself stops containers and waits for them, because of limitations of the released Docker
+// Warren itself stops containers and waits for them, because of limitations of Pulumi's official Docker
 // provider. That provider fails when it stops a container that no longer exists, waits for at most 20
 // minutes, and mistakes the engine's defaults for changes.
 func TestTheProviderOnlyCreatesAndRemoves(t *testing.T) {
 	roles := map[string]bool{}
 	for name, c := range declare(t, &enginetest.Fake{}, fullConfig()).OfType(pulumitest.Container) {
 		roles[c.Labels()[topology.LabelRole]] = true
+		// The provider never tries to stop a container that it has attached to.
 		assert.True(t, c.Inputs["attach"].BoolValue(), name)
 		assert.False(t, c.Inputs["start"].BoolValue() || c.Inputs.HasValue("wait"), name)
+		// This hook removes the old container before the new one is created.
 		assert.Contains(t, c.BeforeCreate, "make-way-for-"+name)
 		assert.Subset(t, c.IgnoreChanges, []string{"logOpts", "ulimits", "dns", "runtime", "shmSize", "ports"},
 			name)

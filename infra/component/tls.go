@@ -18,7 +18,8 @@ type certificates struct {
 	// Authority is the CA certificate that clients use to verify the cluster.
 	Authority string
 	// Servers maps the host names of the nodes, the load balancer and the monitoring services to their private
-	// key, certificate and intermediate certificates.
+	// key, certificate and intermediate certificates. In this file, a host name is the name of a container,
+	// such as rabbit1, and not the name of an entry of warren:hosts.
 	Servers map[string]string
 	// InterNode maps host names to the keys and certificates with which nodes and CLI tools authenticate each
 	// other. InterNodeAuthority is the certificate of the CA that issued them. They are unused if inter-node
@@ -64,6 +65,8 @@ func (d *deployment) prepareCertificates(ctx *pulumi.Context, now time.Time) err
 // creates that CA.
 func (d *deployment) issueCertificates(ctx *pulumi.Context, now time.Time) error {
 	cluster := d.Topology
+	// Create a CA on every run. The stash stores it only in the first deployment, and returns the stored CA
+	// from then on.
 	initial, err := certificate.NewAuthority(cluster.Stack, now)
 	if err != nil {
 		return err
@@ -133,6 +136,7 @@ func (c certificates) tlsFiles(cluster *topology.Cluster, node topology.Node) do
 		secretFile(topology.UploadedCertificatePath, c.Servers[node.Name]),
 	}, c.interNodeFiles(node.Name)...)
 	if cluster.HasHosts() {
+		// The "reach" file tells Warren's agents on this host how to connect to the nodes.
 		files = append(files, publicFile(topology.UploadedReachPath, render.Reach(cluster, node.Host)))
 	}
 	if cluster.TLSClientAuthority != "" {
@@ -196,6 +200,7 @@ func peerHostNames(cluster *topology.Cluster) []string {
 	}
 	hosts := []string{topology.ReconcileJobHost}
 	if len(cluster.Monitors()) > 1 {
+		// The Alertmanagers use this certificate for the traffic between them.
 		hosts = append(hosts, topology.AlertmanagerHost)
 	}
 	for _, n := range cluster.Nodes {

@@ -54,6 +54,8 @@ func TestAStackWithTLS(t *testing.T) {
 
 func TestInvalidCertificateSettings(t *testing.T) {
 	validSettings := ownCertificate(t, time.Now())
+	// changes overrides some of the valid settings. encrypted lists the settings that are stored as Pulumi
+	// secrets, and want lists texts that the error must contain.
 	for name, test := range map[string]struct {
 		changes   map[string]string
 		encrypted []string
@@ -98,6 +100,7 @@ func TestInvalidCertificateSettings(t *testing.T) {
 			for _, text := range test.want {
 				assert.ErrorContains(t, err, text)
 			}
+			// The error must not quote any PEM content.
 			assert.NotContains(t, err.Error(), "BEGIN")
 		})
 	}
@@ -121,8 +124,8 @@ func TestAnExpiredClientCAIsRefused(t *testing.T) {
 	}
 }
 
-// Nodes always authenticate each other with the stack's own CA, regardless of the certificate that clients
-// see.
+// Nodes always authenticate each other with the CA that the stack generates, even if clients see a
+// certificate that the operator has supplied.
 func TestInterNodeTLS(t *testing.T) {
 	own := ownCertificate(t, time.Now())
 	for name, config := range map[string]map[string]string{
@@ -150,6 +153,7 @@ func TestInterNodeTLS(t *testing.T) {
 			assert.Equal(t, topology.DistributionTLS, containers["rabbit1"].Labels()[topology.LabelDistribution])
 			certificate, authority := uploadedInterNodeFiles(t, containers["rabbit2-join"])
 			assert.NotEqual(t, own["tlsCaCertificate"], authority)
+			// The file contains both the certificate and its key.
 			pair, err := tls.X509KeyPair([]byte(certificate), []byte(certificate))
 			require.NoError(t, err)
 			leaf, err := x509.ParseCertificate(pair.Certificate[0])

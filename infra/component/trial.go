@@ -17,8 +17,8 @@ import (
 
 // newTrial declares the trial node of a host, or returns nil if the host has no node. The trial node tests
 // new settings before they reach the cluster. Its container is configured like the host's first node, but
-// has no peers, network or data. Pulumi replaces it whenever that node's settings change. It is only
-// started when a node is about to be replaced.
+// has no peers, network or data. Pulumi replaces the container whenever the settings of that first node
+// change. The container is created stopped, and is only started when a real node is about to be replaced.
 func (h *dockerHost) newTrial(ctx *pulumi.Context, name string) (*docker.Container, error) {
 	i := slices.IndexFunc(h.Topology.Nodes, func(n topology.Node) bool { return n.Host == h.host })
 	if i < 0 {
@@ -48,8 +48,8 @@ func (h *dockerHost) newTrial(ctx *pulumi.Context, name string) (*docker.Contain
 	return h.newStoppedContainer(ctx, name, container, nil, h.resourceOpts...)
 }
 
-// runTrial boots the trial node on the node's host, unless a node has already booted with the same
-// settings, and then validates the definitions on a temporary node. It does this at most once per
+// runTrial boots the trial node on the host of a.node, unless some node has already booted with the same
+// settings. It then validates the definitions on a temporary node. It does this at most once per
 // deployment. A new cluster without custom settings needs no trial.
 func (a nodeArgs) runTrial(ctx context.Context, pulumiCtx *pulumi.Context) error {
 	c := a.Topology

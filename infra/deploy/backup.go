@@ -18,14 +18,16 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// These are the names under which a backup stores the stack. Secrets are stored in plain text, because the
-// archive is encrypted and the Pulumi passphrase may be lost together with the machine.
+// These are the names of the entries in which a backup archive stores the stack. Secrets are stored without
+// Pulumi's encryption, because the archive is itself encrypted, and the Pulumi passphrase may be lost
+// together with the machine.
 const (
 	// savedProjectDir is the directory that contains the project's files.
 	savedProjectDir = "project/"
 	// savedStateFile contains Pulumi's state.
 	savedStateFile = "state.json"
-	// savedSecretsFile contains the values of the secret settings, keyed by their paths.
+	// savedSecretsFile contains the values of the secret settings, keyed by their paths in the form that
+	// `pulumi config set --path` accepts.
 	savedSecretsFile = "secrets.json"
 )
 
@@ -90,7 +92,8 @@ func (st state) applicationFiles() []string {
 	return names
 }
 
-// decryptSecrets returns the plain text of the encrypted values in a stack file, keyed by their paths.
+// decryptSecrets returns the plain text of the encrypted values in a stack file, keyed by the paths of
+// their settings (see formatConfigPath). file is the content of the stack file.
 func (s *Stack) decryptSecrets(ctx context.Context, file []byte) (map[string]string, error) {
 	secrets := map[string]string{}
 	paths := securePaths(file)

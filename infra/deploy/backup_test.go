@@ -19,8 +19,9 @@ func TestSecretsAreFoundByTheirPaths(t *testing.T) {
 	assert.Equal(t, []string{"warren:adminPassword", `warren:userPasswords["a.b"]`, "warren:x[1]"}, paths)
 }
 
-// Pulumi downloads and runs the plugin that a provider's URN or inputs name. The state in an archive is
-// untrusted, so resources with a forged URN are dropped, and the provider's inputs are removed.
+// Pulumi downloads and runs any plugin that is named in a provider's URN or inputs. The Pulumi state in a
+// backup archive is untrusted. A restore therefore drops resources with a forged URN, such as the first two
+// below, and removes the inputs of the provider that it keeps.
 func TestARestoredStateCannotNameAPlugin(t *testing.T) {
 	st, err := parseState([]byte(`{"deployment": {"resources": [
 		{"type": "pulumi:index:Stash", "urn": "urn:pulumi:prod::q::pulumi:providers:evil::owner"},

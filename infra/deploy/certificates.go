@@ -15,8 +15,8 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// Authority returns the stack's own CA from its state, or nil if it has none. It fails while the stack is
-// being deployed.
+// Authority returns the CA that Warren generated for the stack, which is stored in the Pulumi state. It
+// returns nil if there is no such CA, and fails while the stack is being deployed.
 func (s *Stack) Authority(ctx context.Context) (*certificate.Authority, error) {
 	if err := s.removeStaleLocks(ctx); err != nil {
 		return nil, err
@@ -45,7 +45,8 @@ func (s *Stack) Authority(ctx context.Context) (*certificate.Authority, error) {
 	return nil, nil
 }
 
-// OwnCertificate returns the operator's certificate and key from the stack file. They are empty if the file
+// OwnCertificate returns the certificate and key that the operator supplied in the stack file
+// (Pulumi.<stack>.yaml), as opposed to those that the stack's CA issues. They are empty if the file
 // contains none.
 func (s *Stack) OwnCertificate(ctx context.Context) (certificate.Pair, error) {
 	file, err := os.ReadFile(filepath.Join(s.root, project.StackFile(s.name)))
@@ -56,6 +57,8 @@ func (s *Stack) OwnCertificate(ctx context.Context) (certificate.Pair, error) {
 	if err != nil {
 		return certificate.Pair{}, err
 	}
+	// value returns a setting. It prefers an encrypted value, whose key may be in Warren's namespace, in the
+	// project's namespace or in neither.
 	value := func(name string) string {
 		return cmp.Or(secrets[stackconfig.Namespace+name], secrets[s.settings.project+":"+name], secrets[name],
 			s.settings.get(name))

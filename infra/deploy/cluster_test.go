@@ -16,6 +16,7 @@ import (
 // lock, pending operations and partly created containers.
 func TestUpAfterAKilledUp(t *testing.T) {
 	s := livestack.New(t, nil)
+	// Kill Pulumi as soon as one node's container exists.
 	s.InterruptedUp(1, os.Kill)
 
 	output, err := s.Warren("up").CombinedOutput()

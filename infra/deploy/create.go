@@ -82,6 +82,7 @@ func Create(ctx context.Context, dir, stack string, choices Choices, out io.Writ
 	if err := project.EnsurePulumi(ctx, out); err != nil {
 		return nil, err
 	}
+	// Never overwrite a file that already exists.
 	maps.DeleteFunc(files, func(name string, _ []byte) bool {
 		_, err := os.Stat(filepath.Join(dir, name))
 		return err == nil
@@ -140,8 +141,8 @@ func (c Choices) render(ctx context.Context, dir, stack string) (map[string][]by
 		"TLS":          string(cluster.TLS),
 		"Monitoring":   c.Monitoring,
 	}
-	// A user of Warren's own RabbitMQ image may not have access to a registry, so use Warren's monitoring
-	// images too.
+	// Someone who uses Warren's own RabbitMQ image may not have access to a registry, so use Warren's
+	// monitoring images too. The template then gets a YAML object instead of a boolean.
 	if c.Monitoring && strings.HasPrefix(cluster.Image, topology.ImagePrefix) {
 		values["Monitoring"] = fmt.Sprintf("{prometheusImage: %q, alertmanagerImage: %q}",
 			topology.DefaultPrometheusImage, topology.DefaultAlertmanagerImage)

@@ -146,12 +146,14 @@ func TestSchemasAcceptTheProjectFiles(t *testing.T) {
 			text, err := os.ReadFile(file)
 			require.NoError(t, err)
 			assert.NoError(t, validate(schema, text), file)
+			// Each file contains one of these two keys. The schema must reject it when it is misspelled.
 			misspelt := strings.NewReplacer("warren:nodes", "warren:node", "pattern", "patern").Replace(string(text))
 			assert.Error(t, validate(schema, []byte(misspelt)), file)
 			// Only the generated files, which are in dir, refer to their schema.
 			assert.Equal(t, strings.HasPrefix(file, dir), bytes.Contains(text, []byte("$schema=.warren/"+schema)))
 		}
 	}
+	// The schema must also accept a number in quotes, an encrypted value, and another provider's setting.
 	assert.NoError(t, validate("stack.schema.json",
 		[]byte(`config: {"warren:nodes": "3", "warren:rabbitmqConf": {secure: x}, "docker:host": a}`)))
 }

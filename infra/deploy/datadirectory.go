@@ -39,8 +39,9 @@ type nodeDirectory struct {
 
 func (s *Stack) directoryRecordFile() string { return filepath.Join(s.workDir, "directories.json") }
 
-// recordDirectories records the data directories in a state before the stack is destroyed. It returns them
-// together with any that an interrupted destroy recorded.
+// recordDirectories saves the list of the data directories that the Pulumi state st refers to in
+// directoryRecordFile, before the stack is destroyed. It returns them together with any that an interrupted
+// destroy recorded for the same owner.
 func (s *Stack) recordDirectories(st state) (directoryRecord, error) {
 	var record directoryRecord
 	text, err := os.ReadFile(s.directoryRecordFile())
@@ -71,8 +72,9 @@ func (s *Stack) recordDirectories(st state) (directoryRecord, error) {
 	return record, writeFileAtomic(s.directoryRecordFile(), text)
 }
 
-// directoriesIn returns the data directories that the containers and the stack outputs in a state refer to.
-// The two can differ after an interrupted deployment.
+// directoriesIn returns the data directories that a Pulumi state refers to, both in the labels of its
+// containers and in the stack's outputs. These two sources can differ after an interrupted deployment. The
+// result may contain duplicates.
 func (s *Stack) directoriesIn(st state) []nodeDirectory {
 	var directories []nodeDirectory
 	hosts := st.lastDeployment().Hosts
@@ -111,7 +113,8 @@ func (s *Stack) deleteDirectories(ctx context.Context, record directoryRecord) e
 	if err != nil {
 		return err
 	}
-	// Volumes remain if extra Pulumi flags limited the destroy to some resources.
+	// If volumes remain, extra Pulumi flags limited the destroy to some resources. Keep the directories in
+	// that case.
 	if len(st.ofType(volumeType)) > 0 {
 		return nil
 	}
@@ -154,8 +157,9 @@ func deleteOwnedDirectories(ctx context.Context, d nodeDirectory, owner string) 
 	return datadir.Host{Docker: docker, Image: d.Image, Owner: owner}.DeleteAll(ctx, path.Dir(d.Path))
 }
 
-// checkDirectories returns an error unless a restore can create the data directories of the nodes that have
-// no volume. The directories of the other nodes are deleted with their volumes.
+// checkDirectories checks, before a restore, that a data directory can be created for each node that has no
+// volume. Nodes that have a volume need no check, because the restore deletes their directories together
+// with their volumes.
 func checkDirectories(ctx context.Context, c *topology.Cluster, engines engine.Group) error {
 	var problems []error
 	for _, n := range c.Nodes {

@@ -6,7 +6,7 @@
 //
 // It also keeps the working tree clean. Pulumi writes the salt for a stack's secrets into
 // Pulumi.<stack>.yaml, which is under version control. Because the stack's state contains the salt as well,
-// this package lets Pulumi write to copies of the files.
+// this package lets Pulumi write to copies of Pulumi.yaml and of that stack file.
 package deploy
 
 import (
@@ -38,8 +38,8 @@ type Options struct {
 	// Lost confirms that all containers and volumes of the stack are lost. Up then creates a new cluster, and
 	// Down removes the stack from Pulumi.
 	Lost bool
-	// Upgrade deploys the images that the stack's tags point to now, instead of the images recorded in its
-	// state.
+	// Upgrade deploys the images that the image tags in the stack's settings point to now, instead of the
+	// images recorded in the stack's state.
 	Upgrade bool
 	// Prune removes objects that are no longer in the definitions files, unless they have messages or
 	// consumers.
@@ -133,7 +133,7 @@ func (s *Stack) Init(ctx context.Context) error {
 	return err
 }
 
-// SetSecret writes an encrypted setting to the stack file. An example of a path is
+// SetSecret writes an encrypted setting to the stack file. path identifies the setting, as in
 // `warren:userPasswords["app"]`.
 func (s *Stack) SetSecret(ctx context.Context, path, value string) error {
 	_, err := s.pulumi(ctx, s.root, strings.NewReader(value), "config", "set", "--secret", "--path", path,
@@ -179,7 +179,8 @@ func (s *Stack) up(ctx context.Context) error {
 		return err
 	}
 
-	// Pulumi's startup time dominates both commands, so they run concurrently.
+	// Exporting the state and selecting the stack each run Pulumi. Its startup time dominates both commands,
+	// so they run concurrently.
 	var st state
 	var exportErr error
 	var export sync.WaitGroup

@@ -24,8 +24,9 @@ type testProject struct {
 	dir, binDir string
 }
 
-// newProject creates a project whose backend contains the stack dev. The fake pulumi exports state as that
-// stack's state.
+// newProject creates a project whose backend contains the stack dev. state is the JSON that the fake pulumi
+// prints for `pulumi stack export`. The name of the project directory, "a project", contains a space in
+// order to test quoting.
 func newProject(t *testing.T, state string) *testProject {
 	t.Helper()
 	p := &testProject{t: t, dir: filepath.Join(t.TempDir(), "a project"), binDir: t.TempDir()}
@@ -42,8 +43,9 @@ func newProject(t *testing.T, state string) *testProject {
 	return p
 }
 
-// fakePulumi installs a fake pulumi that knows the stacks in backend/stacks. script runs first and adds
-// behavior for a specific test. It finds the command line in $*.
+// fakePulumi installs a fake pulumi, for which a stack exists if there is a file with its name in
+// backend/stacks. script is bash code that runs before the fake's default behavior, and adds behavior for a
+// specific test. The script can read pulumi's arguments from $*.
 func (p *testProject) fakePulumi(script string) {
 	p.t.Helper()
 	script = `#!/usr/bin/env bash
@@ -219,6 +221,7 @@ func TestUpRefreshesAfterAKilledRun(t *testing.T) {
 		{"type": "updating", "resource": {"type": "docker:index/container:Container", "inputs": {"name": "x"}}}]}}`)
 	output, err := p.up(Options{})
 	require.NoError(t, err, output)
+	// The path of the config file contains the directory "a project", which `\S+ project` matches.
 	assert.Regexp(t,
 		`pulumi refresh --yes --skip-preview --clear-pending-creates .*--config-file \S+ project/\.warren/`,
 		p.calls())

@@ -23,8 +23,8 @@ import (
 )
 
 // EnsureImages provides the images that the stack needs. The script images/build pulls or builds Warren's
-// own images. All images are then copied from this machine's engine to the stack's hosts, which may not
-// have access to a registry.
+// own images. The images on this machine's engine are then copied to the stack's hosts, which may not have
+// access to a registry.
 func (s *Stack) EnsureImages(ctx context.Context) error {
 	if err := s.checkFile(); err != nil {
 		return err
@@ -48,12 +48,14 @@ func (s *Stack) ensureImages(ctx context.Context, images ...string) error {
 	}
 	defer docker.Close()
 	if err := docker.Ping(ctx); err != nil {
+		// engineHidden means that docker:host may be set although it is not in values.
 		runsElsewhere := len(hosts) > 0 || s.settings.values[engineKey] != "" || s.settings.engineHidden
 		if len(warrenImages) == 0 && runsElsewhere {
 			return nil // The remote engines pull the images themselves.
 		}
 		return errors.New(preflight.UnreachableProblem(docker, err))
 	}
+	// As in images/build, FORCE=1 treats existing images as missing.
 	missing := slices.DeleteFunc(warrenImages, func(image string) bool {
 		_, err := docker.ImageInspect(ctx, image)
 		return err == nil && os.Getenv("FORCE") != "1"
@@ -89,6 +91,7 @@ func (s *Stack) buildImages(ctx context.Context, docker *engine.Client, referenc
 		if err := os.CopyFS(dir, images.Files); err != nil {
 			return err
 		}
+		// The images that inject faults need one of Warren's own programs in their build directory.
 		for _, name := range args[1:] {
 			image, _, _ := strings.Cut(name, ":")
 			if program, needed := agentbinary.FaultTools[image]; needed {

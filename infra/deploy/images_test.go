@@ -11,8 +11,9 @@ import (
 	"warren/test/enginetest"
 )
 
-// builtImages returns the images that are passed to images/build for the stack dev, on an engine that has
-// no images. The fake script just prints its arguments.
+// builtImages returns the images that EnsureImages asks the script images/build to build for the stack dev,
+// on an engine that has no images. In a test project, that script is a fake that just prints its arguments.
+// overrides contains settings of the form "key=value", which take precedence over the stack file.
 func (p *testProject) builtImages(overrides ...string) []string {
 	p.t.Helper()
 	(&enginetest.Fake{Handlers: map[string]http.HandlerFunc{

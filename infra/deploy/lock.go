@@ -23,8 +23,8 @@ type pulumiLock struct {
 	Timestamp string `json:"timestamp"`
 }
 
-// removeStaleLocks removes the locks of Pulumi processes that have died, which Pulumi never does by itself.
-// It returns an error if any other lock exists.
+// removeStaleLocks removes the locks of Pulumi processes that have died. Pulumi never removes such locks by
+// itself. It returns an error if the stack has a lock that is not known to be stale.
 func (s *Stack) removeStaleLocks(ctx context.Context) error {
 	dir, isFile := project.BackendDir(s.backend)
 	if !isFile {
@@ -51,11 +51,12 @@ func (s *Stack) removeStaleLocks(ctx context.Context) error {
 }
 
 // exportIfIdle returns the stack's state if no other run is working on the stack, and an error otherwise.
-// Any pending operations in the result therefore belong to a run that has died.
+// Any pending operations in the result therefore belong to a run that has died. st is the state as the
+// caller last read it.
 //
-// With a file backend, removeStaleLocks has already checked the locks. With other backends, exportIfIdle
-// runs a refresh, which acquires the lock. That refresh targets only the stack resource, and keeps the
-// pending operations.
+// With a file backend, removeStaleLocks has already checked the locks, so st is returned as it is. With
+// other backends, exportIfIdle runs a refresh, which fails if it cannot acquire the lock, and then reads
+// the state again. That refresh targets only the stack resource, and keeps the pending operations.
 func (s *Stack) exportIfIdle(ctx context.Context, st state) (state, error) {
 	if _, isFile := project.BackendDir(s.backend); isFile {
 		return st, nil
@@ -103,8 +104,8 @@ func (s *Stack) removeLockIfStale(ctx context.Context, file, host string) error 
 	return nil
 }
 
-// isPulumiRunning reports whether the process exists and is Pulumi, because its PID may have been reused.
-// If that cannot be determined, it returns true.
+// isPulumiRunning reports whether the process with the given PID exists and is Pulumi. It checks the
+// program's name because the PID may have been reused. If the name cannot be determined, it returns true.
 func isPulumiRunning(ctx context.Context, pid int) bool {
 	if errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
 		return false

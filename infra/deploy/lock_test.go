@@ -26,7 +26,7 @@ func (p *testProject) lock(pid int, host string) {
 	p.write(devLockFile+".attrs", "{}")
 }
 
-// startProcess starts a process with the given name that runs until the test ends, and returns its PID.
+// startProcess starts a process that has the given name and runs until the test ends. It returns the PID.
 func startProcess(t *testing.T, name string) int {
 	t.Helper()
 	sleep, err := exec.LookPath("sleep")
@@ -98,8 +98,9 @@ func TestLockThatMayBeHeldIsKept(t *testing.T) {
 	}
 }
 
-// A running deployment also has pending operations, and the resources that it is creating must not be
-// removed.
+// Pending operations in the state may come from a killed deployment, but also from one that is still
+// running, whose resources must not be removed. With a remote backend, the repair therefore first runs
+// `pulumi refresh`, which fails if another run holds the stack's lock.
 func TestOnlyAnIdleStackIsRepaired(t *testing.T) {
 	const pending = `{"version": 3, "deployment": {"resources": [{"type": "pulumi:pulumi:Stack",
 		"urn": "urn:stack"}], "pending_operations": [{"type": "updating", "resource": {}}]}}`

@@ -10,9 +10,9 @@ import (
 	"warren/infra/preflight"
 )
 
-// forgetLostHosts removes the resources of lost hosts from the state. A host is lost if it is unreachable
-// and is no longer in the stack file. Pulumi cannot delete such resources, and would fail partway through
-// the deployment.
+// forgetLostHosts removes the resources of lost hosts from the Pulumi state. A host is lost if it is
+// unreachable and is no longer in the stack file. Pulumi cannot delete such resources, and would fail
+// partway through the deployment.
 func (s *Stack) forgetLostHosts(ctx context.Context, st state) error {
 	hosts, _ := s.settings.hosts() // The Pulumi program reports invalid hosts.
 	if len(hosts) == 0 {
@@ -28,7 +28,8 @@ func (s *Stack) forgetLostHosts(ctx context.Context, st state) error {
 		return err
 	}
 	if _, err := s.previewSilently(ctx); err != nil {
-		// The deployment would be refused, so undo the change to the state.
+		// The deployment would be refused, so undo the change to the state. The old state gets the current
+		// manifest, because importState would otherwise conclude that another run has changed the state.
 		before.deployment()[manifestField] = st.deployment()[manifestField]
 		return errors.Join(err, s.revertState(context.WithoutCancel(ctx), before))
 	}
@@ -38,8 +39,9 @@ func (s *Stack) forgetLostHosts(ctx context.Context, st state) error {
 	return nil
 }
 
-// revertState imports the state from before a host was removed. An import drops the pending operations, so
-// this is the last chance to remove the resources that a killed run left behind.
+// revertState imports the state from before a host was removed. An import drops the pending operations,
+// which are the record of what a killed run was doing. This is therefore the last chance to remove the
+// resources that such a run left behind.
 func (s *Stack) revertState(ctx context.Context, st state) error {
 	if err := s.importState(ctx, st); err != nil {
 		return err
@@ -73,8 +75,9 @@ func (s *Stack) forgetUnreachableHosts(ctx context.Context, st state) (advice st
 	return removalAdvice(unreachable, forgotten), nil
 }
 
-// forgetHosts removes the hosts' resources and providers from the stack's state, and returns them. It also
-// removes all dependencies on them, and removes the hosts from the stack outputs.
+// forgetHosts removes the hosts' resources and providers from the stack's state, and returns what it
+// removed. It also removes all dependencies on those resources, and removes the hosts from the stack
+// outputs.
 func (s *Stack) forgetHosts(ctx context.Context, st state, hosts []string) (forgotten []object, err error) {
 	urns := map[any]bool{}
 	st.deployment().deleteFunc("resources", func(r any) bool {
@@ -115,7 +118,8 @@ func (s *Stack) forgetHosts(ctx context.Context, st state, hosts []string) (forg
 		})
 		for _, node := range outputs.list("nodes") {
 			if slices.Contains(hosts, node.text("host")) {
-				// The node's data is lost, so there is no previous host to move it from.
+				// The node's data is lost with the host. Delete the record of that host, so that the next deployment
+				// does not treat the node as moving away from it.
 				delete(node, "host")
 			}
 		}

@@ -16,7 +16,9 @@ import (
 	"warren/topology"
 )
 
-// threeHostState is the state of a stack whose third node is on host h3.
+// threeHostState is the Pulumi state of a stack with one node on each of the hosts h1, h2 and h3. None of
+// their Docker engines is reachable. Two resources belong to h3: its Docker provider and the node rabbit3.
+// "C", "N" and "c" in the URNs are abbreviated type names.
 const threeHostState = `{"version": 3, "deployment": {"manifest": {"magic": "m"}, "resources": [
 	{"urn": "urn:pulumi:dev::warren::pulumi:pulumi:Stack::s", "type": "pulumi:pulumi:Stack", "outputs": {
 		"hosts": [{"name": "h1", "engine": "unix:///nosuch1"}, {"name": "h2", "engine": "unix:///nosuch2"},
@@ -57,11 +59,13 @@ func TestLostHostIsRemovedFromTheState(t *testing.T) {
 	assert.Contains(t, imported, "12345678901234567890", "large numbers must not be rounded")
 	assert.Contains(t, imported, `"magic"`)
 	resources := mustParseState(t, imported).resources()
+	// The stack, the provider for h1, rabbit1 and the reconcile job remain.
 	require.Len(t, resources, 4)
 	assert.Equal(t, []any{"urn:pulumi:dev::warren::N$c::rabbit1"}, resources[3]["dependencies"])
 }
 
-// A refused deployment must not change the state, because the host may come back with its resources.
+// If the preview shows that the deployment will be refused, the lost host h3 must stay in the state,
+// because it may come back with its resources.
 func TestARefusedDeploymentForgetsNoHost(t *testing.T) {
 	p := newProject(t, threeHostState)
 	p.fakePulumi(`case "$*" in
@@ -166,9 +170,8 @@ func TestConfiguredHostsAndALostMajorityStayInTheState(t *testing.T) {
 	}
 }
 
-// withResourcesOnH3 replaces the resource on host h3 in threeHostState with a network, a volume and two
-// containers.
-//
+// withResourcesOnH3 replaces the resource rabbit3 in threeHostState with a network, a volume and two
+// containers, all on host h3.
 //nolint:lll // test data
 var withResourcesOnH3 = strings.NewReplacer(`{"urn": "urn:pulumi:dev::warren::N$c::rabbit3", "id": "3",`, `
 	{"urn": "urn:pulumi:dev::warren::N$c::net", "type": "docker:index/network:Network", "outputs": {"name": "warren-dev"},
@@ -217,6 +220,8 @@ func TestDownNeedsAReachableHost(t *testing.T) {
 	assert.FileExists(t, p.file("backend/stacks/dev"))
 }
 
+// When a host does not respond during a deployment, its Docker provider is given the placeholder address
+// topology.UnreachableEngine. Down must put the real address back before it destroys the stack.
 func TestDownReachesAHostThatWasUnreachableDuringTheLastDeployment(t *testing.T) {
 	engine := startEngine(t, http.StatusOK)
 	p := newProject(t, fmt.Sprintf(`{"deployment": {"resources": [

@@ -23,12 +23,15 @@ func (s *Stack) checkDockerContext() error {
 }
 
 // checkMachine returns an error if the current engine is not the one that the stack was deployed to. It
-// only checks a single-engine stack whose state contains volumes. verb is "up" or "down".
+// only checks a single-engine stack whose state contains volumes. verb is the command being run, "up" or
+// "down".
 func (s *Stack) checkMachine(ctx context.Context, st state, verb string) error {
 	last := st.lastDeployment()
 	if len(last.Hosts) > 0 || !st.hasVolumes() {
 		return nil
 	}
+	// Value is the engine's address, from docker:host. The struct matches the output of `pulumi config get
+	// --json`, which is needed if the setting is encrypted or is not in the stack file (engineHidden).
 	host := struct{ Value string }{s.settings.values[engineKey]}
 	if host.Value == "" && s.settings.engineHidden {
 		text, err := s.pulumi(ctx, s.root, nil, "config", "get", engineKey, "--json", "--stack", s.name)
@@ -36,8 +39,8 @@ func (s *Stack) checkMachine(ctx context.Context, st state, verb string) error {
 			err = json.Unmarshal(text, &host)
 		}
 		if err != nil && !strings.Contains(err.Error(), "not found") {
-			// Skip the check. A docker:host that is set but cannot be read most likely names the same engine on
-			// every machine.
+			// docker:host cannot be read, so skip the check. If it is set, it most likely names the same engine on
+			// every machine, so running the command on another machine does no harm.
 			return nil
 		}
 	}

@@ -80,8 +80,8 @@ func TestAStackOnAnotherMachineIsLeftAlone(t *testing.T) {
 	}
 }
 
-// A killed destroy may have deleted the last volume without recording that in the state. The engine without
-// volumes must then not be mistaken for the wrong machine.
+// A `warren down` that is killed may have deleted the last volume without recording that in the state. The
+// next run finds an engine without volumes, and must not conclude that it is on the wrong machine.
 func TestDownResumesAfterBeingKilled(t *testing.T) {
 	t.Setenv(topology.LostVariable, "")
 	t.Setenv("DOCKER_HOST", startEngineWithVolumes(t, ""))

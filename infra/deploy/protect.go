@@ -25,8 +25,9 @@ func (e *ProtectedError) Error() string {
 		"`warren:protect: false` into Pulumi.%[1]s.yaml, and run the same command again", e.Stack, e.AtStake)
 }
 
-// unprotect returns a [ProtectedError] if the stack is protected and has volumes. Otherwise it removes the
-// protection that the last deployment may have set in Pulumi, and returns the new state.
+// unprotect returns a [ProtectedError] if warren:protect is set and the stack has volumes. Otherwise it
+// clears Pulumi's own protect flag, which the last deployment may have set on a resource, and returns the
+// resulting Pulumi state.
 func (s *Stack) unprotect(ctx context.Context, st state) (state, error) {
 	if s.settings.protected() && len(st.ofType(volumeType)) > 0 {
 		return nil, &ProtectedError{s.name, "all its messages"}
@@ -68,8 +69,8 @@ func (p previewResult) diagnostics() (text string) {
 	return text
 }
 
-// disruptions describes the steps that disconnect the clients of a node or a load balancer, or delete a
-// node's data.
+// disruptions describes the previewed steps that replace or delete a container or volume of a node or a
+// load balancer. Such a step disconnects clients or deletes a node's data.
 func (p previewResult) disruptions() (steps []string) {
 	kinds := map[string]string{containerType: "container", volumeType: "volume"}
 	for _, step := range object(p).list("steps") {

@@ -6,7 +6,8 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// protectedState is the state of a protected stack with a volume.
+// protectedState is the Pulumi state of a protected stack with a volume. Pulumi's protect option is set on
+// the resource "guard", not on the volume itself.
 const protectedState = `{"version": 3, "deployment": {"resources": [
 	{"type": "docker:index/volume:Volume", "urn": "data"},
 	{"type": "pulumi:index:Stash", "urn": "guard", "protect": true}]}}`
@@ -20,6 +21,8 @@ func TestAFlagDoesNotLiftTheProtection(t *testing.T) {
 }
 
 func TestDestroyNeedsProtectFalseInTheStackFile(t *testing.T) {
+	// Each key is the content of the stack file. "flase" is misspelled on purpose: an invalid value must not
+	// lift the protection.
 	for file, wantRefusal := range map[string]bool{
 		"config: {}": true, "config: {warren:protect: true}": true, "config: {warren:protect: flase}": true,
 		"config: {warren:protect: false}": false, "config: {protect: false}": false,
@@ -45,6 +48,7 @@ func TestDisruptingAProtectedStackNeedsYesWithoutATerminal(t *testing.T) {
 	up := func(op, role string, yes bool) (output, calls string) {
 		p := newProject(t, `{"deployment": {"resources": [{"type": "`+containerType+`"}]}}`)
 		p.write("Pulumi.dev.yaml", "config: {}")
+		// The script answers `pulumi preview` with a single step, on a container named "c".
 		p.fakePulumi(`[[ $* != "preview "* ]] || { echo '{"steps": [{"op": "` + op + `", "oldState": {"type": "` +
 			containerType + `", "inputs": {"name": "c", "labels": [{"label": "warren.role", "value": "` + role +
 			`"}]}}}]}'; exit; }`)

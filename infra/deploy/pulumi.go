@@ -30,7 +30,8 @@ var errNoStack = errors.New("no such stack")
 // noPromptFlags make Pulumi start without a preview or a confirmation.
 var noPromptFlags = []string{"--yes", "--skip-preview"}
 
-// stackSelectionFlag matches the Pulumi flags that select a stack or its settings.
+// stackSelectionFlag matches the Pulumi flags that select a stack or its settings. The first alternative
+// matches the short flags -s, -C and -c, even if they are combined with others, as in -ys.
 var stackSelectionFlag = regexp.MustCompile(`^(-[a-zA-Z]*[sCc]|--(stack|cwd|config|config-file|config-path)(=|$))`)
 
 // checkFlags rejects flags that would make Pulumi use a different stack or different settings from those
@@ -45,11 +46,14 @@ func checkFlags(flags []string) error {
 	return nil
 }
 
-// stackFlags returns the flags that select the stack and the copy of its file.
+// stackFlags returns the flags that select the stack, and the copy of Pulumi.<stack>.yaml that copyFiles
+// has put into s.workDir.
 func (s *Stack) stackFlags() []string {
 	return []string{"--stack", s.name, "--config-file", filepath.Join(s.workDir, project.StackFile(s.name))}
 }
 
+// addressesFile returns the path of the file to which the Pulumi program writes the stack outputs, without
+// their secrets.
 func (s *Stack) addressesFile() string { return filepath.Join(s.workDir, "addresses.json") }
 
 // Addresses returns the stack outputs without their secrets. It can be called after [Stack.Up] has
@@ -147,6 +151,7 @@ func (s *Stack) command(ctx context.Context, dir string, args []string) *exec.Cm
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			return command.Process.Kill()
 		}
+		// Leave the process running. This error tells os/exec not to treat the cancellation as a failure.
 		return os.ErrProcessDone
 	}
 	return command

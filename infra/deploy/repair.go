@@ -15,8 +15,8 @@ import (
 
 // repair cleans up the leftovers of a killed run, which would otherwise make the next run fail.
 func (s *Stack) repair(ctx context.Context, st state) (err error) {
-	// The engine addresses are only restored in a state without pending operations, because an import would
-	// drop those operations.
+	// Restoring the engine addresses rewrites the state with `pulumi stack import`, which would drop any
+	// pending operations. It is therefore only done if there are none.
 	if len(st.pending()) == 0 {
 		return s.restoreEngineAddresses(ctx, st)
 	}
@@ -41,10 +41,10 @@ func (s *Stack) repair(ctx context.Context, st state) (err error) {
 	return err
 }
 
-// restoreEngineAddresses restores the real addresses of the Docker providers whose hosts were unreachable
-// during the last deployment and are reachable now; see [topology.UnreachableEngine]. The Pulumi program
-// does that too, but it does not run during a destroy, and it no longer declares a host that is being
-// removed.
+// restoreEngineAddresses puts the real addresses of Docker providers back into the state. A provider whose
+// host was unreachable during the last deployment has the placeholder [topology.UnreachableEngine] instead,
+// which is replaced if the host is reachable now. The Pulumi program restores the addresses too, but it
+// does not run during a destroy, and it does not declare the provider of a host that is being removed.
 func (s *Stack) restoreEngineAddresses(ctx context.Context, st state) error {
 	hosts := st.lastDeployment().Hosts
 	changed := false
@@ -93,13 +93,14 @@ func (st state) isOrphan(id string, labels map[string]string) bool {
 }
 
 // removeOrphans removes the containers and networks that a killed run had started to create. That loses no
-// data. Volumes are kept, because they contain data and because creating an existing volume succeeds. It
-// returns the names of the unreachable hosts.
+// data. Volumes are kept, because they contain data, and because creating a volume that already exists
+// succeeds. removeOrphans returns the names of the hosts that it could not reach.
 func (s *Stack) removeOrphans(ctx context.Context, st state) (unreachable []string, err error) {
 	hosts, unreachable, err := s.reachableHosts(ctx)
 	if err != nil {
 		return nil, err
 	}
+	// A stack on one machine has no hosts, and uses the engine in its settings.
 	if len(hosts) == 0 && len(unreachable) == 0 {
 		hosts = []topology.Host{{Engine: s.settings.values[engineKey]}}
 	}

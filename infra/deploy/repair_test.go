@@ -13,8 +13,9 @@ import (
 	"warren/test/enginetest"
 )
 
-// interruptedState is the state after a killed run. It records one network. The creation of a container, a
-// network and a volume is pending, and so is the deletion of another container.
+// interruptedState is the state after a killed run. It records the owner ID "0123", and one network with
+// the ID "known". The creation of a container, a network and a volume is pending, and so is the deletion of
+// another container, whose ID is "old".
 const interruptedState = `{"version": 3, "deployment": {
 	"resources": [
 		{"type": "pulumi:index:Stash", "id": "stash", "urn": "urn:pulumi:dev::warren::pulumi:index:Stash::owner",
@@ -49,7 +50,8 @@ func TestPendingOperationsOfAKilledRun(t *testing.T) {
 
 // fakeEngine is a Docker engine that records what is stopped and removed.
 type fakeEngine struct {
-	// containers and networks map name filters to IDs.
+	// containers and networks map the name filter of a list request, which is a regular expression, to the ID
+	// of the object that it finds.
 	containers, networks map[string]string
 	// owner is the owner label of all objects.
 	owner string
@@ -118,6 +120,8 @@ func TestANodeThatServesIsStoppedBeforeItIsRemoved(t *testing.T) {
 // The containers of another clone have the same names as this stack's, and differ only in their owner
 // label.
 func TestResourcesOfAnotherStateAreNotRemoved(t *testing.T) {
+	// Each key is the owner label of the objects on the engine: that of this state, that of another state, or
+	// none.
 	for owner, wantEvents := range map[string][]string{"0123": {"container c", "network n"}, "4567": nil,
 		"": {"container c", "network n"}} {
 		s, _ := newProject(t, emptyState).open("dev")

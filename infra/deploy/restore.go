@@ -37,14 +37,14 @@ type RestoreTarget struct {
 	engines engine.Group
 
 	// IsFilled sets these fields. volumes lists the node volumes that already exist. resuming is true if an
-	// earlier, unfinished restore left a record, which is then in record.
+	// earlier, unfinished restore left a restoreRecord behind, and record is then that record.
 	volumes  []nodeVolume
 	record   restoreRecord
 	resuming bool
 
 	// Prepare sets these fields. savedState is the Pulumi state in the archive, and secrets maps the paths of
-	// encrypted settings to their values in the archive. recovering is true if the caller named nodes whose
-	// volumes are to be replaced.
+	// encrypted settings to their values in the archive. recovering is true for a recovery rather than a plain
+	// restore, which means that the caller named nodes whose volumes are to be replaced.
 	archiveID  string
 	savedState state
 	secrets    map[string]string
@@ -82,9 +82,9 @@ func (s *Stack) LockForRestore(ctx context.Context) (*RestoreTarget, error) {
 // Close releases the lock.
 func (t *RestoreTarget) Close() error { return t.lock.Close() }
 
-// Connect provides the stack's images and connects to its Docker engines. It returns the cluster that the
-// stack's settings describe. The caller must close the engines, but not before Commit or Rollback has
-// returned.
+// Connect makes the stack's images available on its Docker engines (see [Stack.EnsureImages]), and connects
+// to those engines. It returns the cluster that the stack's settings describe. The caller must close the
+// engines, but not before Commit or Rollback has returned.
 func (t *RestoreTarget) Connect(ctx context.Context) (*topology.Cluster, engine.Group, error) {
 	s := t.stack
 	if err := s.EnsureImages(ctx); err != nil {
@@ -111,7 +111,8 @@ func (t *RestoreTarget) Connect(ctx context.Context) (*topology.Cluster, engine.
 }
 
 // IsFilled reports whether an earlier run has already filled the volumes of these nodes with data from the
-// same archive, and whether nodes can still be deployed on those volumes.
+// same archive, and these volumes are still usable. They are usable until the deadline that was passed to
+// Commit, and after that only if a node has been deployed on them.
 func (t *RestoreTarget) IsFilled(ctx context.Context, archiveID string, nodes []string) (bool, error) {
 	var err error
 	t.volumes, err = t.stack.nodeVolumes(ctx, t.engines)
@@ -254,7 +255,7 @@ func (s *Stack) CheckRestored() error {
 type restoreRecord struct {
 	// Replace lists the nodes whose volumes the restore is deleting.
 	Replace []string `json:"replace,omitempty"`
-	// Archive is the ID of the archive. It and the following fields are set once the volumes are filled.
+	// Archive is the ID of the archive. Archive, DeployBy and Checkpoint are set once the volumes are filled.
 	Archive string `json:"archive,omitempty"`
 	// DeployBy is the time after which the volumes are filled again, unless a node has been deployed on them.
 	DeployBy time.Time `json:"deployBy"`
@@ -312,7 +313,8 @@ type nodeVolume struct {
 	node string
 	// engine is the address of the Docker engine that has the volume.
 	engine string
-	// archiveID identifies the archive that the volume was restored from. It is empty otherwise.
+	// archiveID identifies the archive that the volume was restored from. It is empty if the volume was not
+	// created by a restore.
 	archiveID string
 	// deployed reports whether the engine has any node containers of the stack.
 	deployed bool
@@ -449,9 +451,9 @@ func (s *Stack) removeFromEngines(ctx context.Context, engines engine.Group, ima
 	return errors.Join(errs...)
 }
 
-// importIdentity gives the stack a new state that is encrypted with this machine's passphrase. The new state
-// contains only those resources of the saved state that cannot be recreated. It also re-encrypts the secret
-// settings.
+// importIdentity gives the stack a new state that is encrypted with this machine's passphrase. From the
+// saved state, the new state takes only the stack's identity: its owner, secrets and CA, which cannot be
+// recreated. importIdentity also re-encrypts the secret settings.
 func (s *Stack) importIdentity(ctx context.Context, saved state, secrets map[string]string) error {
 	file := filepath.Join(s.root, project.StackFile(s.name))
 	text, err := os.ReadFile(file)
@@ -503,7 +505,9 @@ func (s *Stack) importIdentity(ctx context.Context, saved state, secrets map[str
 func (st state) identityResources() (kept []any) {
 	for _, r := range st.clone().resources() {
 		urn := resource.URN(r.text("urn"))
-		// Pulumi downloads and runs plugins according to a provider's URN and inputs, so neither is trusted.
+		// The archive is not trusted, and Pulumi downloads and runs plugins according to a provider's URN and
+		// inputs. Therefore skip any resource whose URN does not match its type, and drop the provider's inputs
+		// below.
 		if !urn.IsValid() || string(urn.Type()) != r.text("type") {
 			continue
 		}

@@ -7,9 +7,9 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// A restore fills the nodes' volumes from an archive and then deploys nodes on them. A resumed restore may
-// reuse the filled volumes only until the deadline DeployBy, unless nodes have already been deployed on
-// them.
+// A restore fills the nodes' volumes from an archive and then deploys nodes on them. If it is interrupted
+// between those steps, the next run may use the filled volumes only until the deadline DeployBy. Volumes on
+// which nodes have already been deployed have no deadline. "A" and "B" are the IDs of two archives.
 func TestVolumesThatWereFilledLongAgoAreFilledAgain(t *testing.T) {
 	now := time.Now()
 	nodes := []string{"rabbit1"}

@@ -22,7 +22,8 @@ import (
 type settings struct {
 	// project is the name of the Pulumi project.
 	project string
-	// standalone reports whether the project was created by `warren init`.
+	// standalone reports whether the project was created by `warren init`, instead of being a clone of
+	// Warren's repository.
 	standalone bool
 	// values contains the unencrypted settings of the stack file, by full keys such as "warren:image".
 	values map[string]string
@@ -69,18 +70,23 @@ func readSettings(root, stack string, overrides []string) (settings, error) {
 		if !strings.Contains(key, ":") {
 			key = s.project + ":" + key
 		}
-		// Pulumi's state would keep the protection setting beyond this run.
+		// An override is meant for one run, but Pulumi would store the protection setting in its state, where it
+		// would outlast the run.
 		if strings.HasSuffix(key, ":protect") {
 			return settings{}, fmt.Errorf("--config %s: write this setting into %s", setting, project.StackFile(stack))
 		}
 		s.values[key] = value
 	}
+	// A setting may also be written in the project's namespace. Copy it to Warren's namespace, which is the
+	// only place where get looks.
 	for name, key := range stackconfig.Keys(s.project, s.values) {
 		s.values[stackconfig.Namespace+name] = s.values[key]
 	}
 	return s, nil
 }
 
+// get returns the Warren setting with the given name, such as "image", or "" if it is not set or is
+// encrypted.
 func (s settings) get(name string) string { return s.values[stackconfig.Namespace+name] }
 
 // warrenSettings returns Warren's settings, keyed by their names without a namespace. Encrypted settings

@@ -18,10 +18,12 @@ func TestHostsOfAStack(t *testing.T) {
 	assert.Equal(t, []topology.Host{{Name: "h1", Engine: "unix:///h1", Address: "192.0.2.1"}}, hosts)
 }
 
+// Pulumi prefixes each setting with the project's name, so this project uses "shop:" instead of "warren:".
 func TestAProjectOfAnotherNameHasItsOwnNamespace(t *testing.T) {
 	p := newProject(t, emptyState)
 	p.write("Pulumi.yaml", "name: shop\nruntime: go\nmain: infra\n")
 	p.write("Pulumi.dev.yaml", "config:\n  shop:image: of-the-shop\n")
+	// A setting in Options.Config must take effect with or without that prefix.
 	for _, config := range [][]string{nil, {"haproxyImage=given"}, {"shop:haproxyImage=given"}} {
 		s, _ := p.openWith("dev", Options{Config: config})
 		assert.Equal(t, "of-the-shop", s.settings.get("image"))

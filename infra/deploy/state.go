@@ -54,8 +54,9 @@ func (o object) deleteFunc(field string, del func(any) bool) {
 	}
 }
 
-// host returns the name of the host that a resource is on, or "" if it is not on a named host. The provider
-// for a host counts as being on that host.
+// host returns the name of the host that a resource is on, or "" if it is not on a named host. Each host
+// has its own Docker provider resource, whose URN ends in the host's name. The name is therefore taken from
+// the URN of the resource's provider or, for such a provider itself, from its own URN.
 func (o object) host() string {
 	provider := o.text("provider")
 	if i := strings.LastIndex(provider, "::"); i >= 0 {
@@ -107,8 +108,9 @@ func (st state) outputs() (all []object) {
 	return all
 }
 
-// lastDeployment describes the last deployment. Unlike the stack outputs, which are all that the Pulumi
-// program sees, it includes the owner and the hosts of an unfinished deployment.
+// lastDeployment describes the last deployment. The Pulumi program can see only the stack outputs. This
+// method also reads the resources in the state, so it finds the owner and the hosts even if the deployment
+// did not finish.
 func (st state) lastDeployment() (last preflight.LastDeployment) {
 	for _, outputs := range st.outputs() {
 		last = preflight.ParseLastDeployment(outputs)
@@ -152,7 +154,8 @@ func (s *Stack) export(ctx context.Context) (st state, err error) {
 	return st, nil
 }
 
-// manifestField is the field of a deployment that contains the time of its last change.
+// manifestField is the field of a state's "deployment" object that contains the time of the state's last
+// change.
 const manifestField = "manifest"
 
 // importState replaces the stack's state with a modified copy. It fails if the state has changed since the
@@ -179,6 +182,8 @@ func (s *Stack) importState(ctx context.Context, st state) error {
 	if err != nil {
 		return err
 	}
+	// Give st the new manifest, so that the caller can modify st and import it again without failing the check
+	// above.
 	st.deployment()[manifestField] = current.deployment()[manifestField]
 	return nil
 }

@@ -28,8 +28,8 @@ import (
 
 const (
 	projectFile = "Pulumi.yaml"
-	// maxSettingsSize limits the size of Pulumi.yaml and the stack file in bytes, because parsing them needs
-	// far more memory than their size.
+	// maxSettingsSize limits the size of Pulumi.yaml and of the stack file, in bytes. The limit is needed
+	// because parsing a YAML file takes many times the file's size in memory.
 	maxSettingsSize = 512 << 10
 )
 
@@ -44,7 +44,8 @@ type UnpackPlan struct {
 	Images []string
 	Hosts  []topology.Host
 	// Risks describes the settings in the new files that run third-party code, or reach beyond this machine's
-	// Docker engine. They must not be applied unless the archive is known to be genuine.
+	// Docker engine. Each element is a sentence whose subject, "It", is the archive. These settings must not
+	// be applied unless the archive is known to be genuine.
 	Risks []string
 	// RunsCommands reports whether one of the risks can run a command on this machine. That needs confirmation
 	// even for a signed archive, because every administrator of the cluster can sign an archive.
@@ -54,10 +55,11 @@ type UnpackPlan struct {
 	contents map[string][]byte
 }
 
-// PlanUnpack validates the files that [Stack.Save] added to an archive, and determines which of them are
-// missing from the project in dir or in a parent of dir. If there is no project, the files go into dir. It
-// changes nothing. If hosts is not empty, it replaces the stack's hosts; its format is that of
-// [Choices.Hosts].
+// PlanUnpack validates saved, the files that [Stack.Save] added to an archive, and determines which of them
+// are missing from the project. The project is searched for in dir and its parents. If there is none, the
+// files go into dir. PlanUnpack changes nothing on disk.
+//
+// If hosts is not empty, its elements replace the stack's hosts. They have the format of [Choices.Hosts].
 func PlanUnpack(
 	ctx context.Context, dir, stack string, saved map[string][]byte, hosts []string,
 ) (*UnpackPlan, error) {
@@ -232,7 +234,9 @@ var (
 	defaultBackend = regexp.MustCompile(`^file:///(?:.*/)?\.warren/([A-Za-z0-9_.-]+-[a-z0-9]+)$`)
 )
 
-// reviewProject checks the archive's Pulumi.yaml, and moves its state directory to this user's home.
+// reviewProject checks the archive's Pulumi.yaml. If that file has the default state directory in some
+// user's home, reviewProject rewrites the path to be in this user's home. The error text has no subject,
+// because the caller puts the file name in front of it.
 func (u *UnpackPlan) reviewProject(archived project.File) error {
 	backend := archived.Backend.URL
 	match := defaultBackend.FindStringSubmatch(backend)
@@ -279,7 +283,8 @@ var (
 	riskySettings = []string{
 		"pluginFiles", "files", "advancedConfig", "logDriver", "logOptions", "dataDirectory",
 	}
-	// reviewedSettings are the settings whose values reviewStack inspects, so they must not be encrypted.
+	// reviewedSettings are the settings whose values reviewStack inspects. An encrypted value cannot be
+	// inspected, so it counts as a risk.
 	reviewedSettings = []string{"image", "haproxyImage", "monitoring", "hosts"}
 )
 
@@ -397,7 +402,8 @@ func encodeYAML(document *yaml.Node) ([]byte, error) {
 }
 
 // parseStackFile parses a stack file, and describes its risks other than images and hosts. If the file
-// already exists in the project (isNew is false), only its encrypted values come from the archive.
+// already exists in the project (isNew is false), only its encrypted settings can be risks, because a
+// restore takes their values from the archive.
 func parseStackFile(p project.File, text []byte, isNew bool) (s settings, risks []string, err error) {
 	var file struct {
 		Config map[string]any

@@ -10,8 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// savedFiles returns the stack files of a backup of a project that `warren init` created on another
-// machine.
+// savedFiles returns the files that a backup contains for a stack: its Pulumi state and its project files.
+// The project is in the directory "q", has the stack "prod", and was created by `warren init` on another
+// machine, which is simulated by a different home directory.
 func savedFiles(t *testing.T, choices Choices) map[string][]byte {
 	t.Setenv("PULUMI_BACKEND_URL", "")
 	t.Setenv("HOME", "/home/somebody else")
@@ -48,6 +49,7 @@ func TestUnpackWritesMissingFilesAdaptedToThisMachine(t *testing.T) {
 		require.NoError(t, u.Write())
 	}
 	assert.Equal(t, "mine", read("app.yaml"))
+	// The state backend has moved to this machine's home directory. "q" is the name of the project.
 	assert.Contains(t, read("Pulumi.yaml"), "file://"+os.Getenv("HOME")+"/.warren/q-")
 	// The comments in the stack file must survive the replacement of its hosts.
 	assert.Contains(t, read("Pulumi.prod.yaml"), "# per node")
@@ -55,6 +57,7 @@ func TestUnpackWritesMissingFilesAdaptedToThisMachine(t *testing.T) {
 
 	_, err = PlanUnpack(t.Context(), dir, "prod", saved, []string{"192.0.2.4", "192.0.2.5", "192.0.2.6"})
 	assert.ErrorContains(t, err, "with other hosts")
+	// The directory now contains the project "q", so it cannot take the backup of a project with another name.
 	saved["project/Pulumi.yaml"] = []byte("name: other\nruntime: warren\n")
 	_, err = PlanUnpack(t.Context(), dir, "prod", saved, nil)
 	assert.ErrorContains(t, err, "contains another one")
@@ -157,8 +160,8 @@ func TestUnpackFindsTheRisksOfNewFiles(t *testing.T) {
 		saved["project/Pulumi.prod.yaml"] = []byte(text)
 		assert.Contains(t, risks(saved), want)
 	}
-	// If the project already has a stack file, only its encrypted settings are risks, because their values
-	// come from the archive.
+	// If the project already has a stack file, that file is kept, and its plain settings are not risks. Its
+	// encrypted settings still are, because their values come from the archive.
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "Pulumi.prod.yaml"),
 		[]byte("config: {'warren:image': mine, 'warren:logDriver': local, 'docker:host': {secure: x}}"), 0o600))
@@ -166,6 +169,7 @@ func TestUnpackFindsTheRisksOfNewFiles(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, []string{`It sets "docker:host" in the stack file.`}, u.Risks, "secrets come from the archive")
 
+	// A plugin in the archive is code that the nodes would run.
 	saved := savedFiles(t, Choices{})
 	saved["project/plugins/x-1.ez"] = []byte("code")
 	assert.Contains(t, risks(saved), "plugins/x-1.ez")

@@ -43,6 +43,7 @@ func TestPortsBetweenHosts(t *testing.T) {
 	require.NoError(t, err)
 	assert.Empty(t, problems)
 
+	// In the network namespace of host h2, drop the packets from h1 to the inter-node port.
 	filter := exec.CommandContext(t.Context(), "nsenter", "--net=/run/netns/wh-ports-h2", "iptables", "-w",
 		"-t", "raw", "-I", "PREROUTING", "-s", l.Hosts[0].Address.String(), "-p", "tcp", "--dport", "25672",
 		"-j", "DROP")

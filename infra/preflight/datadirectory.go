@@ -16,16 +16,18 @@ import (
 
 // DataDirectory describes the data directory of a node.
 type DataDirectory struct {
-	// Path is the directory on the node's host. Token is a random value that is stored with the data, and
-	// distinguishes it from older copies.
+	// Path is the directory on the node's host. Token is a random value that is stored with the data, so that
+	// the current data can be told apart from older copies of it.
 	Path, Token string
 	// OwnDisk is true if the directory is on a different file system than Docker's volumes.
 	OwnDisk bool
 }
 
-// DataRequest describes where a node's data should be stored. It returns false if the data is certain to be
-// in the node's volume and to stay there, so that nothing has to be examined.
+// DataRequest returns a request that describes where a node's data should be stored. The boolean reports
+// whether the host has to be examined. It is false if no data directory is involved, which means that the
+// node should keep its data in its volume and cannot have any data elsewhere.
 func (s *LiveState) DataRequest(cluster *topology.Cluster, n topology.Node) (datadir.Request, bool) {
+	// s.Last describes the last deployment.
 	last := s.Last.Data[n.Name]
 	r := datadir.Request{
 		Volume: cluster.VolumeName(n), Directory: cluster.DataDirectoryOf(n),
@@ -40,6 +42,7 @@ func (s *LiveState) DataRequest(cluster *topology.Cluster, n topology.Node) (dat
 	if c, exists := s.Containers[ObjectKey{n.Host, cluster.ContainerName(n)}]; exists {
 		return r, c.DataDirectory != ""
 	}
+	// Without a container, the data may be anywhere, unless the node has no volume either.
 	return r, s.volumes[ObjectKey{n.Host, r.Volume}]
 }
 
@@ -53,8 +56,8 @@ func (s *LiveState) DataDirectoryOf(node topology.NodeOutput) DataDirectory {
 }
 
 // adoptableVolumes returns a placeholder for each volume that is missing although the node's data directory
-// is intact, for example after the loss of Docker's own disk. The planner must not treat these nodes as
-// empty.
+// is intact, for example after the loss of Docker's own disk. Such a node can adopt the data in its
+// directory, and the placeholder keeps the planner from treating the node as empty.
 func (s *LiveState) adoptableVolumes(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster,
 ) ([]volume.Volume, error) {
@@ -110,7 +113,8 @@ func (s *LiveState) directoryProblems(
 	return problems
 }
 
-// placement describes what would happen to a node's data, or why that is not possible.
+// placement describes what a deployment would do with a node's data. request says where the data should be,
+// and plan says how to get it there. If that is not possible, err is the reason.
 type placement struct {
 	node    topology.Node
 	request datadir.Request
@@ -118,8 +122,8 @@ type placement struct {
 	err     error
 }
 
-// validatePlacements returns the placements that are impossible or do not fit on the disk as problems, and
-// the suspicious placements as warnings.
+// validatePlacements returns a problem for each placement that is impossible or does not fit on the disk.
+// It returns a warning for each move to a directory that is on the same file system as Docker's volumes.
 func validatePlacements(cluster *topology.Cluster, placements []*placement) (problems, warnings []string) {
 	// incoming contains the number of bytes that are moved on each host. One total per host is enough, because
 	// all nodes of a host move their data to the same disk.
@@ -146,6 +150,7 @@ func validatePlacements(cluster *topology.Cluster, placements []*placement) (pro
 				"a separate disk should be mounted there, mount it first", destination, OnHost(host)))
 		}
 	}
+	// Nodes on the same host can produce identical messages.
 	return slices.Compact(problems), slices.Compact(warnings)
 }
 

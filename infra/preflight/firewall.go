@@ -12,10 +12,10 @@ import (
 	"warren/topology"
 )
 
-// firewallProblems finds the ports that the hosts need to reach on each other, but cannot. It only runs the
-// test if some host has no running containers of the stack yet, because running nodes already reach each
-// other. An error means that the test could not run on some hosts. The problems of the other hosts are
-// still returned.
+// firewallProblems finds the ports that the hosts need to reach on each other, but cannot. It only tries
+// the connections if some host has no running containers of the stack yet, because running nodes already
+// reach each other. An error means that the connections could not be tried on some hosts. The problems of
+// the other hosts are still returned.
 func firewallProblems(ctx context.Context, machines []machine, cluster *topology.Cluster) ([]string, error) {
 	var hosts []engine.HostPorts
 	hasNewHost := false
@@ -28,6 +28,8 @@ func firewallProblems(ctx context.Context, machines []machine, cluster *topology
 			Client: m.Client, Address: cluster.Host(m.Host).Address, Listening: len(running) > 0,
 			Ports: portsUsedByOtherHosts(cluster, m.Host),
 		}
+		// On a host that already runs the stack, the check opens no ports itself, so only the ports that the
+		// running containers publish can be tried.
 		if host.Listening {
 			host.Ports = slices.DeleteFunc(host.Ports, func(port int) bool {
 				_, published := findPublisher(running, host.Address, port)

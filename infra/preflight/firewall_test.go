@@ -48,11 +48,11 @@ func TestDescribeUnreachablePorts(t *testing.T) {
 	}, all), 1, "the port is blocked, because the probe listens on it")
 }
 
-// Nothing listens on the stream replication ports while there are no streams, so it is not a problem if no
-// host reaches them. In this test, the stack runs on h1 and h2, which cannot reach each other's stream
-// port, and h3 is a new host. If h3 does reach those ports, they are evidently open, and a firewall must be
-// blocking them between h1 and h2. If h3 does not have the image, it cannot run the port test, and no
-// problem is reported.
+// A running stack publishes the stream replication ports, but nothing listens on them while there are no
+// streams. It is therefore not a problem if no host reaches them. In this test, the stack runs on h1 and
+// h2, which cannot reach each other's stream port, and h3 is a new host. If h3 does reach those ports, they
+// are evidently open, and a firewall must be blocking them between h1 and h2. If h3 does not have the image
+// for the probe container, it cannot test the ports, and no problem is reported.
 func TestIdlePortsOfARunningStack(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: threeHosts()})
 	require.NoError(t, err)
@@ -93,12 +93,16 @@ func TestPortsForHosts(t *testing.T) {
 	portsOf := func(host string) string {
 		return formatPorts(slices.Sorted(slices.Values(portsUsedByOtherHosts(cluster, host))))
 	}
+	// The ports are those of epmd, AMQP, stream replication, HAProxy's metrics, the management API, RabbitMQ's
+	// metrics, Warren's agent and the Erlang distribution.
 	assert.Equal(t, "4369, 5672, 6000 to 6015, 8405, 15672, 15692, 15700, 25672", portsOf("h1"))
 	assert.Equal(t, "4369, 5672, 6000 to 6015, 15672, 15692, 15700, 25672", portsOf("h3"),
 		"h3 has no load balancer")
 	config.TLS = topology.TLSRequired
 	cluster, err = stackconfig.New("test", config)
 	require.NoError(t, err)
+	// With TLS required, AMQP (5772), the management API (15772) and the two metrics endpoints (8406 and
+	// 15691) move to their TLS ports.
 	assert.Equal(t, "4369, 5772, 6000 to 6015, 8406, 15691, 15700, 15772, 25672", portsOf("h1"))
 	config.VirtualAddress = "192.0.2.99"
 	cluster, err = stackconfig.New("test", config)

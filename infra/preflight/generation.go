@@ -26,8 +26,9 @@ func (s *LiveState) ConfigJobGeneration(b topology.Balancer) string {
 	return s.jobGeneration(ObjectKey{b.Host, b.ConfigJobName()}, false)
 }
 
-// hasWork reports whether the planner has an action, a wait or a refusal for the desired state. Leader
-// elections and lagging replicas do not count, because a busy cluster has them all the time.
+// hasWork reports whether the planner finds anything to do for the desired state: an action to perform, a
+// condition to wait for, or a refusal. Waiting for leader elections and lagging replicas does not count,
+// because a busy cluster has them all the time.
 func (s *LiveState) hasWork(desired plan.Desired) bool {
 	decision := plan.Plan(s.Observed, desired)
 	decision.Waiting = slices.DeleteFunc(decision.Waiting, func(c plan.Condition) bool {
@@ -37,20 +38,21 @@ func (s *LiveState) hasWork(desired plan.Desired) bool {
 }
 
 // jobGeneration returns the generation of a job. The generation increases if the job has work to do, or if
-// its last run did not succeed because it failed, was killed, is still running or was pruned. Pulumi then
-// replaces the job, which runs it again.
+// its last run did not succeed: it failed, was killed or is still running, or its container has been
+// removed. Pulumi then replaces the job's container, which runs the job again.
 func (s *LiveState) jobGeneration(key ObjectKey, hasWork bool) string {
 	c := s.Containers[key]
 	if c.ID == "" && len(s.networks) > 0 && !s.IsUnreachable(key.Host) {
 		// The job's container is missing, but the stack has a network, so a deployment has at least begun. Even
-		// an interrupted first deployment may have recorded the job in the state, so the generation must be new.
+		// an interrupted first deployment may have recorded the job in Pulumi's state, so the generation must be
+		// new. renewalToken is, because it is higher than that of any earlier deployment.
 		return s.renewalToken
 	}
 	return s.generation(key, hasWork || !c.Succeeded)
 }
 
-// Generation returns the generation of the named container on a host. A lost container gets a new
-// generation, which makes Pulumi replace it.
+// Generation returns the generation of the named container on a host. A lost container, which no longer
+// works and will not recover by itself, gets a new generation, which makes Pulumi replace it.
 func (s *LiveState) Generation(host, container string) string {
 	key := ObjectKey{host, container}
 	return s.generation(key, s.Containers[key].Lost)
@@ -76,7 +78,9 @@ func (s *LiveState) SettingsHaveRun(cluster *topology.Cluster, host, id string) 
 }
 
 // generation returns the current generation of a container, or the next one if increment is true. A missing
-// container may still be in the state, so it gets a generation that the state cannot contain.
+// container may still be in Pulumi's state, so it gets this deployment's renewal token, a value that the
+// state cannot contain. If the container must not be recreated in that way, as in a first deployment (see
+// renewal), it gets generation 1.
 func (s *LiveState) generation(key ObjectKey, increment bool) string {
 	c := s.Containers[key]
 	if c.ID == "" {
@@ -93,9 +97,12 @@ func (s *LiveState) generation(key ObjectKey, increment bool) string {
 	return fmt.Sprint(last)
 }
 
-// HadData reports whether a node's container must be marked as unable to form a new cluster. See
-// [plan.Action.MayBootstrap]. A stopped container does not keep its permission to form one, because it will
-// be replaced and data may have been written since it was created.
+// HadData returns the value of [topology.LabelHadData] for a node's container. True marks the container as
+// unable to form a new cluster.
+//
+// The planner decides this in [plan.Action.MayBootstrap]. If that value is unknown, an existing container
+// keeps its current mark, and a new container is marked. A lost container is treated like a new one,
+// because it will be replaced and data may have been written since it was created.
 func (s *LiveState) HadData(cluster *topology.Cluster, n topology.Node, group Group) bool {
 	c, exists := s.Containers[ObjectKey{n.Host, cluster.ContainerName(n)}]
 	return !group.Action.MayBootstrap.Or(exists && !c.HadData && !c.Lost)

@@ -12,8 +12,9 @@ import (
 	"warren/topology"
 )
 
-// A reconcile job that is still running from an interrupted deployment may want a different set of nodes
-// than this deployment.
+// A reconcile job that is still running from an interrupted deployment may be working towards a different
+// set of nodes than this deployment, so it must be killed. Other jobs, and jobs that have exited, must be
+// left alone.
 func TestCancelReconcileOnlyKillsARunningReconcileJob(t *testing.T) {
 	docker := &enginetest.Fake{}
 	for _, c := range []struct {
@@ -38,6 +39,7 @@ func TestCancelReconcileOnlyKillsARunningReconcileJob(t *testing.T) {
 // to make Pulumi replace the container.
 func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 	cluster := threeNodeCluster(t)
+	// The empty string is the host name in a stack on a single Docker engine.
 	join := ObjectKey{"", cluster.JoinJobName(cluster.Nodes[0])}
 	reconcile := ObjectKey{"", cluster.ReconcileJobName()}
 	healthy := func() *LiveState {
@@ -78,7 +80,8 @@ func TestAJobRunsAgainIfItHasWorkOrDidNotSucceed(t *testing.T) {
 		"the node is in a cluster of its own": {func(live *LiveState) {
 			live.Observed.Nodes[0].ClusterID, live.Observed.Nodes[0].Member = plan.Known("own"), plan.Known(false)
 		}, "4", "4"},
-		// The queue was declared while nodes were missing, or a single surviving node was recovered.
+		// This happens if the queue was declared while nodes were missing, or if the cluster was recovered from a
+		// single surviving node.
 		"a queue is missing replicas": {func(live *LiveState) {
 			live.Observed.Queues[0].Replicas = live.Observed.Queues[0].Replicas[2:]
 		}, "3", "4"},

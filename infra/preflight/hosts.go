@@ -95,10 +95,11 @@ func Unreachable(ctx context.Context, hosts []topology.Host) (names []string) {
 	return names
 }
 
-// LostHosts returns the names of the hosts from the last deployment that are not in kept and are
-// unreachable. Their resources must be removed from Pulumi's state, as [CheckHostChanges] explains. It
-// returns an error if removing them would lose the cluster's data, or if such a host may still be up,
-// because its nodes would then keep running unnoticed.
+// LostHosts returns the names of the lost hosts. A host is lost if it was in the last deployment, is
+// unreachable, and is not in kept, the hosts that warren:hosts lists now. The resources of a lost host must
+// be removed from Pulumi's state, as [CheckHostChanges] explains. LostHosts returns an error if removing
+// them would lose the cluster's data, or if such a host may still be up, because its nodes would then keep
+// running unnoticed.
 func LostHosts(ctx context.Context, last LastDeployment, kept []topology.Host) ([]string, error) {
 	removed := subtractHosts(last.Hosts, kept)
 	lost := Unreachable(ctx, removed)
@@ -128,6 +129,8 @@ func checkMajorityLeft(last LastDeployment, lost []string) error {
 // checkSwitchedOff returns an error if a lost host may still be running, even though its engine does not
 // respond to this machine.
 func checkSwitchedOff(ctx context.Context, removed, kept []topology.Host, lost []string) error {
+	// If half or more of the kept hosts do not respond either, this machine's network is the more likely
+	// cause.
 	if others := Unreachable(ctx, kept); 2*len(others) >= len(kept) {
 		return fmt.Errorf("host %s is no longer in warren:hosts, and does not answer. Neither does host %s. "+
 			"Check the network between this machine and the hosts, then run the same command again",

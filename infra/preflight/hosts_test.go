@@ -14,8 +14,8 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// A deployment continues without a host if a majority of the nodes remains, and no node is being added or
-// removed.
+// A deployment continues even though a host is unreachable, provided that a majority of the nodes is still
+// reachable and no node is being added or removed.
 func TestReachable(t *testing.T) {
 	nodes := []string{"rabbit1", "rabbit2", "rabbit3"}
 	deployed := LastDeployment{Deployed: true, Nodes: nodes}
@@ -58,6 +58,7 @@ func TestReachable(t *testing.T) {
 
 // An operator who prepares machines for a first deployment should see all problems at once.
 func TestAFirstDeploymentNamesTheProblemsOfTheOtherHostsToo(t *testing.T) {
+	// No host has 4 TiB of memory, so each host that responds has a problem to report.
 	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: threeHosts(), MemoryLimit: "4TiB"})
 	require.NoError(t, err)
 	var engines engine.Group
@@ -94,6 +95,7 @@ func TestCheckHostChanges(t *testing.T) {
 			previous: []topology.Host{{Name: "node-a", Engine: "ssh://a", Address: current[0].Address}},
 			ids:      map[string]string{"ssh://a": "1", "ssh://b": "2"}, wantErr: "host node-a is now called h1",
 		},
+		// Cloned machines share an engine ID, so h4 must not be mistaken for an old name of h1.
 		"a removed host was cloned from the same template": {
 			previous: append(threeHosts(), host("h4", "ssh://d")),
 			ids:      map[string]string{"ssh://a": "1", "ssh://d": "1"},

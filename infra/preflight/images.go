@@ -56,7 +56,7 @@ func pullOnHost(
 		err := docker.Pull(ctx, image.reference, report)
 		switch {
 		case err == nil:
-		case topology.IsOwnImage(image.reference):
+		case topology.IsOwnImage(image.reference): // Warren builds this image, so no registry has it.
 			problem := fmt.Sprintf("the image %s is missing: run `warren images --stack %s`", image.reference,
 				cluster.Stack)
 			if image.setting != "" {
@@ -71,7 +71,8 @@ func pullOnHost(
 }
 
 // mergeProblems combines the problems of all hosts into one list. A problem that several hosts share is
-// listed once.
+// listed once, preceded by the names of those hosts. In a stack without hosts, the only engine has an empty
+// host name, and the problems get no prefix.
 func mergeProblems(docker engine.Group, byHost [][]string) []string {
 	var distinct []string
 	hosts := map[string][]string{}

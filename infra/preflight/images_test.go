@@ -20,6 +20,7 @@ import (
 func TestMissingImagesArePulled(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Image: "rabbitmq:4.3"})
 	require.NoError(t, err)
+	// The image is missing, and nil means that pulling it succeeds.
 	docker := &enginetest.Fake{MissingImages: map[string]error{"rabbitmq:4.3": nil}}
 	var progress []string
 	record := func(text string) { progress = append(progress, text) }
@@ -67,7 +68,8 @@ type imageTestFixture struct {
 	t    *testing.T
 	live *LiveState
 	ImageTest
-	// otp maps each image to its Erlang/OTP version. tested lists the images that were tested.
+	// otp maps each image to its Erlang/OTP version. tested lists the images on which the last call of deploy
+	// ran the self-test.
 	otp    map[string]int
 	tested []string
 }
@@ -126,9 +128,10 @@ func TestTheSelfTestRunsWhenTheImageOrWarrensErlangChanges(t *testing.T) {
 	require.NoError(t, fixture.deploy())
 	assert.Contains(t, fixture.tested, "old", "Warren has changed")
 
+	// With this variable, the image that the tag points to is deployed instead of the pinned image.
 	t.Setenv(topology.UpgradeVariable, "1")
 	require.NoError(t, fixture.deploy())
-	assert.Contains(t, fixture.tested, "new:4.3", "the nodes follow the tag")
+	assert.Contains(t, fixture.tested, "new:4.3", "an upgrade must test the image that the tag points to")
 }
 
 func TestChangesOfOTPAreChecked(t *testing.T) {
@@ -152,8 +155,9 @@ func TestChangesOfOTPAreChecked(t *testing.T) {
 		}
 	}
 
-	// The last deployment tested an image with OTP 29, but the nodes have only run OTP 27. The version in the
-	// containers counts. If only the volumes are left, the recorded version counts instead.
+	// The last deployment recorded a self-test with OTP 29, but the nodes have only run OTP 27, which is also
+	// the version of the new image. While the containers exist, the new image is compared with their version,
+	// and is accepted. If only the volumes are left, it is compared with the recorded version, and is refused.
 	fixture := newImageTest(t)
 	fixture.live.Last.SelfTest.OTP = 29
 	require.NoError(t, fixture.deploy(), "the last deployment failed before a node ran its image")

@@ -15,7 +15,8 @@ import (
 	"warren/internal/engine"
 )
 
-// ObjectKey identifies a Docker object by its host and name. Host is empty if the stack has no hosts.
+// ObjectKey identifies a Docker object by its host and name. Host is empty if the stack runs on a single
+// Docker engine.
 type ObjectKey struct{ Host, Name string }
 
 // inventory records which volumes, networks and images exist on the engines.
@@ -27,7 +28,7 @@ type ObjectKey struct{ Host, Name string }
 type inventory struct {
 	// volumes and networks are the sets of the stack's existing volumes and networks.
 	volumes, networks map[ObjectKey]bool
-	// images maps image references to image IDs.
+	// images maps a host and an image reference to the ID of that image on that host.
 	images map[ObjectKey]string
 	// renewalToken is this deployment's token. It is a number that is higher than that of any earlier
 	// deployment.
@@ -138,9 +139,10 @@ func (s *LiveState) VolumeRenewal(host, name string) string {
 	return s.renewal(host, s.volumes[ObjectKey{host, name}])
 }
 
-// NetworkRenewal is like VolumeRenewal for a network. If the engine of a stack without hosts has no objects
-// that belong to owner, it may be the wrong engine. In that case the network is not renewed, so that
-// CheckEngine receives the network ID from the state.
+// NetworkRenewal is like VolumeRenewal for a network, with one exception. If a stack runs on a single
+// Docker engine, and that engine has no objects that belong to owner, Warren may be connected to the wrong
+// engine. The network is then not renewed, so that it keeps the ID that is in Pulumi's state. CheckEngine
+// uses that ID to detect a wrong engine.
 func (s *LiveState) NetworkRenewal(host, name, owner string) string {
 	if host == "" && !s.hasResourcesOf(owner) && !s.lossConfirmed {
 		return ""
@@ -155,8 +157,9 @@ func (s *LiveState) ImageRenewal(host, reference string) string {
 }
 
 // renewal returns the renewal token for an object on a host, or an empty string if the object must not be
-// recreated. A first deployment renews nothing, because the state is either empty or contains what an
-// interrupted deployment created. If those objects are lost, the operator has to confirm the loss.
+// recreated. As long as the stack has never been deployed completely, the state is either empty or contains
+// what an interrupted deployment created. In that case, missing objects are renewed only if the operator
+// has confirmed that the cluster is lost.
 func (s *LiveState) renewal(host string, exists bool) string {
 	if exists || s.IsUnreachable(host) || !s.Last.Deployed && !s.lossConfirmed {
 		return ""

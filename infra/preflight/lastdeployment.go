@@ -41,8 +41,9 @@ type LastDeployment struct {
 	AMQPUser string
 }
 
-// ReadLastDeployment reads the last deployment of the named cluster from the state of the stack that ctx
-// deploys. It returns an error if a development build from before the first release deployed the cluster.
+// ReadLastDeployment reads the last deployment of the named cluster from the Pulumi state of the current
+// stack. It returns an error if the cluster was deployed by a development build that predates Warren's
+// first release.
 func ReadLastDeployment(ctx *pulumi.Context, cluster string) (LastDeployment, error) {
 	types, err := readTypes(ctx)
 	if err != nil {
@@ -76,9 +77,9 @@ func ReadLastDeployment(ctx *pulumi.Context, cluster string) (LastDeployment, er
 	return LastDeployment{}, nil
 }
 
-// hasReleasedFormat reports whether a cluster's outputs have the format of the first release. Development
-// builds that declared different resources either lack the selfTest output or describe a single Prometheus.
-// Pulumi would replace or delete some of the resources of such a stack.
+// hasReleasedFormat reports whether a cluster's outputs have the format of Warren's first release. Some
+// earlier development builds declared different resources, which Pulumi would now replace or delete. The
+// outputs of those builds either lack selfTest, or have the single URL monitoring.prometheusUrl.
 func hasReleasedFormat(outputs map[string]any) bool {
 	_, hasSelfTest := outputs["selfTest"]
 	monitoring, _ := outputs["monitoring"].(map[string]any)
@@ -86,7 +87,7 @@ func hasReleasedFormat(outputs map[string]any) bool {
 	return hasSelfTest && !hasSinglePrometheus
 }
 
-// InState reports whether the state of the stack that ctx deploys contains a resource.
+// InState reports whether the current stack's Pulumi state contains the resource with the given URN.
 func InState(ctx *pulumi.Context, urn pulumi.URN) (bool, error) {
 	types, err := readTypes(ctx)
 	_, exists := types[string(urn)]
@@ -94,7 +95,7 @@ func InState(ctx *pulumi.Context, urn pulumi.URN) (bool, error) {
 }
 
 // ReadStashes returns the values of stashes, keyed by name. A stash is a Pulumi resource that only stores a
-// value in the state. Only the stashes for whose names wanted returns true are read.
+// value in the state. A stash is read only if wanted returns true for its name.
 func ReadStashes(ctx *pulumi.Context, wanted func(name string) bool) (map[string]string, error) {
 	types, err := readTypes(ctx)
 	if err != nil {
@@ -136,6 +137,8 @@ func readTypes(ctx *pulumi.Context) (map[string]resourceType, error) {
 // selects only that resource. The outputs of other resources must not be decoded, because they may refer to
 // resources that the program has not declared yet, and the SDK would try to look those up.
 func readOutputs(ctx *pulumi.Context, urn string) (map[string]any, error) {
+	// Build three nested structs, from the inside out, that select the value at outputs[urn].outputs. The
+	// outer "outputs" contains all resources by URN, and the inner one contains the outputs of one resource.
 	t := reflect.TypeFor[map[string]any]()
 	for _, key := range []string{"outputs", urn, "outputs"} {
 		t = reflect.StructOf([]reflect.StructField{

@@ -9,6 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+// Pulumi calls its state file a checkpoint. An EOF while loading it means that the file is incomplete, and
+// only that error is retried.
 func TestAnIncompleteStateIsReadAgain(t *testing.T) {
 	reads := 0
 	require.NoError(t, retryIncompleteState(t.Context(), func() error {

@@ -16,7 +16,9 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// limitedEngine is a fake engine that limits the number of open files.
+// limitedEngine is a fake Docker engine that limits the number of open files. It simulates probe
+// containers, the short-lived containers with which the checks measure an engine's open file limit and its
+// free disk space.
 type limitedEngine struct {
 	*enginetest.Fake
 	// maxOpenFiles is the highest open file limit that the engine allows.
@@ -66,6 +68,7 @@ func TestConnectionMaxAboveTheOpenFileLimitIsRefused(t *testing.T) {
 	ports := livestack.FreePorts(t)
 	assert.NoError(t, runPreflight(t, docker.Fake, topology.Config{Ports: ports}))
 
+	// A node needs 2 open files per connection plus 8192, so 5904 connections need exactly the 20,000 allowed.
 	withConnections := func(n int) topology.Config { return topology.Config{ConnectionMax: n, Ports: ports} }
 	err := runPreflight(t, docker.Fake, withConnections(5905))
 	assert.ErrorContains(t, err, "warren:connectionMax is 5905. A node then needs 20002 open files, "+
@@ -75,12 +78,14 @@ func TestConnectionMaxAboveTheOpenFileLimitIsRefused(t *testing.T) {
 	docker.maxOpenFiles = 1 << 30
 	assert.NoError(t, runPreflight(t, docker.Fake, withConnections(500_000)))
 
+	// A plain Fake does not simulate the probe container, so the limit cannot be measured.
 	assert.NoError(t, runPreflight(t, &enginetest.Fake{Local: true}, withConnections(5905)),
 		"a check that cannot run must not block the deployment")
 }
 
-// A node's container has a label with its open file limit. If the container is not running, that limit may
-// be too high for it to start, so the limit is measured again.
+// A node's container has a label with its open file limit (50,000 here). A running container keeps that
+// limit. If the container is not running, the limit may be too high for it to start, so the engine's limit
+// (20,000 here) is measured again.
 func TestOnlyRunningNodesKeepTheirLimitOnOpenFiles(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Ports: livestack.FreePorts(t)})
 	require.NoError(t, err)
@@ -110,6 +115,9 @@ func TestTheDiskOfARemoteEngineIsChecked(t *testing.T) {
 }
 
 func TestNameConflictsAreRefused(t *testing.T) {
+	// The stack under test is named "test". Its node x-rabbit1 and the node rabbit1 of the stack "test-x" both
+	// need the container name warren-test-x-rabbit1. The first three containers are conflicts. The fourth
+	// already belongs to the stack under test, and the fifth has a name that the stack does not need.
 	labels := map[string]string{topology.LabelStack: "test-x"}
 	docker := &enginetest.Fake{Containers: []container.Summary{
 		{Names: []string{"/warren-test-x-rabbit1"}, Labels: labels},

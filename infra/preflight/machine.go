@@ -17,8 +17,9 @@ import (
 	"warren/topology/certificate"
 )
 
-// maxClockSkew is the largest acceptable difference between the clocks of two hosts. Log timestamps,
-// message expiry and the order of readings from different nodes are off by that much.
+// maxClockSkew is the largest acceptable difference between the clocks of two hosts. Any difference
+// distorts log timestamps, message expiry and the order of readings from different nodes by the same
+// amount.
 const maxClockSkew = time.Second
 
 // machine describes the machine that an engine runs on.
@@ -192,9 +193,9 @@ func countNodes(cluster *topology.Cluster, host string) int {
 	return n
 }
 
-// clockOffsetOf compares an engine's timestamp with the local clock. The timestamp was taken at some point
-// between sent and received. If the engine does not report a valid time, its clock is assumed to be
-// correct.
+// clockOffsetOf returns bounds for how far an engine's clock is ahead of the local clock. text is a
+// timestamp that the engine took at some point between sent and received. If it is not a valid time, the
+// engine's clock is assumed to be correct.
 func clockOffsetOf(text string, sent, received time.Time) durationRange {
 	engineTime, err := time.Parse(time.RFC3339Nano, text)
 	if err != nil {
@@ -242,9 +243,10 @@ func clockProblems(machines []machine) []string {
 	return problems
 }
 
-// openFileLimit returns the open file limit for the nodes of a host. Running nodes keep their limit if it is
-// high enough. Otherwise a probe container measures the limit that the engine allows. It returns a problem
-// if the nodes need a higher limit for their connections.
+// openFileLimit returns the open file limit for the nodes of a host. Running nodes keep their limit if it
+// is between the minimum that their connections need and the limit that Warren prefers. Otherwise a probe
+// container measures the limit that the engine allows, and a problem is returned if that is below the
+// minimum.
 func (m machine) openFileLimit(
 	ctx context.Context, cluster *topology.Cluster, live *LiveState,
 ) (limit int, problems []string, err error) {

@@ -57,6 +57,8 @@ func TestPreflightNamesAllHostsThatDoNotAnswer(t *testing.T) {
 }
 
 func TestPreflightChecksEveryHost(t *testing.T) {
+	// Host h1 has only 256 MiB of memory, h2 is fine, and on h3 another container uses the port for Erlang
+	// distribution.
 	err := checkHosts(t,
 		&enginetest.Fake{Memory: 1 << 28},
 		&enginetest.Fake{},
@@ -104,6 +106,7 @@ func TestClockProblems(t *testing.T) {
 	assert.Equal(t, []string{"the clock of host h2 is at least 1.5s ahead of the clock of host h1: " +
 		"synchronize both with a time server, for example using chrony"},
 		clockProblems([]machine{host("h1", 0, 0), host("h2", 1500*time.Millisecond, 0)}))
+	// Both h2 and h3 are ahead of h1, so there are two problems.
 	assert.Len(t, clockProblems([]machine{host("h1", -2*time.Second, 0), host("h2", 0, 0), host("h3", 0, 0)}), 2)
 	assert.Empty(t, clockProblems([]machine{host("h1", 0, 0), host("h2", 5*time.Second, 5*time.Second)}),
 		"the duration of the request explains the difference")
@@ -111,8 +114,8 @@ func TestClockProblems(t *testing.T) {
 	assert.Equal(t, durationRange{}, clockOffsetOf("", sent, sent))
 }
 
-// A certificate is valid from one hour before it is issued. A machine whose clock is further behind would
-// reject it.
+// A certificate's validity period starts one hour before the certificate is issued. A machine whose clock
+// is more than an hour behind would reject it as not yet valid.
 func TestAClockThatWouldRejectCertificatesIsReported(t *testing.T) {
 	cluster, err := stackconfig.New("test", topology.Config{TLS: "required"})
 	require.NoError(t, err)

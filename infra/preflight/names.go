@@ -56,7 +56,7 @@ func volumeNames(cluster *topology.Cluster, host string) map[string]string {
 	return names
 }
 
-// balancersOn returns the load balancers of a host. There is at most one.
+// balancersOn returns the load balancers on a host. The slice has at most one element.
 func balancersOn(cluster *topology.Cluster, host string) []topology.Balancer {
 	return slices.DeleteFunc(cluster.Balancers(), func(b topology.Balancer) bool { return b.Host != host })
 }
@@ -75,8 +75,8 @@ func monitoringNames(cluster *topology.Cluster, host string) map[string]string {
 	return names
 }
 
-// unlabeledVolumeRemedy returns the advice for a conflicting volume that has no labels. Such a volume may
-// contain data that the operator wants to restore.
+// unlabeledVolumeRemedy returns the advice for a volume that has a name which the stack needs, but no stack
+// label. Such a volume may contain data that the operator wants to restore.
 func unlabeledVolumeRemedy(cluster *topology.Cluster, volume string) string {
 	const rename = "choose another name for the stack or the node"
 	i := slices.IndexFunc(cluster.Nodes, func(n topology.Node) bool { return cluster.VolumeName(n) == volume })

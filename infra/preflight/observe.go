@@ -35,7 +35,8 @@ type LiveState struct {
 	// Unreachable lists the hosts whose engines do not respond. Their objects are missing from the other
 	// fields.
 	Unreachable []string
-	// lossConfirmed is true if the operator has confirmed that the whole cluster is lost.
+	// lossConfirmed is true if the operator has confirmed that the whole cluster is lost, by setting the
+	// environment variable [topology.LostVariable].
 	lossConfirmed bool
 	// resources lists the stack's containers, volumes and networks with their labels.
 	resources []resource
@@ -56,7 +57,7 @@ type Container struct {
 	// stopped or disconnected from its network. A container other than a node or a load balancer is also lost
 	// if it fails its health check or keeps restarting.
 	Lost bool
-	// HasRun is true if RabbitMQ has run in the node's container.
+	// HasRun is true if this is a node's container in which RabbitMQ has evidently run. See hasRun.
 	HasRun bool
 	// HadData is true if the stack already had data when the node's container was created.
 	HadData bool
@@ -74,8 +75,8 @@ type Container struct {
 	DataDirectory string
 }
 
-// Desired returns the desired state of a deployment. Pass an empty Erlang cookie or owner if it is not
-// known yet.
+// Desired returns the desired state of a deployment. cookie is the Erlang cookie, and owner identifies the
+// Pulumi state that manages the stack. Either may be empty if it is not known yet.
 func Desired(cluster *topology.Cluster, cookie, owner string) plan.Desired {
 	d := plan.Desired{
 		Scope: plan.ScopeDeployment, Stack: cluster.Stack, Nodes: Nodes(cluster.Nodes), Series: cluster.Series,
@@ -108,7 +109,7 @@ func Observe(
 }
 
 // observeFrom is like Observe, but queries the agent of the given node first, because only that agent can
-// show which peers the node's host reaches.
+// show which peers are reachable from the node's host. If the node's name is empty, no agent is preferred.
 func observeFrom(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, node string, last LastDeployment,
 	unreachable []string,
@@ -185,10 +186,11 @@ func parseContainer(c container.Summary) Container {
 	}
 }
 
-// queryAgents asks the nodes' agents to observe the cluster and the stack's other nodes, starting with the
-// agent of preferredNode. An agent may be cut off from the others, so agents are queried until one of them
-// sees every node whose container is running. If none does, the view with the most running nodes is
-// returned. If no agent responds, the result is empty.
+// queryAgents asks the nodes' agents to observe the cluster, including the stack's nodes that are not
+// members of it. It starts with the agent of preferredNode. An agent may be cut off from the others, so
+// agents are queried until one of them sees every node whose container is running. Of the views received,
+// the one with the most running nodes is returned. If no agent responds, the result is empty. engines maps
+// each container ID to the engine that has the container.
 func queryAgents(
 	ctx context.Context, engines map[string]*engine.Client, cluster *topology.Cluster,
 	containers []container.Summary, preferredNode string,
@@ -344,17 +346,17 @@ func addEngineFactsToNode(
 		return v.Labels[topology.LabelRole] == topology.RoleNode && v.Labels[topology.LabelNode] == nodeName
 	})
 	// A node without a volume has no data, unless it is running. A running node may have its volume on a host
-	// that is being removed from the stack, whose volumes are not listed.
+	// that is being removed from the stack, and the volumes of such a host are not listed.
 	if v < 0 && !n.Running() {
 		n.HasData = plan.Known(false)
 		n.ClusterID = plan.Known("")
 	}
 }
 
-// hasRun reports whether RabbitMQ has evidently run in a container. If it has, the container's series label
-// shows which version wrote the data. The label of a container that keeps exiting proves nothing, because
-// the node may be rejecting data that another version wrote. In that case the agent determines the version
-// of the data, and checks it before it starts RabbitMQ.
+// hasRun reports whether RabbitMQ has evidently run in a container. If it has, the container's label
+// [topology.LabelSeries] shows which release series wrote the data. The label of a container that keeps
+// exiting proves nothing, because the node may be rejecting data that another version wrote. In that case
+// the agent determines the version of the data, and checks that version before it starts RabbitMQ.
 func hasRun(c container.Summary) bool {
 	return strings.Contains(c.Status, "(healthy)") || succeeded(c)
 }

@@ -23,7 +23,8 @@ func threeNodeCluster(t *testing.T) *topology.Cluster {
 	return cluster
 }
 
-// orderOf returns the names of the nodes in each group of a deployment, in order.
+// orderOf returns the groups of nodes that a deployment would start or restart together, in order, as lists
+// of node names.
 func orderOf(t *testing.T, docker *enginetest.Fake, cluster *topology.Cluster) [][]string {
 	t.Helper()
 	live, err := Observe(t.Context(), docker.Group(), cluster, LastDeployment{})
@@ -67,8 +68,9 @@ func TestNodesThatAreAllStoppedStartTogether(t *testing.T) {
 	assert.Equal(t, [][]string{{"rabbit1", "rabbit2", "rabbit3"}}, orderOf(t, docker, threeNodeCluster(t)))
 }
 
-// The series label of a container in which RabbitMQ has never run says nothing about the data. The node may
-// be refusing to start on that data, and going back to the image that wrote the data must then be allowed.
+// A container's series label names the RabbitMQ release series of its image. If RabbitMQ has never run in
+// the container, the label says nothing about which series wrote the node's data. The node may be refusing
+// to start on that data, and going back to the image that wrote the data must then be allowed.
 func TestTheSeriesLabelOnlyCountsIfRabbitMQHasRun(t *testing.T) {
 	for status, wantKnown := range map[string]bool{
 		"Up 5 minutes (healthy)":                   true,
@@ -152,7 +154,7 @@ func TestNewNodesCauseNoExtraQueries(t *testing.T) {
 	}
 	assert.Equal(t, 1, countQueries())
 	view.Nodes[1].State = plan.StateUnknown
-	assert.Greater(t, countQueries(), 1, "another agent may be able to reach the running node")
+	assert.Greater(t, countQueries(), 1, "another agent may reach rabbit2, whose container is running")
 }
 
 // A container's generation is a label that Warren increments in order to make Pulumi replace the container.
@@ -177,6 +179,7 @@ func TestContainersGetAnotherGenerationWhenTheyAreStopped(t *testing.T) {
 	}
 }
 
+// A container counts as lost if it no longer works and will not recover by itself.
 func TestAContainerWithoutANetworkIsLost(t *testing.T) {
 	c := container.Summary{State: container.StateRunning, NetworkSettings: &container.NetworkSettingsSummary{}}
 	assert.True(t, parseContainer(c).Lost)

@@ -19,8 +19,9 @@ type Group struct {
 }
 
 // Order returns the groups of nodes in the order in which a deployment changes them. Each group is changed
-// once the previous group is ready. It returns an error if the planner refuses the deployment. It does not
-// compare the Erlang cookie or the owner, because they may not be known yet. [Check] does that.
+// once the previous group is ready. Order returns an error if the planner refuses the deployment. It does
+// not compare the stack's Erlang cookie and owner with those of the existing nodes, because the stack's
+// values may not be known yet. [Check] does that.
 func (s *LiveState) Order(cluster *topology.Cluster) ([]Group, error) {
 	if err := s.checkNodeMoves(cluster); err != nil {
 		return nil, err
@@ -51,6 +52,7 @@ func (s *LiveState) Order(cluster *topology.Cluster) ([]Group, error) {
 func (s *LiveState) plan(cluster *topology.Cluster, changes ...plan.NodeName) (plan.Decision, error) {
 	view := s.Observed
 	view.Nodes = slices.Clone(view.Nodes)
+	// Make the nodes' cookies and owners unknown, so that the planner does not compare them (see Order).
 	for i := range view.Nodes {
 		view.Nodes[i].Cookie = plan.Maybe[string]{}
 		view.Nodes[i].Owner = plan.Maybe[string]{}
@@ -109,8 +111,8 @@ func (s *LiveState) addHostChanges(cluster *topology.Cluster, desired *plan.Desi
 }
 
 // IsMoving reports whether a node still has to move to another host. It returns false if an unfinished
-// deployment has already moved the node, so that its container exists on the new host and not on the old
-// one.
+// deployment has already moved the node, which is the case if the node's container exists on the new host
+// and not on the old one.
 func (s *LiveState) IsMoving(cluster *topology.Cluster, n topology.Node) bool {
 	name := cluster.ContainerName(n)
 	_, onNewHost := s.Containers[ObjectKey{n.Host, name}]

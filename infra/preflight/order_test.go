@@ -26,9 +26,10 @@ func threeHostCluster(t *testing.T) *topology.Cluster {
 	return cluster
 }
 
-// An object that may be in Pulumi's state but does not exist on its engine is renewed. That means it gets a
-// label value that Pulumi has never seen, the current Unix time, so that Pulumi creates it again. A first
-// deployment renews nothing.
+// A Docker object that may be in Pulumi's state but does not exist on its engine must be "renewed": it gets
+// a label value that Pulumi has never seen, the current Unix time, so that Pulumi creates it again. For a
+// container, this value is called its generation, and starts at "1". For other objects, it is called a
+// renewal token, and is empty unless the object is renewed. A first deployment renews nothing.
 func TestMissingObjectsAreRenewed(t *testing.T) {
 	cluster := threeHostCluster(t)
 	nodes := enginetest.Nodes("healthy", "healthy", "healthy")
@@ -47,6 +48,7 @@ func TestMissingObjectsAreRenewed(t *testing.T) {
 		require.NoError(t, err)
 		assert.Greater(t, number, before)
 	}
+	// No object is named "none", and "0123" is an arbitrary owner.
 	assertRenewed(live.VolumeRenewal("h1", "none"))
 	assertRenewed(live.NetworkRenewal("h1", cluster.NetworkName(), "0123"))
 	assertRenewed(live.Generation("h2", cluster.ContainerName(cluster.Nodes[1])))
@@ -55,6 +57,7 @@ func TestMissingObjectsAreRenewed(t *testing.T) {
 	assert.Empty(t, live.VolumeRenewal("h3", "none"), "nothing is renewed on an unreachable host")
 	assert.Empty(t, live.ImageRenewal("h1", cluster.Image), "the image exists")
 
+	// An empty LastDeployment means that this is the first deployment.
 	live, err = Observe(t.Context(), group, cluster, LastDeployment{})
 	require.NoError(t, err)
 	assert.Empty(t, live.VolumeRenewal("h1", "none"))
@@ -65,6 +68,8 @@ func TestMissingObjectsAreRenewed(t *testing.T) {
 func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 	cluster := threeHostCluster(t)
 	nodes := enginetest.Nodes("healthy", "healthy")
+	// observe observes the stack while h3 is unreachable and rabbit1's agent reports that rabbit3 is down.
+	// onH2 lists the containers on h2, and nodeHosts maps nodes to their hosts in the last deployment.
 	observe := func(onH2 []container.Summary, nodeHosts map[string]string) *LiveState {
 		group := engine.Group{
 			(&enginetest.Fake{Containers: nodes[:1],
@@ -88,7 +93,9 @@ func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 	assert.ErrorContains(t, live.CheckReplace(cluster, cluster.Nodes[0]), "rabbit1")
 }
 
-// A node cannot start on a host that already runs another node, and moving it there would delete its data.
+// Reordering the hosts would move nodes to hosts that already run another node. A node cannot start on such
+// a host, and the move would delete the moving node's data. In each case, nodeHosts describes the last
+// deployment, and the new settings put rabbit1 to rabbit3 on h1 to h3.
 func TestReorderingHostsIsRefused(t *testing.T) {
 	cluster := threeHostCluster(t)
 	last := LastDeployment{Deployed: true,
@@ -118,9 +125,9 @@ func TestReorderingHostsIsRefused(t *testing.T) {
 	}
 }
 
-// rabbit3 moves from host h9, which is no longer in the stack but is still running. None of the stack's
-// engines has the node's container or volume, but the agents see it serving, so it must count as having its
-// data.
+// rabbit3 moves away from host h9, which is no longer in the stack but is still running. None of the
+// stack's engines has rabbit3's container or volume, but the agents see rabbit3 serving, so it must count
+// as having its data.
 func TestANodeThatMovesHasItsData(t *testing.T) {
 	cluster := threeHostCluster(t)
 	docker := &enginetest.Fake{
@@ -131,6 +138,7 @@ func TestANodeThatMovesHasItsData(t *testing.T) {
 	require.NoError(t, err)
 	moved := live.node(cluster.Nodes[2])
 	assert.True(t, moved.HasData.Is(true))
+	// "id" is the cluster ID in the report that agentView returns.
 	assert.True(t, moved.ClusterID.Is("id"))
 	assert.True(t, live.IsMoving(cluster, cluster.Nodes[2]), "the node must wait until it can safely be stopped")
 }

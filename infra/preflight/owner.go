@@ -20,8 +20,9 @@ type resource struct {
 	labels      map[string]string
 }
 
-// IsForeign reports whether a resource was created from a different Pulumi state. Each state has a random
-// ID, its owner, which it puts in a label on its resources. owner is the ID of this state.
+// IsForeign reports whether the resource with the given labels was created from a different Pulumi state.
+// Each state has a random ID, called the owner, which Warren puts in a label on the state's resources.
+// owner is the ID of this state.
 func IsForeign(labels map[string]string, owner string) bool {
 	actual := labels[topology.LabelOwner]
 	return actual != "" && actual != owner
@@ -29,7 +30,7 @@ func IsForeign(labels map[string]string, owner string) bool {
 
 // foreignOwnerOf returns the owner of a resource that belongs to another state, or an empty string if the
 // resource belongs to this state. A resource without an owner label, such as a manually restored volume,
-// belongs to this state if the stack has been deployed.
+// belongs to this state if the stack has been deployed. Otherwise its owner is reported as "unknown".
 func (l LastDeployment) foreignOwnerOf(r resource, owner string) string {
 	actual := r.labels[topology.LabelOwner]
 	switch {
@@ -42,7 +43,8 @@ func (l LastDeployment) foreignOwnerOf(r resource, owner string) string {
 }
 
 // withOwners returns the observed state with the owner of each node filled in. owner identifies this Pulumi
-// state. foreign describes the resources of other states that do not belong to any node.
+// state. foreign describes the resources that another state created and that are not tied to one of the
+// observed nodes, such as a network.
 func (s *LiveState) withOwners(owner string) (view plan.State, foreign []string) {
 	view = s.Observed
 	view.Nodes = slices.Clone(view.Nodes)
@@ -86,9 +88,9 @@ func (s *LiveState) hasResourcesOf(owner string) bool {
 	})
 }
 
-// CheckEngine returns an error if Pulumi uses a different engine from docker, which is the engine that
-// [Observe] inspected. It only applies to clusters without hosts. networkID is the ID of the cluster's
-// network in Pulumi's state.
+// CheckEngine returns an error if Pulumi deploys to an engine other than the one that [Observe] inspected,
+// which is passed as docker. It only applies to clusters without warren:hosts. networkID is the ID of the
+// cluster's network in Pulumi's state.
 //
 // On the wrong engine, Observe finds nothing. Pulumi would then replace all the seemingly missing
 // resources, and delete the data on the right engine.
@@ -114,14 +116,17 @@ const wrongEngineAdvice = "If the stack runs on another machine, run this comman
 	"engine with docker:host. If the component has its own Docker provider, use the component's engine " +
 	"argument instead"
 
-// CheckMachine returns an error if an engine has none of the containers and volumes of a stack whose state
-// contains volumes. The stack then most likely runs on another machine. A deployment would create a second,
-// empty cluster on this engine, and the state would lose track of the original cluster.
+// CheckMachine returns an error if an engine has none of the stack's containers and volumes. It is for
+// stacks whose state contains volumes. Such a stack then most likely runs on another machine. A deployment
+// would create a second, empty cluster on this engine, and the state would lose track of the original
+// cluster.
 //
-// owner identifies the state. Resources that another state created on this engine do not count as the
-// stack's own. They have the same names, so Pulumi would delete their volumes, and the command is therefore
-// refused even if lost is true. lost is the operator's confirmation that the stack is lost. verb is the
-// command being run, either "up" or "down".
+// owner identifies the state, and verb is the command being run, either "up" or "down". lost is the
+// operator's confirmation that the stack is lost, which allows the command to proceed on an empty engine.
+//
+// Resources that another state created on this engine do not count as the stack's own. If the engine has
+// only such resources, the command is refused even if lost is true. They have the same names as the stack's
+// resources, so Pulumi would delete the other state's volumes.
 func CheckMachine(ctx context.Context, docker *engine.Client, stack, owner, verb string, lost bool) error {
 	objects, err := listObjects(ctx, docker, stack)
 	if err != nil {

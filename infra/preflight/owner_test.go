@@ -12,7 +12,8 @@ import (
 )
 
 func TestResourcesOfAnotherStateAreRefused(t *testing.T) {
-	// An owner is the ID of a Pulumi state, which is a label on all Docker objects that the state has created.
+	// An owner is the ID of a Pulumi state. Every Docker object that is deployed from that state has the ID as
+	// a label.
 	const thisOwner, otherOwner = "0123", "4567"
 	deployed := LastDeployment{Deployed: true, Owner: thisOwner, Nodes: []string{"rabbit1"}}
 	notDeployed := LastDeployment{}
@@ -42,6 +43,7 @@ func TestResourcesOfAnotherStateAreRefused(t *testing.T) {
 			docker := &enginetest.Fake{VolumeCount: 3, VolumeLabels: labels, Containers: containers}
 			live, err := Observe(t.Context(), docker.Group(), threeNodeCluster(t), tc.last)
 			require.NoError(t, err)
+			// The empty argument is the Erlang cookie, which does not matter here.
 			problems := live.Problems(threeNodeCluster(t), Desired(threeNodeCluster(t), "", thisOwner))
 			if tc.refused == "" {
 				assert.Empty(t, problems)
@@ -55,6 +57,7 @@ func TestResourcesOfAnotherStateAreRefused(t *testing.T) {
 }
 
 func TestANetworkOfAnotherStateIsRefused(t *testing.T) {
+	// The network has the owner 4567. The last argument of Desired below is the owner of the deployment.
 	docker := &enginetest.Fake{Networks: []network.Network{{
 		Name: "warren-test", Labels: map[string]string{topology.LabelStack: "test", topology.LabelOwner: "4567"},
 	}}}
@@ -85,6 +88,8 @@ func TestAnEngineWithoutTheNetworkIsRefused(t *testing.T) {
 	const lostAdvice = "run `warren up --stack test --lost`"
 	cluster := threeNodeCluster(t)
 	last := LastDeployment{Deployed: true}
+	// check runs CheckEngine with "id" as the ID that Pulumi's state has for the network. The fake engine has
+	// that network unless PulumiUsesOtherEngine is set.
 	check := func(docker *enginetest.Fake) error {
 		live, err := Observe(t.Context(), docker.Group(), cluster, last)
 		require.NoError(t, err)
@@ -108,6 +113,9 @@ func TestAnEngineWithoutTheNetworkIsRefused(t *testing.T) {
 func TestTheNetworkIsOnlyRenewedOnTheClustersEngine(t *testing.T) {
 	cluster := threeNodeCluster(t)
 	last := LastDeployment{Deployed: true}
+	// renewal returns the network's renewal token, which is not empty if the network is to be recreated. The
+	// stack has no hosts, so the host name is empty. Its owner is 0123, and 4567 is the owner of another
+	// cluster.
 	renewal := func(docker *enginetest.Fake) string {
 		live, err := Observe(t.Context(), docker.Group(), cluster, last)
 		require.NoError(t, err)

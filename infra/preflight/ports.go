@@ -29,7 +29,7 @@ type hostPort struct {
 	usedByOtherHosts bool
 }
 
-// hostPorts returns the ports that the stack publishes on a host.
+// hostPorts returns the ports that the stack publishes on a host. host is empty for a stack on one machine.
 func hostPorts(cluster *topology.Cluster, host string) []hostPort {
 	address := cluster.PublishAddress(host)
 	var ports []hostPort
@@ -66,9 +66,10 @@ func hostPorts(cluster *topology.Cluster, host string) []hostPort {
 	return ports
 }
 
-// portProblems finds ports that the stack needs but that something else is using. Ports of the stack's own
-// containers count as available, whether or not those containers are running. A container that is
-// restarting holds its ports even though the container list does not show them.
+// portProblems finds ports that the stack needs on a host but that something else is using. host is empty
+// for a stack on one machine. Ports of the stack's own containers count as available, whether or not those
+// containers are running, because a container that is restarting holds its ports even though the container
+// list does not show them.
 func portProblems(
 	ctx context.Context, docker *engine.Client, cluster *topology.Cluster, host string,
 ) ([]string, error) {
@@ -144,7 +145,8 @@ func ownPorts(ctx context.Context, docker *engine.Client, cluster *topology.Clus
 
 // listeningPorts returns the ports of a remote host that accept connections. The ports are tried
 // concurrently, because a firewall may make each attempt wait until it times out. A port that is bound but
-// not listening, or that responds too late, is only detected when the container starts.
+// not listening, or that responds too late, is missed. Such a conflict only shows when the stack's
+// container fails to start.
 func listeningPorts(ctx context.Context, address string, ports []hostPort) map[int]bool {
 	var mu sync.Mutex // mu guards open.
 	open := map[int]bool{}

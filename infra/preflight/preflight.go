@@ -39,8 +39,8 @@ type Report struct {
 	NotRun []string
 	// Warnings describes settings that are allowed, but probably not intended.
 	Warnings []string
-	// OpenFiles maps host names to the open file limit for their nodes. A host is missing if its limit could
-	// not be measured.
+	// OpenFiles maps the name of each host to the limit on open files for the nodes on that host. A host has
+	// no entry if its limit could not be measured.
 	OpenFiles map[string]int
 }
 

@@ -73,6 +73,7 @@ func TestPreflightReportsAllProblemsAtOnce(t *testing.T) {
 func TestChecksThatCannotRunAreReported(t *testing.T) {
 	cluster, err := stackconfig.New(enginetest.Stack, topology.Config{Hosts: threeHosts()})
 	require.NoError(t, err)
+	// The engine refuses to create containers, so the checks that run in a container cannot run.
 	docker := &enginetest.Fake{
 		Handlers: map[string]http.HandlerFunc{"POST /containers/create": enginetest.NotFound},
 	}
@@ -91,12 +92,14 @@ func TestChecksThatCannotRunAreReported(t *testing.T) {
 }
 
 func TestPreflightDisk(t *testing.T) {
+	// No disk has 4000 TB free. The error states that limit in GiB.
 	config := topology.Config{DiskFreeLimit: "4000TB", Ports: livestack.FreePorts(t)}
 	err := runPreflight(t, &enginetest.Fake{Local: true, DataRoot: t.TempDir()}, config)
 	assert.ErrorContains(t, err, "warren:diskFreeLimit (3725290.3 GiB)")
 
 	// If the engine's directory is not accessible from this process, a container measures the disk. Here it
-	// prints that one block of 4096 bytes is free.
+	// prints that one block of 4096 bytes is free. "created" is the ID of the containers that the fake engine
+	// creates.
 	inaccessible := &enginetest.Fake{Local: true, DataRoot: "/absent",
 		Logs: map[string]string{"created": "1 4096"}}
 	assert.ErrorContains(t, runPreflight(t, inaccessible, config), "has 0.0 GiB of free disk space")
@@ -130,6 +133,8 @@ func TestPreflightPorts(t *testing.T) {
 	assert.NoError(t, err, "the stack's own container")
 
 	// A crashing container restarts repeatedly, and the container list only shows its ports some of the time.
+	// They must therefore be read from the container's configuration, which PublishedPorts simulates. Port 1
+	// is an arbitrary second port.
 	crashing := container.Summary{
 		ID: "crashing", State: container.StateRestarting,
 		Labels: map[string]string{topology.LabelStack: enginetest.Stack},
@@ -162,7 +167,7 @@ func TestPreflightRefusesWhatThePlannerRefuses(t *testing.T) {
 		"a downgrade": {topology.LabelSeries, "4.4", "4.4"},
 		"another Erlang cookie": {topology.LabelCookie,
 			topology.Secrets{ErlangCookie: "ANOTHER"}.CookieFingerprint(enginetest.Stack), "Erlang cookie"},
-		"a series that is skipped": {topology.LabelSeries, "4.0", "4.2"},
+		"a series that is skipped": {topology.LabelSeries, "4.0", "4.2"}, // The error names the series to upgrade to first.
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodes := enginetest.Nodes("healthy", "healthy", "healthy")

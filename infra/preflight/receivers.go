@@ -18,10 +18,11 @@ import (
 // alertmanagerFile is the name of Alertmanager's configuration file in the probe container.
 const alertmanagerFile = "alertmanager.yml"
 
-// CheckReceivers checks the operator's receivers and route for errors that would prevent Alertmanager from
-// starting. It runs amtool in the stack's own Alertmanager image, because each version accepts different
-// settings. The error is a topology.Problems, and does not reveal any configured values. If the check
-// cannot run, that is noted in the report.
+// CheckReceivers checks text, the YAML in which the operator configures Alertmanager's receivers and route,
+// for errors that would prevent Alertmanager from starting. It runs amtool in the stack's own Alertmanager
+// image, because each version accepts different settings. If amtool rejects the configuration, the error is
+// a topology.Problems that does not reveal the configured values. If the check cannot run, that is noted in
+// r.NotRun.
 func (r *Report) CheckReceivers(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, text string,
 ) error {
@@ -51,7 +52,8 @@ func (r *Report) CheckReceivers(
 	}}
 }
 
-// lineNumbers matches references to lines in the generated file, which the operator never sees.
+// lineNumbers matches the line numbers in amtool's output. They are removed, because they refer to the
+// generated configuration file, which the operator never sees.
 var lineNumbers = regexp.MustCompile(`line \d+: `)
 
 // rejectionReason extracts from amtool's output the reason why it rejected a configuration. The values that

@@ -9,7 +9,8 @@ import (
 func TestTheRejectionReasonRevealsNoSecret(t *testing.T) {
 	const receivers = "receivers: [{name: ops, webhook_configs: [{url: 'hunter2://x/\"y'}]}]"
 	// Each key is the output of Alertmanager's amtool for an invalid configuration. Each value is the reason
-	// to show, which must not contain the webhook URL from receivers.
+	// to show, which must not contain the secret webhook URL in the constant above. "ulr" is a deliberate
+	// misspelling of "url".
 	for output, want := range map[string]string{
 		"Checking '/alertmanager.yml'  FAILED: yaml: unmarshal errors:\n" +
 			"  line 12: field ulr not found in type config.plain\n" +

@@ -13,18 +13,20 @@ import (
 )
 
 // CheckReplace returns an error if the planner refuses to replace a node's container in the observed state.
-// While a host is unreachable, for example, it would be pointless to wait until the node can be stopped.
+// This lets a deployment fail immediately, for example while a host is unreachable, instead of waiting in
+// vain until the node can be stopped.
 func (s *LiveState) CheckReplace(cluster *topology.Cluster, n topology.Node) error {
 	_, err := s.plan(cluster, plan.NodeName(n.NodeName()))
 	return err
 }
 
-// AwaitSafeToStop waits until the cluster can do without a node. It is called immediately before the node's
-// container is stopped, because a rolling restart takes minutes, and another node or replica may have
-// failed since the rolling restart began.
+// AwaitSafeToStop waits until the cluster can do without the node n. It is called immediately before the
+// node's container is stopped, because a rolling restart takes minutes, and another node or replica may
+// have failed since the rolling restart began.
 //
-// It returns an error if the node belongs to a group of nodes that were down, and is now serving. Such a
-// group is replaced all at once, which is only safe while its nodes are down.
+// group contains n and any other nodes that the deployment changes together with it. Several nodes are only
+// replaced at once if they are down. AwaitSafeToStop therefore returns an error if n is in such a group,
+// and has started serving since the deployment began.
 func (s *LiveState) AwaitSafeToStop(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, group Group, n topology.Node,
 ) error {

@@ -13,7 +13,7 @@ import (
 	"warren/test/enginetest"
 )
 
-// agentView returns an agent's report of a three-node cluster in which the given nodes are down.
+// agentView returns an agent's report, as JSON, of a three-node cluster in which the given nodes are down.
 func agentView(t *testing.T, down ...plan.NodeName) string {
 	t.Helper()
 	states := map[plan.NodeName]plan.NodeState{}
@@ -48,8 +48,8 @@ func agentViewWithStates(t *testing.T, states map[plan.NodeName]plan.NodeState) 
 	return string(text)
 }
 
-// After a host has been replaced, the older agents still use the address of the lost host. Only the new
-// node's own agent sees that the node is serving.
+// After a host has been replaced, the agents on the other hosts still use the address of the lost host.
+// Only the agent of the new node, rabbit3, sees that this node is serving.
 func TestAgentsAreQueriedUntilOneSeesEveryNode(t *testing.T) {
 	stale := agentView(t, "rabbit@rabbit3")
 	current := agentView(t)
@@ -73,6 +73,7 @@ func TestANodeThatIsNeededIsNotChanged(t *testing.T) {
 		defer engines[0].Close() // Otherwise an idle connection would outlive the synctest bubble.
 		live, err := Observe(t.Context(), engines, cluster, LastDeployment{})
 		require.NoError(t, err)
+		// order lists the groups of nodes that are restarted together. Here, each group has one node.
 		order, err := live.Order(cluster)
 		require.NoError(t, err)
 		secondGroup := order[1]
@@ -90,8 +91,8 @@ func TestANodeThatIsNeededIsNotChanged(t *testing.T) {
 	})
 }
 
-// A node in maintenance mode accepts no clients, but is still a voter. It is needed while another node is
-// down.
+// A node in maintenance mode accepts no clients, but is still a voter. While another node is down, the
+// majority depends on it, so it must not be restarted.
 func TestADrainedNodeThatIsNeededIsNotChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := threeNodeCluster(t)
@@ -123,7 +124,7 @@ func TestNodesThatCameUpAreNotStoppedTogether(t *testing.T) {
 	require.NoError(t, err)
 	together := Group{Nodes: cluster.Nodes[:2]}
 	assert.NoError(t, live.AwaitSafeToStop(t.Context(), docker.Group(), cluster, together, cluster.Nodes[1]),
-		"they are still down")
+		"rabbit1 and rabbit2 are still down")
 	docker.Run = enginetest.Prints(agentView(t, "rabbit@rabbit1"))
 	assert.ErrorContains(t,
 		live.AwaitSafeToStop(t.Context(), docker.Group(), cluster, together, cluster.Nodes[1]),
@@ -131,7 +132,8 @@ func TestNodesThatCameUpAreNotStoppedTogether(t *testing.T) {
 }
 
 // The agent of rabbit1 is queried first. It is cut off from the other nodes, and reports both as down. The
-// second agent only reports rabbit1 as down. That view must be used, because it has more running nodes.
+// second agent only reports rabbit1 as down. The second view must be used, because it has more running
+// nodes.
 func TestTheViewOfTheMajorityIsUsed(t *testing.T) {
 	nodes := enginetest.Nodes("healthy", "healthy", "healthy")
 	docker := &enginetest.Fake{

@@ -11,8 +11,9 @@ import (
 )
 
 // CheckRuleFiles validates the operator's Prometheus rule files with promtool, in the stack's own
-// Prometheus image. contents must be in the same order as the ruleFiles setting. The error is a
-// topology.Problems. If the check cannot run, that is noted in the report.
+// Prometheus image. contents holds the text of each file, in the order of the ruleFiles setting. If
+// promtool rejects any file, the error is a topology.Problems. If promtool cannot be run for a file, that
+// is noted in r.NotRun instead.
 func (r *Report) CheckRuleFiles(
 	ctx context.Context, docker engine.Group, cluster *topology.Cluster, contents []string,
 ) error {
@@ -42,8 +43,8 @@ func (r *Report) CheckRuleFiles(
 	return problems.Err()
 }
 
-// monitoringEngine returns a reachable engine that has the monitoring images. If there is none, it returns
-// the first reachable engine.
+// monitoringEngine returns the reachable engine of a host that runs the monitoring containers, and
+// therefore has their images. If there is none, it returns the first reachable engine.
 func monitoringEngine(reachable engine.Group, cluster *topology.Cluster) *engine.Client {
 	for _, docker := range reachable {
 		if slices.Contains(cluster.MonitoringHosts, docker.Host) {

@@ -15,12 +15,13 @@ import (
 	"warren/topology"
 )
 
-// selfTestTimeout limits a self-test, including the boot of its temporary node. It normally takes a few
-// seconds.
+// selfTestTimeout limits a self-test, including the boot of its temporary node. A self-test normally takes
+// a few seconds.
 const selfTestTimeout = 10 * time.Minute
 
 // ImageTester runs the self-test, which checks Warren's Erlang code against a RabbitMQ image on an engine.
-// It calls begin before it boots a temporary node for the test. It is tempnode.SelfTest, except in tests.
+// It calls begin before it boots a temporary node for the self-test. The real implementation is
+// tempnode.SelfTest, which Go tests replace with a fake.
 type ImageTester func(
 	ctx context.Context, docker *engine.Client, image string, series topology.Series, begin func(),
 ) (topology.SelfTest, error)
@@ -29,11 +30,12 @@ type ImageTester func(
 type ImageTest struct {
 	Engines engine.Group
 	Cluster *topology.Cluster
-	// Pinned maps host names to the image ID that Pulumi's state has pinned for the cluster's RabbitMQ image.
+	// Pinned maps each host name to the ID of the RabbitMQ image that Pulumi's state records for that host.
+	// The nodes keep that image even if its tag has moved, unless [topology.UpgradeVariable] is set.
 	Pinned map[string]string
 	// Test runs the self-test of one image.
 	Test ImageTester
-	// Progress reports when a temporary node has to be booted.
+	// Progress receives a message whenever a temporary node is booted to test the image.
 	Progress progress.Func
 }
 
@@ -54,6 +56,7 @@ func (s *LiveState) TestImage(ctx context.Context, t ImageTest) (topology.SelfTe
 	isTested := !slices.ContainsFunc(fingerprints, func(fingerprint string) bool {
 		return !slices.Contains(last.Images, fingerprint)
 	})
+	// An upgrade repeats a self-test that had failures, even if the image has not changed.
 	retest := len(last.Failures) > 0 && os.Getenv(topology.UpgradeVariable) == "1"
 	if isTested && last.ModulesVersion == erlang.Version() && !retest {
 		return last, nil
@@ -75,8 +78,9 @@ func (s *LiveState) TestImage(ctx context.Context, t ImageTest) (topology.SelfTe
 	return result, s.checkOTP(ctx, t, result.OTP)
 }
 
-// images returns the image that the nodes will run on each engine, and the distinct fingerprints of those
-// images.
+// images returns the image that the nodes will run on each engine, in the order of t.Engines. It also
+// returns the distinct fingerprints of those images. A fingerprint identifies an image's content, and
+// unlike an image ID, it does not depend on the engine's image store.
 func (t ImageTest) images(ctx context.Context) (images, fingerprints []string, err error) {
 	for _, docker := range t.Engines {
 		image := t.Cluster.Image
@@ -146,8 +150,9 @@ func (s *LiveState) checkOTP(ctx context.Context, t ImageTest, next int) error {
 			"OTP %d, or deploy a new stack and move the messages with `warren migrate`", t.Cluster.Image, cause,
 			current)}}
 	}
-	// The last deployment may have failed before any node ran its image. The images of the existing containers
-	// are therefore checked, and the recorded OTP version is only used if no container has run.
+	// The last deployment recorded the OTP version of its image, but may have failed before any node ran that
+	// image. The images of the existing containers are therefore checked, and the recorded version is only
+	// used if no container has run.
 	var checked []ObjectKey
 	for key, c := range s.Containers {
 		image := ObjectKey{key.Host, c.Image}

@@ -75,6 +75,7 @@ func (l *languageServer) Run(
 	if err != nil && !errors.Is(err, component.ErrReported) {
 		return &pulumirpc.RunResponse{Error: err.Error()}, nil
 	}
+	// Bail makes Pulumi fail without printing another error, because the cause is already in its log.
 	return &pulumirpc.RunResponse{Bail: err != nil}, nil
 }
 

@@ -1,7 +1,8 @@
-// Package program contains the entry points through which Pulumi runs Warren. [Run] is the program of a
-// stack. In a clone it is compiled from source, and in an installed Warren it is served by a language
-// plugin ([ServeLanguage]). [ServeProvider] serves the Pulumi package that makes the component available to
-// programs in other languages.
+// Package program contains the entry points through which Pulumi runs Warren. [Run] is the Pulumi program
+// of a stack. In a clone of Warren's repository, Pulumi compiles that program from source. With an
+// installed warren command, Pulumi runs it through a language plugin instead ([ServeLanguage]).
+// [ServeProvider] serves the Pulumi package that makes Warren's cluster component available to programs in
+// other languages.
 package program
 
 import (
@@ -36,6 +37,8 @@ const (
 // if the cause has already been written to Pulumi's log.
 func Run(defaults Defaults, opts ...pulumi.RunOption) error {
 	var args *component.ClusterArgs
+	// A RunOption is the hook through which the program sees the whole configuration. Pulumi calls captureArgs
+	// before it runs the function below.
 	captureArgs := func(info *pulumi.RunInfo) { args = argsFromConfig(info) }
 	return pulumi.RunErr(func(ctx *pulumi.Context) error {
 		args.Name = ctx.Stack()
@@ -66,8 +69,8 @@ func argsFromConfig(info *pulumi.RunInfo) *component.ClusterArgs {
 	for name, key := range keys {
 		settings[name] = info.Config[key]
 	}
-	// The program uses no other providers, so any other namespace is a typo. Passing the key on makes it
-	// appear as an unknown setting.
+	// The program uses only the namespaces below, so any other namespace is a typo. Such a key is added to the
+	// settings with its namespace, so that it is reported as a problem.
 	for key, value := range info.Config {
 		namespace, _, _ := strings.Cut(key, ":")
 		if !slices.Contains([]string{"warren", info.Project, "docker", "pulumi"}, namespace) {

@@ -10,6 +10,7 @@ import (
 	"warren/test/pulumitest"
 )
 
+// Settings are read from the project's own namespace, here "shop", as well as from the namespace "warren".
 func TestSettingsOfAProjectWithAnotherName(t *testing.T) {
 	args := argsFromConfig(&pulumi.RunInfo{
 		Project: "shop",
@@ -24,6 +25,8 @@ func TestSettingsOfAProjectWithAnotherName(t *testing.T) {
 	assert.Equal(t, "secret", args.Secrets.AdminPassword)
 }
 
+// The inputs are those that a Pulumi program passes when it uses Warren as a component provider. Numbers
+// arrive as float64.
 func TestInputsOfThePackage(t *testing.T) {
 	require.NoError(t, pulumi.RunErr(func(ctx *pulumi.Context) error {
 		args, err := argsFromInputs(ctx, pulumi.Map{

@@ -123,6 +123,7 @@ func argsFromInputs(ctx *pulumi.Context, inputs pulumi.Map) (*component.ClusterA
 	return args, nil
 }
 
+// object is a JSON object in the package schema.
 type object = map[string]any
 
 // packageSchema returns the schema from which Pulumi generates SDKs:

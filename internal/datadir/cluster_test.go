@@ -38,14 +38,18 @@ func TestAnInterruptedMoveLosesNothing(t *testing.T) {
 		assert.NoError(t, docker.RemoveVolume(context.Background(), volume))
 		assert.NoError(t, docker.Close())
 	})
-	// The data moves between three locations. The empty string stands for the volume.
+	// The data moves between three locations, which the test refers to by their index in directories. Location
+	// 0, the empty string, stands for the volume.
 	directories := []string{"", filepath.Join(parents[0], volume), filepath.Join(parents[1], volume)}
+	// runIn runs a shell script in a container, with one of the locations as its working directory and as $1.
 	runIn := func(directory, script string) string {
 		m, inside := place{volume, directory}.mount("/place")
 		output, err := h.run(t.Context(), []mount.Mount{m}, `cd "$1"; `+script, inside)
 		require.NoError(t, err)
 		return output
 	}
+	// Fill the volume with 20 MB of data, a read-only file and a symbolic link. 999 is an arbitrary user ID
+	// other than root's. A move must preserve the contents, the permissions and the user ID.
 	runIn("", `mkdir -p mnesia/quorum; for i in {1..200}; do head -c 100000 /dev/urandom >mnesia/quorum/$i; done
 echo secret >.erlang.cookie; chmod 400 .erlang.cookie; ln -s 1 mnesia/quorum/link; chown -R 999 .`)
 	const digestScript = `stat -c '%n %a %u %N' .erlang.cookie mnesia/quorum/link; cat mnesia/quorum/* | sha256sum`
@@ -91,6 +95,7 @@ echo secret >.erlang.cookie; chmod 400 .erlang.cookie; ln -s 1 mnesia/quorum/lin
 	require.NoError(t, h.Retire(t.Context(), directories[1]))
 	assert.ErrorAs(t, move(t.Context(), 1), &topology.MissingDataError{}, "retired data is not used")
 	assert.Equal(t, want, runIn(directories[1], digestScript), "retired data is kept")
+	// The owner file of this directory names the owner OTHER, whereas h acts for OWNER.
 	other := filepath.Join(parents[0], "warren-other-rabbit1")
 	require.NoError(t, os.Mkdir(other, 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(other, topology.OwnerFile),

@@ -41,8 +41,8 @@ type Request struct {
 	// Directory is the node's own directory. If it is empty, the data is stored in the volume.
 	Directory string
 	// LastToken identifies the data that the node had in its last deployment. If the node's volume is lost, a
-	// directory is only adopted if it has this token. With an older copy of its data, the node would vote with
-	// an outdated Raft log.
+	// directory is only adopted if it has this token. Any other token may mark an older copy, with which the
+	// node would vote using an outdated Raft log.
 	LastToken string
 	// HadOwnDisk reports whether Directory was on a different file system from Docker's volumes in the last
 	// deployment.
@@ -85,8 +85,8 @@ type Plan struct {
 type observation struct {
 	// location is the record in the node's volume that says where the data is.
 	location topology.DataLocation
-	// volume, current and requested describe the contents of the node's volume, of the place that location
-	// points to, and of the requested place.
+	// volume, current and requested describe the contents of three places: the node's volume, the place that
+	// the location field points to, and the place that the request asks for.
 	volume, current, requested contents
 }
 
@@ -118,6 +118,7 @@ func (h Host) observe(ctx context.Context, r Request) (o observation, err error)
 		return o, err
 	}
 	o.location = o.volume.location
+	// inspected is keyed by directory. The empty directory name stands for the volume.
 	inspected := map[string]contents{"": o.volume}
 	for _, directory := range []string{o.location.Directory, r.Directory} {
 		if _, known := inspected[directory]; known {
@@ -133,7 +134,8 @@ func (h Host) observe(ctx context.Context, r Request) (o observation, err error)
 	return o, nil
 }
 
-// decide chooses the action for a request, or refuses it.
+// decide chooses the action for a request, or refuses it with an error, in which case the action has no
+// meaning. Throughout, an empty directory name stands for the node's volume.
 func decide(o observation, r Request, owner string) (Action, error) {
 	current := o.location.Directory
 	if current != "" && o.current.token != o.location.Token {
@@ -240,7 +242,8 @@ func (h Host) HasData(ctx context.Context, directory, token string) (bool, error
 	return inspected.owner == h.Owner && inspected.token == token, err
 }
 
-// Directories returns the directories that the volume of a node refers to.
+// Directories returns the directories that the record in a node's volume refers to: the one with the data,
+// and any leftover.
 func (h Host) Directories(ctx context.Context, volume string) ([]string, error) {
 	inspected, err := h.inspectVolume(ctx, volume)
 	if err != nil {

@@ -26,12 +26,14 @@ func TestDecide(t *testing.T) {
 	inA := topology.DataLocation{Directory: dirA, Token: "T"}
 	movingToB := topology.DataLocation{Directory: dirA, Token: "T", Leftover: new(dirB)}
 	for name, test := range map[string]struct {
-		// The unkeyed fields of observed are the recorded location, and the contents of the volume, of the
-		// recorded location and of the requested location.
+		// The unkeyed fields of observed are, in order: the record of where the data is, the contents of the
+		// volume, the contents of the place that the record points to, and the contents of the requested place.
 		observed observation
-		request  Request
-		want     Action
-		wantErr  string
+		// In the request, an empty Directory means the volume, and LastToken is the token of the data that the
+		// node had in its last deployment.
+		request Request
+		want    Action
+		wantErr string
 	}{
 		"a new node": {
 			observation{volume: empty, current: empty, requested: empty}, Request{Directory: dirA}, Move, "",
@@ -57,6 +59,7 @@ func TestDecide(t *testing.T) {
 		},
 
 		"a lost volume, and a new disk": {
+			// A device that differs from the volume's shows that a separate disk is mounted.
 			observation{volume: empty, current: empty, requested: contents{empty: true, device: "2"}},
 			Request{Directory: dirA, LastToken: "T", HadOwnDisk: true}, Move, "",
 		},

@@ -44,9 +44,11 @@ func bind(source, target string) mount.Mount {
 // errNoParent means that the source of a bind mount does not exist.
 var errNoParent = errors.New("the directory does not exist")
 
-// preamble is prepended to every script. It defines these shell functions:
+// preamble is prepended to every script. It sets the variables location, owner and token to the names of
+// Warren's three marker files (see the type contents), and defines these shell functions:
 //
-//   - entries sets the array found to the paths of the node's data in a directory.
+//   - entries sets the array $found to the paths of the node's data in a directory, which is everything
+//     except the marker files.
 //   - show prints a file on one line, or an empty line if the file does not exist.
 //   - owner_of prints the owner of a directory. The owner file also contains the directory's name, so a copy
 //     that was made under another name has no owner.
@@ -67,7 +69,7 @@ owner_of() {
 `
 
 // run runs a bash script as root in a container, and returns its output. If this process is killed, the
-// engine removes the container, so that no copy is still running when the next deployment starts.
+// engine removes the container, so that no script is still copying data when the next deployment starts.
 func (h Host) run(
 	ctx context.Context, mounts []mount.Mount, script string, args ...string,
 ) (output string, err error) {
@@ -96,7 +98,7 @@ func (h Host) run(
 
 // contents describes what is in a place.
 type contents struct {
-	// noParent reports whether the directory's parent is missing too.
+	// noParent reports whether the place is a host directory whose parent directory does not exist.
 	noParent bool
 	// empty reports whether the place contains neither data nor a token.
 	empty bool
@@ -248,9 +250,9 @@ for directory in warren-*; do
   echo "$directory"
 done`
 
-// delete deletes the owner's directory with the given name in parent, or all of the owner's directories
-// there if name is empty. It returns the deleted paths. It keeps a directory whose token is tokenInUse,
-// because two paths can lead to the same directory.
+// delete deletes the directory with the given name in parent if it belongs to h.Owner, or all of h.Owner's
+// directories there if name is empty. It returns the deleted paths. It keeps a directory whose token is
+// tokenInUse, because the directory to delete may be the one in use, reached by a different path.
 func (h Host) delete(ctx context.Context, parent, name, tokenInUse string) ([]string, error) {
 	if h.Owner == "" {
 		return nil, errors.New("the owner of the directories is not known")

@@ -27,6 +27,8 @@ import (
 	"warren/topology/stackconfig"
 )
 
+// A probe measures something on the engine's machine by running a command in a short-lived container. The
+// probes must return plausible values, and must remove their containers.
 func TestProbesOfTheEngine(t *testing.T) {
 	docker, err := Connect(topology.Host{})
 	require.NoError(t, err)
@@ -45,6 +47,7 @@ func TestProbesOfTheEngine(t *testing.T) {
 	t.Logf("the engine allows %d open files, which is enough for %d connections", maxLimit,
 		topology.MaxConnections(maxLimit))
 
+	// The empty directory stands for the disk on which the engine stores its volumes.
 	free, err := docker.FreeDisk(t.Context(), cluster.Image, "")
 	require.NoError(t, err)
 	assert.Positive(t, free)
@@ -62,6 +65,7 @@ func TestProbesOfTheEngine(t *testing.T) {
 	}
 	for _, c := range after {
 		if !existedBefore(c) {
+			// The pattern matches the commands that the probes run.
 			assert.NotRegexp(t, "ulimit|stat -f|true", c.Command, "a probe container was left behind")
 		}
 	}
@@ -139,6 +143,7 @@ func hostOverTLS(t *testing.T, engine *Client) topology.Host {
 	require.NoError(t, err)
 	authority, err := certificate.ReadAuthority(root)
 	require.NoError(t, err)
+	// Peer makes the certificate valid for clients too, so that the proxy and the client can both use it.
 	subject := certificate.Subject{Name: "h1", AltNames: []string{"127.0.0.1"}, Peer: true}
 	pair, err := authority.Issue(subject, "", time.Now())
 	require.NoError(t, err)

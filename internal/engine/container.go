@@ -274,8 +274,8 @@ func (c *Client) exec(
 	return Result{inspected.ExitCode, stdout.String(), stderr.String()}, err
 }
 
-// maxExecOutput limits the output of a command, in bytes, because a container can run code from an
-// untrusted backup archive.
+// maxExecOutput limits the output of a command, in bytes. The output is kept in memory, and a container may
+// run code from an untrusted backup archive that prints without end.
 const maxExecOutput = 256 << 20
 
 // CopyLogs copies the part of a container's log that options select to stdout and stderr. The container
@@ -313,6 +313,8 @@ func (c *Client) Logs(ctx context.Context, name string, lines int) (string, erro
 func (c *Client) RunTethered(
 	ctx context.Context, config *container.Config, host *container.HostConfig,
 ) (id string, release func() error, err error) {
+	// cat runs until its standard input closes, which StdinOnce ties to the connection that is attached below.
+	// When that connection ends, cat exits, and AutoRemove removes the container.
 	config.Entrypoint = []string{"cat"}
 	config.Cmd = nil
 	config.OpenStdin = true

@@ -17,6 +17,7 @@ import (
 )
 
 func TestExec(t *testing.T) {
+	// Every command in the fake container prints its own name and exits with status 3.
 	fake := enginetest.Fake{Run: func(command []string) (string, int) { return command[0] + "\n", 3 }}
 	result, err := fake.Client().Exec(t.Context(), "x", "false")
 	require.NoError(t, err)
@@ -33,6 +34,7 @@ func TestRunRemovesTheContainer(t *testing.T) {
 	result, err := fake.Client().Run(t.Context(), &container.Config{Image: "any"}, nil)
 	require.NoError(t, err)
 	assert.Equal(t, engine.Result{ExitCode: 137, Stdout: "out", Stderr: "err"}, result)
+	// "created" is the ID that the fake gives to every container that it creates.
 	assert.Equal(t, []string{"created"}, fake.Removed)
 }
 
@@ -64,6 +66,8 @@ func TestAContainerIsRemovedIfCopyingItsFilesFails(t *testing.T) {
 }
 
 func TestRemove(t *testing.T) {
+	// The container "none" does not exist, "broken" cannot be removed, and "removing" is already being removed
+	// and disappears after the first inspection.
 	var inspections atomic.Int64
 	fake := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"DELETE /containers/none":   enginetest.NotFound,
@@ -85,6 +89,7 @@ func TestRemove(t *testing.T) {
 	assert.ErrorContains(t, docker.Remove(t.Context(), "broken"), "the disk is full")
 }
 
+// RemoveStack deletes the stack's containers, volumes and networks, and reports a deletion that fails.
 func TestRemoveStack(t *testing.T) {
 	fake := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"GET /containers/json": func(w http.ResponseWriter, r *http.Request) {

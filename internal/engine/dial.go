@@ -9,7 +9,8 @@ import (
 	"github.com/moby/moby/client"
 )
 
-// relayScript connects its standard input and output to a TCP connection. It exits when either side closes.
+// relayScript is a bash script that connects its standard input and output to a TCP connection to host $0
+// and port $1. It exits when either side closes.
 const relayScript = `exec 3<>"/dev/tcp/$0/$1" || exit; cat <&3 & cat <&0 >&3 & wait -n; kill $(jobs -p)`
 
 // Dial opens a TCP connection from inside a container to an address, and tunnels it through the engine's

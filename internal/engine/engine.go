@@ -25,7 +25,8 @@ import (
 // available through the embedded client.
 type Client struct {
 	*client.Client
-	// Host is the name of the host. It is empty if the stack has no hosts and runs on a single engine.
+	// Host is the name of the engine's host in warren:hosts. It is empty for a "stack without hosts", which
+	// does not set warren:hosts and runs on a single engine.
 	Host string
 }
 
@@ -178,9 +179,9 @@ func resolveSocket(address string) string {
 }
 
 // CheckContext returns an error if a Docker context would make Pulumi change a different engine from the
-// one that Warren inspects. The Docker provider prefers an explicitly named context to any address,
-// including the addresses of hosts, and it ignores `docker context use`.
-//
+// one that Warren inspects. That can happen in two ways. If a context is named in DOCKER_CONTEXT or
+// docker:context, the Docker provider uses it instead of any configured address, even a host's. If a
+// context was selected with `docker context use`, Warren follows it but the provider ignores it.
 // contextSetting and hostSetting are the values of docker:context and docker:host. Neither applies if the
 // stack has hosts.
 func CheckContext(contextSetting, hostSetting string, hasHosts bool) error {

@@ -73,6 +73,7 @@ type settings map[string]string
 
 func (s settings) get(name string) string { return s[name] }
 
+// "Context" here means a Docker context, which is selected by docker:context or DOCKER_CONTEXT.
 func TestAContextIsRefused(t *testing.T) {
 	singleEngine, err := stackconfig.New("dev", topology.Config{})
 	require.NoError(t, err)

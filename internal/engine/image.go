@@ -18,7 +18,8 @@ import (
 	"warren/topology"
 )
 
-// versionScript prints the version of the server in an image.
+// versionScript prints the version of the server in an image, by trying the command of each kind of server
+// until one succeeds.
 const versionScript = `rabbitmqctl version || haproxy -v || prometheus --version || alertmanager --version ||
 	keepalived --version 2>&1`
 
@@ -46,8 +47,9 @@ func (c *Client) imageVersion(ctx context.Context, image string) string {
 
 // CopyImages copies images to another engine that cannot pull them. It returns the images that it copied
 // because they were missing or older on the destination, and the images that it skipped because the
-// destination has a newer version. It fails if one of Warren's own images was built for a different
-// architecture than the destination's.
+// destination has a newer version. An image whose architecture differs from the destination's is never
+// copied: that is an error for one of Warren's own images, and any other image is left for the destination
+// to pull.
 func (c *Client) CopyImages(
 	ctx context.Context, destination *Client, names ...string,
 ) (copied, kept []string, err error) {

@@ -13,7 +13,8 @@ import (
 	"warren/test/enginetest"
 )
 
-// image returns a handler that describes an image which was created on the given day of December 2026.
+// image returns a handler that answers a request to inspect an image. The image was created on the given
+// day of December 2026, which lets a test make one image older than another.
 func image(id, day, architecture string) http.HandlerFunc {
 	return enginetest.RespondJSON(fmt.Sprintf(`{"Id": %q, "Created": "2026-12-%sT10:00:00.123Z", "Architecture": %q}`,
 		id, day, architecture))
@@ -27,8 +28,8 @@ func TestCopyImages(t *testing.T) {
 		source, destination http.HandlerFunc
 		// loadResponse is the destination's response to loading the image.
 		loadResponse string
-		// copied lists the images that must be copied, and kept those of which the destination must keep its own
-		// version.
+		// copied lists the images that must be copied. kept lists the images that must not be copied, because the
+		// destination has a newer version.
 		copied, kept []string
 		wantErr      string
 	}{

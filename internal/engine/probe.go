@@ -53,8 +53,8 @@ func (c *Client) OpenFileLimit(ctx context.Context, image string, wanted int) (i
 // FreeDisk returns the number of free bytes in a directory on the engine's machine. If directory is empty,
 // it measures the disk on which the engine stores its volumes.
 func (c *Client) FreeDisk(ctx context.Context, image, directory string) (int64, error) {
-	// A container's root file system can be on a different disk than its volumes, for example with the
-	// containerd image store.
+	// Measure a mounted volume instead of the container's root file system, which can be on a different disk,
+	// for example with the containerd image store.
 	probe := mount.Mount{Type: mount.TypeVolume, Target: "/probe"}
 	if directory != "" {
 		probe.Type = mount.TypeBind
@@ -73,8 +73,8 @@ func (c *Client) FreeDisk(ctx context.Context, image, directory string) (int64, 
 	return blocks * size, nil
 }
 
-// HasAddress reports whether the engine's machine has an IP address, and can therefore publish container
-// ports on it.
+// HasAddress reports whether the given IP address belongs to the engine's machine, so that the engine can
+// publish container ports on it.
 func (c *Client) HasAddress(ctx context.Context, image, address string) (bool, error) {
 	ip, err := netip.ParseAddr(address)
 	if err != nil {
@@ -92,8 +92,8 @@ func (c *Client) HasAddress(ctx context.Context, image, address string) (bool, e
 	return err == nil, err
 }
 
-// portTestTimeout limits the test of the ports between hosts. A firewall that silently drops connections
-// uses up 10 seconds of it.
+// portTestTimeout limits the whole of [UnreachablePorts]. If a firewall silently drops connections,
+// dialScript spends 10 seconds of this time waiting for them.
 const portTestTimeout = time.Minute
 
 // HostPorts describes a host and the ports on it that the other hosts must be able to reach.
@@ -112,10 +112,12 @@ type UnreachablePort struct {
 	Port     int
 }
 
-// UnreachablePorts returns the ports that the hosts cannot reach on each other, and the names of the hosts
-// from which the test ran. The test has to run in containers, because Docker forwards published ports past
-// the host's own firewall. Each host therefore gets a temporary container from the given image, which must
-// contain bash and Erlang. If that container fails to start, the host is skipped and is named in the error.
+// UnreachablePorts tests whether the hosts can reach each other's ports. It returns the ports that cannot
+// be reached, and the names of the hosts from which the test ran. The test has to run in containers,
+// because ports that Docker publishes bypass the host's own firewall rules, so a test outside of Docker
+// could give a different result. Each host therefore gets a temporary container from the given image, which
+// must contain bash and Erlang. If that container fails to start, the host is skipped and is named in the
+// error.
 func UnreachablePorts(
 	ctx context.Context, hosts []HostPorts, image string,
 ) (unreachable []UnreachablePort, testedHosts []string, err error) {
@@ -202,6 +204,7 @@ func (p *portProbe) listen(ctx context.Context, image string) error {
 func (p *portProbe) dial(ctx context.Context, all []*portProbe) error {
 	targets := map[string]UnreachablePort{}
 	for _, other := range all {
+		// Skip this host itself, and any host on which nothing listens because its container failed.
 		if other == p || other.listenErr != nil && !other.Listening {
 			continue
 		}
@@ -221,6 +224,7 @@ func (p *portProbe) dial(ctx context.Context, all []*portProbe) error {
 
 // runScript runs a bash script in the probe's container and returns its standard output.
 func (p *portProbe) runScript(ctx context.Context, script string, args []string) (string, error) {
+	// "warren" only fills $0, so that args start at $1.
 	result, err := p.Exec(ctx, p.containerID, append([]string{"bash", "-c", script, "warren"}, args...)...)
 	if err == nil && result.ExitCode != 0 {
 		err = fmt.Errorf("host %s: exit status %d: %s", p.Host, result.ExitCode, result.Output())

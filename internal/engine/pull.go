@@ -26,7 +26,8 @@ const pullProgressInterval = 3 * time.Second
 // `docker login` has stored on this machine, and reports progress every few seconds. The error explains why
 // the pull failed and what to do.
 //
-// Warren's own images are never pulled, because their names belong to someone else in the public registry.
+// Warren's own images are only ever built locally and are never pulled, because in the public registry,
+// their names belong to someone else.
 func (c *Client) Pull(ctx context.Context, image string, report progress.Func) error {
 	_, err := c.ImageInspect(ctx, image)
 	if err == nil {
@@ -131,8 +132,8 @@ func credentials(registry string) string {
 }
 
 // pullFailures lists the common reasons for a failed pull, in the order in which they are matched. The
-// engine only reports them as text, which differs between its two image stores. Both reason and remedy are
-// format strings that receive the name of the registry.
+// engine only reports them as text, and the wording depends on whether it uses the classic or the
+// containerd image store. Both reason and remedy are format strings that receive the name of the registry.
 var pullFailures = []struct {
 	pattern        *regexp.Regexp
 	reason, remedy string

@@ -20,7 +20,8 @@ const (
 	maxHeaderBytes = 8 << 10
 	// ioTimeout limits reading the request header, and each write. It does not limit the handler.
 	ioTimeout = 10 * time.Second
-	// idleTimeout is longer than the time for which Warren's clients keep an idle connection.
+	// idleTimeout is how long the server keeps an idle connection open. Warren's clients close their idle
+	// connections sooner.
 	idleTimeout = 75 * time.Second
 	// gracePeriod is how long a connection is protected from eviction by newer connections from the same
 	// address.
@@ -53,13 +54,15 @@ func rejectBodies(next http.Handler) http.Handler {
 	})
 }
 
+// ipOf returns the IP address in an "ip:port" string.
 func ipOf(address string) netip.Addr {
 	parsed, _ := netip.ParseAddrPort(address) // Clients without an IP address all share the zero address.
 	return parsed.Addr().Unmap()
 }
 
 // evictingListener limits the number of connections by closing an existing one to make room for a new one.
-// If it stopped accepting instead, a client that holds connections open could lock out the health checks.
+// If the listener stopped accepting at the limit instead, a client that holds connections open could lock
+// out the health checks.
 type evictingListener struct {
 	net.Listener
 	mu   sync.Mutex
@@ -89,10 +92,10 @@ func (l *evictingListener) Accept() (net.Conn, error) {
 // add registers c, and returns the connection that must be closed to stay within maxConnections, or nil if
 // there is room.
 //
-// That is normally the oldest connection of the IP address with the most connections. However, if c comes
-// from that address and even its oldest connection is within the grace period, add returns c itself.
-// Closing a new connection without reading from it is cheapest, so during a flood a health check does not
-// wait long in the kernel's accept queue.
+// That is normally the oldest connection of the IP address with the most connections. However, add returns
+// c itself if c comes from that address and even the address's oldest connection is younger than
+// gracePeriod. Closing a new connection without reading from it costs less than serving it. During a flood,
+// the kernel's accept queue therefore empties quickly, and a health check does not wait long in it.
 func (l *evictingListener) add(c *conn) *conn {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -68,7 +68,7 @@ func TestBusiestAddressLosesItsOldestConnection(t *testing.T) {
 			l.add(&conn{remoteIP: test.addressOf(255), acceptedAt: time.Now()}),
 			name)
 		// This connection's acceptedAt is zero, like that of the earlier connections, so it arrives within their
-		// grace period.
+		// grace period. The listener must then close the new connection instead of evicting an old one.
 		reconnect := &conn{remoteIP: test.addressOf(0)}
 		assert.Same(t, reconnect, l.add(reconnect), "%s: a client that reconnects immediately must be dropped",
 			name)

@@ -19,8 +19,9 @@ func Context(parent context.Context) (context.Context, context.CancelFunc) {
 	}
 	ctx, stop := signal.NotifyContext(parent, signals...)
 	context.AfterFunc(ctx, func() {
-		// A closing terminal sends SIGHUP twice. It also kills any process that reads the output, such as tee,
-		// which causes SIGPIPE.
+		// Ignore the signals that would kill the process during its cleanup when the terminal is closed. A
+		// closing terminal sends SIGHUP twice. It also kills any process that reads this command's output, such
+		// as tee, so the next write causes SIGPIPE.
 		signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE)
 		stop()
 	})

@@ -13,7 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The shell sends SIGHUP twice when its terminal closes. The process must survive both to heal its faults.
+// The shell sends SIGHUP twice when its terminal closes. The process must survive both signals, so that it
+// can heal the faults that it has injected into a cluster.
 func TestAClosedTerminalIsAnInterrupt(t *testing.T) {
 	if signal.Ignored(syscall.SIGHUP) {
 		t.Skip("SIGHUP is ignored, probably because of nohup")

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// electionTimeout is how long a leaderless queue counts as electing. The time is extended whenever any
-	// other election completes. A Raft election takes less than a second, but a stream first stops and
-	// restarts all its replicas.
+	// electionTimeout is how long a leaderless queue counts as electing. The time starts again whenever any
+	// other queue elects a leader. A Raft election takes less than a second, but the timeout must also allow
+	// for a stream, which first stops and restarts all its replicas.
 	electionTimeout = 20 * time.Second
 	// electionPollInterval is the time between observations while queues are electing leaders.
 	electionPollInterval = 500 * time.Millisecond
@@ -35,8 +35,8 @@ func (o *Observer) ObserveAfterElections(ctx context.Context) plan.State {
 	}
 }
 
-// markElections sets Electing for queues that have recently lost their leader, to distinguish them from
-// queues that have been leaderless for longer.
+// markElections sets Electing for the leaderless queues that can be expected to have a leader soon: they
+// have enough replicas to elect one, and electionTimeout has not run out.
 func (o *Observer) markElections(state *plan.State) {
 	running := map[plan.NodeName]bool{}
 	for _, n := range state.Nodes {

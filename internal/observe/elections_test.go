@@ -40,7 +40,8 @@ func TestQueueCountsAsElectingForALimitedTime(t *testing.T) {
 	cluster.now = cluster.now.Add(electionTimeout)
 	assert.False(t, observeOnlyQueue(t, o).Electing)
 
-	t.Log("a queue counts as electing while other elections are completing")
+	// Add a second stream that has no leader either, and then let only the first one finish its election.
+	t.Log("a queue without a leader counts as electing when another queue has just elected one")
 	other := cluster.queues[0]
 	other.Name = "other"
 	cluster.queues = append(cluster.queues, other)
@@ -59,6 +60,7 @@ func TestQueueWithoutMajorityIsNotElecting(t *testing.T) {
 	t.Log("the replicas of a half-deleted queue are stopped while its nodes are running")
 	cluster = threeNodes()
 	cluster.queues = []rabbitmq.Queue{quorumQueue()}
+	// "noproc" is the state of a replica whose process is not running.
 	replicas := []rabbitmq.Replica{raftMember(r1, "noproc", "", -1, -1), raftMember(r2, "noproc", "", -1, -1),
 		raftMember(r3, "noproc", "", -1, -1)}
 	cluster.statuses = [][]rabbitmq.Replica{replicas}
@@ -79,7 +81,7 @@ func TestObserveAfterElections(t *testing.T) {
 		assert.EqualValues(t, r1, state.Queues[0].Leader)
 		assert.Equal(t, 3*time.Second, time.Since(began).Truncate(time.Second))
 
-		t.Log("the wait has a limit")
+		t.Log("if no leader is elected, ObserveAfterElections returns after electionTimeout")
 		cluster = clusterWithElectingStream()
 		o = cluster.observer()
 		o.now = time.Now

@@ -115,6 +115,8 @@ func (e Exporter) Watch(ctx context.Context, publish func([]prometheus.Metric)) 
 		if ctx.Err() != nil {
 			return
 		}
+		// All nodes responded, but none listed its queues. The list may be too long for the timeout, so allow
+		// more time.
 		if !latest.known && !latest.nodeUnresponsive {
 			listTimeout = min(2*listTimeout, maxListTimeout)
 		}
@@ -193,7 +195,8 @@ type queueSummary struct {
 	problems problemCounts
 	// leaderCounts is the number of quorum queues that each node leads.
 	leaderCounts map[string]int64
-	// nodeUnresponsive is true if at least one node did not respond.
+	// nodeUnresponsive is true if at least one node did not respond. It ignores a node whose agent reports
+	// that all queue replicas on the node have stopped, because such a node rejects every login.
 	nodeUnresponsive bool
 	// listDuration is the total time taken by the successful requests for the list of queues.
 	listDuration time.Duration
@@ -253,7 +256,8 @@ func (e Exporter) summarizeQueues(ctx context.Context, listTimeout time.Duration
 		problems := problemCounts{}
 		leaderCounts := map[string]int64{}
 		for _, q := range listed {
-			// Only quorum queues are corrected, because streams do not depend on the node's Raft system.
+			// Correct the list of online replicas, but only for quorum queues, because streams do not depend on the
+			// node's Raft system.
 			if q.Type == topology.QuorumQueue {
 				q.Online = onlineReplicas(q, probes)
 				leaderCounts[q.Leader]++
@@ -303,6 +307,8 @@ func (e Exporter) probe(ctx context.Context) (probes map[string]Probe, responsiv
 			if results[i].QueuesStopped() {
 				return // A node whose queues have stopped rejects every login.
 			}
+			// This call tests whether the management API responds. It also gives the agent's user the permissions
+			// that it needs to list the queues of every virtual host.
 			err := e.RabbitMQ.GrantPermissions(ctx, node)
 			responded[i] = err == nil
 		})

@@ -232,8 +232,8 @@ func TestANodeMayLeadWhileItBoots(t *testing.T) {
 		"a leader without a majority must not count")
 }
 
-// However many nodes are frozen, the next poll must start within the 30 s that the queue alerts wait, so
-// that a single poll cannot fire an alert.
+// A queue alert fires once its condition has held for 30 s. However many nodes are frozen, the next poll
+// must start within that time, so that the result of a single poll cannot fire an alert.
 func TestFrozenNodesDelayOnlyOnePoll(t *testing.T) {
 	queues := map[string][]rabbitmq.Queue{r1: healthyQueues, r2: healthyQueues, r3: healthyQueues}
 	for name, cluster := range map[string]*fakeExporterCluster{
@@ -244,6 +244,7 @@ func TestFrozenNodesDelayOnlyOnePoll(t *testing.T) {
 			start := time.Now()
 			gauges, summary := cluster.exporter().poll(t.Context(), now, responseTimeout)
 			assert.NotEmpty(t, gauges, "%s: another node must be queried", name)
+			// The arguments of pollPause are the summaries of the latest poll and of the previous one.
 			assert.Less(t, time.Since(start)+pollPause(summary, queueSummary{}), 30*time.Second, name)
 		})
 	}
@@ -316,6 +317,7 @@ func TestNoCertificatesAreRequestedWithoutTLS(t *testing.T) {
 	cluster := &fakeExporterCluster{certificates: map[string][]*x509.Certificate{"rabbit2": {{NotAfter: now}}}}
 	c := cluster.exporter()
 	assert.NotEmpty(t, c.certificateMetrics(t.Context()))
+	// An exporter without LoadBalancers is how a stack without TLS is represented.
 	c.LoadBalancers = nil
 	assert.Empty(t, c.certificateMetrics(t.Context()))
 }
@@ -330,13 +332,13 @@ func TestSlowListingsArePolledLessOften(t *testing.T) {
 	assert.Equal(t, 3*time.Minute, pauseAfter(9*time.Second), "the pause must be capped")
 }
 
-// A new problem must be checked again within the 30 s that alerts wait, so that a single poll cannot fire
-// an alert.
+// An alert fires once its condition has held for 30 s. A new problem must be checked again within that
+// time, so that the result of a single poll cannot fire an alert.
 func TestNewProblemIsRecheckedSoon(t *testing.T) {
 	unhealthy := queueSummary{listDuration: 9 * time.Second, problems: problemCounts{withoutLeader: 1}}
 	assert.Equal(t, 15*time.Second, pollPause(unhealthy, queueSummary{}))
-	// A problem that the previous poll has already seen gets the usual pause: unhealthyPauseFactor (5) times 9
-	// s.
+	// A problem that the previous poll has already seen gets the usual pause, which is unhealthyPauseFactor
+	// (5) times the listing's duration.
 	assert.Equal(t, 45*time.Second, pollPause(unhealthy, unhealthy))
 	assert.Equal(t, 15*time.Second,
 		pollPause(unhealthy, queueSummary{problems: problemCounts{missingReplicas: 1}}))
@@ -361,8 +363,8 @@ func TestTheVirtualAddressIsTried(t *testing.T) {
 	assert.False(t, c.addressAcceptsConnections(t.Context()))
 }
 
-// A virtual address that has never responded is not reported as down, because a firewall may block only
-// this container.
+// A virtual address that has never responded is not reported as down, because a firewall may be blocking
+// only the container in which the exporter runs, while clients can still connect.
 func TestVirtualAddressIsUnknownUntilFirstSuccess(t *testing.T) {
 	for name, address := range map[string]string{"no virtual address": "", "connection refused": "127.0.0.1:1"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -376,6 +378,7 @@ func TestVirtualAddressIsUnknownUntilFirstSuccess(t *testing.T) {
 func TestTasksThatNeverRanOrAreNotExpectedHaveOneMetric(t *testing.T) {
 	cluster := &fakeExporterCluster{queues: map[string][]rabbitmq.Queue{r1: healthyQueues},
 		tasks: map[topology.Task]rabbitmq.TaskRecord{
+			// The backup has run, but no further run is expected. The renewal is expected, but has never run.
 			topology.TaskBackup: {Began: now}, topology.TaskRenew: {Due: now},
 		}}
 	metrics := pollGauges(t, cluster)

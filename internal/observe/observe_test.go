@@ -39,8 +39,8 @@ type fakeObservedCluster struct {
 	// statuses contains successive responses to a request for a quorum queue's status. The last response is
 	// repeated.
 	statuses [][]rabbitmq.Replica
-	// statusErr is the management API's error for a quorum queue's status. groups is the result of the bulk
-	// query with a command-line tool.
+	// statusErr is the error that QuorumStatuses returns in place of the management API. groups is the result
+	// of QuorumGroups, which queries the Raft groups of all quorum queues with a command-line tool.
 	statusErr error
 	groups    map[rabbitmq.QueueName]rabbitmq.Group
 	// raft contains each node's Raft metrics.
@@ -50,8 +50,8 @@ type fakeObservedCluster struct {
 	app           rabbitmq.AppState
 	appStateDelay time.Duration
 	selfReport    rabbitmq.SelfReport
-	// apiRequests counts the requests that RabbitMQ would log, and toolCalls counts the calls of command-line
-	// tools, each of which would start an Erlang VM.
+	// apiRequests counts the management API requests that RabbitMQ would log. toolCalls counts the calls of
+	// command-line tools such as rabbitmqctl, each of which would start an Erlang VM.
 	apiRequests, toolCalls int
 	// grantFails makes GrantPermissions return an error.
 	grantFails bool
@@ -120,6 +120,7 @@ func (cluster *fakeObservedCluster) Listens(_ context.Context, node string, port
 
 func (cluster *fakeObservedCluster) Nodes(_ context.Context, node string) ([]rabbitmq.Node, error) {
 	cluster.apiRequests++
+	// "id-1" is the ID of the main cluster. A node with any other ID is alone in a cluster of its own.
 	if cluster.clusterIDs[node] != "id-1" {
 		return []rabbitmq.Node{{Name: node, Type: "disc", Running: true}}, nil
 	}
@@ -173,6 +174,7 @@ func (cluster *fakeObservedCluster) QuorumStatuses(
 	for _, q := range queues {
 		groups[q] = rabbitmq.NewGroup(cluster.nextStatus())
 		if groups[q].HasLaggingReplica() {
+			// The real client also queries the status a second time if a replica appears to lag.
 			groups[q] = groups[q].WithReplicas(cluster.nextStatus())
 		}
 	}
@@ -339,7 +341,8 @@ func TestSilentNodeIsQueriedWithTool(t *testing.T) {
 	assert.Equal(t, 2, cluster.toolCalls)
 }
 
-// While a node is booting, its agent reports that, so no Erlang VM is started to check.
+// While a node is booting, its agent says so. The observer therefore does not need a command-line tool,
+// which would start an Erlang VM, to find that out.
 func TestBootingNodeIsNotQueriedWithTool(t *testing.T) {
 	cluster := threeNodes()
 	cluster.stop(r3)
@@ -357,6 +360,8 @@ func TestBootingNodeIsNotQueriedWithTool(t *testing.T) {
 		"the node has booted and was then stopped")
 }
 
+// The pause between two command-line queries of a node is toolPauseFactor times as long as the last query
+// took.
 func TestSlowNodeIsQueriedLessOften(t *testing.T) {
 	const slow = 5 * time.Second
 	cluster := threeNodes()
@@ -377,9 +382,10 @@ func TestSlowNodeIsQueriedLessOften(t *testing.T) {
 }
 
 // RabbitMQ goes on with a drain even if it fails to mark the node as being drained. The observer must still
-// detect maintenance mode, or a scale-in would wait for that node to serve again.
+// detect maintenance mode. Otherwise, a deployment that removes the node would wait for it to serve again.
 func TestANodeThatIsDrainedAndNotMarked(t *testing.T) {
 	cluster := threeNodes()
+	// Without a version, the fake's Identity fails, as if the node's metrics endpoint did not respond.
 	delete(cluster.versions, r3)
 	o := cluster.observer()
 	o.Observe(t.Context())
@@ -477,7 +483,8 @@ func TestQueuesAreUnknownWithoutPermissions(t *testing.T) {
 }
 
 // raftMember returns a replica of a quorum queue. state is its Raft state, or "noproc" if it is not
-// running. written and committed are its last written index and its commit index.
+// running. membership is "voter", or "promotable" for a replica that does not vote yet. written and
+// committed are its last written index and its commit index, or -1 if the replica is not running.
 func raftMember(node, state, membership string, written, committed rabbitmq.Index) rabbitmq.Replica {
 	return rabbitmq.Replica{Node: node, State: state, Membership: membership, LastWritten: written,
 		CommitIndex: committed}
@@ -503,7 +510,8 @@ func observeOnlyQueue(t *testing.T, o *Observer) plan.Queue {
 func TestVoterAndCaughtUpFlags(t *testing.T) {
 	cluster := threeNodes()
 	cluster.queues = []rabbitmq.Queue{quorumQueue()}
-	// The status is queried twice, because the followers appear to lag in the first response.
+	// The status is queried twice, because the followers appear to lag in the first response. By the second
+	// response, r2 has passed 100, the leader's commit index in the first response, but r3 has not.
 	cluster.statuses = [][]rabbitmq.Replica{
 		{raftMember(r1, "leader", "voter", 100, 100), raftMember(r2, "follower", "voter", 90, 80),
 			raftMember(r3, "follower", "promotable", 5, 5)},
@@ -595,6 +603,8 @@ func TestOlderSeriesUseRaftMetrics(t *testing.T) {
 	}
 	name := rabbitmq.QueueName{VHost: "/", Name: "q"}
 	cluster.queues = []rabbitmq.Queue{quorumQueue()}
+	// Stored is a position in the replica's Raft log. r2 counts as caught up although its commit index is 8,
+	// because it has stored entry 9, the highest that is committed.
 	cluster.raft = map[string]rabbitmq.RaftGroups{
 		r1: {Queues: map[rabbitmq.QueueName]rabbitmq.RaftGroup{name: {Stored: 9, CommitIndex: 9}}},
 		r2: {Queues: map[rabbitmq.QueueName]rabbitmq.RaftGroup{name: {Stored: 9, CommitIndex: 8}}},
@@ -630,8 +640,9 @@ func TestOlderSeriesUseRaftMetrics(t *testing.T) {
 	assert.False(t, known, "without any result, the replica's state must be unknown")
 }
 
-// After a start, a replica reads its log, which takes minutes if there are many messages. It must not be
-// reported as lost or half deleted during that time.
+// After its node starts, a replica is in the Raft state "recover" while it reads its log, which takes
+// minutes if there are many messages. During that time, the replica must not be reported as lost, nor its
+// queue as half deleted.
 func TestRecoveringReplicaIsNotLost(t *testing.T) {
 	cluster := threeNodes()
 	cluster.queues = []rabbitmq.Queue{quorumQueue()}
@@ -671,6 +682,7 @@ func TestStreamReplicasUseCounters(t *testing.T) {
 	info.Type = "stream"
 	info.Leader, info.Members = "", nil // 3.10 omits these fields for streams.
 	cluster.queues = []rabbitmq.Queue{info}
+	// The leader has committed offset 40. r2 has reached that offset, but r3 has not.
 	cluster.streams = map[rabbitmq.QueueName][]rabbitmq.StreamReplica{{VHost: "/", Name: "q"}: {
 		{Node: r1, NodeResponded: true, Running: true, IsLeader: true, Offset: 50, Committed: 40},
 		{Node: r2, Running: true, Offset: 41, Committed: 30}, {Node: r3, Running: true, Offset: 20, Committed: 20},
@@ -800,6 +812,8 @@ func TestFromOutsideMatchesObserver(t *testing.T) {
 	}
 }
 
+// The function Queues makes a quick observation: it takes a stream's replicas from the management API's
+// list of queues, instead of querying them with a command-line tool.
 func TestQuickObservationUsesListedStreams(t *testing.T) {
 	cluster := threeNodes()
 	stream := quorumQueue()

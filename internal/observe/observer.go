@@ -17,14 +17,15 @@ const (
 	// counts as lost. A crashed replica is restarted within seconds, and a replica that is still reading its
 	// log does not count as missing.
 	lostAfter = 30 * time.Second
-	// bootGracePeriod is how long a node may respond only on its distribution port before a command-line tool
-	// is used to check whether it is booting.
+	// bootGracePeriod is how long a normal start may take. Only after a node has been silent (responding only
+	// on its distribution port) or closed to clients for this long is a command-line tool used to find out
+	// why.
 	bootGracePeriod = 10 * time.Second
-	// minToolPause is the shortest time between two such checks. Each check starts an Erlang VM, and every
-	// agent in the stack makes them. To avoid slowing down the boot, the pause after a slow check is
-	// toolPauseFactor times the duration of that check.
+	// minToolPause is the shortest time between two queries of a node with a command-line tool. Each query
+	// starts an Erlang VM, and every agent in the stack makes them. To avoid slowing down the node's boot, the
+	// pause after a slow query is toolPauseFactor times the duration of that query.
 	minToolPause, toolPauseFactor = 10 * time.Second, 10
-	// maxToolPause limits that pause, in case a check was only slow because a node was frozen.
+	// maxToolPause limits that pause, in case a query was only slow because a node was frozen.
 	maxToolPause = 2 * time.Minute
 )
 
@@ -77,7 +78,8 @@ type Observer struct {
 	nextToolQuery map[plan.NodeName]time.Time
 	// silentState caches the state of each silent node between those queries.
 	silentState map[plan.NodeName]plan.NodeState
-	// selfReport caches what each node in another cluster last reported about itself; see querySelfReport.
+	// selfReport caches, for each node that belongs to a cluster other than the observed one, what the node
+	// last reported about itself; see querySelfReport.
 	selfReport map[plan.NodeName]cachedSelfReport
 	// closedSince records when each running node was first seen with its client listeners closed.
 	closedSince map[plan.NodeName]time.Time
@@ -138,9 +140,9 @@ func (o *Observer) ObserveNodes(ctx context.Context) plan.State {
 	return state
 }
 
-// observeNodes observes the given nodes and the other members of their cluster. It also returns the node
-// that it queried for the list of members. Unless alwaysListMembers is true, it only makes that query if a
-// node is not serving.
+// observeNodes observes the given nodes and the other members of their cluster. It also returns source, the
+// node that it queried for the list of members. Unless alwaysListMembers is true, it only makes that query
+// if a node is not serving. source is empty if no node was queried successfully.
 func (o *Observer) observeNodes(
 	ctx context.Context, nodes []plan.NodeName, alwaysListMembers bool,
 ) (state plan.State, source plan.NodeName) {
@@ -281,9 +283,9 @@ func (o *Observer) classify(
 	}
 }
 
-// queryOtherCluster queries a node that is in another cluster for that cluster's members and queues. A
-// drained node has closed its listeners, so it can only be queried with a command-line tool. The tool is
-// not used on a node that has only just started.
+// queryOtherCluster queries a node that belongs to a cluster other than the observed one, to learn whether
+// the node is alone there and how many queues it has. A drained node has closed its listeners, so it can
+// only be queried with a command-line tool. The tool is not used on a node that has only just started.
 func (o *Observer) queryOtherCluster(ctx context.Context, p *probedNode) {
 	name := string(p.node.Name)
 	if !p.isListening() {
@@ -305,8 +307,8 @@ func (o *Observer) queryOtherCluster(ctx context.Context, p *probedNode) {
 }
 
 // querySelfReport uses a command-line tool to query a node that is in another cluster and has closed its
-// listeners. The result is cached for a while. It stays valid, because no client can add a queue to a
-// drained node.
+// listeners. The report is only used if the node is drained. It is cached for the time that toolPause
+// returns, which is safe because no client can add a queue to a drained node.
 func (o *Observer) querySelfReport(ctx context.Context, p *probedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -339,8 +341,9 @@ type cachedSelfReport struct {
 	until time.Time
 }
 
-// isDrained reports whether a running node is in maintenance mode. A node keeps listening for a moment
-// after it has entered maintenance mode.
+// isDrained reports whether a running node is in maintenance mode. It prefers the flag in the list of
+// members to the state of the listeners, because a node keeps listening for a moment after it has entered
+// maintenance mode.
 func (o *Observer) isDrained(ctx context.Context, p *probedNode, member *rabbitmq.Node) bool {
 	switch {
 	case member != nil && member.BeingDrained != nil:
@@ -380,8 +383,9 @@ func (o *Observer) silentForLong(node plan.NodeName) bool {
 	return known && o.now().Sub(since) >= bootGracePeriod
 }
 
-// silentNodeState returns the state of a node that did not report which cluster it is in. listedAsRunning
-// is true if another member reports the node as running.
+// silentNodeState returns the state of a node that did not answer the probe's query for its identity. That
+// node is either silent (see Observer.silentSince) or has no running Erlang VM. listedAsRunning is true if
+// another member reports the node as running.
 func (o *Observer) silentNodeState(ctx context.Context, p *probedNode, listedAsRunning bool) plan.NodeState {
 	name := p.node.Name
 	o.mu.Lock()

@@ -18,8 +18,8 @@ import (
 type Detail int
 
 const (
-	// Quick is for callers that observe repeatedly. If only a command-line tool could determine whether
-	// replicas have caught up, that is left unknown.
+	// Quick is for callers that observe repeatedly. It leaves unknown whether replicas have caught up, if
+	// finding out would require a command-line tool.
 	Quick Detail = iota
 	// Full includes everything that the planner needs to make decisions about members and replicas.
 	Full
@@ -29,8 +29,9 @@ const (
 var ErrNoNodeAnswers = errors.New("no node answers")
 
 // FromOutside observes a cluster once, from outside the stack's network. The caller must already have
-// probed the stack's nodes and queried their members. FromOutside changes nothing in the cluster. If it
-// returns an error, the state is still valid but contains no queues.
+// probed the stack's nodes, and filled in Probe.Members with the cluster members that each node lists.
+// FromOutside changes nothing in the cluster. If it returns an error, the state is still valid but contains
+// no queues.
 func FromOutside(ctx context.Context, r RabbitMQ, probes []Probe, detail Detail) (plan.State, error) {
 	o := newOutside(r)
 	all := make([]*probedNode, len(probes))
@@ -39,10 +40,10 @@ func FromOutside(ctx context.Context, r RabbitMQ, probes []Probe, detail Detail)
 	}
 	state := plan.State{ClusterID: plan.MainCluster(nodesOf(all))}
 
-	// Choose the node to query. All nodes give the same results as long as they are connected to each other.
-	// Prefer a node whose list of members matches the lists of most other nodes, because a node that was
-	// removed from the cluster still lists itself as a member. Among those nodes, prefer the one that reports
-	// the most running members.
+	// Collect the running nodes of the main cluster, in the order in which to query them. All nodes give the
+	// same results as long as they are connected to each other. Prefer a node whose list of members matches
+	// the lists of most other nodes, because a node that was removed from the cluster still lists itself as a
+	// member. Among those nodes, prefer the one that reports the most running members.
 	sources := slices.DeleteFunc(slices.Clone(all), func(p *probedNode) bool {
 		return !p.isRunning() || state.ClusterID != "" && !p.node.ClusterID.Is(state.ClusterID)
 	})
@@ -55,6 +56,7 @@ func FromOutside(ctx context.Context, r RabbitMQ, probes []Probe, detail Detail)
 		members = sources[0].Members
 	}
 
+	// Add the cluster members that have no probe.
 	for _, m := range members {
 		p := Probe{Name: plan.NodeName(m.Name)}
 		if slices.ContainsFunc(probes, func(known Probe) bool { return known.Name == p.Name }) {
@@ -120,6 +122,7 @@ func Queue(ctx context.Context, r RabbitMQ, node string, id plan.QueueID) (plan.
 	return queues[0], err
 }
 
+// newOutside returns an Observer for use from outside the stack's network.
 func newOutside(r RabbitMQ) *Observer {
 	o := New(r, nil, nil)
 	o.outside = true
@@ -151,8 +154,8 @@ func (s *scan) queuesWithCounts(ctx context.Context) ([]plan.Queue, error) {
 			messages, err = s.rabbit.Messages(ctx, s.source)
 			return err
 		}
-		// If this call fails, do not fall back to individual requests. The usual cause is a node that is too busy
-		// to respond, and thousands of requests would keep it busy.
+		// This is the bulk query (see BulkQueryThreshold). If it fails, do not fall back to individual requests.
+		// The usual cause is a node that is too busy to respond, and thousands of requests would keep it busy.
 		s.groups, messages, err = s.rabbit.QuorumGroups(ctx, s.source)
 		return err
 	})
@@ -174,8 +177,8 @@ func (s *scan) queuesWithCounts(ctx context.Context) ([]plan.Queue, error) {
 	}
 
 	for i, info := range listed {
-		// A running queue that is missing from the result of the bulk query is new, and has not reported a count
-		// yet. It counts as empty.
+		// s.groups is not nil if the bulk query was used. A running queue that is missing from its result is new,
+		// and has not reported a count yet. Such a queue counts as empty.
 		if n, reported := messages[info.FullName()]; reported || s.groups != nil && info.State.IsRunning() {
 			queues[i].Messages = plan.Known(n)
 		}

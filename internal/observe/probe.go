@@ -11,9 +11,10 @@ import (
 	"warren/topology"
 )
 
-// frozenAfter is how much longer a probe waits for a node after its agent has failed to respond. The agent
-// responds from memory, so if both are silent, the container is frozen or partitioned. Without this limit,
-// every observation would wait for the full timeout.
+// frozenAfter is how much longer a probe waits for RabbitMQ on a node after the node's agent has failed to
+// respond. The agent responds from memory, so load does not delay it. If neither responds, the container is
+// frozen or partitioned. Without this limit, every observation would wait for the full timeout of the
+// request to RabbitMQ.
 const frozenAfter = 5 * time.Second
 
 // Probe is the result of probing a single node.
@@ -29,8 +30,8 @@ type Probe struct {
 	Agent *peer.Status
 }
 
-// QueuesStopped reports whether, according to the node's agent, all replicas on the node have stopped. They
-// still have their data, and restarting the node brings them back.
+// QueuesStopped reports whether, according to the node's agent, all queue replicas on the node have
+// stopped. They still have their data, and restarting the node brings them back.
 func (p Probe) QueuesStopped() bool {
 	return p.Agent != nil && p.Agent.Node != nil && p.Agent.Node.QueuesStopped
 }
@@ -39,7 +40,8 @@ func (p Probe) QueuesStopped() bool {
 // booting.
 func (p Probe) isBooting() bool { return p.Agent != nil && p.Agent.Node != nil && p.Agent.Node.Booting }
 
-// isRunning reports whether the node has reported which cluster it is in.
+// isRunning reports whether RabbitMQ is known to be running, which it shows by answering the query for its
+// identity.
 func (p Probe) isRunning() bool { return p.Identity != nil }
 
 // isListening reports whether the node is running and accepting AMQP clients.
@@ -94,8 +96,8 @@ func (o *Observer) probeAll(ctx context.Context, nodes []plan.NodeName) []*probe
 	return all
 }
 
-// probe queries a node and its agent concurrently, because both requests have to time out if the host is
-// off.
+// probe queries a node and its agent. It does so concurrently, because if the host is off, both requests
+// time out, and the timeouts would otherwise add up.
 func (o *Observer) probe(ctx context.Context, name plan.NodeName) Probe {
 	p := Probe{Name: name}
 	var agent sync.WaitGroup
@@ -121,8 +123,8 @@ func (o *Observer) probe(ctx context.Context, name plan.NodeName) Probe {
 }
 
 // identify queries which cluster a node is in. The result vm reports whether the node's Erlang VM is
-// running. If the node is slow to respond, identify checks the distribution port in parallel to find that
-// out.
+// running. If the query fails, vm is determined by connecting to the distribution port. If the query is
+// slow, that check starts in parallel to save time.
 func (o *Observer) identify(ctx context.Context, name string) (id rabbitmq.Identity, vm bool, err error) {
 	const slowAfter = time.Second
 	// The port check ignores the cancellation of ctx and relies on its own timeout. Otherwise a running node

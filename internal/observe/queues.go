@@ -46,7 +46,8 @@ type scan struct {
 	*Observer
 	source string
 	state  *plan.State
-	// quick avoids command-line tools wherever the list of queues gives an adequate result.
+	// quick makes the scan rely on the management API's list of queues wherever that is adequate, instead of
+	// running the slower command-line tools.
 	quick bool
 	// raft contains the running Raft members of each node that responded. It is nil if the nodes' metrics were
 	// not read.
@@ -88,9 +89,10 @@ func (s *scan) readRaft(ctx context.Context) {
 	}
 }
 
-// readMetadata fills in the state of the metadata store. Every member of the cluster is a voter in Khepri,
-// because a joining node copies the store before it boots. The metrics do not show which member is the
-// leader.
+// readMetadata fills in the state of the metadata store from s.raft. The store is Khepri if any node
+// reports a Khepri replica, and Mnesia if nodes responded but none does. Every member of the cluster is a
+// voter in Khepri, because a joining node copies the store before it boots. The group's leader is left
+// empty, because the nodes' metrics do not show it.
 func (s *scan) readMetadata(ctx context.Context) {
 	committed := rabbitmq.Index(-1)
 	for _, groups := range s.raft {
@@ -120,9 +122,9 @@ func (s *scan) readMetadata(ctx context.Context) {
 	}
 }
 
-// khepriCaughtUp repeats the query of a node whose Khepri replica appeared to lag, and reports whether the
-// replica has reached the committed index. The apparent lag may only mean that this node was queried before
-// the node that was ahead.
+// khepriCaughtUp queries a node again whose Khepri replica appeared to lag, and reports whether the replica
+// has reached the committed index. The nodes are queried one after another, so the apparent lag may only
+// mean that entries were committed between two queries.
 func (s *scan) khepriCaughtUp(ctx context.Context, node plan.NodeName, committed rabbitmq.Index) bool {
 	groups, err := s.rabbit.Raft(ctx, string(node))
 	return err == nil && groups.Khepri != nil && groups.Khepri.Stored >= committed
@@ -130,6 +132,8 @@ func (s *scan) khepriCaughtUp(ctx context.Context, node plan.NodeName, committed
 
 // listQueues lists the queues of all virtual hosts. It returns an error rather than an incomplete list.
 func (o *Observer) listQueues(ctx context.Context, node string) ([]rabbitmq.Queue, error) {
+	// RabbitMQ only lists the queues of virtual hosts in which the user has permissions, so an agent first
+	// grants them to its user. outside is true in the warren command.
 	if !o.outside {
 		if err := o.rabbit.GrantPermissions(ctx, node); err != nil {
 			return nil, err
@@ -178,7 +182,8 @@ func (s *scan) readReplicas(ctx context.Context, listed []rabbitmq.Queue) ([]pla
 		q := listedQueue(info)
 		switch q.Type {
 		case plan.Quorum:
-			// An agent acts on the result, so it must not fall back to the less precise list of queues.
+			// If the query for this queue failed, the warren command keeps the less precise replicas from the list
+			// of queues. An agent must not, because it acts on the result.
 			if group, responded := groups[info.FullName()]; responded || !s.outside {
 				q.Group = s.quorumGroup(info, group)
 				q.NewTerm = group.HasNewTerm()
@@ -244,8 +249,9 @@ func classicGroup(info rabbitmq.Queue) plan.Group {
 	return g
 }
 
-// streamGroup returns the replicas of a stream, all of which are voters. If the replicas could not be
-// queried, it uses the members from the list of queues.
+// streamGroup returns the replicas of a stream, all of which are voters. replicas is empty if they could
+// not be queried. In that case, the warren command uses the list of queues as it is, while an agent takes
+// only the names of the members from that list.
 func (s *scan) streamGroup(info rabbitmq.Queue, replicas []rabbitmq.StreamReplica) plan.Group {
 	if len(replicas) == 0 && s.outside {
 		return listedGroup(info)
@@ -296,8 +302,8 @@ func (s *scan) isStopped(node plan.NodeName) bool {
 	return false
 }
 
-// trackMissing records whether a replica is missing. It reports whether the replica has been missing long
-// enough to count as lost.
+// trackMissing records whether a replica is missing. It reports whether the replica counts as lost, which
+// is the case once it has been missing for lostAfter while its node was continuously serving.
 func (s *scan) trackMissing(queue rabbitmq.QueueName, node plan.NodeName, missing bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

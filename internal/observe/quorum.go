@@ -15,9 +15,10 @@ const bulkStatusThreshold = 1000
 
 // quorumGroups queries the state of the replicas of the given quorum queues.
 //
-// It falls back to a command-line tool if the cheaper methods are not sufficient. RabbitMQ 4.0 cannot
-// report the status of a queue that has a member on a stopped node. Before 3.13, the members' metrics are
-// several seconds old.
+// Below bulkStatusThreshold, it first tries a cheap method: groupsByStatus or, before RabbitMQ 3.13,
+// groupsByMetrics. If the result is not sufficient, it falls back to a command-line tool. That can happen
+// because RabbitMQ 4.0 cannot report the status of a queue that has a member on a stopped node, and because
+// the metrics are several seconds old.
 func (s *scan) quorumGroups(
 	ctx context.Context, queues []rabbitmq.Queue,
 ) (map[rabbitmq.QueueName]rabbitmq.Group, error) {
@@ -45,7 +46,8 @@ func (s *scan) quorumGroups(
 }
 
 // groupsByStatus queries the management API for each queue. The result is not sufficient if the node fails
-// to respond, or if a queue's name cannot be used in a URL.
+// to respond. Unless the scan is a quick one, which avoids command-line tools, it is also not sufficient if
+// it is empty, or if a queue's name cannot be used in a URL.
 func (s *scan) groupsByStatus(
 	ctx context.Context, queues []rabbitmq.Queue,
 ) (groups map[rabbitmq.QueueName]rabbitmq.Group, sufficient bool) {

@@ -9,20 +9,22 @@ import (
 	"warren/internal/wait"
 )
 
-// turnStallTimeout is how long [Turn.Await] waits while the unmet conditions do not change.
+// turnStallTimeout is how long [Turn.Await] keeps waiting without progress. Progress means that the list of
+// unmet conditions changes to one that has not been seen before.
 const turnStallTimeout = 2 * time.Minute
 
 // Turn describes a wait for a node's turn to stop, which comes when the cluster can safely do without the
 // node. Rolling restarts, backups and maintenance all use it.
 type Turn struct {
-	// Action is the planner's action that stops the node, and Desired is the desired state that it was planned
-	// for.
+	// Action is the planner's action that stops the node. Desired is the desired state of the cluster, which
+	// is needed to check the action's preconditions.
 	Action  plan.Action
 	Desired plan.Desired
 	// Observe returns the current state of the cluster. It can end the wait by returning an error wrapped with
 	// [wait.Abort].
 	Observe func(context.Context) (plan.State, error)
-	// Ready checks additional conditions once the action's preconditions hold. It may be nil.
+	// Ready checks additional conditions once the action's preconditions hold, and returns an error if the
+	// wait must continue. It may be nil.
 	Ready func(context.Context, plan.State) error
 }
 
@@ -47,6 +49,7 @@ func (t Turn) Await(ctx context.Context) error {
 				return err
 			}
 			if unmet := NotSafeError(t.Action.Unmet(state, t.Desired)); len(unmet) > 0 {
+				// The text of the unmet conditions identifies the stage of the wait, so a new text counts as progress.
 				return wait.AtStage(unmet.Error(), unmet)
 			}
 			if t.Ready == nil {

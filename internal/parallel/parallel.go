@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Each calls do concurrently for every element. It waits for all calls to finish and returns the first
-// error.
+// Each calls do concurrently for every element. It waits for all calls to finish, even if one fails, and
+// returns only the error that occurred first. Use [All] to get every error.
 func Each[T any](elements []T, do func(T) error) error {
 	var group errgroup.Group
 	for _, element := range elements {

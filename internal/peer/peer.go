@@ -52,7 +52,7 @@ type Node struct {
 	// HasData is true if the node's volume contains RabbitMQ data.
 	HasData bool `json:"data"`
 	// ClusterID is the cluster that the data belongs to, and Version is the RabbitMQ version that last wrote
-	// it. Both are empty if there is no data.
+	// the data. Both are empty if there is no data.
 	ClusterID string `json:"clusterId,omitempty"`
 	Version   string `json:"version,omitempty"`
 	// Booting is true if RabbitMQ has been started but has not finished booting.
@@ -81,13 +81,15 @@ func NewClient(dial func(ctx context.Context, network, address string) (net.Conn
 	}}
 }
 
-// Status returns the status of the agent on a host.
+// Status returns the status of an agent. host is the network name at which that agent is reached, such as
+// "rabbit1".
 func (c *Client) Status(ctx context.Context, host string) (Status, error) {
 	return c.status(ctx, host, "")
 }
 
-// AnnounceStop is like [Client.Status], but also informs the other agent that node is stopping. If the
-// returned phase is [Stopping], the other agent has recorded the announcement.
+// AnnounceStop is like [Client.Status], but also informs the agent at host that the caller's own node,
+// named node, is stopping. If the returned phase is [Stopping], that agent is stopping too, and has
+// recorded the announcement.
 func (c *Client) AnnounceStop(ctx context.Context, host, node string) (Status, error) {
 	return c.status(ctx, host, "?"+StoppingParameter+"="+node)
 }

@@ -13,8 +13,8 @@ const (
 	// StartNode starts RabbitMQ in Node's container, either on its existing data or as a new node that joins
 	// the cluster through peer discovery.
 	StartNode Verb = "start"
-	// BootstrapCluster starts RabbitMQ in Node's container when the stack is new, so the node may form a new
-	// cluster.
+	// BootstrapCluster starts RabbitMQ in Node's container, and allows the node to form a new cluster. It is
+	// used when the stack is new.
 	BootstrapCluster Verb = "found"
 	// SetDataAside moves Node's data to another directory on its volume before the node starts.
 	SetDataAside Verb = "set-data-aside"
@@ -56,8 +56,8 @@ const (
 	// healthy member. Only a deployment uses this verb and the ones below.
 	ChangeNodes Verb = "change"
 	// CancelReconcile stops an unfinished reconcile job from a previous deployment. That job may be working
-	// towards a different set of nodes, and would remove the new ones from the cluster. This is the first
-	// action of a deployment.
+	// towards a different set of nodes, and would remove the nodes that this deployment adds. This is the
+	// first action of a deployment.
 	CancelReconcile Verb = "cancel-reconcile"
 	// ReconcileCluster runs the reconcile job, which adds and removes members and replicas until the cluster
 	// matches the stack.
@@ -83,8 +83,8 @@ type Action struct {
 	// Queues lists the queues that a [RecordLostReplicas] action records.
 	Queues []QueueID
 	// MayBootstrap specifies whether the containers of a [ChangeNodes] action may form a new cluster. It is
-	// only set while no node of the stack is known to have data. When it is unknown, existing containers keep
-	// their setting, and new containers may not form a cluster.
+	// only true while no node of the stack is known to have data. If MayBootstrap is unknown, existing
+	// containers keep their setting, and new containers may not form a cluster.
 	MayBootstrap Maybe[bool]
 	// Preconditions must all hold in a freshly observed state before the action runs. See [Action.Unmet].
 	Preconditions []Condition
@@ -93,8 +93,9 @@ type Action struct {
 }
 
 // RemainingAfterFailure returns the actions that can still run after an action has failed. Queues are
-// independent of each other, so a failure for one queue only cancels the actions for that queue and the
-// actions that are not specific to a queue.
+// independent of each other, so if the failed action was for a queue, the actions for other queues can
+// still run, but no others. If it was not for a queue, no action can run. If it was BestEffort, all actions
+// can run.
 func RemainingAfterFailure(failed Action, remaining []Action) []Action {
 	if failed.BestEffort {
 		return remaining
@@ -117,8 +118,9 @@ func actionsForOtherQueues(queue QueueID, actions []Action) []Action {
 	})
 }
 
-// ForNode returns the part of a [ChangeNodes] action that applies to one of its nodes. Each part is checked
-// just before its node is changed, because the nodes changed earlier may be serving by then.
+// ForNode returns the part of a [ChangeNodes] action that applies to one of its nodes, with only that
+// node's preconditions. The preconditions are checked node by node, just before each change, because the
+// nodes that were changed earlier may be serving clients by then.
 func (a Action) ForNode(node NodeName) Action {
 	a.Nodes = []NodeName{node}
 	a.Preconditions = slices.DeleteFunc(slices.Clone(a.Preconditions),

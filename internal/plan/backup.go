@@ -22,6 +22,8 @@ type BackupPlan struct {
 // Backup chooses a small set of nodes that together have a replica of every durable queue.
 func Backup(s State) BackupPlan {
 	b := BackupPlan{Sources: map[QueueID]NodeName{}}
+	// candidates maps each durable queue that has a leader to the nodes from which it can be copied. Their
+	// replicas are online, and are not known to be non-voters.
 	candidates := map[QueueID][]NodeName{}
 	for _, q := range s.Queues {
 		switch {
@@ -33,6 +35,8 @@ func Backup(s State) BackupPlan {
 		}
 	}
 
+	// Add nodes until every queue is covered, which means that a chosen node has a replica of it. Choose one
+	// node even if there are no queues, because the backup also needs the metadata.
 	for uncovered := maps.Clone(candidates); len(uncovered) > 0 || len(b.Nodes) == 0; {
 		next := s.bestSource(uncovered)
 		if next == "" || slices.Contains(b.Nodes, next) {
@@ -55,7 +59,7 @@ func Backup(s State) BackupPlan {
 		switch {
 		case hasLeader && !covered:
 			b.Down = append(b.Down, q.QueueID)
-		case covered && len(replicaNodes)-1 < majority(q.countOnline().voters):
+		case covered && len(replicaNodes)-1 < majority(q.countOnline().voters): // Stopping one replica leaves no majority.
 			b.Interrupted = append(b.Interrupted, q.QueueID)
 		}
 	}
@@ -71,7 +75,7 @@ func (s *State) bestSource(uncovered map[QueueID][]NodeName) (best NodeName) {
 		for _, node := range replicaNodes {
 			weights[node]++
 			if len(replicaNodes) == 1 {
-				weights[node] += len(uncovered)
+				weights[node] += len(uncovered) // This outweighs any number of other queues.
 			}
 		}
 	}

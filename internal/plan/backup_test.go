@@ -8,8 +8,10 @@ import (
 	"warren/internal/plan"
 )
 
-// In each case, nodes, sources, down and interrupted are the expected fields of the [plan.BackupPlan].
-// Nodes are identified by their numbers, and queues by their names.
+// In each case, nodes, sources, down and interrupted are the expected fields of the [plan.BackupPlan]: the
+// nodes to copy, the node from which each queue is copied, the queues that cannot be copied, and the queues
+// that are unavailable while a node is stopped for the backup. Nodes are identified by their numbers, and
+// queues by their names.
 func TestABackupCopiesFewNodes(t *testing.T) {
 	leaderless := quorum("leaderless", 1, 2, 3)
 	leaderless.Leader = ""
@@ -56,6 +58,7 @@ func TestABackupCopiesFewNodes(t *testing.T) {
 func TestBackupDoesNotStopNodeThatAQueueNeeds(t *testing.T) {
 	state := serving(3, quorum("a", 1, 2, 3))
 	assert.Empty(t, plan.StopForBackup(rabbit(1)).Unmet(*state, plan.Desired{}))
+	// With one replica behind, stopping node 1 would leave the queue without a caught-up majority.
 	state.Queues[0].Replicas[2].CaughtUp = plan.Known(false)
 	assert.NotEmpty(t, plan.StopForBackup(rabbit(1)).Unmet(*state, plan.Desired{}))
 }

@@ -20,13 +20,14 @@ type missedSeeds struct{ *rand.Rand }
 // Choose picks one of n options for the simulation's decision that label names.
 func (m missedSeeds) Choose(label string, n int) int {
 	switch label {
-	// A seed always misses the running cluster.
+	// The last option makes a seed miss the running cluster, so always pick it.
 	case "missed":
 		return n - 1
 	// The control loops take their steps in random order.
 	case "loop":
 		return m.IntN(n)
-	case "discovers": // Peer discovery is slow.
+	// Pick the first or the last option at random. The last one delays peer discovery by a step.
+	case "discovers":
 		return m.IntN(2) * (n - 1)
 	default:
 		return 0
@@ -35,6 +36,7 @@ func (m missedSeeds) Choose(label string, n int) int {
 
 func TestSeedsThatMissedEachOtherAreMerged(t *testing.T) {
 	splitRuns := 0
+	// This seed is for the random number generator, and is unrelated to seed nodes.
 	for seed := range uint64(300) {
 		r := model.Run(missedSeeds{rand.New(rand.NewPCG(seed, 0))}, plan.Plan)
 		assert.Empty(t, r.Violation, "%s", r)
@@ -50,7 +52,7 @@ func TestSeedsThatMissedEachOtherAreMerged(t *testing.T) {
 // This is a regression test. A first deployment was interrupted after one of the seeds had formed a
 // cluster. While that seed was down, a new node was inserted before it in the stack's list of nodes. The
 // new node became a seed, and the previous seed (node 4 here) no longer was one. The new seed therefore did
-// not query it, and could form a second cluster.
+// not query the previous seed, and could form a second cluster.
 func TestNewSeedDoesNotFormASecondCluster(t *testing.T) {
 	// mayBootstrap plans a deployment in which only the nodes in withContainer already have containers, and
 	// reports whether the nodes may form a new cluster. previousSeedData specifies whether node 4 has data.
@@ -65,7 +67,7 @@ func TestNewSeedDoesNotFormASecondCluster(t *testing.T) {
 		}
 		nodeOf(state, 4).HasData = previousSeedData
 		d := plan.Plan(*state, desiredStack(plan.ScopeDeployment, 1, 2, 3, 4))
-		// "form" stands for the reconcile job; see actionSummaries.
+		// "form" is the summary of the action that runs the reconcile job; see actionSummaries.
 		assert.Equal(t, []string{"cancel-reconcile", "change 1 2 3 4", "form"}, actionSummaries(d))
 		return d.Actions[1].MayBootstrap.Is(true)
 	}

@@ -27,6 +27,7 @@ func TestChangeDoesNotWaitForUnreachableHosts(t *testing.T) {
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3, 4, 5, 6, 7)
 	first, last := desired.Nodes[0].Name, desired.Nodes[6].Name
 	desired.ChangedNodes = []plan.NodeName{first}
+	// Of the seven nodes, all are serving except node 7.
 	state := *withNodeState(serving(7), plan.Down, 7)
 	assert.NotEmpty(t, unmetPreconditions(t, state, desired, first),
 		"a node that is down for an unknown reason blocks the change")
@@ -35,9 +36,11 @@ func TestChangeDoesNotWaitForUnreachableHosts(t *testing.T) {
 }
 
 // A queue that has no majority even though all its nodes are serving does not block a rolling restart,
-// because waiting would not help. The queue does block the restart if its replicas may still come back.
+// because waiting would not help. The queue does block the restart if its offline replicas may still come
+// back.
 func TestChangeDoesNotWaitForBrokenQueue(t *testing.T) {
 	desired := desiredStack(plan.ScopeDeployment, 1, 2, 3)
+	// The queue has replicas on nodes 1, 2 and 3. The last two are taken offline below.
 	state := serving(3, quorum("broken", 1, 2, 3))
 	broken := &state.Queues[0]
 	broken.Leader = ""

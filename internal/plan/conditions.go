@@ -1,7 +1,9 @@
 package plan
 
-// This file builds the actions together with their preconditions. Each action lists every rule that it
-// could break here, so that no scope can omit a rule.
+// This file builds the actions together with their preconditions. Every rule that an action could break is
+// listed here, where the action is built, so that the planning code of no [Scope] can omit a rule. A
+// condition made with requires is needed for the action to be possible at all. A condition made with
+// forNode or forQueue belongs to a safety rule.
 
 // recordLost replaces the record of a node's lost replicas. Its preconditions protect entries that another
 // job has added since the decision was made.
@@ -11,7 +13,7 @@ func (p *planner) recordLost(node NodeName, queues []QueueID) Action {
 	)}
 }
 
-// forgetLost removes a node that has lost its data from the cluster.
+// forgetLost removes a node from the cluster because the node has lost its data.
 func (p *planner) forgetLost(node NodeName) Action {
 	return Action{Verb: ForgetNode, Node: node, Preconditions: p.enforced(
 		requires(IsMember, node), requires(Stopped, node), requires(HasNoData, node),
@@ -21,7 +23,7 @@ func (p *planner) forgetLost(node NodeName) Action {
 	)}
 }
 
-// forgetLeaving removes a node that is no longer part of the stack from the cluster.
+// forgetLeaving removes a node from the cluster because the node is no longer part of the stack.
 func (p *planner) forgetLeaving(node NodeName) Action {
 	return Action{Verb: ForgetNode, Node: node, Preconditions: p.enforced(
 		requires(IsMember, node), requires(IsLeaving, node), requires(Stopped, node),
@@ -56,6 +58,7 @@ func (p *planner) removeLost(q *Queue, node NodeName) Action {
 	return a
 }
 
+// transfer moves the leadership of a queue from one node to another.
 func (p *planner) transfer(q *Queue, from, to NodeName) Action {
 	return Action{Verb: TransferLeadership, Node: from, Target: to, Queue: q.QueueID, QueueType: q.Type,
 		BestEffort: true,
@@ -85,6 +88,7 @@ func (p *planner) drainLeaving(node NodeName) Action {
 	)}
 }
 
+// stopLeaving stops RabbitMQ on a node that is leaving the cluster. The node's Erlang VM keeps running.
 func (p *planner) stopLeaving(node NodeName) Action {
 	return Action{Verb: StopApp, Node: node, Preconditions: p.enforced(
 		requires(IsLeaving, node), requires(IsRunning, node),
@@ -96,6 +100,7 @@ func (p *planner) stopLeaving(node NodeName) Action {
 	)}
 }
 
+// revive takes a node out of maintenance mode.
 func (p *planner) revive(node NodeName) Action {
 	return Action{Verb: ReviveNode, Node: node,
 		Preconditions: []Condition{requires(Drained, node), requires(NotStopping, node)}}
@@ -128,6 +133,7 @@ func (p *planner) resetNode(node NodeName) Action {
 	)}
 }
 
+// setDataAside moves a node's data to another directory on its volume before the node starts.
 func (p *planner) setDataAside(node NodeName) Action {
 	return Action{Verb: SetDataAside, Node: node, Preconditions: p.enforced(
 		requires(IsNotMember, node),

@@ -13,7 +13,8 @@ import (
 //
 // Expected actions are written as a verb followed by node numbers; see actionSummaries. "change 1 2"
 // replaces or starts the containers of nodes 1 and 2 together. "form" runs the reconcile job, which makes
-// the cluster's members match the stack. A join job makes a single node a healthy member.
+// the cluster's members match the stack. "cancel-reconcile" cancels the reconcile job of an earlier
+// deployment. A join job makes a single node a healthy member.
 
 // A node that was removed from the cluster during a partition keeps running with outdated data. Its join
 // job must restart it, so that it sets that data aside and joins as a new member.
@@ -49,6 +50,8 @@ func TestRemovedNodeRestartsAsNewMember(t *testing.T) {
 // in order to start, so it must not be counted as empty.
 func TestAVolumeThatCannotBeReadMayHoldData(t *testing.T) {
 	state := withNodeState(withAllStopped(serving(3)), plan.AppStopped, 2)
+	// Node 1 has no container, and it is unknown whether it has data. Node 3 has a container, and is known to
+	// be empty. Node 2 has data.
 	for _, number := range []int{1, 3} {
 		n := nodeOf(state, number)
 		n.HasContainer, n.Deployed = plan.Known(number == 3), plan.Known(true)
@@ -102,8 +105,8 @@ func TestInterruptedFirstDeploymentResumes(t *testing.T) {
 	}})
 }
 
-// A starting node is only waiting for a majority, so it counts towards that majority even if it is removed
-// afterwards.
+// A node that is still starting is only waiting for a majority. It therefore counts towards that majority,
+// even if it is no longer part of the stack and will be removed afterwards, like node 4 here.
 func TestStartingLeavingNodeCountsTowardsMajority(t *testing.T) {
 	newState := func(node plan.NodeState) *plan.State {
 		return withoutData(withNodeState(withNodeState(serving(4), plan.AppStopped, 1), node, 4), 3)
@@ -250,8 +253,9 @@ func TestDeploymentIsRetriedIfNoNodeCameUp(t *testing.T) {
 
 // This is a regression test. A join job used to start RabbitMQ inside the existing Erlang VM of a node that
 // had been reset or had lost its data, even while no cluster was running. That empty node then voted when
-// the other nodes came up. Another node joined it. A reset that was still hanging in the VM then took
-// effect, and removed one of the two replicas of a queue. Restarting the whole container avoids this.
+// the other nodes came up, and another node joined the empty node. An earlier reset call, which was still
+// hanging in the empty node's VM, then took effect and removed one of the two replicas of a queue.
+// Restarting the whole container avoids this.
 func TestStoppedNodeIsStartedByRestartingItsContainer(t *testing.T) {
 	join := withSelf(desiredStack(plan.ScopeJoin, 1, 2, 3), 3)
 	empty := func(state *plan.State) *plan.State {

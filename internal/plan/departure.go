@@ -6,8 +6,9 @@ import (
 	"warren/topology"
 )
 
-// refuseUnsafeDepartures refuses to remove the leaving nodes if that would be unsafe even after every node
-// that can recover has recovered. It reports whether it added a refusal.
+// refuseUnsafeDepartures refuses to remove the leaving nodes (members that are no longer part of the stack)
+// if that would be unsafe even after every node that can recover has recovered. It reports whether it added
+// a refusal.
 func (p *planner) refuseUnsafeDepartures() bool {
 	before := len(p.Refusals)
 	leaving := p.LeavingNodes()
@@ -22,8 +23,8 @@ func (p *planner) refuseUnsafeDepartures() bool {
 }
 
 // refuseMinority refuses to remove nodes from a cluster that has no majority, because its membership cannot
-// be changed. Leaving nodes are only started after the remaining nodes are up, so they do not count towards
-// that majority.
+// be changed. A deployment starts a stopped leaving node only after the nodes that stay are up, so such a
+// node cannot help to restore the majority.
 func (p *planner) refuseMinority(leaving []Node) {
 	// In a cluster of two, the reconcile job may itself have stopped the leaving node in order to remove it.
 	// The remaining node can then complete the removal alone. This exception cannot apply at the start of a
@@ -36,10 +37,10 @@ func (p *planner) refuseMinority(leaving []Node) {
 	}
 }
 
-// afterRecovery returns the state that is expected once all recoverable nodes are serving again. A node is
-// recoverable if it may have data, and is either part of the stack, so that the deployment starts it, or is
-// booting and may only be waiting for other nodes. If includeLeaving is true, leaving nodes whose Erlang VM
-// is running without RabbitMQ are recoverable too.
+// afterRecovery returns the state that is expected once all recoverable nodes are serving again. A node
+// that may have data is recoverable in two cases: if it is part of the stack, because the deployment will
+// start it, and if it is booting, because it may only be waiting for other nodes. If includeLeaving is
+// true, leaving nodes whose Erlang VM is running without RabbitMQ are recoverable too.
 func (p *planner) afterRecovery(includeLeaving bool) State {
 	s := p.State
 	recovered := map[NodeName]bool{}
@@ -89,9 +90,9 @@ func (p *planner) refuseBlockedRejoins() {
 	}
 }
 
-// survivors returns, for each queue, a running node whose replica can continue as the only member, or an
-// empty name if there is none. RabbitMQ can shrink a quorum queue to a single member since 3.12
-// (rabbitmq-server, pull request 8322).
+// survivors returns a slice parallel to queues. Each element names a running node whose replica could
+// continue as the only member of that queue, or is empty if there is no such node. RabbitMQ can shrink a
+// quorum queue to a single member since 3.12 (rabbitmq-server, pull request 8322).
 func (p *planner) survivors(queues []QueueID) []NodeName {
 	nodes := make([]NodeName, len(queues))
 	for i, id := range queues {
@@ -107,9 +108,11 @@ func (p *planner) survivors(queues []QueueID) []NodeName {
 	return nodes
 }
 
-// refuseUnsafeRemovals refuses to remove nodes whose removal would lose data. It is checked before anything
-// is changed, and again after every observation until the nodes have been removed from the cluster.
+// refuseUnsafeRemovals refuses to remove nodes if that would lose data or could not be completed. This
+// check runs before anything is changed, and again after every observation until the nodes have been
+// removed from the cluster.
 func (p *planner) refuseUnsafeRemovals(leaving []Node) {
+	// With Mnesia, the last node would pause when its only peer stops, and could then not remove that peer.
 	if p.Metadata.Store == Mnesia && len(p.Desired.Nodes) == 1 {
 		p.refuse(Refusal{Kind: LastMnesiaNode, Rule: RuleMajority, Nodes: []NodeName{p.Desired.Nodes[0].Name}})
 	}
@@ -135,8 +138,8 @@ func (p *planner) refuseUnsafeRemovals(leaving []Node) {
 	}
 }
 
-// refuseQueues adds a refusal for a node if queues is not empty. others lists the nodes that would have to
-// be started to resolve it.
+// refuseQueues adds a refusal to remove node because of the given queues. It does nothing if queues is
+// empty. others lists the nodes that would have to be started to resolve the refusal.
 func (p *planner) refuseQueues(
 	kind RefusalKind, rule Rule, node NodeName, queues []QueueID, others ...NodeName,
 ) {

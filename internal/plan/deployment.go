@@ -26,6 +26,7 @@ func (p *planner) deployment() {
 		p.refuseDuplicateNodes()
 		p.orderChanges()
 	}
+	// Every rule is enforced, except in the mutation tests.
 	if len(p.Refusals) > 0 && p.rules.has(RuleRefusal) {
 		p.Actions = nil
 	}
@@ -51,7 +52,7 @@ func (p *planner) destroy() {
 //  6. The reconcile job, followed by the deletion of the nodes that have left.
 //
 // If no node is serving or known to have data, all nodes are changed together and may form a new cluster.
-// The exception is described at mayBootstrapTwice.
+// They may not form one if mayBootstrapTwice reports that this could lead to a second cluster.
 func (p *planner) orderChanges() {
 	var all, down, emptied, drained, up, added []NodeName
 	for _, want := range p.Desired.Nodes {
@@ -97,9 +98,9 @@ func (p *planner) orderChanges() {
 }
 
 // mayBootstrapTwice reports whether a new seed could form a second cluster even though the stack has data.
-// A seed is a node that may form a new cluster, and it only queries the other seeds before it does so.
-// However, a node that is not a seed now may have been a seed when it was created, and may have formed a
-// cluster then.
+// A seed is a node that may form a new cluster, and before it does so, it looks for an existing cluster
+// only on the other seeds. It would therefore miss a cluster that was formed by a node that is not a seed
+// now, but was one when it was created.
 func (p *planner) mayBootstrapTwice() bool {
 	var hasNewSeed, hasUnqueriedNode bool
 	for _, want := range p.Desired.Nodes {
@@ -144,7 +145,8 @@ func (p *planner) refuseDuplicateNodes() {
 	var nodes []NodeName
 	for _, want := range p.Desired.Nodes {
 		if n := p.Node(want.Name); n.State == Serving && n.Member.Is(true) && n.HasContainer.Is(false) &&
-			!slices.Contains(p.Desired.MovedNodes, n.Name) { // The old host of a moved node is still reachable.
+			// A moved node is no duplicate, because its old host is still reachable.
+			!slices.Contains(p.Desired.MovedNodes, n.Name) {
 			nodes = append(nodes, n.Name)
 		}
 	}
@@ -212,8 +214,8 @@ func (p *planner) refuseUpgrade() {
 	}
 }
 
-// refuseSeries refuses to run the desired release series on nodes whose data is from the series from. It
-// reports whether it added a refusal.
+// refuseSeries refuses to run the desired release series on nodes whose data was written by another series,
+// which is passed as from. It reports whether it added a refusal.
 func (p *planner) refuseSeries(from topology.Series, nodes []NodeName) bool {
 	kind := UpgradeSkipsSeries
 	if from.Compare(p.Desired.Series) > 0 {
@@ -233,9 +235,9 @@ func (p *planner) refuseUnsupportedData(self Node) bool {
 	return p.refuseSeries(from, []NodeName{self.Name})
 }
 
-// refuseBootstrap refuses the deployment if most nodes of the last deployment have lost their data and the
-// nodes that still have data are not running. The empty nodes would wait for them forever, and must not
-// form a new cluster without them. It also refuses to replace all the nodes that have data.
+// refuseBootstrap refuses the deployment if the cluster has no running majority, and at least as many nodes
+// have lost their data as may still have it. The empty nodes would wait forever for the nodes with data,
+// and must not form a new cluster without them. It also refuses to replace all the nodes that have data.
 func (p *planner) refuseBootstrap() {
 	var withData []NodeName
 	var unreadable, emptied int
@@ -254,9 +256,9 @@ func (p *planner) refuseBootstrap() {
 			unreadable++ // A volume without a container cannot be read.
 		case n.HasContainer.Is(true) && n.StackHadData.Is(false): // The node has not come up yet.
 		case n.Deployed.Is(true) || !n.Deployed.Is(false) && !n.HasContainer.Is(true):
-			// The node has lost its data. If it is unknown whether an empty node was deployed, its container
-			// decides: without a container the node may have been deleted and is counted here, and with a container
-			// it is assumed not to have come up yet.
+			// The node has lost its data. If it is unknown whether an empty node was ever deployed, that is inferred
+			// from whether it has a container. Without a container, the node may have been deleted, and is counted
+			// here. With a container, it is assumed not to have come up yet.
 			emptied++
 		}
 	}
@@ -269,9 +271,9 @@ func (p *planner) refuseBootstrap() {
 	}
 }
 
-// refuseTypeChanges refuses to change the type of a member. RabbitMQ would reset the node, which deletes its
-// queues and its replicas even though they are voters. It also refuses RAM nodes with Khepri, because they
-// cannot join.
+// refuseTypeChanges refuses to change a member from a disc node to a RAM node, or the reverse. RabbitMQ
+// would reset the node, which deletes its queues, and deletes its replicas even though they are voters. It
+// also refuses RAM nodes with Khepri, because they cannot join.
 func (p *planner) refuseTypeChanges() {
 	var changed, ram []NodeName
 	for _, want := range p.Desired.Nodes {
@@ -298,14 +300,15 @@ func (p *planner) refuseDepartures() {
 	if p.refuseUnknownMembers() || len(p.Members) == 0 {
 		return
 	}
+	// The check needs the list of queues. If that could not be read, the decision waits for it.
 	if len(p.LeavingNodes()) > 0 && p.waitUnlessListed() {
 		return
 	}
 	p.refuseUnsafeDepartures()
 }
 
-// refuseDeletingNodesInOtherClusters refuses to delete a node that is running in another cluster, if it has
-// queues or that cluster has other members.
+// refuseDeletingNodesInOtherClusters refuses to delete a node that is running in another cluster, if the
+// node has queues or that cluster has other members.
 func (p *planner) refuseDeletingNodesInOtherClusters() {
 	for _, n := range p.Nodes {
 		if p.Desired.Contains(n.Name) || !n.Running() || !p.InOtherCluster(n) {
@@ -359,6 +362,7 @@ func (p *planner) refuseChangesWhileUnreachable() {
 // refuseMoves refuses to move a node to another host if it has the only copy of a durable queue. Replicated
 // queues are copied again from their other replicas.
 func (p *planner) refuseMoves() {
+	// The check needs the list of queues. If that could not be read, the decision waits for it.
 	if len(p.Desired.MovedNodes) > 0 && len(p.Members) > 0 && p.waitUnlessListed() {
 		return
 	}

@@ -11,10 +11,10 @@ type Scope string
 
 // Each scope has its own loop that observes, plans and acts.
 const (
-	// ScopeStart decides how RabbitMQ starts in the container of the node Self. It ends with [StartNode] or
-	// [BootstrapCluster].
+	// ScopeStart decides how RabbitMQ starts in the container of the node that [Desired.Self] names. Its last
+	// action is [StartNode] or [BootstrapCluster].
 	ScopeStart Scope = "start"
-	// ScopeStop decides how the node Self stops after a stop request. It ends with [StopNode].
+	// ScopeStop decides how the node [Desired.Self] stops after a stop request. Its last action is [StopNode].
 	ScopeStop Scope = "stop"
 	// ScopeJoin makes the node Self a healthy member of the cluster.
 	ScopeJoin Scope = "join"
@@ -33,9 +33,9 @@ type Desired struct {
 	Self NodeName `json:"self,omitempty"`
 	// Nodes lists the stack's nodes in their configured order.
 	Nodes []DesiredNode `json:"nodes"`
-	// Destroy is true if the operator is explicitly destroying the stack and all its data. Only the test model
-	// sets it for a deployment, because `pulumi destroy` does not run the program and so never calls the
-	// planner.
+	// Destroy is true if the operator is explicitly destroying the stack and all its data. With
+	// [ScopeDeployment], only the simulated cluster in test/model sets it, because `pulumi destroy` does not
+	// run the Pulumi program and so never calls the planner.
 	Destroy bool `json:"destroy,omitempty"`
 	// HasBooted is true if RabbitMQ has finished booting in the container. It applies to [ScopeStop].
 	HasBooted bool `json:"cameUp,omitempty"`
@@ -59,8 +59,8 @@ type Desired struct {
 	DeadlinePassed bool `json:"outOfTime,omitempty"`
 	// Stack is the name of the stack. It is part of the container names.
 	Stack string `json:"stack,omitempty"`
-	// Address is the address at which other hosts reach the node's host. The join job uses it. It is empty if
-	// there is only one host.
+	// Address is the address at which other hosts reach the host of the node Self. The join job sends it to
+	// the other nodes, in case the node has moved. It is empty if there is only one host.
 	Address string `json:"address,omitempty"`
 
 	// The remaining fields apply to deployments. Series also applies to [ScopeStart].
@@ -68,8 +68,8 @@ type Desired struct {
 	// Series is the RabbitMQ release series, such as 4.3, of the container image that the stack is configured
 	// to run.
 	Series topology.Series `json:"series"`
-	// Distribution specifies how the nodes communicate with each other, as a value of
-	// topology.LabelDistribution.
+	// Distribution specifies whether the Erlang distribution, over which the nodes communicate with each
+	// other, uses TLS. It is topology.DistributionTLS or topology.DistributionPlain.
 	Distribution string `json:"distribution,omitempty"`
 	// Cookie is the fingerprint of the desired Erlang cookie.
 	Cookie string `json:"cookie,omitempty"`

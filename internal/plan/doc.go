@@ -1,7 +1,7 @@
 // Package plan decides which changes to a RabbitMQ cluster are safe. [Plan] is a pure function that
 // compares the observed [State] of the cluster with the [Desired] state, and returns a [Decision]. It does
-// not use the clock, the network or the disk, and it keeps no state. A control loop can therefore be killed
-// at any moment, and continues from the current state of the cluster when it restarts.
+// not use the clock, the network or the disk, and it keeps no state. Its caller can therefore be killed
+// at any moment. When it restarts, it continues from the current state of the cluster.
 //
 // The caller runs the actions of a decision in order. Just before each action, it observes the cluster
 // again and calls [Action.Unmet] to check the preconditions. If they no longer hold, or if the action

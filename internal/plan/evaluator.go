@@ -33,7 +33,7 @@ func NewEvaluator(s State, d Desired) *Evaluator {
 }
 
 // Node returns the observed state of a node. If the cluster's members are known, a node that is missing
-// from the state is reported as not being a member.
+// from the state is returned with Member set to false.
 func (e *Evaluator) Node(name NodeName) Node {
 	n, found := e.State.Node(name)
 	if !found && len(e.Members) > 0 {
@@ -58,7 +58,8 @@ func (e *Evaluator) Queue(id QueueID) (Queue, bool) {
 }
 
 // LeavingNodes returns the members that are no longer part of the stack, in the order in which they are
-// removed. Nodes whose removal is furthest along come first.
+// removed. Nodes whose removal is furthest along come first: those that are down, then those on which
+// RabbitMQ is stopped, then those in maintenance mode.
 func (e *Evaluator) LeavingNodes() []Node {
 	order := []NodeState{Down, AppStopped, Maintenance}
 	rank := func(n Node) int {
@@ -126,8 +127,8 @@ func (q *Queue) GroupSize() int {
 	return q.RequestedReplicas
 }
 
-// MissingReplicas returns how many of its requested replicas the queue is missing. A queue cannot have more
-// replicas than the given number of nodes.
+// MissingReplicas returns how many of its requested replicas the queue is missing. The request is capped at
+// the given number of nodes, because a node has at most one replica of a queue.
 func (q *Queue) MissingReplicas(nodes int) int {
 	if !q.Replicated() {
 		return 0
@@ -182,13 +183,13 @@ func (q *Queue) Leaderless() bool { return q.Leader == "" && !q.HasMajority() }
 // stops, so that the other nodes can see that it is about to stop.
 func (e *Evaluator) isAboutToStop(node NodeName) bool { return e.Node(node).State == Maintenance }
 
-// isDurable reports whether the queue outlives a restart of its node and the connection that declared it.
-// This includes auto-delete queues, which are only deleted when their last consumer leaves and may never
-// have had one.
+// isDurable reports whether the queue outlives both a restart of its node and the connection that declared
+// it. A durable auto-delete queue counts too, because it is only deleted when its last consumer leaves, and
+// it may never have had a consumer.
 func (q *Queue) isDurable() bool { return q.Durable && !q.Exclusive }
 
-// existsOnlyOn reports whether the queue is a classic queue whose only copy is on node. A synchronised
-// mirror counts as another copy if remains returns true for the mirror's node.
+// existsOnlyOn reports whether the queue is a classic queue whose only copy is on node. remains reports
+// whether a node stays in the cluster. A synchronised mirror counts as another copy only if its node stays.
 func (q *Queue) existsOnlyOn(node NodeName, remains func(NodeName) bool) bool {
 	if q.Replicated() || !q.HasReplicaOn(node) {
 		return false
@@ -264,7 +265,8 @@ func (e *Evaluator) MembersNotRunning() []NodeName {
 	return down
 }
 
-// AnyNodeHasData reports whether any node is known to have data, whether or not it is part of the stack.
+// AnyNodeHasData reports whether any node is known to have data, including nodes that are not part of the
+// stack.
 func (e *Evaluator) AnyNodeHasData() bool {
 	return slices.ContainsFunc(e.Nodes, func(n Node) bool { return n.Running() || n.HasData.Is(true) })
 }

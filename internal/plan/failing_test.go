@@ -13,7 +13,8 @@ import (
 // In a simulated cluster, every call for one queue fails. The replicas of all other queues must still be
 // restored.
 func TestFailingQueueDoesNotBlockOthers(t *testing.T) {
-	// giveUp is a faulty replacement for RemainingAfterFailure that drops all remaining actions.
+	// The test runs each seed twice: with RemainingAfterFailure, which selects the actions that still run
+	// after a failure, and, as a control, with giveUp, which wrongly drops all of them.
 	giveUp := func(plan.Action, []plan.Action) []plan.Action { return nil }
 	for seed := range uint64(4) {
 		r := model.RunWithFailingQueue(randomChooser{rand.New(rand.NewPCG(seed, 0))}, plan.Plan,
@@ -40,7 +41,7 @@ func TestPendingRemovalDoesNotBlockOtherQueuesFromGrowing(t *testing.T) {
 		plan.Node{Name: "rabbit@gone", State: plan.Down, Member: plan.Known(false)})
 	orphanedReplica := plan.Replica{Node: "rabbit@gone", Online: plan.Known(false), Voter: yes}
 	// The first queue has an extra replica on a node that has left, and the second queue is missing a replica.
-	// The expression ".."[i:] names the first queue ".." and the second ".".
+	// The queues only need distinct names: the expression ".."[i:] names the first ".." and the second ".".
 	for i, queueReplicas := range [][]plan.Replica{append(replicas[:3:3], orphanedReplica), replicas[:2]} {
 		state.Queues = append(state.Queues, plan.Queue{QueueID: plan.QueueID{VHost: "/", Name: ".."[i:]},
 			Type: plan.Quorum, Group: plan.Group{Leader: "rabbit@a", Replicas: queueReplicas}})

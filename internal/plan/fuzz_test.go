@@ -116,11 +116,13 @@ func TestAnyStateGetsASoundDecision(t *testing.T) {
 		after, err := json.Marshal(state)
 		require.NoError(t, err)
 		assert.Equal(t, string(before), string(after), "the planner must not modify the state")
+		// Notices are explained in the same way as refusals, so check the texts of both.
 		for _, r := range append(decision.Refusals, decision.Notices...) {
 			// The generated queue names contain an escape character, which must not reach a terminal.
 			assert.NotContains(t, r.Text(), "\x1b")
 		}
 		for _, c := range decision.Waiting {
+			// A condition without a description is printed as the bare name of its predicate.
 			assert.NotEqual(t, string(c.Predicate), c.String(), "every condition needs a description")
 		}
 		if d.Scope == plan.ScopeDeployment {

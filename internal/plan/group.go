@@ -21,8 +21,8 @@ func (g Group) HasReplicaOn(node NodeName) bool {
 	return found
 }
 
-// voterCount counts the voters of a group conservatively. A replica whose state is unknown counts as a
-// voter that is not available.
+// voterCount holds the number of voters in a group, and how many of them are available. The counts are
+// conservative: a replica whose state is unknown counts as a voter that is not available.
 type voterCount struct {
 	voters, available int
 }
@@ -49,13 +49,14 @@ func noNode(NodeName) bool { return false }
 // hasMajority reports whether a majority of the voters is available.
 func (c voterCount) hasMajority() bool { return c.available >= majority(c.voters) }
 
-// allAvailable reports whether every voter is available, in which case waiting cannot improve the
-// situation.
+// allAvailable reports whether every voter is available, in which case waiting cannot make it any safer to
+// stop one.
 func (c voterCount) allAvailable() bool { return c.available == c.voters }
 
-// canSpareOneVoter reports whether one of the available voters may be stopped temporarily. That is allowed if
-// more than a bare majority remains. If all voters are available, waiting cannot help, so a bare majority
-// is accepted, and so is the loss of the majority in a group of one or two voters.
+// canSpareOneVoter reports whether one of the available voters may be stopped temporarily. That is always
+// allowed if more than a bare majority remains. If all voters are available, waiting would not make the
+// stop any safer, so two more cases are allowed: exactly a bare majority remains, or the group has only one
+// or two voters and so cannot keep its majority.
 func (c voterCount) canSpareOneVoter() bool {
 	remaining := c.available - 1
 	switch {
@@ -68,7 +69,8 @@ func (c voterCount) canSpareOneVoter() bool {
 	}
 }
 
-// withRecovered returns the group as it will be once the replicas on the given nodes have recovered.
+// withRecovered returns the group as it will be once the replicas on the given nodes are online and have
+// caught up. A replica whose data is lost does not recover.
 func (g Group) withRecovered(recovered map[NodeName]bool) Group {
 	replicas := slices.Clone(g.Replicas)
 	for i := range replicas {

@@ -11,7 +11,8 @@ import (
 // which start at 1.
 func rabbit(n int) plan.NodeName { return plan.NodeName(fmt.Sprintf("rabbit@rabbit%d", n)) }
 
-// serving returns the state of a cluster of the given size in which all nodes are serving.
+// serving returns the state of a cluster of the given size in which all nodes are serving. The nodes have
+// the same Erlang cookie and owner (the Pulumi state, here called "state") as in desiredStack.
 func serving(size int, queues ...plan.Queue) *plan.State {
 	state := &plan.State{ClusterID: "cluster", Queues: queues, QueuesKnown: true, LostReplicasKnown: true}
 	state.Metadata = plan.Metadata{Store: plan.Khepri, Group: plan.Group{Leader: rabbit(1)}}
@@ -104,7 +105,8 @@ func quorum(name string, numbers ...int) plan.Queue {
 	return q
 }
 
-// halfDeleted returns a queue whose deletion was interrupted.
+// halfDeleted returns a quorum queue whose deletion was interrupted. It is still listed, but it has no
+// leader and its replicas on the numbered nodes are offline.
 func halfDeleted(name string, numbers ...int) plan.Queue {
 	q := quorum(name, numbers...)
 	q.Leader = ""

@@ -8,9 +8,10 @@ import (
 	"warren/internal/plan"
 )
 
-// While a host is unreachable, a node is only changed if the remaining nodes have more than a bare
-// majority. In the expected actions, "change 3" stands for the container of node 3, and "form" for the
-// reconcile job; see actionSummaries.
+// While a host is unreachable, a node's container is only replaced if the reachable nodes have more than a
+// bare majority. In the expected actions, "change 3" stands for the container of node 3, and "form" for the
+// reconcile job; see actionSummaries. The numbers passed to quorum, classic and withNodeState are node
+// numbers, whereas serving takes the size of the cluster.
 func TestChangesWhileAHostIsUnreachable(t *testing.T) {
 	// lastUnreachable returns a desired deployment of the given number of nodes, in which the host of the last
 	// node is unreachable. changes lists the nodes whose containers would be replaced.
@@ -95,8 +96,9 @@ func TestNodeDoesNotStartWhileItsNameIsInUse(t *testing.T) {
 		"the node starts once the others report it as down")
 }
 
-// A node may have joined through outgoing connections while it accepts no incoming ones. A restarting peer
-// could not connect to that node, so the node must be replaced before any other node restarts.
+// A node may have joined the cluster through outgoing connections even though it accepts no incoming ones.
+// A restarting peer could not connect to such a node, so its container must be replaced before any other
+// node restarts.
 func TestRollingRestartStopsAtUnreachableNode(t *testing.T) {
 	state := serving(3, quorum("orders", 1, 2, 3))
 	nodeOf(state, 2).Unreachable = true
@@ -107,9 +109,11 @@ func TestRollingRestartStopsAtUnreachableNode(t *testing.T) {
 		{name: "it is changed first", state: state, desired: deployment,
 			actions: []string{"cancel-reconcile", "change 2", "change 1", "change 3", "form"}},
 	})
+	// As in the second scenario, actions[1] is "change 2" and actions[2] is "change 1". Unmet returns the
+	// preconditions of an action that do not hold.
 	actions := plan.Plan(*state, deployment).Actions
 	assert.Empty(t, actions[1].Unmet(*state, deployment), "the unreachable node may be replaced")
 	assert.NotEmpty(t, actions[2].Unmet(*state, deployment), "no other node may be replaced")
 	assert.NotEmpty(t, actions[1].Unmet(*withNodeState(state, plan.Down, 3), deployment),
-		"the majority still depends on the unreachable node")
+		"with node 3 down, the unreachable node is needed for a majority, so it must not be replaced")
 }

@@ -1,7 +1,7 @@
 package plan
 
-// join makes a node a healthy member, which means that it is serving, is in the right cluster, and has all
-// its replicas. It does nothing to a node that is being stopped.
+// join makes the job's own node (self) a healthy member, which means that it is serving, is in the right
+// cluster, and has all its replicas. It does nothing to a node that is being stopped.
 func (p *planner) join() {
 	self := p.Self()
 	switch {
@@ -14,8 +14,9 @@ func (p *planner) join() {
 	case self.State == Maintenance:
 		p.try(p.revive(self.Name))
 	case self.State == AppStopped:
-		// After the restart, the node's own agent decides how it starts. The restart also ends any call that is
-		// still hanging in the Erlang VM, such as a reset that must not take effect once the node is a member.
+		// After the restart, the node's own agent decides how RabbitMQ starts. The restart also ends any call
+		// that is still hanging in the Erlang VM. For example, a hanging reset must not take effect after the
+		// node has become a member.
 		p.try(p.restartStopped(self.Name))
 	case self.State != Serving:
 		if self.Member.Is(false) && self.HasData.Is(true) && !p.Holds(requires(DataFromThisCluster, self.Name)) {
@@ -34,9 +35,11 @@ func (p *planner) join() {
 	}
 }
 
-// noticeMajorityLost adds a notice if the cluster has no majority, and the empty nodes are at least as many
-// as the nodes with data. The nodes with data may be waiting for members whose data is gone.
+// noticeMajorityLost adds a notice if the cluster has no majority, and there are at least as many empty
+// nodes as nodes with data. In that situation, the nodes with data may be waiting for members whose data is
+// gone.
 func (p *planner) noticeMajorityLost() {
+	// The empty argument means that no node is left out of the count.
 	if p.ClusterHasMajority("") {
 		return
 	}
@@ -100,6 +103,7 @@ func (p *planner) resetRefusal(self Node) RefusalKind {
 // that are recorded as lost, and replaces replicas that are still members of their queue but have lost
 // their data.
 func (p *planner) restoreReplicas(self NodeName) {
+	// The restore needs the list of queues, so wait if it could not be read.
 	if p.waitUnlessListed() {
 		return
 	}
@@ -114,6 +118,7 @@ func (p *planner) restoreReplicas(self NodeName) {
 		existing[q.QueueID] = true
 		r, hasReplica := q.ReplicaOn(self)
 		switch {
+		// The queue has no replica on this node, and is not supposed to have one.
 		case !hasReplica && !lost[q.QueueID]:
 		case p.skipIfUnhealthy(q):
 		case hasReplica && (r.Lost || !p.rules.has(RuleReplicas) && !r.Available()):
@@ -141,11 +146,12 @@ func (p *planner) postponeIfUnsafe(q *Queue, self NodeName) bool {
 	return true
 }
 
-// replaceLost removes the replicas whose data a node has lost. It first records them as lost, so that they
-// are added again later.
+// replaceLost removes a node's replicas of the queues in toReplace, because the node has lost their data.
+// It first records the replicas as lost, so that they are added again later.
 func (p *planner) replaceLost(node NodeName, toReplace []*Queue) {
 	recorded := p.LostReplicasOf(node)
 	if all := union(recorded, queueIDs(toReplace)); len(all) > len(recorded) && p.rules.has(RuleRecordLost) {
+		// Discard the actions planned so far, so that writing the record is the only action of this decision.
 		p.Actions = nil
 		p.try(p.recordLost(node, all))
 		return
@@ -163,8 +169,9 @@ func queueIDs(queues []*Queue) []QueueID {
 	return ids
 }
 
-// clearRestored removes restored replicas from the node's record of lost replicas, once everything that can
-// be restored has been. Replicas of unhealthy queues stay in the record.
+// clearRestored removes restored replicas from the node's record of lost replicas, once no other work is
+// pending. existing is the set of replicated queues that still exist. Replicas of deleted queues are
+// removed from the record too, but replicas of unhealthy queues stay in it.
 func (p *planner) clearRestored(self NodeName, existing map[QueueID]bool) {
 	recorded := p.LostReplicasOf(self)
 	if len(recorded) == 0 || p.rules.has(RuleRecordLost) && p.hasPendingWork() {

@@ -1,9 +1,9 @@
 package plan
 
-// ReclaimLeaders returns the leadership transfers that give a node its share of the quorum queue leaders,
-// grouped by the current leader. Without them, a restarted node would lead no queues, because followers do
-// not call an election while there is a leader. A node that already leads a queue gets no transfers, so
-// that leaders stay where an operator has placed them.
+// ReclaimLeaders returns the leadership transfers that give the node d.Self its share of the quorum queue
+// leaders, grouped by the current leader. Without these transfers, a restarted node would lead no queues,
+// because followers do not call an election while there is a leader. A node that already leads a queue gets
+// no transfers, so that leaders stay where an operator has placed them.
 func ReclaimLeaders(s State, d Desired) map[NodeName][]Action {
 	if s.Leaders()[d.Self] > 0 {
 		return map[NodeName][]Action{}
@@ -32,6 +32,7 @@ func (s *State) Leaders() map[NodeName]int {
 func spreadLeaders(s State, d Desired, targets []NodeName) map[NodeName][]Action {
 	p := &planner{Evaluator: NewEvaluator(s, d), rules: allRules}
 	type route struct{ from, to NodeName }
+	// candidates contains, for each pair of nodes, the transfers whose preconditions are all met.
 	candidates := map[route][]Action{}
 	for i := range p.Queues {
 		q := &p.Queues[i]
@@ -50,7 +51,9 @@ func spreadLeaders(s State, d Desired, targets []NodeName) map[NodeName][]Action
 	transfers := map[NodeName][]Action{}
 	for {
 		var best route
-		gap := 1 // With a gap of 1, a transfer would only swap the counts.
+		// gap is the largest difference in leader counts found so far. It must exceed 1, because with a
+		// difference of 1, a transfer would only swap the two counts.
+		gap := 1
 		for _, from := range s.Nodes {
 			for _, to := range targets {
 				if r := (route{from.Name, to}); len(candidates[r]) > 0 && leaderCounts[r.from]-leaderCounts[r.to] > gap {

@@ -4,7 +4,8 @@ import "slices"
 
 // Impact describes the consequences of stopping a node and leaving it stopped.
 type Impact struct {
-	// Down lists the other members that are not running. Waiting does not change this.
+	// Down lists the other members that are stopped, as opposed to starting, so that waiting will not bring
+	// them back.
 	Down []NodeName
 	// LoseMajority lists the quorum queues and streams that have too few replicas to keep a majority without
 	// the node.
@@ -22,6 +23,7 @@ func ImpactOfStop(s State, node NodeName) Impact {
 			impact.Down = append(impact.Down, n.Name)
 		}
 	}
+	// No node leaves the cluster, so a mirror on any other node counts as another copy.
 	anyNode := func(NodeName) bool { return true }
 	for i := range s.Queues {
 		q := &s.Queues[i]
@@ -42,7 +44,8 @@ func ImpactOfStop(s State, node NodeName) Impact {
 }
 
 // StopForMaintenance returns the action that stops a node for maintenance. It has the same safety
-// preconditions as a rolling restart.
+// preconditions as a rolling restart, except for the check that a new release series can use the node's
+// data.
 func StopForMaintenance(node NodeName) Action {
 	a := (&planner{rules: allRules}).changeNodes(node)
 	a.Preconditions = slices.DeleteFunc(a.Preconditions,

@@ -12,9 +12,8 @@ import (
 	"warren/test/model"
 )
 
-// randomChooser makes the choices of a schedule from a seeded random source, so that the schedule is
-// reproducible. A schedule is one run of the simulated cluster in test/model, with random configuration
-// changes, faults and interruptions.
+// randomChooser makes random but reproducible choices for one run of the simulated cluster in test/model.
+// Such a run, with its configuration changes, faults and interruptions, is called a schedule.
 type randomChooser struct{ *rand.Rand }
 
 func (c randomChooser) Choose(_ string, n int) int { return c.IntN(n) }
@@ -23,8 +22,9 @@ func runSchedule(seed uint64, planner model.Planner) model.Result {
 	return model.Run(randomChooser{rand.New(rand.NewPCG(seed, 0))}, planner)
 }
 
-// TestEveryRuleIsNeeded disables each of the planner's rules in turn. The simulated cluster must then
-// detect a violation of that rule within mutantSchedules random schedules.
+// TestEveryRuleIsNeeded disables each of the planner's rules in turn. A planner with a disabled rule is
+// called a mutant. The simulated cluster must catch each mutant violating that rule within mutantSchedules
+// random schedules.
 func TestEveryRuleIsNeeded(t *testing.T) {
 	for rule, name := range map[plan.Rule]string{
 		plan.RuleMajority: "majority", plan.RuleReplicas: "replicas", plan.RuleDurableQueues: "durable",

@@ -29,7 +29,7 @@ func planWith(rules ruleSet, s State, d Desired) Decision {
 // it is needed.
 type ruleSet uint16
 
-// allRules has the bit of every rule set. RuleOwner is the last rule.
+// allRules contains every rule. Rule r is bit r of a ruleSet, and RuleOwner is the highest-numbered rule.
 const allRules ruleSet = 1<<(RuleOwner+1) - 1
 
 func (s ruleSet) has(r Rule) bool { return s&(1<<r) != 0 }
@@ -46,18 +46,18 @@ func (p *planner) enforced(conditions ...Condition) []Condition {
 	return slices.DeleteFunc(conditions, func(c Condition) bool { return !p.rules.has(c.Rule) })
 }
 
-// forNode returns a condition on a node that belongs to rule r.
+// forNode returns a condition that rule r imposes on a node.
 func (r Rule) forNode(predicate Predicate, node NodeName) Condition {
 	return Condition{Predicate: predicate, Rule: r, Node: node}
 }
 
-// forQueue returns a condition on a queue and a node that belongs to rule r.
+// forQueue returns a condition that rule r imposes on a queue and a node.
 func (r Rule) forQueue(predicate Predicate, node NodeName, queue QueueID) Condition {
 	return Condition{Predicate: predicate, Rule: r, Node: node, Queue: queue}
 }
 
-// requires returns a condition that belongs to no rule, because the action is not possible at all without
-// it.
+// requires returns a condition without which an action is not possible at all. Such a condition is not a
+// matter of safety, so it belongs to no rule.
 func requires(predicate Predicate, node NodeName) Condition {
 	return Condition{Predicate: predicate, Node: node}
 }
@@ -106,7 +106,8 @@ func (p *planner) wait(conditions ...Condition) {
 	}
 }
 
-// waitUnlessListed adds a wait if the cluster's queues could not be listed, and reports whether it did.
+// waitUnlessListed makes the decision wait for the list of the cluster's queues if that list could not be
+// read. It returns true in that case.
 func (p *planner) waitUnlessListed() bool {
 	c := requires(QueuesListed, "")
 	if p.Holds(c) {
@@ -130,7 +131,8 @@ func (p *planner) refuse(r Refusal) bool {
 	return true
 }
 
-// notice adds a notice, unless the decision already contains it.
+// notice adds r to [Decision.Notices], unless it is already there. A notice has the type Refusal, but does
+// not block anything.
 func (p *planner) notice(r Refusal) {
 	r.CommandNode = p.ServingMember()
 	r.Stack = p.Desired.Stack
@@ -146,8 +148,9 @@ func (p *planner) notice(r Refusal) {
 type Decision struct {
 	// Actions lists the actions to run, in order. It is empty if a deployment is refused.
 	Actions []Action
-	// Waiting lists the conditions that the planner is waiting for. They are expected to be met over time or
-	// by another loop. If they are not, they are shown to the operator as the reason.
+	// Waiting lists the conditions that the planner is waiting for. They are expected to be met over time, or
+	// through the actions of another agent or job. If they stay unmet, they are shown to the operator to
+	// explain why nothing is happening.
 	Waiting []Condition
 	// Refusals lists the changes that are not made because they would break a rule. The operator must resolve
 	// them.

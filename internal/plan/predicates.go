@@ -7,7 +7,7 @@ import "slices"
 const (
 	// IsServing holds if Node itself reports that it is serving clients.
 	IsServing Predicate = "Serves"
-	// Reachable holds if other nodes can connect to Node.
+	// Reachable holds if Node is serving clients, and other nodes can connect to it.
 	Reachable Predicate = "Reachable"
 	// IsRunning holds if RabbitMQ is running on Node.
 	IsRunning Predicate = "Runs"
@@ -15,7 +15,8 @@ const (
 	NotRunning Predicate = "NotRunning"
 	// Stopped holds if RabbitMQ is known to be stopped on Node, so that nothing can reach its queues.
 	Stopped Predicate = "Stopped"
-	// PeersSeeStopped holds if the other members report that RabbitMQ is not running on Node.
+	// PeersSeeStopped holds if the other members report that RabbitMQ is not running on Node. It is evaluated
+	// in the same way as Stopped. A starting node waits for it until its peers have noticed its previous stop.
 	PeersSeeStopped Predicate = "SeenStopped"
 	// Drained holds if Node is in maintenance mode, so that no clients are connected and no queues are placed
 	// on it.
@@ -26,7 +27,8 @@ const (
 	DataKnown Predicate = "DataSeen"
 	// HasNoData holds if Node is known to have no data.
 	HasNoData Predicate = "HasNoData"
-	// QueuesListed holds if all queues and the record of lost replicas could be read.
+	// QueuesListed holds if all queues and the record of lost replicas could be read. That record lists, for
+	// each node that has lost its data, the queues that had a replica on it; see [LostReplicas].
 	QueuesListed Predicate = "Listed"
 	// IsMember holds if Node is a member of the cluster.
 	IsMember Predicate = "IsMember"
@@ -37,9 +39,9 @@ const (
 
 	// ClusterHasMajority holds if a cluster is running with a majority of its members.
 	ClusterHasMajority Predicate = "ClusterServes"
-	// KeepsMajority holds if every Raft group keeps a majority when Node stops. A bare majority is not enough
-	// if waiting could bring back another voter. Queues that have no majority even though all their nodes are
-	// serving are ignored.
+	// KeepsMajority holds if every Raft group keeps a majority when Node stops. If one of a group's voters is
+	// unavailable, a bare majority is not enough, because waiting could bring that voter back. Queues that
+	// have no majority even though all their nodes are serving are ignored.
 	KeepsMajority Predicate = "KeepsMajority"
 	// ClusterKeepsMajority holds if the cluster can remove Node. A majority of the other members must be
 	// running, and must include the leader of the metadata store or be able to elect one.
@@ -105,9 +107,9 @@ const (
 	LostReplicasRecorded Predicate = "ReplicasRemembered"
 	// LostReplicaRecorded holds if the replica of Queue on Node is in the cluster's record of lost replicas.
 	LostReplicaRecorded Predicate = "ReplicaRemembered"
-	// RecordStaysComplete holds if the action only drops entries from Node's record of lost replicas that are
-	// no longer needed. That is the case if the replica is restored, the queue is deleted, or Node is not part
-	// of the stack.
+	// RecordStaysComplete holds if every entry that the action drops from Node's record of lost replicas is no
+	// longer needed. An entry is no longer needed if the replica is restored, the queue is deleted, or Node is
+	// not part of the stack.
 	RecordStaysComplete Predicate = "NothingForgotten"
 
 	// SameVersion holds if all members are running the same version.
@@ -151,7 +153,8 @@ var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 	QueueKeepsMajority:   queuePredicate((*Evaluator).queueKeepsMajority),
 	QueuesKeepMajority:   allQueuesPredicate((*Evaluator).queueKeepsMajority),
 	QueueCanGrow:         queuePredicate(queueCanGrow),
-	// Any replica on the node is a stale voter, unless its queue is half deleted.
+	// Any replica on the node is a stale voter, unless its queue is half deleted, which means that the queue
+	// exists only in the metadata.
 	NoStaleVoter: allQueuesPredicate(func(e *Evaluator, q *Queue,
 		_ NodeName) bool {
 		return e.HalfDeleted(q)
@@ -203,7 +206,8 @@ var predicates = map[Predicate]func(*Evaluator, Condition) bool{
 func (e *Evaluator) Holds(c Condition) bool { return predicates[c.Predicate](e, c) }
 
 // Unmet returns the action's preconditions that do not hold in a state. Call it with a fresh state just
-// before running the action. It is enough if the action's own node and queue have been observed again.
+// before running the action. Only the parts of the state that describe the action's own node and queue have
+// to be fresh.
 func (a Action) Unmet(s State, d Desired) []Condition {
 	return NewEvaluator(s, d).Unmet(a)
 }
@@ -298,8 +302,8 @@ func (e *Evaluator) isStuck(q *Queue) bool {
 	})
 }
 
-// groupSurvives reports whether a group's replica on a node may be stopped temporarily. Replicas on other
-// nodes that are about to stop do not count as available.
+// groupSurvives reports whether a Raft group can tolerate a temporary stop of its replica on a node. A
+// replica on another node does not count as available if that node is about to stop too.
 func (e *Evaluator) groupSurvives(g Group, node NodeName) bool {
 	r, found := g.ReplicaOn(node)
 	if !found || r.Online.Is(false) || r.Voter.Is(false) {
@@ -322,6 +326,7 @@ func (e *Evaluator) queueKeepsMajority(q *Queue, node NodeName) bool {
 	isRemoved := func(n NodeName) bool { return n == node }
 	before := q.countVoters(noNode)
 	after := q.countVoters(isRemoved)
+	// countVoters still counts the removed replica as a voter, although not as an available one.
 	if !r.Voter.Is(false) {
 		after.voters--
 	}
@@ -386,7 +391,8 @@ func othersServe(e *Evaluator, c Condition) bool {
 	})
 }
 
-// isMissing reports whether a node that is or may be a member is not serving.
+// isMissing reports whether a node that is or may be a member is not in service. A node that has never run
+// does not count as missing.
 func (n Node) isMissing() bool { return !n.inService() && !n.Member.Is(false) && !n.IsNew() }
 
 // inService reports whether a node is serving clients and its peers can connect to it.

@@ -28,12 +28,15 @@ func (p *planner) reconcile() {
 	}
 
 	if !p.hasPendingWork() {
+		// The remaining steps need the list of queues, so wait if it could not be read.
 		p.waitUnlessListed()
 	}
 	if !p.hasPendingWork() {
 		p.startLeavingNodes(leaving)
 	}
 	if !p.hasPendingWork() {
+		// Leaving nodes that are down are removed right away. Those that are up are removed in the next step,
+		// after the queues have received their new replicas.
 		p.removeFirstLeavingNode(leaving, func(n Node) bool { return n.State == Down })
 		p.removeOrphanedReplicas()
 		p.growQueues()
@@ -55,9 +58,10 @@ func (p *planner) reconcile() {
 // awaitMembers reports whether all the stack's nodes are serving as members of one cluster, and otherwise
 // adds the actions and waits that get them there.
 //
-// A node that was drained for removal and has been added back to the stack is revived. A seed (a node that
-// may form a new cluster) that did not reach the other seeds in time has formed its own cluster. Its join
-// job may have finished before the main cluster existed, so the seed is moved to the main cluster here.
+// It revives a node that was drained for removal and has been added back to the stack. It also handles a
+// seed (a node that may form a new cluster) that did not reach the other seeds in time, and so formed its
+// own cluster. That seed's join job may have finished before the main cluster existed, so the seed is moved
+// to the main cluster here.
 func (p *planner) awaitMembers() bool {
 	for _, n := range p.Desired.Nodes {
 		node := p.Node(n.Name)
@@ -148,7 +152,7 @@ func (p *planner) growQueues() {
 	}
 }
 
-// growQueue adds one replica to a queue. load is the number of replicas on each node, and is updated.
+// growQueue adds one replica to a queue. The map counts the replicas on each node, and is updated.
 func (p *planner) growQueue(q *Queue, load map[NodeName]int) {
 	var candidates []NodeName
 	for _, n := range p.Desired.Nodes {
@@ -160,7 +164,8 @@ func (p *planner) growQueue(q *Queue, load map[NodeName]int) {
 		p.wait(Condition{Predicate: NoAlarm, Queue: q.QueueID})
 		return
 	}
-	// A node that has lost a replica of this queue comes first, because it gets that replica back in any case.
+	// Prefer a node that has lost a replica of this queue, because that replica would be restored on it in any
+	// case. A lower priority value wins.
 	priority := func(n NodeName) int {
 		if slices.Contains(p.LostReplicasOf(n), q.QueueID) {
 			return 0
@@ -210,7 +215,7 @@ func (p *planner) removeFirstLeavingNode(leaving []Node, matches func(Node) bool
 	}
 }
 
-// removeReplicas removes the replicas on a node, and reports whether there are any.
+// removeReplicas plans the removal of the replicas on a node, and reports whether the node still has any.
 func (p *planner) removeReplicas(node NodeName) (found bool) {
 	for i := range p.Queues {
 		if q := &p.Queues[i]; q.Replicated() && q.HasReplicaOn(node) {
@@ -255,8 +260,9 @@ func (p *planner) removeOrphanedReplicas() {
 	}
 }
 
-// settleLostReplicas restores the replicas that the join jobs had to postpone. It also deletes the records
-// of nodes that have left, because their queues have replicas on other nodes by now.
+// settleLostReplicas restores the lost replicas that the join jobs had to postpone. For nodes that have
+// left, it deletes the record of lost replicas instead, because the queues in that record have replicas on
+// other nodes by now.
 func (p *planner) settleLostReplicas() {
 	for _, l := range p.LostReplicas {
 		switch {

@@ -18,8 +18,8 @@ type Refusal struct {
 	// followed by the nodes that would have to be started.
 	Nodes  []NodeName `json:"nodes,omitempty"`
 	Queues []QueueID  `json:"queues,omitempty"`
-	// Survivors contains, for each queue that has lost its majority, a running node whose replica can continue
-	// as the only member. The name is empty if there is no such node.
+	// Survivors is parallel to Queues. For each queue that has lost its majority, it names a running node
+	// whose replica can continue as the only member. The name is empty if there is no such node.
 	Survivors []NodeName `json:"survivors,omitempty"`
 	// From and To are the old and new values of the refused change, such as a RabbitMQ release series or the
 	// Pulumi state that owns a volume.
@@ -32,7 +32,8 @@ type Refusal struct {
 	CommandNode NodeName `json:"ask,omitempty"`
 }
 
-// RefusalKind identifies the reason for a refusal or a notice.
+// RefusalKind identifies the reason for a refusal or a notice. A notice is a Refusal value that only
+// informs the operator, and does not stop the deployment.
 type RefusalKind string
 
 // These are the kinds of refusals and notices.
@@ -56,12 +57,12 @@ const (
 	DurableQueuesOnRemoval RefusalKind = "durable-queues"
 	// DurableQueuesOnDownNode is like DurableQueuesOnRemoval, for a node that is down.
 	DurableQueuesOnDownNode RefusalKind = "durable-queues-down"
-	// OtherCluster means that a node is in another cluster that has further members.
+	// OtherCluster means that a node belongs to another cluster, and is not that cluster's only member.
 	OtherCluster RefusalKind = "other-cluster"
 	// StandaloneWithQueues means that a node is in a cluster of its own and has queues.
 	StandaloneWithQueues RefusalKind = "own-queues"
-	// BootstrapOverData means that most nodes have lost their data, and the nodes that still have data are not
-	// running.
+	// BootstrapOverData means that a new, empty cluster would be formed although data of the old one exists:
+	// most nodes have lost their data, and the nodes that still have data are not running.
 	BootstrapOverData RefusalKind = "founding-over-data"
 	// NoDataNodeKept means that every node with the cluster's data would be removed.
 	NoDataNodeKept RefusalKind = "nothing-kept"
@@ -82,8 +83,8 @@ const (
 	UpgradeSkipsSeries RefusalKind = "upgrade-skips"
 	// FlagsDisabled means that an upgrade requires feature flags that are not enabled.
 	FlagsDisabled RefusalKind = "flags-disabled"
-	// ChangeWhileUnreachable means that nodes would be restarted that the cluster needs while other nodes are
-	// unreachable.
+	// ChangeWhileUnreachable means that some hosts are unreachable, and that the change would restart nodes
+	// that the cluster needs for a majority in the meantime.
 	ChangeWhileUnreachable RefusalKind = "change-while-away"
 	// DurableQueuesOnMove means that a node that is moving to another host has the only copy of some durable
 	// queues.
@@ -342,7 +343,8 @@ func (r Refusal) deleteCommands(options ...string) string {
 	return commandLines(commands)
 }
 
-// commandLines formats commands on separate, indented lines. It includes at most maxListed commands.
+// commandLines formats commands on separate, indented lines. It shows at most maxListed commands, and
+// counts the rest.
 func commandLines(commands []string) string {
 	more := ""
 	if n := len(commands) - maxListed; n > 0 {
@@ -355,6 +357,8 @@ func commandLines(commands []string) string {
 // command returns a rabbitmqctl command line that runs on a serving node.
 func (r Refusal) command(args ...string) string { return r.commandOn(r.CommandNode, args...) }
 
+// commandOn returns a command line that runs rabbitmqctl in a node's container. If node is empty, it
+// returns a plain rabbitmqctl command line.
 func (r Refusal) commandOn(node NodeName, args ...string) string {
 	words := []string{"rabbitmqctl"}
 	if node != "" {
@@ -363,7 +367,8 @@ func (r Refusal) commandOn(node NodeName, args ...string) string {
 	return terminal.ShellJoin(append(words, args...)...)
 }
 
-// salvageAdvice explains how to recover queues that have permanently lost most of their replicas.
+// salvageAdvice explains how to recover queues that have permanently lost most of their replicas. The text
+// starts in mid-sentence, because it continues the text of QueueMinorityOnRejoin.
 func (r Refusal) salvageAdvice() string {
 	unsalvageable := Refusal{CommandNode: r.CommandNode, Stack: r.Stack}
 	var shrinkCommands []string

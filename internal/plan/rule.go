@@ -6,14 +6,16 @@ type Rule int
 
 // These are the eight rules.
 const (
-	// RuleMajority protects the majority of every queue, every stream and the metadata store. No action
-	// reduces the caught-up voters to less than a majority, or to a bare majority if that can be avoided. A
-	// group of one or two voters loses its majority whenever a voter stops. Its node may still be restarted
+	// RuleMajority protects the majority of every Raft group: every queue, every stream and the metadata
+	// store. No action leaves a group with fewer caught-up voters than a majority. If it can be avoided, no
+	// action leaves a group with exactly a majority either. A group of one or two voters is an exception,
+	// because it loses its majority whenever a voter stops. The node of such a voter may still be restarted
 	// once all voters are available, because waiting would not help.
 	RuleMajority Rule = 1 + iota
-	// RuleReplicas limits the removal of replicas. A replica is only removed if its own queue needs that
-	// removal, one queue at a time, and only if the desired number of caught-up voters remains. An unhealthy
-	// queue is reported by name. It does not block unrelated work, and never causes a change to another queue.
+	// RuleReplicas limits the removal of replicas. A replica is only removed for the sake of its own queue,
+	// and only if that queue keeps the desired number of caught-up voters. Removals proceed one queue at a
+	// time. An unhealthy queue is reported by name. It does not block unrelated work, and never causes a
+	// change to another queue.
 	RuleReplicas
 	// RuleDurableQueues allows a node to leave only if no durable queue exists only on that node. This is
 	// checked at a point where no new queue can be placed on the node.
@@ -22,11 +24,12 @@ const (
 	// member back. A node is up if it is serving clients.
 	RuleOneAtATime
 	// RuleOnlyCopy protects data that may be the only copy. An empty node never forms a new cluster while any
-	// volume of its stack may contain data. It does not join a single-node cluster while a stopped node is
-	// known to have data from another cluster. The only copy of any data is never set aside.
+	// volume of its stack may contain data. Nor does an empty node join a single-node cluster while a stopped
+	// node is known to have data from another cluster. The only copy of any data is never set aside, that is,
+	// moved out of the way so that its node starts empty.
 	RuleOnlyCopy
-	// RuleRecordLost requires lost replicas to stay recorded in the cluster until they have been observed to
-	// be restored.
+	// RuleRecordLost requires that the cluster keeps a record of the replicas that a node has lost. A replica
+	// stays in that record until it has been observed to be restored.
 	RuleRecordLost
 	// RuleRefusal requires that a refused deployment changes nothing.
 	RuleRefusal

@@ -12,12 +12,12 @@ import (
 )
 
 // scenario is a test case for the planner. It contains an observed state, a desired state, and the expected
-// parts of the decision.
-//
-// actions uses the notation of actionSummaries: a verb, node numbers and a queue name. "change 1" replaces
-// or starts the container of node 1, "found 1" lets node 1 form a new cluster, and "remember-replicas 1"
-// records its lost replicas. "form" runs the reconcile job, which makes the cluster's members match the
-// stack.
+// parts of the decision. The actions use the notation of actionSummaries: a verb, node numbers and a queue
+// name. "change 1" replaces or starts the container of node 1, "found 1" lets node 1 form a new cluster,
+// and "remember-replicas 1" records the replicas that node 1 has lost. "form" runs the reconcile job, which
+// makes the cluster's members match the stack. "cancel-reconcile" stops an unfinished reconcile job of an
+// earlier deployment. Each entry in waiting is a condition that the planner is waiting for, and that does
+// not hold yet.
 type scenario struct {
 	name     string
 	state    *plan.State
@@ -46,6 +46,8 @@ func checkScenarios(t *testing.T, scenarios []scenario) {
 
 // Regression: a classic queue that its consumer kept empty was deleted together with its node.
 func TestNoNodeLeavesWithADurableClassicQueue(t *testing.T) {
+	// The cluster has five nodes, of which 4 and 5 are to leave. The queues are on node 5. If nothing blocks
+	// the removal, it begins by draining node 4.
 	desired := desiredStack(plan.ScopeReconcile, 1, 2, 3)
 	exclusive := classic("answers", 5)
 	exclusive.Exclusive = true
@@ -149,6 +151,7 @@ func TestRollingRestartStartsStoppedNodesFirst(t *testing.T) {
 		},
 	})
 
+	// An action's preconditions are checked again before it runs. Unmet returns those that no longer hold.
 	d := plan.Plan(*serving(3, quorum("orders", 1, 2, 3)), desired)
 	require.Equal(t, "change 1", actionSummaries(d)[1])
 	unmet := d.Actions[1].Unmet(*withNodeState(serving(3, quorum("orders", 1, 2, 3)), plan.Down, 2), desired)
@@ -173,7 +176,8 @@ func withAllStopped(state *plan.State) *plan.State {
 	return state
 }
 
-// Regression: one half-deleted queue blocked all progress, and made every other queue lose a replica.
+// Regression: one half-deleted queue (a queue whose deletion was interrupted) blocked all progress, and
+// made every other queue lose a replica.
 func TestHalfDeletedQueueDoesNotAffectOthers(t *testing.T) {
 	newState := func() *plan.State {
 		return serving(3, quorum("orders", 1, 2, 3), halfDeleted("sick", 1, 2, 3), quorum("mail", 2, 3, 1))
@@ -218,6 +222,7 @@ func TestHalfDeletedQueueDoesNotAffectOthers(t *testing.T) {
 func TestStaleUsersAreDeleted(t *testing.T) {
 	newState := func() *plan.State {
 		state := serving(3)
+		// The tag "warren" marks the users that Warren has created. Of these, "admin" is no longer configured.
 		state.Users = []plan.User{
 			{Name: "admin", Tags: []string{"administrator", "warren"}},
 			{Name: "boss", Tags: []string{"administrator", "warren"}},
@@ -283,6 +288,8 @@ func TestOnlyAnExplicitDestroyStopsANodeAtOnce(t *testing.T) {
 			desired: stop,
 			waiting: []string{"every queue and the metadata store have a majority without rabbit@rabbit1"},
 		},
+		// If several nodes are drained, the first by name has priority and stays drained. The others yield by
+		// going back into service.
 		{
 			name:    "yields to a drained node with priority",
 			state:   withNodeState(serving(3, queue()), plan.Maintenance, 1, 2),
@@ -393,8 +400,8 @@ func TestEmptyNodesDoNotFormClusterWhileDataExists(t *testing.T) {
 		plan.Node{Name: rabbit(3), HasData: plan.Known(false)})}
 	oneHasData := &plan.State{Nodes: append(seedSilent.Nodes[:2:2],
 		plan.Node{Name: rabbit(3), HasData: plan.Known(true)})}
-	// In these two states, node 3 is not a member. Its data is from another cluster (foreign), or from the
-	// running cluster (removed).
+	// In the next two states, node 3 has data but is not a member. The data is either from another cluster, or
+	// from the running cluster, whose ID is "cluster".
 	foreign := serving(2)
 	foreign.Nodes = append(foreign.Nodes, plan.Node{
 		Name: rabbit(3), State: plan.Down, Member: plan.Known(false), HasData: plan.Known(true),
@@ -428,7 +435,7 @@ func TestEmptyNodesDoNotFormClusterWhileDataExists(t *testing.T) {
 	})
 }
 
-// Regression: a node that had been reset manually was the only one running, and an empty node joined it.
+// Regression: the only running node was one that had been reset manually, and an empty node joined it.
 // There were then two clusters with several members each, which only an operator could merge.
 func TestAnEmptyNodeDoesNotJoinOneThatWasReset(t *testing.T) {
 	start := withSelf(desiredStack(plan.ScopeStart, 1, 2, 3), 3)
@@ -446,7 +453,8 @@ func TestAnEmptyNodeDoesNotJoinOneThatWasReset(t *testing.T) {
 	nodeWithData := func(state plan.NodeState, cluster string) plan.Node {
 		return plan.Node{State: state, HasData: plan.Known(true), ClusterID: plan.Known(cluster)}
 	}
-	// The running cluster has the ID "cluster". The stack's real cluster has the ID "the stack's".
+	// The running cluster, which node 1 formed after its reset, has the ID "cluster". The stack's original
+	// cluster has the ID "the stack's". Node 4 is added to give the running cluster a second member.
 	severalMembers := withSecondNode(nodeWithData(plan.AppStopped, "the stack's"))
 	severalMembers.Nodes = append(severalMembers.Nodes, serving(4).Nodes[3])
 	waiting := []string{"the running cluster has more than one member, " +
@@ -600,8 +608,9 @@ func TestSuggestedCommandsAreSafe(t *testing.T) {
 	assert.NotContains(t, text, "\x1b")
 }
 
-// When its leader's node dies, a stream stops all its replicas and starts them again. This must not cause
-// the removal of a node to be refused, or a leaving node to be revived.
+// When the node of a stream's leader dies, the stream stops all its replicas and starts them again, and
+// meanwhile looks like a half-deleted queue. This must not cause the removal of a node to be refused, or a
+// leaving node to be revived.
 func TestElectionsAreWaitedFor(t *testing.T) {
 	events := halfDeleted("events", 1, 2, 4)
 	events.Type = plan.Stream
@@ -676,6 +685,7 @@ func TestDeploymentRefusals(t *testing.T) {
 			desired:  desiredStack(plan.ScopeDeployment, 1, 2),
 			refusals: []plan.RefusalKind{plan.MembershipUnknown},
 		},
+		// Nodes 4 and 5 are both to be removed, so the refusal is expected twice.
 		{
 			name:     "removing nodes without a majority",
 			state:    withNodeState(serving(5, quorum("orders", 4, 5)), plan.Down, 4, 5),

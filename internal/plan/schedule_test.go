@@ -21,10 +21,11 @@ const (
 	// schedulesVariable is the environment variable that sets the number of random schedules. A schedule is
 	// one run of the simulated cluster in test/model.
 	schedulesVariable = "WARREN_SCHEDULES"
-	// defaultSchedules is the number of schedules if that variable is not set. They take a few seconds.
+	// defaultSchedules is the number of schedules if that variable is not set. That many schedules take a few
+	// seconds.
 	defaultSchedules = 300
-	// mutantSchedules is the number of schedules within which a planner without one of the rules must be
-	// caught.
+	// mutantSchedules is the number of schedules within which the simulated cluster must catch a mutant, which
+	// is a planner with one of its safety rules disabled.
 	mutantSchedules = 5_000
 )
 
@@ -68,9 +69,9 @@ func setFlag(t rapid.TB, name, value string) {
 }
 
 // TestNoScheduleBreaksARule checks that no sequence of configuration changes, faults and interruptions
-// breaks a rule. At the end of each schedule, the cluster must match its configuration, or the refusal must
-// be justified. Rapid shrinks a failure to a short trace and prints its seed. Pass `-rapid.seed` to
-// reproduce it.
+// breaks a rule. At the end of each schedule, either the cluster must match its configuration, or the
+// planner must have refused to continue for a valid reason. The library rapid shrinks a failure to a short
+// trace and prints its seed. Pass that seed with `-rapid.seed` to reproduce the failure.
 func TestNoScheduleBreaksARule(t *testing.T) {
 	schedules := defaultSchedules
 	workers := 1

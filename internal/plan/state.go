@@ -18,7 +18,7 @@ type State struct {
 	Nodes []Node `json:"nodes"`
 	// Metadata describes the metadata store, which contains the queue definitions, users and policies.
 	Metadata Metadata `json:"metadata"`
-	// Queues lists the queues and streams of all virtual hosts. See QueuesKnown.
+	// Queues lists the queues and streams of all virtual hosts. It may be incomplete if QueuesKnown is false.
 	Queues []Queue `json:"queues"`
 	// QueuesKnown is false if some virtual hosts could not be listed. In that case, Queues cannot be used to
 	// prove that an action loses no data.
@@ -49,8 +49,9 @@ func (s *State) Electing() bool {
 	return slices.ContainsFunc(s.Queues, func(q Queue) bool { return q.Electing })
 }
 
-// CopyProgress returns the sum of the log positions of the replicas that are catching up, for the queues in
-// the given conditions. The sum keeps changing as long as the replicas make progress.
+// CopyProgress returns the sum of the log positions of the replicas that are catching up. It only counts
+// the queues that are named in waiting, the conditions that the planner is waiting for. The sum has no
+// meaning by itself, but it keeps changing as long as the replicas make progress.
 func (s *State) CopyProgress(waiting []Condition) int64 {
 	awaited := map[QueueID]bool{}
 	for _, c := range waiting {
@@ -123,19 +124,21 @@ type Node struct {
 	// Alarms lists the resource alarms in effect on the node: "memory" or "disk".
 	Alarms []string `json:"alarms,omitempty"`
 
-	// The remaining fields are only known to a deployment.
+	// The remaining fields come from Docker and Pulumi, so they are only known when a deployment observes the
+	// cluster.
 
 	// HasContainer reports whether the node has a container, whether or not it is running.
 	HasContainer Maybe[bool] `json:"container"`
 	// Deployed reports whether the node was part of the stack after the last successful deployment.
 	Deployed Maybe[bool] `json:"deployed"`
-	// StackHadData reports whether the stack had data when the node's container was created. If it did not,
-	// and the node is empty, the node has not come up yet.
+	// StackHadData reports whether any node of the stack had data when this node's container was created. If
+	// none had, and this node has no data, then it has not completed its first start, as opposed to having
+	// lost its data.
 	StackHadData Maybe[bool] `json:"hadData"`
 	// Cookie is the fingerprint of the Erlang cookie in the node's container.
 	Cookie Maybe[string] `json:"cookie"`
-	// Distribution specifies how the node in the container communicates with other nodes, as a value of
-	// topology.LabelDistribution.
+	// Distribution records whether the node in the container uses TLS to communicate with other nodes (Erlang
+	// distribution). It is topology.DistributionTLS or topology.DistributionPlain.
 	Distribution Maybe[string] `json:"distribution"`
 	// Owner identifies the Pulumi state that created the node's volume. A known but empty owner means that the
 	// volume was created before owners were recorded.

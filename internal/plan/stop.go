@@ -5,15 +5,20 @@ import (
 )
 
 // stop decides how to stop a node. It waits until the cluster can do without the node, transfers the node's
-// leaders, and puts it into maintenance mode so that the other nodes can see that it is stopping. It then
-// checks again. If two nodes drain at the same time, one of them goes back into service and lets the other
-// stop first.
+// leaders, and drains the node, which puts it into maintenance mode so that the other nodes can see that it
+// is stopping. It then checks again that the cluster can do without the node. If two nodes drain at the
+// same time, one of them goes back into service and lets the other stop first.
+//
+// Once Desired.DeadlinePassed is true, the Docker engine is about to kill the node, so stop no longer
+// waits.
 func (p *planner) stop() {
 	self := p.Self()
 	stopAction := Action{Verb: StopNode, Node: self.Name}
 	switch {
 	case p.Desired.Destroy:
 		p.add(stopAction)
+	// The node has booted but its state is unclear. It may be serving, or it may be drained. Before RabbitMQ
+	// 3.11, it takes a while to detect that a node is drained.
 	case p.Desired.HasBooted && (self.State == StateUnknown || self.State == Starting):
 		// The node has booted but its state is unclear. It may be serving, or it may be drained, which takes a
 		// while to detect before RabbitMQ 3.11.
@@ -27,6 +32,7 @@ func (p *planner) stop() {
 		p.add(stopAction)
 	case self.State == Serving:
 		p.stopServing(self, stopAction)
+	// In this and the following cases, the node is already drained.
 	case p.Desired.DeadlinePassed || len(p.Unmet(p.stopNode(self.Name))) == 0:
 		p.add(p.uncheckedAfterDeadline(p.stopNode(self.Name)))
 	case p.mustYield(self):
@@ -73,9 +79,9 @@ func (p *planner) uncheckedAfterDeadline(a Action) Action {
 	return a
 }
 
-// mustYield reports whether a drained node has to go back into service, because another drained node has
-// priority or because the cluster needs it for another reason. If several nodes are drained, the first by
-// name stays drained and waits for the others to yield.
+// mustYield reports whether a drained node has to go back into service. If several nodes are drained, the
+// one whose name sorts first stays drained and waits for the others to yield. That node, too, must yield if
+// it could not stop safely even with all the others back in service.
 func (p *planner) mustYield(self Node) bool {
 	othersRevived := p.State
 	othersRevived.Nodes = slices.Clone(othersRevived.Nodes)

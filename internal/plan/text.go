@@ -29,6 +29,8 @@ func (c Condition) String() string {
 	return strings.NewReplacer("{node}", c.Node.String(), "{queue}", c.Queue.String()).Replace(format)
 }
 
+// conditionTexts contains the description of each predicate. Condition.String replaces the placeholders
+// {node} and {queue}.
 var conditionTexts = map[Predicate]string{
 	IsServing:  "{node} serves clients",
 	Reachable:  "other nodes can connect to the distribution port of {node}",
@@ -147,7 +149,8 @@ func (id QueueID) String() string {
 	return fmt.Sprintf("%s in virtual host %s", strconv.Quote(id.Name), strconv.Quote(id.VHost))
 }
 
-// Host returns the host part of the node's name. Containers and volumes are named after it.
+// Host returns the part of the node's name after the "@", such as "rabbit1". This is not the machine that
+// the node runs on. The node's container and volume are named after this part.
 func (n NodeName) Host() string { return topology.HostOfNode(string(n)) }
 
 // joinWithAnd formats items as an English list, such as "a, b and c".

@@ -16,8 +16,8 @@ import (
 	"warren/internal/terminal"
 )
 
-// Func receives one line of progress, without a trailing newline. A nil Func discards all lines, provided
-// that it is called through its methods.
+// Func receives one line of progress, without a trailing newline. The methods of a nil Func, such as
+// Printf, discard all lines. Calling a nil Func directly panics.
 type Func func(line string)
 
 // To returns a Func that prints each line to out. It escapes control characters, because a line can contain
@@ -45,8 +45,8 @@ func (f Func) PrintLines(text string) {
 	}
 }
 
-// Every reports the result of line at each interval, until the returned function is called. When stop
-// returns, no more lines are reported.
+// Every calls line at each interval and reports the result, until the returned function stop is called.
+// Once stop has returned, no more lines are reported.
 func (f Func) Every(interval time.Duration, line func() string) (stop func()) {
 	quit := make(chan struct{})
 	var reporter sync.WaitGroup

@@ -49,7 +49,8 @@ func TestCountBytesReportsTheTotalEveryFewSeconds(t *testing.T) {
 			_, err := counter.Write(make([]byte, 1000))
 			require.NoError(t, err)
 		}
-		// Only the third write, after 6 s, comes more than 5 s after the previous report.
+		// CountBytes reports a total at most every 5 s. The writes happen after 2, 4, 6 and 8 s, so only the
+		// third one is reported.
 		assert.Equal(t, "Copying rabbit1.\nCopying rabbit1: 3kB\n", out.String())
 	})
 }

@@ -31,8 +31,9 @@ func Home() string {
 	return filepath.Join(userHome, ".warren")
 }
 
-// ToolsDir returns the directory that contains Warren's own copy of Pulumi. In a clone, this is where
-// tools/install puts it. Otherwise it is the download directory.
+// ToolsDir returns the directory that contains Warren's own copy of Pulumi. In a clone of Warren, this is
+// where tools/install puts it. In a standalone project, which is one created by `warren init`, it is the
+// directory to which Warren downloads Pulumi.
 func ToolsDir(root string) string {
 	if Read(root).IsStandalone() {
 		return downloadDir()
@@ -62,8 +63,8 @@ func BackendDir(backend string) (dir string, ok bool) {
 }
 
 // Env returns the environment variables that Pulumi needs in addition to those of this process. They select
-// Warren's own toolchain and, unless the user has configured others, Warren's own state and passphrase. Env
-// does not create any files.
+// Warren's own toolchain. They also select Warren's own state and passphrase, unless the user has
+// configured a backend or a passphrase. Env does not create any files.
 func Env(ctx context.Context, root string) map[string]string {
 	env := map[string]string{
 		// Pulumi takes the salt for a stack's secrets from the state, so that it never writes the salt into
@@ -76,7 +77,7 @@ func Env(ctx context.Context, root string) map[string]string {
 	if Read(root).IsStandalone() {
 		env[ProgramVariable], _ = os.Executable() // If this is empty, the plugin uses warren from PATH.
 		_, err := exec.LookPath("pulumi")
-		// Warren only downloads Pulumi if there is none on PATH, or if the installed version is too old.
+		// Use the downloaded Pulumi only if there is none on PATH, or if the one on PATH is too old.
 		if err != nil || exists(filepath.Join(ToolsDir(root), "pulumi")) && !hasRecentPulumi(ctx) {
 			env["PATH"] = ToolsDir(root) + ":" + path
 		}
@@ -109,7 +110,8 @@ func Activate(ctx context.Context, root string) (map[string]string, error) {
 	env := Env(ctx, root)
 	dataDirectory := dataDir(ctx, root)
 	// Pulumi does not create the state directory. It is created here only if it is inside Warren's data
-	// directory or the project, because any other path may be on a disk that is not mounted.
+	// directory or the project, because any other path may be on a disk that is not mounted. In that case,
+	// only the data directory is created.
 	stateDir, _ := BackendDir(cmp.Or(env["PULUMI_BACKEND_URL"], Backend(root)))
 	if !strings.HasPrefix(stateDir, dataDirectory) && !strings.HasPrefix(stateDir, root) {
 		stateDir = dataDirectory
@@ -144,9 +146,10 @@ func Manages(ctx context.Context, root, stack string) bool {
 	return err == nil && len(matches) > 0
 }
 
-// dataDir returns the directory for Warren's own state and passphrase. It is chosen so that `git clean`
-// does not delete them. For a clone, it is inside the .git directory, unless the clone was deployed before
-// it became a git repository. In that case it is the clone's .warren directory.
+// dataDir returns the directory for Warren's own Pulumi state and passphrase. It is chosen so that `git
+// clean` does not delete them. For a standalone project, it is [Home]. For a clone, it is inside the .git
+// directory. The exception is a copy of Warren's source that is not a git repository, or that was deployed
+// before it became one. Such a copy uses its .warren directory.
 func dataDir(ctx context.Context, root string) string {
 	if Read(root).IsStandalone() {
 		return Home()

@@ -16,11 +16,13 @@ import (
 // cleanEnv unsets Pulumi's environment variables for the duration of a test.
 func cleanEnv(t *testing.T) {
 	t.Helper()
-	// Activate changes PATH. Setting it here makes the test restore it afterwards.
+	// project.Activate changes PATH. Calling t.Setenv with the current value makes the test restore PATH
+	// afterwards.
 	t.Setenv("PATH", os.Getenv("PATH"))
 	for _, name := range []string{
 		"PULUMI_BACKEND_URL", "PULUMI_CONFIG_PASSPHRASE", "PULUMI_CONFIG_PASSPHRASE_FILE", "PULUMI_HOME",
 	} {
+		// t.Setenv is called only so that the test restores the variable afterwards.
 		t.Setenv(name, "")
 		require.NoError(t, os.Unsetenv(name))
 	}
@@ -52,6 +54,7 @@ func TestStateAndPassphraseAreInTheProject(t *testing.T) {
 	assert.Equal(t, file, os.Getenv("PULUMI_CONFIG_PASSPHRASE_FILE"))
 	passphrase, err := os.ReadFile(file)
 	require.NoError(t, err)
+	// The passphrase consists of two results of rand.Text, each 26 characters long.
 	assert.Regexp(t, `^\w{52}$`, string(passphrase))
 	info, err := os.Stat(file)
 	require.NoError(t, err)

@@ -39,7 +39,7 @@ const Runtime = "warren"
 // File contains the fields of Pulumi.yaml that Warren uses.
 type File struct {
 	Name string
-	// Main is the directory of the Pulumi program. In a clone, it is "infra".
+	// Main is the directory of the Pulumi program. In a clone of Warren's repository, it is "infra".
 	Main string
 	// Runtime is either a name, or a map with a name and options.
 	Runtime any
@@ -58,8 +58,8 @@ func Read(root string) (file File) {
 // clone of Warren.
 func (f File) IsStandalone() bool { return f.Runtime == Runtime }
 
-// HasCustomProgram reports whether the project contains the user's own Pulumi program, which Warren does
-// not deploy.
+// HasCustomProgram reports whether the project contains the user's own Pulumi program instead of Warren's.
+// Warren does not deploy such a project.
 func (f File) HasCustomProgram() bool {
 	return !f.IsStandalone() && f.Main != "infra" && f.Runtime != nil
 }

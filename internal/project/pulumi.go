@@ -39,7 +39,8 @@ var pulumiVersion = regexp.MustCompile(`pulumi-(v[\d.]+)-`).FindStringSubmatch(c
 // the projects that Warren creates.
 const oldestPulumi = "v3.250.0"
 
-// hasRecentPulumi reports whether there is a Pulumi CLI on PATH that is not known to be too old.
+// hasRecentPulumi reports whether there is a Pulumi CLI on PATH whose version is at least oldestPulumi. A
+// CLI whose version cannot be determined is assumed to be recent enough.
 func hasRecentPulumi(ctx context.Context) bool {
 	if _, err := exec.LookPath("pulumi"); err != nil {
 		return false
@@ -51,6 +52,7 @@ func hasRecentPulumi(ctx context.Context) bool {
 	return err != nil || !semver.IsValid(version) || semver.Compare(version, oldestPulumi) >= 0
 }
 
+// downloadDir returns the directory in which [EnsurePulumi] stores the downloaded CLI.
 func downloadDir() string { return filepath.Join(Home(), "pulumi-"+pulumiVersion) }
 
 // EnsurePulumi downloads the Pulumi CLI into Warren's directory in the user's home, and prints a progress

@@ -43,7 +43,8 @@ func TestPulumiIsDownloadedOnceIfItsChecksumIsKnown(t *testing.T) {
 	assert.NoDirExists(t, Home())
 	assert.Contains(t, checksums, requested[0], "the archive for this machine must have a pinned checksum")
 
-	// Accept the checksum of the fake archive. The second call must not download it again.
+	// Accept the checksum of the fake archive. Of the next two calls, only the first may download it. Together
+	// with the rejected download above, that makes two requests.
 	defer func(pinned string) { checksums = pinned }(checksums)
 	checksums = fmt.Sprintf("%x  %s\n", sha256.Sum256(archive.Bytes()), requested[0])
 	require.NoError(t, EnsurePulumi(t.Context(), io.Discard))
@@ -64,10 +65,13 @@ func TestAPulumiThatIsTooOldDoesNotPreventTheDownload(t *testing.T) {
 	}
 	install(oldestPulumi)
 	require.NoError(t, EnsurePulumi(t.Context(), io.Discard))
+	// This version is older than oldestPulumi, so Warren tries to download Pulumi, from a server that does not
+	// exist.
 	install("v3.99.0")
 	assert.ErrorContains(t, EnsurePulumi(t.Context(), io.Discard), "cannot be downloaded")
 
-	// Once Warren has downloaded its own Pulumi, that comes before the old version on PATH.
+	// Once Warren has downloaded its own Pulumi, the download directory comes first on PATH, before the
+	// directory with the old version.
 	root := t.TempDir()
 	standaloneProject := []byte("name: a\nruntime: warren")
 	require.NoError(t, os.WriteFile(filepath.Join(root, "Pulumi.yaml"), standaloneProject, 0o600))

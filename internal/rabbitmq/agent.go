@@ -35,8 +35,8 @@ const (
 type Dialer func(ctx context.Context, network, address string) (net.Conn, error)
 
 // ForAgent returns a client that logs in as the agent's user, whose password is derived from the Erlang
-// cookie. If dial is nil, it connects to the nodes by host name. The client uses tools to restore the
-// agent's user if a node rejects it.
+// cookie. If dial is nil, the client connects to the nodes by host name. If a node rejects the agent's
+// user, the client recreates the user with the given command-line tools.
 func ForAgent(cookie string, tools Tools, dial Dialer) *Client {
 	if dial == nil {
 		dial = (&net.Dialer{Timeout: dialTimeout}).DialContext
@@ -156,6 +156,7 @@ func (c *Client) restoreUser(ctx context.Context, node string) error {
 	}
 }
 
+// createUser creates the agent's user, or resets its password if the user exists, and then sets its tags.
 func (c *Client) createUser(ctx context.Context, node string) error {
 	if c.canLogIn(ctx, node) {
 		return nil // A concurrent request has already restored the user.
@@ -164,6 +165,7 @@ func (c *Client) createUser(ctx context.Context, node string) error {
 	_, err := c.config.Tools.Run(ctx,
 		Command{Tool: CTL, Node: node, Args: []string{"add_user", topology.AgentUsername},
 			Input: c.config.Password})
+	// If add_user has failed, the user may already exist with another password.
 	if err != nil {
 		_, err = c.config.Tools.Run(ctx, Command{
 			Tool: CTL, Node: node, Args: []string{"change_password", topology.AgentUsername}, Input: c.config.Password,
@@ -217,6 +219,7 @@ func (c *Client) GrantPermissions(ctx context.Context, node string) error {
 		case isGranted:
 			continue
 		case IsUnaddressable(vhost.Name):
+			// The name cannot appear in a URL of the management API, so use rabbitmqctl.
 			_, err = c.config.Tools.Run(ctx, Command{Tool: CTL, Node: node, Args: []string{
 				"set_permissions", "--vhost", vhost.Name, topology.AgentUsername, matchAll, matchAll, matchAll,
 			}})

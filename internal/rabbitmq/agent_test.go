@@ -22,7 +22,8 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// remoteNode is on a different host than the client, which is on the host of rabbit1.
+// remoteNode is on a different host than the client. The client shares its host with rabbit1, which the
+// constant node names.
 const remoteNode = "rabbit@rabbit2"
 
 // multiHostClient is a client on the first of three hosts. Whichever address it dials, it reaches the same
@@ -74,7 +75,8 @@ func newMultiHostClient(
 			_, port, _ := net.SplitHostPort(address)
 			to := plain
 			switch port {
-			// These are the TLS ports of the management API, AMQP and the metrics.
+			// These are the TLS ports of the management API, AMQP and the metrics, in that order. The tests expect
+			// them for rabbit2.
 			case "15772", "5772", "15691":
 				to = secure
 			}
@@ -110,6 +112,7 @@ func TestNodesOnOtherHostsAreQueriedOverTLS(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, []string{"rabbit2:15772", "rabbit2:5772", "rabbit2:5772", "rabbit2:15691"}, client.dialed)
 
+	// Repeat the requests for the node on the client's own host.
 	client.dialed = nil
 	_, err = client.Users(t.Context(), node)
 	require.NoError(t, err)

@@ -16,18 +16,19 @@ func (c *Client) call(ctx context.Context, node, function string, argument, resu
 }
 
 // QuorumGroups returns the replicas of all quorum queues, and the message counts of queues of all types. It
-// works in every series. A node without a replica of a queue appears in that queue's group as a replica
-// that is not running.
+// works in every release series. A node without a replica of a queue appears in that queue's group as a
+// replica that is not running.
 //
-// It uses a command-line tool, which calls each node three times in total. In contrast, listing the totals
-// through the management API calls the nodes several times for each quorum queue.
+// It runs `rabbitmqctl eval`, which calls each node three times in total. In contrast, listing the message
+// counts through the management API calls the nodes several times for each quorum queue.
 func (c *Client) QuorumGroups(
 	ctx context.Context, node string,
 ) (groups map[QueueName]Group, messages map[QueueName]int, err error) {
 	var all struct {
 		Queues []QueueName
-		// First and Second are two successive queries of every node. Each of their slices has one element for
-		// each entry of Queues.
+		// First and Second are the results of two successive queries, with one element per node. A group takes
+		// its commit index and term from the first query, and the state of its replicas from the second. Within
+		// an element, each slice has one value for each entry of Queues.
 		First, Second []struct {
 			Node              string
 			State, Membership []string

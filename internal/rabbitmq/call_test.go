@@ -32,6 +32,8 @@ func TestQuorumGroups(t *testing.T) {
 		{Node: "r2", State: "follower", Membership: "promotable", LastWritten: 6, SnapshotIndex: 4, CommitIndex: 6,
 			Term: 1},
 	}}, groups[a])
+	// The term of queue b rose from 3 to 4 between the two queries. Its replica on r2 is not running, so the
+	// position of its log is unknown, which is represented by -1.
 	assert.True(t, groups[b].HasNewTerm())
 	assert.EqualValues(t, -1, groups[b].Replicas[1].Stored())
 

@@ -13,10 +13,11 @@ import (
 	"warren/topology/certificate"
 )
 
-// PresentsCertificate reports whether a node presents the certificate in file on the given port. The error
-// wraps fs.ErrNotExist if the file does not exist.
+// PresentsCertificate reports whether the certificate that a node presents on the given port is the first
+// certificate in file. The error wraps fs.ErrNotExist if the file does not exist.
 //
-// The inter-node port requires a client certificate, so the same certificate is offered as the client's.
+// The inter-node port requires a client certificate, so the certificate and key in file are also used to
+// authenticate to the node.
 func (c *Client) PresentsCertificate(ctx context.Context, node string, port int, file string) (bool, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -36,8 +37,9 @@ func (c *Client) Certificates(ctx context.Context, host string, port int) ([]*x5
 	return c.fetchCertificates(ctx, host, port, nil)
 }
 
-// fetchCertificates is like Certificates, but offers a client certificate if the server accepts its CA.
-// clientPEM contains that certificate and its key.
+// fetchCertificates is like Certificates, but can offer a client certificate. clientPEM contains that
+// certificate and its key, or is nil. The certificate is offered only if the server accepts the CA that
+// issued it.
 func (c *Client) fetchCertificates(
 	ctx context.Context, host string, port int, clientPEM []byte,
 ) ([]*x509.Certificate, error) {

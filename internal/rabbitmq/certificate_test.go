@@ -91,7 +91,7 @@ func TestInterNodeCertificate(t *testing.T) {
 		return new(net.Dialer).DialContext(ctx, network, l.Addr().String())
 	})
 	// presents writes text to a file, and reports whether the server presents the certificate in that file.
-	// The same certificate is offered as the client's.
+	// The client also offers that certificate to the server as its own.
 	presents := func(text string) (bool, error) {
 		file := filepath.Join(t.TempDir(), "inter-node.pem")
 		require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
@@ -115,8 +115,9 @@ func newCAPair(t *testing.T) certificate.Pair {
 	return pair
 }
 
-// If a node only accepts client certificates from a different CA than its own, the agent must connect
-// without a client certificate. Offering the node's certificate would make the handshake fail.
+// A node may accept client certificates only from a CA that did not issue the node's own certificate. The
+// agent must then connect without a client certificate, because offering the node's certificate would make
+// the handshake fail.
 func TestCertificateFromAnotherCAIsNotOffered(t *testing.T) {
 	own := newCAPair(t)
 	clientCA, err := certificate.NewAuthority("clients", time.Now())

@@ -7,14 +7,15 @@ import (
 	"strings"
 )
 
-// AddReplica adds a member to a quorum queue. The new member is not a voter until it has caught up. It
-// requires RabbitMQ 3.13 or later.
+// AddReplica adds a replica of a quorum queue on the node named by member. The request is sent to node. The
+// new replica is not a voter until it has caught up. AddReplica requires RabbitMQ 3.13 or later.
 func (c *Client) AddReplica(ctx context.Context, node string, queue QueueName, member string) error {
 	return c.Do(ctx, node, c.config.Timeout, http.MethodPost, quorumPath(queue)+"/replicas/add",
 		map[string]string{"node": member}, nil)
 }
 
-// RemoveReplica removes a member from a quorum queue. It requires RabbitMQ 3.13 or later.
+// RemoveReplica removes a quorum queue's replica from the node named by member. The request is sent to
+// node. RemoveReplica requires RabbitMQ 3.13 or later.
 func (c *Client) RemoveReplica(ctx context.Context, node string, queue QueueName, member string) error {
 	return c.Do(ctx, node, c.config.Timeout, http.MethodDelete, quorumPath(queue)+"/replicas/delete",
 		map[string]string{"node": member}, nil)
@@ -25,8 +26,9 @@ func replicaArgument(queue QueueName, node string) map[string]string {
 	return map[string]string{"vhost": queue.VHost, "name": queue.Name, "node": node}
 }
 
-// ChangeReplica adds or removes a replica of a quorum queue or stream. It works for any name and in every
-// series, but it uses a command-line tool, so it is much slower than AddReplica and RemoveReplica.
+// ChangeReplica adds or removes a replica of a quorum queue or stream on the node named by member. Unlike
+// AddReplica and RemoveReplica, it works in every RabbitMQ release series, and for queue names that cannot
+// appear in a URL. It is much slower than they are, because it runs a command-line tool on node.
 func (c *Client) ChangeReplica(
 	ctx context.Context, node string, queue QueueName, member string, add bool,
 ) error {

@@ -35,7 +35,8 @@ type Config struct {
 // safe for concurrent use.
 type Client struct {
 	config Config
-	// restoring ensures that the agent's user is only restored once at a time on each node.
+	// restoring ensures that only one call at a time recreates the agent's RabbitMQ user on each node. The
+	// client recreates that user when a node rejects its credentials; see [Client.withUserRestore].
 	restoring singleflight.Group
 }
 
@@ -133,8 +134,8 @@ type apiTransport struct {
 }
 
 func (t apiTransport) RoundTrip(request *http.Request) (response *http.Response, err error) {
-	// The request's context contains the deadline of http.Client. Cancel the request when either that context
-	// or t.ctx is done.
+	// The request's context carries the timeout that [Client.API] set, and t.ctx is the context of API's
+	// caller. Cancel the request when either of them is done.
 	ctx, cancel := context.WithCancelCause(request.Context())
 	defer cancel(nil)
 	stop := context.AfterFunc(t.ctx, func() { cancel(context.Cause(t.ctx)) })
@@ -199,11 +200,14 @@ func (c *Client) newRequest(
 	return http.NewRequestWithContext(ctx, method, scheme+address+path, bytes.NewReader(body))
 }
 
+// requestError adds the method and the path of a request to err. It omits the query string.
 func requestError(method, path string, err error) error {
 	path, _, _ = strings.Cut(path, "?")
 	return fmt.Errorf("%s /api/%s: %w", method, path, err)
 }
 
+// statusError converts an unsuccessful response to a [StatusError]. If the body gives no reason, the
+// standard text of the HTTP status is used.
 func statusError(method, path string, response *http.Response) error {
 	const limit = 64 << 10
 	body := struct{ Reason any }{http.StatusText(response.StatusCode)}

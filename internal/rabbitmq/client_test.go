@@ -88,7 +88,8 @@ func (s *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// fakeTools records commands, and passes a new password on to the fake management API.
+// fakeTools is a fake of RabbitMQ's CLI tools. It records commands. If a command has input, it treats that
+// input as a new password, and makes the fake management API accept it.
 type fakeTools struct {
 	server   *fakeAPI
 	commands []rabbitmq.Command
@@ -168,6 +169,8 @@ func TestLostReplicasOfAnyNumberAreKept(t *testing.T) {
 	s := &fakeAPI{password: topology.Secrets{ErlangCookie: cookie}.AgentPassword()}
 	client, _ := newTestClient(t, s)
 	var queues []rabbitmq.QueueName
+	// 3,000 queues do not fit into one global parameter, which holds 2,000. The names contain characters that
+	// need escaping in JSON.
 	for i := range 3000 {
 		queues = append(queues, rabbitmq.QueueName{VHost: "/", Name: fmt.Sprintf("%036d\t\"\n", i)})
 	}
@@ -228,6 +231,7 @@ func TestRaftSupportsBothMetricNames(t *testing.T) {
 		groups, err := client.Raft(t.Context(), node)
 		require.NoError(t, err)
 		queue := rabbitmq.QueueName{VHost: "/", Name: "queue \"q\\1\"\n, x=}{"}
+		// Stored is the higher of the snapshot index (13) and the last written index (11).
 		assert.Equal(t, map[rabbitmq.QueueName]rabbitmq.RaftGroup{queue: {Stored: 13, CommitIndex: 12}},
 			groups.Queues)
 		require.NotNil(t, groups.Khepri)

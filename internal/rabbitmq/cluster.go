@@ -29,7 +29,7 @@ type Node struct {
 	DiskFree      Reading  `json:"disk_free"`
 	DiskFreeLimit Reading  `json:"disk_free_limit"`
 	UptimeMillis  Reading  `json:"uptime"`
-	// Descriptors and MaxDescriptors are the number of file descriptors in use, and their limit.
+	// These are the number of file descriptors in use, and their limit.
 	Descriptors    Reading `json:"fd_used"`
 	MaxDescriptors Reading `json:"fd_total"`
 	// Processes and MaxProcesses are the number of Erlang processes, and their limit.
@@ -62,9 +62,9 @@ type Overview struct {
 	Flags         []FeatureFlag
 }
 
-// Overview queries a node's management API about the node and its cluster. Use it if the node's metrics are
-// not reachable, or to get the members' statistics. The node collects those from its peers, which is slow
-// while a peer is frozen.
+// Overview queries a node's management API about the node and its cluster. Use it if the node's metrics
+// endpoint is not reachable, or to get the members' statistics. The node collects the statistics from its
+// peers, which is slow while a peer is frozen.
 func (c *Client) Overview(ctx context.Context, node string) (Overview, error) {
 	var o Overview
 	var group errgroup.Group
@@ -94,7 +94,8 @@ func (c *Client) Overview(ctx context.Context, node string) (Overview, error) {
 	return o, nil
 }
 
-// Alarms returns the resource alarms in effect on each node: "memory" or "disk".
+// Alarms asks one node for the resource alarms of the whole cluster. The result maps node names to the
+// resources that have an alarm there: "memory" or "disk".
 func (c *Client) Alarms(ctx context.Context, node string) (map[string][]string, error) {
 	check, err := c.API(ctx, node).HealthCheckAlarms()
 	alarms := map[string][]string{}
@@ -132,8 +133,9 @@ func (c *Client) globalParameters(ctx context.Context, node string) (map[string]
 	return values, err
 }
 
-// SetBackupKey stores the key that the cluster's backups are encrypted to, in the tags of a user without a
-// password. Backups read the key from the exported definitions.
+// SetBackupKey stores the key that the cluster's backups are encrypted to. The caller passes the key
+// already encoded as user tags, which are set on a user without a password. Backups read the key from the
+// exported definitions.
 func (c *Client) SetBackupKey(ctx context.Context, node string, tags []string) error {
 	_, err := c.API(ctx, node).PutUserWithoutPassword(topology.BackupKeyUsername,
 		rabbithole.UserSettings{Tags: tags})

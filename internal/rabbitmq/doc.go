@@ -7,7 +7,7 @@
 // queue. It also cannot list queues without statistics or with selected columns, which is essential with
 // thousands of queues.
 //
-// The package supports RabbitMQ 3.10 to 4.3. If an endpoint is missing from some series, the method's
+// The package supports RabbitMQ 3.10 to 4.3. If an endpoint is missing from a release series, the method's
 // comment says so. The fields are documented at https://www.rabbitmq.com/docs/http-api-reference and
 // https://www.rabbitmq.com/docs/prometheus.
 package rabbitmq

@@ -1,7 +1,8 @@
 package rabbitmq
 
-// ForAgentWithFiles is like ForAgent, but reads its two files from custom paths. reachPath describes how to
-// reach nodes on other hosts, and caPath contains the CA certificate that verifies them.
+// ForAgentWithFiles is like ForAgent, but takes the paths of the two files that ForAgent reads from fixed
+// locations. The file at reachPath describes how to reach nodes on other hosts, and the file at caPath
+// contains the CA certificate that verifies those nodes.
 func ForAgentWithFiles(cookie string, tools Tools, dial Dialer, reachPath, caPath string) *Client {
 	return network{dial, reachPath, caPath}.client(cookie, tools)
 }

@@ -25,7 +25,8 @@ func lostParameterName(part int, node string) string {
 	return lostPrefix + strconv.Itoa(part) + "." + node
 }
 
-// LostReplicas returns, for each node that has lost its data, the queues that had a replica on it.
+// LostReplicas returns, for each cluster member that has lost its data, the queues that had a replica on
+// that member. node is only the node that is asked.
 func (c *Client) LostReplicas(ctx context.Context, node string) (map[string][]QueueName, error) {
 	parameters, err := c.globalParameters(ctx, node)
 	if err != nil {
@@ -60,8 +61,9 @@ func LostParameters(member string, queues []QueueName) map[string][][2]string {
 	return parameters
 }
 
-// SetLostReplicas replaces the record of a member's lost replicas, and sends its requests to node. It
-// writes the new parts before it deletes obsolete ones, so that an interruption loses nothing.
+// SetLostReplicas replaces the record of the replicas that member has lost. node is only the node that
+// receives the requests. SetLostReplicas writes the new parts before it deletes obsolete ones, so that an
+// interruption loses nothing.
 func (c *Client) SetLostReplicas(ctx context.Context, node, member string, queues []QueueName) error {
 	existing, err := c.globalParameters(ctx, node)
 	if err != nil {

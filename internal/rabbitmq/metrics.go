@@ -44,9 +44,10 @@ func (c *Client) Identity(ctx context.Context, node string) (Identity, error) {
 	return id, nil
 }
 
-// RaftGroup is the state of one Raft member on one node. Stored is the index up to which the node has the
-// log on disk, either as entries or in a snapshot. The snapshot has to be included because, after a
-// snapshot is installed, the last written index lags behind it until the next entry arrives.
+// RaftGroup is one node's view of a Raft group, that is, the state of the group's member on that node.
+// Stored is the index up to which the node has the log on disk, either as entries or in a snapshot. The
+// snapshot has to be included because, after a snapshot is installed, the last written index stays below
+// the snapshot's index until the next entry arrives.
 type RaftGroup struct{ Stored, CommitIndex Index }
 
 // RaftGroups contains the Raft members of quorum queues and of the metadata store that are running on one
@@ -57,9 +58,10 @@ type RaftGroups struct {
 	Khepri *RaftGroup
 }
 
-// Raft returns the Raft members that are running on a node. If the node's ordinary metrics include Khepri,
-// the quorum queues are omitted. Their metrics are only needed before RabbitMQ 3.13, and are expensive to
-// read: in 4.3, the detailed metrics have 50 lines for each queue.
+// Raft returns the Raft members that are running on a node. It first reads the node's ordinary metrics
+// (/metrics). If they include Khepri, it stops there, and the result omits the quorum queues. Otherwise it
+// reads the detailed metrics, which include them. The metrics of quorum queues are only needed before
+// RabbitMQ 3.13, and are expensive to read: in 4.3, the detailed metrics have 50 lines for each queue.
 func (c *Client) Raft(ctx context.Context, node string) (RaftGroups, error) {
 	if groups, err := c.raftAt(ctx, node, "/metrics"); err != nil || groups.Khepri != nil {
 		return groups, err
@@ -123,10 +125,10 @@ func (c *Client) scrape(ctx context.Context, node, path, suffix string, visit fu
 	return parseMetrics(response.Body, suffix, visit)
 }
 
-// parseMetrics parses the Prometheus text format. It parses each line separately, because the parser keeps
-// all its input in memory and gives up at the first invalid line. Invalid lines are skipped, so that one
-// unusual queue name cannot hide the other queues. It only returns a parse error if no line could be
-// parsed.
+// parseMetrics parses the Prometheus text format, and calls visit for each metric whose name ends with
+// suffix. It parses each line separately, because expfmt's parser keeps all its input in memory and gives
+// up at the first invalid line. Invalid lines are skipped, so that one unusual queue name cannot hide the
+// other queues. parseMetrics only returns a parse error if no line could be parsed.
 func parseMetrics(text io.Reader, suffix string, visit func(sample)) error {
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	lines := bufio.NewScanner(text)

@@ -23,8 +23,8 @@ func (c *Client) AppState(ctx context.Context, node string) (AppState, error) {
 	return state, err
 }
 
-// InMaintenance reports whether a node is drained. Use it if the management API does not report this, which
-// is always the case before RabbitMQ 3.11.
+// InMaintenance reports whether a node is in maintenance mode (drained). Use it if the management API does
+// not report the mode, which is always the case before RabbitMQ 3.11.
 func (c *Client) InMaintenance(ctx context.Context, node string) (bool, error) {
 	var drained bool
 	err := c.call(ctx, node, "in_maintenance", nil, &drained)

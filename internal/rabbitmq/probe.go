@@ -11,7 +11,8 @@ import (
 	"warren/topology"
 )
 
-// probeTimeout limits a probe. A running node responds immediately unless its host is very busy.
+// probeTimeout limits the duration of Listens and SpeaksAMQP. A running node responds immediately unless
+// its host is very busy.
 const probeTimeout = 5 * time.Second
 
 // connect opens a TCP connection to a port of the container with the given host name.
@@ -35,8 +36,8 @@ func (c *Client) Listens(ctx context.Context, node string, port int) bool {
 	return true
 }
 
-// SpeaksAMQP reports whether a port of a node passes [CheckAMQP]. The node must be on the same host as the
-// client.
+// SpeaksAMQP reports whether a port of a node passes [CheckAMQP]. It dials the node's host name directly,
+// without Config.Locate, so the node must run on the same Docker host as the caller.
 func (c *Client) SpeaksAMQP(ctx context.Context, node string, port int) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -56,7 +57,8 @@ const (
 // early.
 //
 // A successful TCP connection would not be enough. A port published by Docker and a load balancer both
-// accept connections with no broker behind them, and so does a node whose settings break every connection.
+// accept connections with no broker behind them. A node also accepts them when its settings make every AMQP
+// connection fail.
 func CheckAMQP(ctx context.Context, dial Dialer, address string) error {
 	conn, err := dial(ctx, "tcp", address)
 	if err != nil {

@@ -25,6 +25,7 @@ func TestCheckAMQP(t *testing.T) {
 	address := listener.Addr().String()
 	dial := new(net.Dialer).DialContext
 
+	// This is the start of a method frame on channel 0, with which a broker responds.
 	answers <- "\x01\x00\x00"
 	require.NoError(t, CheckAMQP(t.Context(), dial, address))
 	answers <- protocolHeader // This is how a server rejects the protocol version.

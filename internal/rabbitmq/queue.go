@@ -101,6 +101,8 @@ func (c *Client) Queues(ctx context.Context, node string) ([]Queue, error) {
 	return c.listQueues(ctx, node, "")
 }
 
+// listQueues lists the queues without statistics. options contains further query parameters, each preceded
+// by "&".
 func (c *Client) listQueues(ctx context.Context, node, options string) ([]Queue, error) {
 	var queues []Queue
 	err := c.Do(ctx, node, c.config.ListTimeout, http.MethodGet, "queues?disable_stats=true"+options, nil,
@@ -121,6 +123,8 @@ func (c *Client) QueueWithStats(ctx context.Context, node string, name QueueName
 		"messages_unacknowledged,consumers")
 }
 
+// getQueue returns one queue. options is the query string, including the "?". A queue whose name cannot be
+// used in a URL is looked up in the list of all queues instead, and options is then ignored.
 func (c *Client) getQueue(ctx context.Context, node string, name QueueName, options string) (Queue, error) {
 	if name.IsUnaddressable() {
 		all, err := c.Queues(ctx, node)
@@ -149,11 +153,11 @@ func (c *Client) CountQueues(ctx context.Context, node string) (int, error) {
 	return overview.Totals.Queues, err
 }
 
-// Messages returns the message count of every running queue. For many queues, [Client.QuorumGroups] is
-// faster.
+// Messages returns the message count of every running queue. For many quorum queues, [Client.QuorumGroups]
+// is faster than this method.
 //
-// The totals in the list of queues are always 0 for streams, so streams are looked up in the statistics. If
-// those are unavailable, as they are while a node is frozen, the streams are missing from the result.
+// The list of queues always reports 0 messages for a stream, so each stream is looked up in the statistics.
+// If those are unavailable, as they are while a node is frozen, the streams are missing from the result.
 func (c *Client) Messages(ctx context.Context, node string) (map[QueueName]int, error) {
 	queues, err := c.listQueues(ctx, node, "&enable_queue_totals=true&columns=vhost,name,type,messages")
 	messages := make(map[QueueName]int, len(queues))
@@ -166,6 +170,7 @@ func (c *Client) Messages(ctx context.Context, node string) (map[QueueName]int, 
 		case statsAvailable && !name.IsUnaddressable():
 			stream, err := c.QueueWithStats(ctx, node, name)
 			if err != nil {
+				// A stream may have been deleted meanwhile. After any other error, skip the remaining streams.
 				statsAvailable = IsNotFound(err)
 				continue
 			}

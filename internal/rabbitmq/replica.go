@@ -26,7 +26,8 @@ type Replica struct {
 	Term Index `json:"Term"`
 }
 
-// Index is a position in a Raft log. RabbitMQ reports an unknown index as a string, which is decoded as -1.
+// Index is a position in a Raft log. The type is also used for Raft terms, which are reported in the same
+// way. RabbitMQ reports an unknown value as a string, which is decoded as -1.
 type Index int64
 
 // UnmarshalJSON decodes a number, or any string as -1.
@@ -61,13 +62,14 @@ func (r Replica) Online() (online, known bool) {
 func (r Replica) IsVoter() bool { return r.Membership == "voter" }
 
 // Stored returns the index up to which the replica has the log on disk, either as entries or in a snapshot.
-// After a snapshot is installed, the last written index lags behind it until the next entry arrives.
+// After a snapshot is installed, LastWritten lags behind SnapshotIndex until the next entry arrives.
 func (r Replica) Stored() Index { return max(r.LastWritten, r.SnapshotIndex) }
 
 // MissingEntries returns the number of log entries up to the committed index that the replica does not
 // have.
 func (r Replica) MissingEntries(committed Index) int64 {
 	missing := committed - r.Stored()
+	// A replica that is still receiving a snapshot has not caught up, whichever indexes it reports.
 	if r.State == "receive_snapshot" {
 		missing = max(missing, 1)
 	}
@@ -77,11 +79,11 @@ func (r Replica) MissingEntries(committed Index) int64 {
 // Group contains the replicas of a quorum queue.
 type Group struct {
 	Replicas []Replica
-	// Committed is the highest commit index that was known before the replicas were queried. A replica that
-	// has every entry up to this index has caught up. Later entries are still in flight, and do not count as
-	// lag.
+	// Committed is the highest commit index that the first query of the replicas returned. A second query
+	// updates Replicas, but not this field (see WithReplicas). A replica that has every entry up to this index
+	// has caught up. Later entries are still in flight, and do not count as lag.
 	Committed Index
-	// Term is the highest term that was known before the replicas were queried.
+	// Term is the highest term that the first query returned.
 	Term Index
 }
 
@@ -116,7 +118,8 @@ func (g Group) WithReplicas(replicas []Replica) Group { return Group{replicas, g
 const Concurrency = 4
 
 // QuorumStatuses queries the replicas of each given quorum queue. It requires RabbitMQ 3.13 or later. A
-// queue with a lagging replica is queried a second time.
+// queue with a lagging replica is queried a second time, because the missing entries may only have been in
+// flight during the first query.
 //
 // A queue is missing from the result if it no longer exists or the node does not have the endpoint. Any
 // other failure cancels the remaining requests, because they would fail too.

@@ -10,6 +10,8 @@ import (
 	"warren/internal/rabbitmq"
 )
 
+// When the management API of RabbitMQ 3.x lists queues without their statistics, it reports the state
+// "live" instead of "running".
 func TestStatesOfListsWithoutStatistics(t *testing.T) {
 	for text, wantRunning := range map[string]bool{
 		`{"state":"live"}`: true, `{"state":"running"}`: true, `{"state":"down"}`: false,
@@ -41,6 +43,7 @@ func TestReplicaOnline(t *testing.T) {
 	}
 }
 
+// A queue's replicas can be queried twice: NewGroup takes the first result, and WithReplicas the second.
 // Lag is measured against the commit index from the first query, because later entries are still in flight.
 func TestReplicaLag(t *testing.T) {
 	follower := func(written, snapshot rabbitmq.Index) rabbitmq.Replica {

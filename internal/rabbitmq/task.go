@@ -13,7 +13,7 @@ import (
 type TaskRecord struct {
 	// Began is the start time of the last successful run. It is zero if there has been none.
 	Began time.Time `json:"began,omitzero"`
-	// Due is the time from which the next successful run is overdue. It is zero if no run is expected.
+	// Due is the deadline for the next successful run. It is zero if no run is expected.
 	Due time.Time `json:"due,omitzero"`
 }
 

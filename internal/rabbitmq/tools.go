@@ -50,8 +50,9 @@ type Tools interface {
 
 // LocalTools runs the command-line tools on the local machine.
 type LocalTools struct {
-	// Start and Wait, if set, replace the methods of exec.Cmd. They are needed if this process also reaps
-	// orphaned child processes.
+	// Start and Wait, if set, are called instead of the exec.Cmd methods with the same names. They are needed
+	// if this process also reaps orphaned child processes, because the reaper could otherwise collect a tool's
+	// exit status before exec.Cmd.Wait does.
 	Start, Wait func(*exec.Cmd) error
 }
 

@@ -25,6 +25,7 @@ func (c *Client) Users(ctx context.Context, node string) ([]User, error) {
 // DeleteUser deletes a user, which closes the user's connections. It is not an error if the user does not
 // exist.
 func (c *Client) DeleteUser(ctx context.Context, node, name string) error {
+	// A name such as ".." cannot be part of a URL of the management API, so rabbitmqctl has to be used.
 	if IsUnaddressable(name) {
 		_, err := c.config.Tools.Run(ctx, Command{Tool: CTL, Node: node, Args: []string{"delete_user", name}})
 		if err != nil && strings.Contains(err.Error(), "does not exist") {
@@ -36,13 +37,13 @@ func (c *Client) DeleteUser(ctx context.Context, node, name string) error {
 	return err
 }
 
-// UserDefinitions contains users and their permissions in RabbitMQ's definitions format. They are imported
-// into a cluster only once.
+// UserDefinitions contains users and their permissions in RabbitMQ's definitions format. To avoid
+// overwriting later manual changes, callers check [Client.HasUsers] before they import the users.
 type UserDefinitions json.RawMessage
 
-// HasUsers reports whether the users in definitions have already been imported, which means that each
-// exists and has all its tags. Only the tags are compared, so a later manual change such as a new password
-// does not cause another import.
+// HasUsers reports whether the users in definitions have already been imported, which means that each user
+// exists and has all the tags that definitions gives it. Nothing else is compared, so the result stays true
+// after a manual change such as a new password.
 func (c *Client) HasUsers(ctx context.Context, node string, definitions UserDefinitions) (bool, error) {
 	var wanted struct {
 		Users []User `json:"users"`

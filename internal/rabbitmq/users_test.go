@@ -30,6 +30,7 @@ func TestAdministratorIsImportedOnce(t *testing.T) {
 			has, err := client.HasUsers(t.Context(), node, definitions)
 			require.NoError(t, err)
 			assert.Equal(t, !test.needsImport, has)
+			// ImportUsers always imports. The caller is expected to skip it if HasUsers is true.
 			require.NoError(t, client.ImportUsers(t.Context(), node, definitions))
 			assert.JSONEq(t, string(definitions), s.imported[0])
 		})

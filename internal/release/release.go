@@ -10,8 +10,8 @@ import (
 // Version is the version of this build, without a leading "v". `make release` reads it from this file.
 var Version = "0.1.0"
 
-// Check returns an error if a stack was deployed by a newer version of Warren, because this version may not
-// understand it. deployedVersion is empty if the stack has not been deployed.
+// Check returns an error if a stack was deployed by a newer version of Warren, because the running version
+// may not understand that stack. deployedVersion is empty if the stack has not been deployed.
 func Check(stack, deployedVersion string) error {
 	if semver.Compare("v"+deployedVersion, "v"+Version) <= 0 {
 		return nil

@@ -22,7 +22,8 @@ func DidYouMean[T ~string](input T, words []T) string {
 	prefixMatch := slices.IndexFunc(words, func(w T) bool {
 		return input != "" && strings.HasPrefix(string(w), string(input))
 	})
-	// Without a prefix match, allow one typing error plus one for every three characters.
+	// Without a prefix match, the closest word is suggested only if it differs from input by at most one edit,
+	// plus one more for every three characters of input.
 	if prefixMatch >= 0 {
 		closest = words[prefixMatch]
 	} else if editDistance(input, closest) > 1+len(input)/3 {

@@ -16,8 +16,8 @@ import (
 	"warren/topology"
 )
 
-// selfTestConf is the rabbitmq.conf of the self-test's node. It makes the node log only errors. If RabbitMQ
-// exits, Boot reports only the beginning of the log, and the cause must appear there.
+// selfTestConf is the rabbitmq.conf of the self-test's node. It makes the node log only errors, because if
+// RabbitMQ exits, [Node.Boot] reports only the beginning of the log, which must therefore show the cause.
 const selfTestConf = "log.console = true\nlog.console.level = error\nlog.file = false\n"
 
 // SelfTest tests Warren's Erlang modules against the RabbitMQ version in an image, which must be on the
@@ -60,6 +60,7 @@ func SelfTest(
 	return result, nil
 }
 
+// runSelfTest boots a temporary node and runs the test on it once, without using the cache.
 func runSelfTest(
 	ctx context.Context, docker *engine.Client, image string, series topology.Series,
 ) (result topology.SelfTest, err error) {
@@ -87,7 +88,8 @@ func runSelfTest(
 // ForgetSelfTests removes all results from the cache, so that every image is tested again.
 func ForgetSelfTests() error { return os.RemoveAll(cacheFile("")) }
 
-// cacheFile returns the path of a file in the cache. It is empty if the user has no cache directory.
+// cacheFile returns the path of a file in the cache, or of the cache's directory if name is empty. It
+// returns "" if the user has no cache directory.
 func cacheFile(name string) string {
 	directory, err := os.UserCacheDir()
 	if err != nil {

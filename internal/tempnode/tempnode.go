@@ -65,8 +65,9 @@ func Create(ctx context.Context, docker *engine.Client, o Options) (*Node, error
 	return &Node{Docker: docker, ID: id, Name: o.Name, remove: remove, exited: make(chan error, 1)}, nil
 }
 
-// removeAbandoned removes the containers that a process left behind when it was killed between creating and
-// starting them. If that fails, the next call tries again.
+// removeAbandoned removes the containers of temporary nodes that were created more than a minute ago but
+// never started. A process leaves such a container behind if it is killed between these two steps. Errors
+// are ignored, because the next call tries again.
 func removeAbandoned(ctx context.Context, docker *engine.Client) {
 	containers, _ := docker.Containers(ctx, engine.Labeled(topology.RoleLabel(topology.RoleTemporaryNode)))
 	for _, c := range containers {
@@ -83,8 +84,8 @@ func (n *Node) Close() error { return n.remove() }
 const (
 	// startupScriptPath is the path, inside the container, of the Erlang script that boots a sandboxed node.
 	startupScriptPath = "/tmp/warren-startup.erl"
-	// prepareScript writes the Erlang cookie, and gives the data to the rabbitmq user. Nothing can connect to
-	// a temporary node, so its cookie need not be secret.
+	// prepareScript writes the Erlang cookie, and makes the rabbitmq user the owner of the data. Nothing can
+	// connect to a temporary node, so its cookie need not be secret.
 	prepareScript = `cd ` + topology.DataPath + ` && rm -f .erlang.cookie && printf isolated >.erlang.cookie &&
 chmod 400 .erlang.cookie && chown -R rabbitmq: .`
 	// serverScript runs RabbitMQ with the environment variables in its arguments. It lowers the open file
@@ -94,7 +95,8 @@ chmod 400 .erlang.cookie && chown -R rabbitmq: .`
 exec env "$@" rabbitmq-server 2>&1`
 	// awaitDistributionScript exits when the node accepts connections on its Erlang distribution port.
 	awaitDistributionScript = `until (: </dev/tcp/127.0.0.1/25672) 2>/dev/null; do sleep 0.1; done`
-	// awaitDiskFullScript exits when less than 16 MiB is free.
+	// awaitDiskFullScript exits when less than 16 MiB is free. The expression is the number of free bytes
+	// (blocks times block size) divided by 2^24, which is then 0.
 	awaitDiskFullScript = `while (($(stat -f -c '%a * %S >> 24' ` + topology.DataPath + `))); do sleep 0.5; done`
 )
 
@@ -112,6 +114,7 @@ type BootOptions struct {
 // RabbitMQ has finished booting. The context of firstCall is canceled if RabbitMQ exits or the disk fills
 // up, and Boot then returns that cause. RabbitMQ keeps running after Boot has returned.
 func (n *Node) Boot(ctx context.Context, o BootOptions, firstCall func(context.Context) error) error {
+	// "warren" becomes $0 of the script, and the environment variables become its arguments.
 	command := append([]string{"bash", "-c", serverScript, "warren"}, o.Env...)
 	if o.Sandbox {
 		script, err := erlang.StartupScript(erlang.BootSandbox())
@@ -119,6 +122,7 @@ func (n *Node) Boot(ctx context.Context, o BootOptions, firstCall func(context.C
 			return err
 		}
 		o.Files = append(o.Files, engine.File{Path: startupScriptPath, Content: script})
+		// RABBITMQ_NODE_ONLY starts only the Erlang VM. The startup script then boots RabbitMQ.
 		command = append(command, "RABBITMQ_NODE_ONLY=true",
 			topology.ErlangArgsVariable+"="+erlang.StartupArguments(startupScriptPath))
 	}

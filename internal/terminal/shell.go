@@ -22,6 +22,7 @@ func ShellQuote(name string) string {
 	case isPrintable(name):
 		return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 	}
+	// Use the shell's $'...' quoting, in which unprintable bytes can be written as \xNN.
 	var b strings.Builder
 	b.WriteString("$'")
 	for i := 0; i < len(name); {

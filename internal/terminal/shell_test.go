@@ -7,6 +7,8 @@ import (
 )
 
 func TestShellJoin(t *testing.T) {
+	// The last argument contains a terminal escape sequence, a quote and invalid UTF-8, so it needs the $'...'
+	// form.
 	assert.Equal(t, `rabbitmqctl / '' 'a b' 'it'\''s' $'\x1b[2J\'\xff'`,
 		ShellJoin("rabbitmqctl", "/", "", "a b", "it's", "\x1b[2J'\xff"))
 }

@@ -17,9 +17,9 @@ func Is(stream any) bool {
 	return ok && term.IsTerminal(int(file.Fd()))
 }
 
-// Escape replaces unprintable characters with Go escape sequences. These include control characters, line
-// breaks, characters that change the text direction, and invalid UTF-8. Everything else, including spaces,
-// is left unchanged.
+// Escape replaces unprintable characters with Go escape sequences. Unprintable characters include control
+// characters, line breaks, characters that change the text direction, and invalid UTF-8. Everything else,
+// including spaces, is left unchanged.
 func Escape(text string) string {
 	if !strings.ContainsFunc(text, needsEscape) {
 		return text

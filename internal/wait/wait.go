@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// Sleep waits for d. If ctx is done first, Sleep immediately returns the cause, even if d is not positive.
+// Sleep waits for d. It returns context.Cause(ctx) as soon as ctx is done. If ctx is already done, Sleep
+// returns that error even for a d of zero or less.
 func Sleep(ctx context.Context, d time.Duration) error {
 	if err := context.Cause(ctx); err != nil || d <= 0 {
 		return err
@@ -51,8 +52,8 @@ func Until(
 	}
 }
 
-// WithTimeout calls do with a context that expires after limit. The cause of that context includes the
-// limit, so that errors show it.
+// WithTimeout calls do with a context that expires after limit. On expiry, [context.Cause] returns an error
+// that states the limit, such as "timed out after 30s".
 func WithTimeout(ctx context.Context, limit time.Duration, do func(context.Context) error) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, timeoutError(limit))
 	defer cancel()
@@ -69,8 +70,9 @@ func Within(
 // WhileProgressing is like [Until], but gives up when check has not reached a new stage for stallTimeout;
 // see [AtStage]. Because there is no overall limit, it suits both slow and fast machines.
 //
-// Returning to an earlier stage does not count as progress, because on a busy machine a check can time out
-// again and again. All errors without a stage count as the same stage.
+// Returning to a stage that was reached before does not count as progress. On a busy machine a check can
+// time out again and again, and alternating between a timeout and a stage must not extend the wait. All
+// errors without a stage count as the same stage.
 func WhileProgressing(
 	ctx context.Context, stallTimeout, interval time.Duration, goal string, check func(context.Context) error,
 ) error {
@@ -100,6 +102,7 @@ func AtStage[Stage comparable](stage Stage, err error) error {
 	return stagedError{err, stage}
 }
 
+// stagedError is an error that [AtStage] has annotated with a stage.
 type stagedError struct {
 	error
 	stage any

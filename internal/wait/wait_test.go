@@ -147,8 +147,8 @@ func TestWaitContinuesWhileNewStagesAreReached(t *testing.T) {
 		check, _ := succeedOnCall(100)
 		require.NoError(t, wait.WhileProgressing(t.Context(), 3*time.Second, 2*time.Second, "it",
 			func(ctx context.Context) error { return wait.AtStage(time.Since(start), check(ctx)) }))
-		// The 100 checks are separated by 99 pauses of 2 s. Each check reports a new stage, so the 3 s limit
-		// never expires.
+		// The 100 checks are separated by 99 pauses of 2 s. Each check reports the elapsed time as its stage, so
+		// every stage is new and counts as progress. The limit of 3 s without progress therefore never expires.
 		assert.Equal(t, 198*time.Second, time.Since(start))
 	})
 }
@@ -203,6 +203,7 @@ func TestTimeoutCancelsASlowCall(t *testing.T) {
 	})
 	assert.EqualError(t, err, "timed out after 1ms")
 	assert.ErrorIs(t, err, context.DeadlineExceeded)
-	// context.Context.Err serves as a call that returns at once, with nil unless its context has expired.
+	// The method expression context.Context.Err has the signature that WithTimeout expects. It returns at
+	// once, and its result is nil as long as the context has not expired.
 	assert.NoError(t, wait.WithTimeout(t.Context(), time.Minute, context.Context.Err))
 }

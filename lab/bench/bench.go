@@ -35,7 +35,8 @@ type Options struct {
 	// ManyQueuesFaults that this comparison injects.
 	Queues []int
 	Faults []string
-	// Scale multiplies the message, connection and queue counts of the sizes benchmarks.
+	// Scale multiplies the message, connection and queue counts of the comparisons that measure several sizes:
+	// repairTimes and statusCost.
 	Scale float64
 	// ReportDir is the directory in which the results are saved.
 	ReportDir string
@@ -109,6 +110,7 @@ func (b *Bench) compare(ctx context.Context, c Comparison) {
 				continue
 			}
 			b.currentSide = side.Name
+			// An error after ctx was cancelled is not a failure of the side.
 			switch err := side.Measure(ctx, b); {
 			case err == nil, ctx.Err() != nil:
 			case errors.As(err, new(skipError)):

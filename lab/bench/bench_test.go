@@ -107,6 +107,8 @@ func TestSidesAreMeasuredAlternately(t *testing.T) {
 	assert.Equal(t, 0.2, c.Rows[1].Ratio)
 	assert.True(t, c.Claims[0].Holds)
 	assert.False(t, c.Claims[1].Holds)
+	// Broken lists the claims (performance targets) that were not met. They do not make the run count as
+	// failed.
 	assert.Len(t, run.Broken(), 1)
 	assert.False(t, run.Failed())
 }
@@ -209,6 +211,7 @@ func TestRatiosCompareRowsOfTheSameSize(t *testing.T) {
 	add := func(row string, size int, pause float64) {
 		r.add(Sample{Row: row, Size: size, Values: map[string]float64{"pause": pause}})
 	}
+	// The arguments are the row, its size, and the measured pause.
 	add("a, few", 1, 1)
 	add("a, many", 1000, 10)
 	add("b, few", 1, 2)

@@ -8,8 +8,9 @@ import (
 	"warren/verify/report"
 )
 
-// Claim is a performance target: a bound on the median of one metric in one row. The bound is either fixed
-// or relative to the median of another row.
+// Claim is a performance target, and the comments use both words. It is a bound on the median of one metric
+// in one row of a benchmark's result table. The bound is either fixed or relative to the median of another
+// row.
 type Claim struct {
 	// Row and Metric name the table row and the metric whose median is bounded.
 	Row, Metric string
@@ -43,6 +44,7 @@ func (c Claim) evaluate(r Result) ClaimResult {
 	}
 
 	value, measured := r.median(c.Row, c.Metric)
+	// limit is the bound in the metric's unit. It differs from bound only if the bound is relative.
 	limit := bound
 	boundText := format(bound, unit)
 	limitText := ""

@@ -23,7 +23,8 @@ type client struct {
 	placement placement
 }
 
-// placement identifies a node relative to the node that hosts the queue's leader.
+// placement identifies a node relative to the node that hosts the queue's leader. Its value is used as the
+// suffix of the client's name.
 type placement string
 
 const (
@@ -50,7 +51,8 @@ func (p placement) order(endpoints []string, leader int) []string {
 	return slices.Concat(endpoints[first:], endpoints[:first])
 }
 
-// name returns a name that distinguishes the queues and paths of clients that run at the same time.
+// name returns a name that distinguishes the queues and paths of clients that run at the same time. In
+// these names, "peer" stands for go-rabbitmq, the library that Warren's is compared with.
 func (c client) name() string {
 	if c.useGoRabbitMQ {
 		return "peer" + string(c.placement)
@@ -61,7 +63,8 @@ func (c client) name() string {
 // queue returns the name of the client's queue in a scenario.
 func (c client) queue(scenario string) string { return scenario + "-" + c.name() }
 
-// path returns the name under which the history records one of the client's paths, such as history.AnyNode.
+// path returns the name under which the history records one of the client's paths. The argument is
+// history.LoadBalancer or history.AnyNode.
 func (c client) path(path string) string { return c.name() + ": " + path }
 
 // paths returns the client's two paths to the cluster: through the load balancer, and directly to the

@@ -14,9 +14,9 @@ import (
 	"warren/verify/traffic"
 )
 
-// A shell script stands in for the go-rabbitmq client, which is called the peer (see peer/main.go). The
-// script's producer exits after one message and must be restarted. Its consumer keeps running until Close
-// stops it.
+// The benchmarks compare Warren's client with a "peer", a program that uses the go-rabbitmq library (see
+// peer/main.go). Here a shell script stands in for that program. The script's producer exits after one
+// message and must be restarted. The script's consumer keeps running until Close stops it.
 func TestPeersAreRestartedAndStopped(t *testing.T) {
 	recorder := history.NewRecorder("test", "p")
 	const script = `#!/bin/sh
@@ -67,11 +67,14 @@ func TestPeerOutputIsRecorded(t *testing.T) {
 	assert.Len(t, h.Deliveries, 1)
 }
 
+// A placement selects the node that a client connects to first. The second argument of order is the index
+// of the node that leads the queue.
 func TestPlacementSelectsFirstEndpoint(t *testing.T) {
 	nodes := []string{"a", "b", "c"}
 	assert.Equal(t, nodes, onFirstNode.order(nodes, 1))
 	assert.Equal(t, []string{"b", "c", "a"}, onLeader.order(nodes, 1))
 	assert.Equal(t, []string{"c", "a", "b"}, onFollower.order(nodes, 0))
+	// Clients with different placements must not share a queue, or a path name in the history.
 	assert.NotEqual(t, client{placement: onLeader}.queue("q"), client{placement: onFollower}.queue("q"))
 	assert.NotEqual(t, client{placement: onLeader}.path("p"), client{placement: onFollower}.path("p"))
 }

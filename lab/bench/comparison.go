@@ -18,9 +18,12 @@ type Comparison struct {
 	Name string
 	// Description explains to the reader of the report what the numbers mean.
 	Description string
-	// Metrics lists the measured quantities. Ratios between rows are based on the first metric.
+	// Metrics lists the measured quantities, which are the columns of the comparison's table. The table also
+	// shows a ratio for each row: the row's median for the first metric, divided by that of the first row with
+	// the same [Sample.Size].
 	Metrics []Metric
-	// Sides are measured alternately: A, B, A, B.
+	// Sides lists the variants to compare. They take turns, so two repetitions of the sides A and B are
+	// measured in the order A, B, A, B.
 	Sides []Side
 	// Claims lists the performance targets that the results should meet.
 	Claims []Claim
@@ -54,8 +57,8 @@ type Side struct {
 	Measure func(context.Context, *Bench) error
 }
 
-// Sample is the result of one measurement for one table row. Most sides produce a single row. A fault that
-// affects several clients at once produces a row for each client.
+// Sample is the result of one measurement for one row of the comparison's table. Most sides produce a
+// single row. A side that injects a fault while several clients are running produces a row for each client.
 type Sample struct {
 	// Row names the table row that the values belong to. It defaults to the name of the side.
 	Row string
@@ -66,8 +69,8 @@ type Sample struct {
 	Values map[string]float64
 	// Missing explains why this row could not be measured. It is empty if the row was measured.
 	Missing string
-	// Opinion is the original tutorial's assessment of the queue type in this row (see docs/tutorial.md). If
-	// set, it is shown next to the measurements.
+	// Opinion is what the tutorial that Warren grew out of (see docs/tutorial.md) says about the queue type in
+	// this row. If set, it is shown next to the measurements.
 	Opinion string
 }
 

@@ -30,8 +30,9 @@ const (
 	deploymentRate = 25
 )
 
-// deployments measures how long it takes to deploy a running cluster under traffic. The restart of a single
-// node counts as complete when all its replicas are online again, as it does in a rolling restart.
+// deployments measures how long it takes to redeploy a running cluster under traffic. The baseline, a
+// restart of a single node, counts as complete when all the node's replicas are online again. A rolling
+// restart waits for the same condition.
 func deployments() Comparison {
 	return Comparison{
 		Name: "deployments",
@@ -75,7 +76,7 @@ func measureDeployments(ctx context.Context, b *Bench) error {
 }
 
 // measureUnderTraffic runs operation on a healthy cluster under traffic. It returns the duration of the
-// operation, and the longest time during which no producer received a confirm, however it was connected.
+// operation, and the longest time during which no producer on any path received a confirm.
 func measureUnderTraffic(
 	ctx context.Context, c *cluster.Cluster, operation func(context.Context) error,
 ) (map[string]float64, error) {

@@ -30,7 +30,9 @@ const (
 	alarmTotal           = "in all" // the sum of the other four
 )
 
-// falseAlarms counts how often a failure is detected while the machine and the network are merely slow.
+// falseAlarms returns the benchmark that counts how often a failure is detected while the machine and the
+// network are merely slow. It compares Warren with a "stock" cluster, which uses the default failure
+// detection of Erlang, RabbitMQ and HAProxy.
 func falseAlarms() Comparison {
 	var metrics []Metric
 	for _, name := range []string{alarmTotal, alarmElections, alarmLinksLost, alarmServersDown,
@@ -47,6 +49,7 @@ func falseAlarms() Comparison {
 		RunOnce: true,
 	}
 	for _, m := range metrics {
+		// For each metric, Warren must have at most as many false alarms as the stock cluster.
 		comparison.Claims = append(comparison.Claims,
 			Claim{Row: rowWarren, Metric: m.Name, Against: rowStock, AtMost: 1})
 	}
@@ -56,7 +59,7 @@ func falseAlarms() Comparison {
 // stressor is a condition that slows a cluster down without breaking it.
 type stressor struct {
 	name string
-	// apply stresses all watched clusters until ctx is done, and then cleans up.
+	// apply stresses the cluster of each counter until ctx is done, and then cleans up.
 	apply func(ctx context.Context, b *Bench, counters []*alarmCounter) error
 }
 
@@ -189,9 +192,9 @@ var (
 	// linkLost matches the line that a node logs when it loses contact with another node. Both nodes log each
 	// lost link.
 	linkLost = regexp.MustCompile(`node \S+ down: `)
-	// serverDown matches the line that HAProxy logs when it takes a server out of service. HAProxy also prints
-	// a warning to standard error. To count each event once, the pattern only matches the line whose sole
-	// prefix is Docker's timestamp.
+	// serverDown matches the line that HAProxy logs when it takes a server out of service. HAProxy reports the
+	// same event a second time, as a warning on standard error. To count each event once, the pattern requires
+	// "Server" to follow Docker's timestamp directly, which excludes the warning.
 	serverDown = regexp.MustCompile(`(?m)^\S+ Server amqp/\S+ is DOWN`)
 )
 
@@ -214,8 +217,8 @@ var raftTerm = regexp.MustCompile(`(?m)^rabbitmq_(?:detailed_)?raft_term(?:_tota
 func raftTerms(ctx context.Context, c *cluster.Cluster) (map[string]float64, error) {
 	terms := map[string]float64{}
 	for _, node := range c.Nodes() {
-		// The metrics port is not published, so read it inside the container. Using bash avoids starting an
-		// Erlang VM.
+		// The metrics port is not published, so read it inside the container. The request is made with bash's
+		// /dev/tcp, because RabbitMQ's CLI tools would start an Erlang VM.
 		const get = `exec 3<>/dev/tcp/127.0.0.1/$0; printf 'GET %s HTTP/1.0\r\n\r\n' /metrics/per-object >&3; cat <&3`
 		metrics, err := c.Run(ctx, node.Container, "bash", "-c", get, strconv.Itoa(topology.PrometheusPort))
 		if err != nil {

@@ -67,7 +67,7 @@ func TestCPUBurnerStopsOnItsOwn(t *testing.T) {
 	require.NoError(t, err)
 	stop()
 	assert.Empty(t, log.String())
-	// The container exits after AlarmTime plus one minute.
+	// The container exits after AlarmTime plus one minute, which is 660 seconds.
 	assert.Equal(t, []string{"timeout", "660"}, created.Cmd[:2])
 	assert.True(t, created.HostConfig.AutoRemove)
 }
@@ -98,7 +98,8 @@ func TestInterruptedFreezeLeavesNoNodeFrozen(t *testing.T) {
 	assert.False(t, frozen.Load())
 }
 
-// Each log contains several lines about the same event, and each pattern must match only one of them.
+// The benchmark counts false alarms by searching logs. A log can contain several lines about the same
+// event, and the patterns linkLost and serverDown must each match only one of those lines.
 func TestAlarmsInLogs(t *testing.T) {
 	//nolint:lll // test data
 	nodeLog := `2026-11-23T03:04:40Z 2026-11-23 03:04:40.630761+00:00 [info] <0.886.0> rabbit on node rabbit@rabbit2 down
@@ -121,6 +122,7 @@ rabbitmq_raft_term_and_voted_for_updates{module="rabbit_khepri",ra_system="coord
 `
 	matches := raftTerm.FindAllStringSubmatch(metrics, -1)
 	assert.Len(t, matches, 2)
+	// The second submatch of raftTerm is the value of the metric.
 	assert.Equal(t, "3.0", matches[1][2])
 }
 

@@ -34,8 +34,8 @@ type load struct {
 	Producers, Consumers int
 	// Affinity makes producers connect to the node that hosts the queue's leader, if their client supports it.
 	Affinity bool
-	// LeaderIndex is the index of the node that hosts the queue's leader. If EachLeader is true, the load is
-	// measured once with the leader on each node.
+	// LeaderIndex is the index, among the cluster's nodes, of the node on which the queue's leader is placed.
+	// If EachLeader is true, the load is instead measured several times, once with the leader on each node.
 	LeaderIndex int
 	EachLeader  bool
 
@@ -166,9 +166,9 @@ func (l load) start(ctx context.Context, group *errgroup.Group, c *cluster.Clust
 	}
 }
 
-// takeTurns lets each load run in turn, by unlocking its meter's turnLock, until every meter has counted
-// for the total duration. All the locks must be held when takeTurns is called, and are held again when it
-// returns.
+// takeTurns lets each load run in turn, by unlocking its meter's turnLock, until each meter has been
+// counting for as long as total. All the locks must be held when takeTurns is called, and are held again
+// when it returns.
 func takeTurns(ctx context.Context, meters []*meter, total time.Duration) {
 	turn := turnTime
 	if len(meters) == 1 {

@@ -117,6 +117,8 @@ func (bareClient) Produce(ctx context.Context, endpoint, queue string, l load, m
 		confirmation *amqp.DeferredConfirmation
 		sent         time.Time
 	}
+	// window is a semaphore that limits the number of unconfirmed messages. pending passes those messages to
+	// the goroutine that waits for their confirms.
 	window := make(chan struct{}, l.Window)
 	pending := make(chan inFlight, l.Window)
 	confirmed := make(chan struct{})

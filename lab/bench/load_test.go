@@ -20,11 +20,15 @@ func TestTakingTurnsCancelsOutBrokerSlowdown(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		var slowdown atomic.Int64
 		slowdown.Store(1)
+		// Each of the two clients is measured for the duration total, so the slowdown begins about halfway
+		// through.
 		time.AfterFunc(total, func() { slowdown.Store(2) })
 		meters := []*meter{{}, {}}
 		var producers sync.WaitGroup
 		for i, cost := range []time.Duration{time.Millisecond, 1250 * time.Microsecond} {
 			m := meters[i]
+			// A client's turnLock is held while it is not that client's turn. takeTurns expects all of them to be
+			// held.
 			m.turnLock.Lock()
 			producers.Go(func() {
 				for ctx.Err() == nil {

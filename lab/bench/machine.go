@@ -38,8 +38,9 @@ func describeMachine() Machine {
 	return m
 }
 
-// readField returns the value from the first line of a file that has the form key, separator, value. It
-// returns an empty string if the file or the key is missing.
+// readField finds the first line of a file that starts with key and separator, such as "MemTotal: 16 kB",
+// and returns the rest of that line without surrounding spaces. It returns an empty string if the file or
+// the key is missing.
 func readField(path, key, separator string) string {
 	file, err := os.Open(path)
 	if err != nil {
@@ -72,6 +73,7 @@ func loadAverage() float64 {
 // cpuUsage calls work and returns the machine's CPU utilization during the call, in percent. It returns 0
 // if the utilization is not available.
 func cpuUsage(work func()) float64 {
+	// ticks returns the CPU time since boot, in clock ticks: the busy time, and the total including idle time.
 	ticks := func() (used, all float64) {
 		var user, nice, system, idle, waiting, interrupts, soft float64
 		_, _ = fmt.Sscan(readField("/proc/stat", "cpu", " "),

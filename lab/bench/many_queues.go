@@ -15,15 +15,16 @@ import (
 	"warren/verify/traffic"
 )
 
-// These are the metrics of the many-queues comparison. Each duration is the longest pause of any queue.
+// These are the metrics of the many-queues comparison. Each pause metric is the longest time without a
+// confirm on any queue.
 var (
 	pauseKilled    = Metric{Name: "node killed", Unit: Seconds}
 	pauseRejoining = Metric{Name: "node coming back", Unit: Seconds}
 	pauseIsolated  = Metric{Name: "node isolated", Unit: Seconds}
 	pauseFrozen    = Metric{Name: "node frozen", Unit: Seconds}
 	pauseRolling   = Metric{Name: "roll", Unit: Seconds} // during a rolling restart
-	// termsPer100Leaders measures how many elections it takes to replace lost leaders. Each starts a Raft
-	// term.
+	// termsPer100Leaders measures how many elections it takes to replace lost leaders. Each election starts a
+	// new Raft term.
 	termsPer100Leaders = Metric{Name: "terms per 100 leaders lost", Unit: Times}
 	baselineCPU        = Metric{Name: "processors busy without a fault", Unit: Percent}
 	lostMessages       = Metric{Name: "lost", Unit: Messages}
@@ -33,8 +34,8 @@ const (
 	// maxKills is the number of times that a node is killed at each queue count, unless the user requests
 	// fewer repetitions.
 	maxKills = 3
-	// ordinaryQueueCount is the largest number of queues at which Warren must fail over faster than stock
-	// settings, however busy the machine is.
+	// ordinaryQueueCount is the largest number of queues at which Warren's settings must fail over faster than
+	// RabbitMQ's default (stock) settings, however busy the machine is.
 	ordinaryQueueCount = 2000
 	// saturatedCPUPercent is the CPU utilization at which a queue count above ordinaryQueueCount is considered
 	// too large for the machine.
@@ -60,6 +61,8 @@ func manyQueues(o Options) Comparison {
 		RunOnce: true,
 	}
 	for _, n := range queueCounts {
+		// atMost adds the claim that metric m with Warren's settings is at most ratio times its value with stock
+		// settings.
 		atMost := func(m Metric, ratio float64) {
 			c.Claims = append(c.Claims,
 				Claim{Row: warren.row(n), Metric: m.Name, Against: stock.row(n), AtMost: ratio})
@@ -77,9 +80,8 @@ func manyQueues(o Options) Comparison {
 				atMost(m, 1.1)
 			}
 		}
-		// In a three-node cluster, each term has at most two votes besides the candidate's own. A limit of 250
-		// terms per 100 lost leaders therefore allows five votes per lost leader. The second target allows no
-		// lost messages.
+		// The first claim allows an average of 2.5 elections for each lost leader. The second claim has no bound,
+		// which means that the metric must be 0: no message may be lost.
 		c.Claims = append(c.Claims, Claim{Row: warren.row(n), Metric: termsPer100Leaders.Name, AtMost: 250},
 			Claim{Row: warren.row(n), Metric: lostMessages.Name})
 	}
@@ -151,7 +153,7 @@ func (r *failoverRun) measure(ctx context.Context) error {
 	h, missing, err := traffic.Background{
 		// Each queue receives a message at least every five seconds, and more often if there are few queues.
 		Config: traffic.Config{
-			// Use only the first of the ways in which clients can connect.
+			// Connect over only the first path, which is one of the ways in which clients can connect.
 			Queue: queue.Name, Workload: r.workload, Paths: traffic.Paths(r.stack.cluster.Outputs())[:1],
 			Rate: max(100, traffic.MinRate(queue.Count)), Size: 256,
 		},
@@ -296,8 +298,8 @@ func (r *failoverRun) sumTerms(ctx context.Context, prelude string) (float64, er
 	return strconv.ParseFloat(sum, 64)
 }
 
-// inject injects a fault on the leader of the first queue and heals it. It returns the times at which the
-// injection and the healing started.
+// inject injects a fault on the node that leads the first queue, and then heals the fault. It returns the
+// times at which the injection and the healing started.
 func (r *failoverRun) inject(ctx context.Context, name string) (injected, healed time.Time, err error) {
 	r.bench.logf("  %s: %s", r.row, name)
 	injected = time.Now()

@@ -16,7 +16,8 @@ import (
 )
 
 // outageMetrics contains the longest time without a confirm and without a delivery, both through the load
-// balancer and directly to the nodes, and the number of confirmed messages that were never delivered.
+// balancer and directly to the nodes ("any node"), and the number of confirmed messages that were never
+// delivered.
 var outageMetrics = []Metric{
 	{Name: "confirms, any node", Unit: Seconds},
 	{Name: "confirms, load balancer", Unit: Seconds},
@@ -25,7 +26,8 @@ var outageMetrics = []Metric{
 	{Name: "lost", Unit: Messages},
 }
 
-// These names of sides (the variants in a comparison) are shared by several comparisons.
+// A side is one of the variants that a comparison measures. These names of sides are shared by several
+// comparisons. "Stock" means the default failure detection of Erlang, RabbitMQ and HAProxy.
 const (
 	sideWarren = "Warren"
 	sideStock  = "stock"
@@ -39,7 +41,8 @@ const (
 	rowGoRabbitMQ = "Warren's cluster, go-rabbitmq v0.15.0"
 )
 
-// outages returns the comparisons that measure how long confirms and deliveries stop during a fault.
+// outages returns the comparisons that measure how long confirms and deliveries stop during a fault. The
+// bound of each claim is in seconds or, if Against is set, a multiple of that row's median.
 func outages() []Comparison {
 	isolated := outage("leader-isolated", "The leader's node is isolated from its peers, but clients can "+
 		"still reach it. Clients that connect directly start on a healthy node, unless the row name indicates "+
@@ -87,9 +90,9 @@ var (
 	deliveredAfterRestart = Metric{Name: "deliveries, after its restart", Unit: Seconds}
 )
 
-// outageClaims returns the targets for Warren's outages. anyNode and viaBalancer are the longest allowed gaps
-// in confirms, in seconds, for direct connections and through the load balancer. Gaps in deliveries may be
-// half a second longer.
+// outageClaims returns the claims, or performance targets, for Warren's outages. anyNode and viaBalancer
+// are the longest allowed gaps in confirms, in seconds, for direct connections and through the load
+// balancer. Gaps in deliveries may be half a second longer.
 func outageClaims(anyNode, viaBalancer float64) []Claim {
 	const deliveryAllowance = 0.5
 	return []Claim{
@@ -183,7 +186,8 @@ func (b *Bench) measureOutage(ctx context.Context, c *cluster.Cluster, name stri
 	return nil
 }
 
-// drainTimeout is how long a client whose consumer was lost may take to resubscribe after the fault.
+// drainTimeout is how long the final wait for undelivered messages lasts without a delivery, for
+// go-rabbitmq. It allows a client that has lost its consumer to resubscribe after the fault.
 const drainTimeout = 12 * time.Second
 
 // limits returns the scenario limits for the client. Warren's library uses the defaults. go-rabbitmq needs

@@ -8,10 +8,10 @@ import (
 	"warren/verify/report"
 )
 
-// These metrics split an outage into phases, using the node logs. Detection lasts until a follower notices
-// that the leader is down. Election lasts until there is a new leader. The last phase lasts until the
-// client receives its next confirm. It is measured on both of the client's paths: directly to any node, and
-// through the load balancer.
+// These metrics split an outage into three phases, using the node logs. Detection lasts from the client's
+// last confirm until a follower notices that the leader is down. Election then lasts until there is a new
+// leader. The third phase lasts until the client receives its next confirm. That phase has one metric for
+// each of the client's paths: directly to any node, and through the load balancer.
 var (
 	phaseDetection       = Metric{Name: "until noticed", Unit: Seconds}
 	phaseElection        = Metric{Name: "then until elected", Unit: Seconds}
@@ -43,7 +43,7 @@ func splitOutage(h history.History, logs []report.Log, c client, queue string) m
 			offset := instant.Sub(h.Started)
 			switch {
 			case err != nil || offset < faultStart:
-			case match[2] == "":
+			case match[2] == "": // There is no queue name, so the line reports a node going down.
 				noticedAt = earlier(noticedAt, offset)
 			case match[2] == queue:
 				electedAt = earlier(electedAt, offset)

@@ -45,14 +45,17 @@ func TestOutageIsTheLongestPauseOfAClientsPaths(t *testing.T) {
 	values := outageValues(checker.Check(h, nil), h, client{}, 850*ms)
 	assert.InDelta(t, 0.5, values["confirms, any node"], 1e-9)
 	assert.InDelta(t, 0.8, values["confirms, load balancer"], 1e-9)
+	// Through the load balancer, nothing is delivered from 100 to 1,000 ms, because the message at 900 ms is
+	// lost.
 	assert.InDelta(t, 0.9, values["deliveries, load balancer"], 1e-9)
 	assert.InDelta(t, 0.05, values[confirmedAfterRestart.Name], 1e-9)
 	assert.Equal(t, 1.0, values["lost"], "messages lost by the other client must not be counted")
 	assert.NotContains(t, outageValues(checker.Check(h, nil), h, client{}, 0), confirmedAfterRestart.Name)
 }
 
-// RabbitMQ may take minutes to redeliver messages that it sent to a consumer that has disappeared. Only
-// go-rabbitmq, which may lose messages, therefore gets the short drain timeout.
+// RabbitMQ may take minutes to redeliver messages that it sent to a consumer that has disappeared, so
+// Warren's client gets the full drain timeout. The third-party client go-rabbitmq gets a short one, because
+// it may lose messages, and waiting longer would not bring those back.
 func TestWarrenClientUsesFullDrainTimeout(t *testing.T) {
 	assert.Equal(t, scenario.DefaultLimits().Drain, client{}.limits().Drain)
 	assert.Equal(t, drainTimeout, client{useGoRabbitMQ: true}.limits().Drain)
@@ -91,6 +94,8 @@ func TestSplitOutageIntoPhases(t *testing.T) {
 		}
 	}
 	phases := splitOutage(h, logs, client{}, "q")
+	// Each phase starts where the previous one ends: detection from 1,000 to 1,040 ms, the election until
+	// 1,190 ms, and from there to the next confirm on each path.
 	assert.InDelta(t, 0.040, phases[phaseDetection.Name], 1e-6)
 	assert.InDelta(t, 0.150, phases[phaseElection.Name], 1e-6)
 	assert.InDelta(t, 0.010, phases[phaseConfirmAnyNode.Name], 1e-6)

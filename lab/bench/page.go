@@ -62,9 +62,9 @@ const (
 	axisSpace = 26.0 // the height of the axis labels below the bars
 )
 
-// plot draws one metric of a comparison as SVG. Each row has a bar from zero to the median, a line from the
-// minimum to the maximum, and a dot for each repetition. The scale is logarithmic if the values differ by
-// more than a factor of 100.
+// plot draws one metric of a comparison as SVG. Each row has a bar from the start of the axis to the
+// median, a line from the minimum to the maximum, and a dot for each repetition. The scale is logarithmic
+// if the values differ by more than a factor of 100.
 func plot(c Result, m Metric) template.HTML {
 	var rows []Row
 	for _, row := range c.Rows {
@@ -108,8 +108,9 @@ func plot(c Result, m Metric) template.HTML {
 	return template.HTML(b.String())
 }
 
-// barClass returns the extra CSS class for the bar of rows[i]. The first bar of each size is highlighted,
-// because it is the baseline for the others.
+// barClass returns the extra CSS class for the bar of rows[i]. The rows are grouped by Row.Size, the scale
+// of the measurement, such as the number of queues. The first bar of each group is highlighted, because it
+// is the baseline for the others.
 func barClass(rows []Row, i int) string {
 	if i == 0 || rows[i].Size != rows[i-1].Size {
 		return " first"
@@ -166,6 +167,7 @@ func (s scale) ticks() []float64 {
 	case s.high/step < 5:
 		step /= 2
 	}
+	// The factor 1.0001 keeps a rounding error from dropping a tick at exactly s.high.
 	for i := 0.0; i*step <= s.high*1.0001; i++ {
 		ticks = append(ticks, i*step)
 	}

@@ -15,7 +15,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// sampleRun returns a run with two measured rows, a skipped row and a failed row.
+// sampleRun returns a run with one comparison. The comparison has two measured rows ("Warren" and "a & b"),
+// a skipped row and a failed row. Of its two performance targets (claims), the first is met and the second
+// is not.
 func sampleRun() Run {
 	c := Result{Name: "throughput/x", Description: "What <it> shows.",
 		Metrics: []Metric{{Name: "confirmed", Unit: PerSecond},
@@ -51,8 +53,8 @@ func TestPrintShowsMediansRangesRatiosAndTargets(t *testing.T) {
 	}
 }
 
-// An opinion is the original tutorial's assessment of a queue type. Its column appears only if a row has
-// one.
+// An opinion is the original tutorial's assessment of a queue type. The column of opinions appears only if
+// some row has an opinion.
 func TestOpinionsAreShownNextToMeasurements(t *testing.T) {
 	run := sampleRun()
 	var table strings.Builder
@@ -108,6 +110,8 @@ func TestPlotIsWellFormed(t *testing.T) {
 	assert.Empty(t, plot(c, Metric{Name: "not measured"}))
 }
 
+// A scale maps the values of a metric to horizontal positions between barsLeft and barsRight. The metric
+// here happens to be named "x", like the method that returns a position.
 func TestScale(t *testing.T) {
 	rows := func(values ...float64) []Row {
 		var rows []Row

@@ -22,8 +22,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// buildGoRabbitMQClient builds the go-rabbitmq client in lab/bench/peer on first use, and returns the path
-// of the binary.
+// buildGoRabbitMQClient builds the program in lab/bench/peer on first use, and returns the path of the
+// binary. That program is a client that uses the third-party library wagslane/go-rabbitmq.
 var buildGoRabbitMQClient = sync.OnceValues(func() (string, error) {
 	root, err := project.Find(".")
 	if err != nil {
@@ -99,7 +99,8 @@ func (p *goRabbitMQSupervisor) runOnce(
 	ctx context.Context, path traffic.Path, role, name string, generation int,
 ) error {
 	args := []string{role, p.queue}
-	// Each generation uses a different prefix, so that message IDs stay unique after a restart.
+	// A generation is one start of the process. Each generation uses a different prefix for its message IDs,
+	// so that the IDs stay unique after a restart.
 	if role == produce {
 		prefix := strings.ReplaceAll(path.Name, " ", "-") + strings.Repeat("'", generation-1)
 		args = append(args, prefix, strconv.Itoa(outageRate))

@@ -25,8 +25,9 @@ func (r Run) PrintSummary(w io.Writer) error {
 	return nil
 }
 
-// print writes the result as a text table. The table shows each median, the minimum and maximum in
-// parentheses, and the ratio of the first metric to its value in the first row.
+// print writes the result as a text table, followed by any failed measurements and the outcome of each
+// target. The table shows each median, the minimum and maximum in parentheses, and the ratio of the first
+// metric to its value in the first row.
 func (r Result) print(w io.Writer) error {
 	fmt.Fprintf(w, "\n%s (repetitions: %d, load average before: %.1f)\n%s\n", r.Name, r.Repetitions, r.Load,
 		r.Description)
@@ -92,7 +93,8 @@ func printWide(w io.Writer, c Result) error {
 	return table.Flush()
 }
 
-// printLong prints one line per metric and row, with the ratio to the first row of the same size.
+// printLong prints one line per metric and row. Each line ends with the ratio of its median to that of the
+// first row with the same Size, which is the scale of the measurement, such as the number of queues.
 func printLong(w io.Writer, c Result) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, m := range c.Metrics {
@@ -146,7 +148,8 @@ func (r Run) PrintJSON(w io.Writer) error {
 	return encoder.Encode(r)
 }
 
-// PrintList prints the name, description and sides of each comparison.
+// PrintList prints the name and description of each comparison, and its sides, which are the variants that
+// it compares.
 func PrintList(w io.Writer, comparisons []Comparison) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, c := range comparisons {

@@ -16,8 +16,9 @@ import (
 // left behind, so that they can be deleted.
 const queuePrefix = "warren-bench-"
 
-// declareQueues declares queues, a few at a time. A failed request can leave a queue without replicas,
-// which a retry would mistake for a complete queue. The queue is therefore deleted before each retry.
+// declareQueues declares queues, a few at a time, and retries failed declarations. A failed request can
+// leave behind a queue without replicas, and declaring that queue again would succeed without repairing it.
+// The queue is therefore deleted before each retry.
 func declareQueues(ctx context.Context, c *cluster.Cluster, queues ...traffic.Queue) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(8)

@@ -26,6 +26,7 @@ var (
 // queueTypes measures the speed and safety of each queue type, so that the results can be compared with the
 // ratings in the original tutorial (see docs/tutorial.md). Mirrored queues require RabbitMQ 3.
 func queueTypes() Comparison {
+	// The second arguments are the tutorial's ratings, which are shown with the results.
 	quorum := newQueueType(topology.QuorumQueue, "good speed, very safe, recommended")
 	stream := newQueueType(topology.StreamQueue, "not covered")
 	classic := newQueueType(topology.ClassicQueue, "fast, hardly safe, not recommended")
@@ -42,7 +43,8 @@ func queueTypes() Comparison {
 			queueTypesSide("4.3", topology.DefaultImage, quorum, stream, classic),
 			queueTypesSide("3.10", topology.ImagePrefix+"rabbitmq:3.10", quorum, stream, classic, mirrored),
 		},
-		// Without a bound, a claim requires the metric to be 0: these queue types must not lose any messages.
+		// A claim without AtLeast and AtMost requires the metric to be 0, so these queue types must not lose any
+		// messages.
 		Claims: []Claim{
 			{Row: "quorum, 4.3", Metric: diskLossPercent.Name},
 			{Row: "stream, 4.3", Metric: diskLossPercent.Name},
@@ -129,7 +131,8 @@ func (t queueType) measure(ctx context.Context, b *Bench, s *scratchStack) (map[
 // percentOfBacklogLost returns the percentage of lost messages among those that were waiting to be consumed
 // at the given time.
 func percentOfBacklogLost(h history.History, at time.Time) float64 {
-	// history.Stored marks the messages of the second queue, which is not consumed until the end.
+	// Count only the messages that were published before that time to the companion queue that is not consumed
+	// until the end (see recordDuring). Their path is history.Stored.
 	h.Publishes = slices.DeleteFunc(slices.Clone(h.Publishes), func(p history.Publish) bool {
 		return p.Path != history.Stored || p.Done > at.Sub(h.Started)
 	})

@@ -9,8 +9,9 @@ import (
 	"warren/verify/history"
 )
 
-// Messages that were consumed immediately or published after the loss of the disk were never at risk, so
-// they must not count towards the total.
+// percentOfBacklogLost reports the lost messages as a percentage of those that were waiting in a queue when
+// a disk was lost. Messages that were consumed immediately or published later were never at risk, so they
+// must not count towards the total.
 func TestLossPercentageOnlyCountsBacklog(t *testing.T) {
 	h := history.History{Started: time.Now(), Drained: true}
 	publish := func(id, path string, done time.Duration, delivered bool) {

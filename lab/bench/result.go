@@ -16,7 +16,8 @@ type Run struct {
 	Comparisons []Result      `json:"comparisons"`
 }
 
-// Result contains the measurements of one comparison.
+// Result contains the measurements of one comparison. A comparison measures several variants, which are
+// called its sides.
 type Result struct {
 	Name        string   `json:"name"`
 	Description string   `json:"shows"`
@@ -24,7 +25,7 @@ type Result struct {
 	// Repetitions is the planned number of measurements per side.
 	Repetitions int   `json:"repetitions"`
 	Rows        []Row `json:"rows"`
-	// Claims contains the outcome of each target, based on the measurements so far.
+	// Claims contains the outcome of each performance target (see [Claim]), based on the measurements so far.
 	Claims []ClaimResult `json:"claims,omitempty"`
 	// Load is the machine's one-minute load average at the start of the comparison. It shows how busy the
 	// machine was with other work.
@@ -38,11 +39,12 @@ type Result struct {
 // clients.
 type Row struct {
 	Name string `json:"name"`
-	// Size is the [Sample.Size] of the row's samples.
+	// Size is the scale of the measurement, such as the number of queues. See [Sample.Size].
 	Size int `json:"size,omitempty"`
 	// Values maps metric names to their summaries.
 	Values map[string]Summary `json:"values"`
-	// Ratio is the median of the first metric, divided by the same median in the first row of the same size.
+	// Ratio is this row's median of the first metric in Result.Metrics, divided by the corresponding median of
+	// the first row that has the same Size.
 	Ratio float64 `json:"ratio,omitempty"`
 	// Missing explains why this row could not be measured and how to fix that.
 	Missing string `json:"missing,omitempty"`
@@ -131,7 +133,7 @@ func (r Run) Failed() bool {
 	return false
 }
 
-// Broken returns the targets that were measured and not met.
+// Broken returns the performance targets that were measured and not met.
 func (r Run) Broken() []ClaimResult {
 	var broken []ClaimResult
 	for _, c := range r.Comparisons {

@@ -62,6 +62,7 @@ func (r *rig) Logs(ctx context.Context, since, until time.Time) []report.Log {
 func (r *rig) Prepare(ctx context.Context, name string) (fault.Target, error) {
 	now := time.Now()
 	nodes := discNodes(r.Cluster)
+	// Choose the leaders' node by the clock, so that it varies between measurements.
 	leader := nodes[int(now.Unix())%len(nodes)]
 	r.leader = slices.IndexFunc(r.Cluster.Nodes(), func(n topology.NodeOutput) bool {
 		return n.Name == leader.Name
@@ -79,14 +80,14 @@ func (r *rig) Prepare(ctx context.Context, name string) (fault.Target, error) {
 	return fault.Target{VHost: traffic.VHost, Queue: r.clients[0].queue(r.queueNamePrefix)}, nil
 }
 
-// discNodes returns the nodes that faults may be injected on, which excludes RAM nodes.
+// discNodes returns all nodes except the RAM nodes. Faults are only injected on these nodes.
 func discNodes(c *cluster.Cluster) []topology.NodeOutput {
 	return slices.DeleteFunc(slices.Clone(c.Nodes()), func(n topology.NodeOutput) bool {
 		return n.Type == topology.RAM
 	})
 }
 
-// Clear implements scenario.Rig.
+// Clear implements scenario.Rig. It deletes the benchmark queues.
 func (r *rig) Clear(ctx context.Context, _ fault.Target) error {
 	return deleteBenchmarkQueues(ctx, r.Cluster)
 }
@@ -141,7 +142,9 @@ func (rc *runningClients) Close(ctx context.Context) error {
 	return parallel.Each(rc.all, func(c runningClient) error { return c.Close(ctx) })
 }
 
-// Drain implements scenario.RunningTraffic.
+// Drain implements scenario.RunningTraffic. It waits until every confirmed message has been delivered, or
+// until nothing has been delivered for the duration of timeout. missing is the number of confirmed messages
+// that have still not been delivered.
 func (rc *runningClients) Drain(ctx context.Context, timeout time.Duration) (missing int, err error) {
 	delivered := rc.recorder.Counts().Delivered
 	lastProgress := time.Now()
@@ -167,8 +170,9 @@ const balancerBackEvent = "accepts clients again"
 // injectFunc is a function that injects a fault.
 type injectFunc = func(context.Context, *cluster.Cluster, fault.Target) (*fault.Injection, error)
 
-// watchBalancer wraps a fault that stops the load balancer. The returned function also records an event
-// when the load balancer accepts clients again.
+// watchBalancer wraps inject, which must be a fault that stops the load balancer. The returned function
+// calls inject, and then starts a goroutine that records an event when the load balancer accepts clients
+// again.
 func (r *rig) watchBalancer(inject injectFunc) injectFunc {
 	return func(ctx context.Context, c *cluster.Cluster, target fault.Target) (*fault.Injection, error) {
 		injection, err := inject(ctx, c, target)
@@ -185,8 +189,8 @@ func (r *rig) watchBalancer(inject injectFunc) injectFunc {
 	}
 }
 
-// balancerRecoveryTime returns the time at which the load balancer accepted clients again, or 0 if the
-// history does not contain that event.
+// balancerRecoveryTime returns the moment at which the load balancer accepted clients again, as an offset
+// from the start of the history. It returns 0 if the history does not contain that event.
 func balancerRecoveryTime(h history.History) time.Duration {
 	for _, e := range h.Events {
 		if e.Text == balancerBackEvent {
@@ -197,8 +201,8 @@ func balancerRecoveryTime(h history.History) time.Duration {
 }
 
 const (
-	// probeInterval is short because it determines how precisely the load balancer's downtime can be separated
-	// from the clients' reconnection time.
+	// probeInterval is the time between the attempts of waitForHandshake. It is short because it determines
+	// how precisely the load balancer's downtime can be separated from the clients' reconnection time.
 	probeInterval = 10 * time.Millisecond
 	// probeTimeout is much longer than the response time of a working load balancer.
 	probeTimeout = 100 * time.Millisecond

@@ -15,8 +15,8 @@ import (
 	"warren/verify/history"
 )
 
-// A full queue may take longer than the timeout to drain. The timeout only applies while no messages
-// arrive.
+// Draining a full queue may take longer than the timeout of Drain, because that timeout limits only the
+// time since the last delivery.
 func TestDrainContinuesWhileMessagesArrive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 10 * time.Second

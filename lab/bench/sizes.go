@@ -48,7 +48,8 @@ func repairTimes(scale float64) Comparison {
 		c.Sides = append(c.Sides, Side{Name: side, Measure: func(ctx context.Context, b *Bench) error {
 			return b.measureRepairs(ctx, data)
 		}})
-		// Without a bound, a claim requires the metric to be 0: no messages may be lost.
+		// A claim is a performance target. Without a bound, it requires the metric to be 0: no messages may be
+		// lost.
 		c.Claims = append(c.Claims, Claim{Row: data.String(), Metric: lostMessages.Name})
 	}
 	add("small-messages", backlog{messages: scaled(5_000_000, scale), size: smallMessageSize})
@@ -127,7 +128,8 @@ func watchMemory(ctx context.Context, c *cluster.Cluster) func() float64 {
 					continue // The container is being replaced.
 				}
 				used := stats.MemoryStats.Stats
-				peak.Store(max(peak.Load(), used["anon"], used["total_rss"])) // cgroups v2 and v1
+				// The memory without the page cache is called "anon" in cgroups v2, and "total_rss" in cgroups v1.
+				peak.Store(max(peak.Load(), used["anon"], used["total_rss"]))
 			}
 		}
 	}()
@@ -186,7 +188,7 @@ func (b *Bench) measureStatus(ctx context.Context, count int) error {
 
 	peakBytes := 0.0
 	for _, node := range c.Nodes() {
-		// The agent is the container's first process.
+		// The agent is the container's first process, and VmHWM is its peak resident memory.
 		line, err := c.Run(ctx, node.Container, "grep", "VmHWM", "/proc/1/status")
 		if err != nil {
 			return fmt.Errorf("reading the memory usage of the agent in %s: %w", node.Container, err)

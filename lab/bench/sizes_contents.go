@@ -21,8 +21,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// clusterContents represents the messages, queues or connections that a cluster is filled with for the
-// sizes/repairs comparison.
+// clusterContents represents the messages, queues or connections that a cluster is filled with before the
+// benchmark measures how long repairs take, such as replacing the volume of a node.
 type clusterContents interface {
 	fmt.Stringer
 	// fill creates the messages, queues or connections in the cluster.
@@ -42,7 +42,8 @@ const smallMessageSize = 100
 // progressInterval is the time between progress reports of a long operation.
 const progressInterval = 30 * time.Second
 
-// sizeQueue is the quorum queue that the types backlog and connections publish to.
+// sizeQueue is the quorum queue that two implementations of clusterContents publish to: backlog and
+// connections.
 var sizeQueue = traffic.Queue{Name: queuePrefix + "size", Type: topology.QuorumQueue}
 
 // backlog is a single quorum queue without consumers. It contains the given number of numbered messages,
@@ -55,7 +56,7 @@ func (b backlog) String() string {
 
 func (backlog) waitForClients(context.Context) error { return nil }
 
-// window returns the maximum number of messages in flight: 2,000, or as many as fit into 16 MiB.
+// window returns the maximum number of messages in flight: as many as fit into 16 MiB, but at most 2,000.
 func (b backlog) window() int { return min(2000, 16<<20/b.size) }
 
 func (b backlog) fill(ctx context.Context, c *cluster.Cluster, logf logFunc) error {
@@ -239,7 +240,8 @@ func (cs *connections) countLost(ctx context.Context, c *cluster.Cluster, logf l
 	cs.mu.Lock()
 	awaited := slices.Clone(cs.confirmed)
 	cs.mu.Unlock()
-	// Use the replaced node. The other nodes have taken over its clients and may not accept more connections.
+	// Connect to the node whose volume was replaced. The other nodes have taken over its clients and may not
+	// accept more connections.
 	return backlog{size: smallMessageSize}.drain(ctx, c.Outputs().AMQPURLs[replacedNode], awaited, logf)
 }
 

@@ -68,6 +68,7 @@ func (b *Bench) prepareTestedCluster(ctx context.Context) (err error) {
 		return fmt.Errorf("stack %s is protected, and the benchmarks would disrupt it: to allow that, set "+
 			"`warren:protect: false` in Pulumi.%[1]s.yaml and run `warren up --stack %[1]s`", c.Stack())
 	}
+	// Lock the stack, so that no other process injects or heals faults in it.
 	if b.releaseClaim, err = fault.Claim(ctx, c); err != nil {
 		return err
 	}
@@ -184,6 +185,7 @@ func (b *Bench) newScratch(ctx context.Context, settings ...string) (*scratchSta
 	if err != nil {
 		return nil, err
 	}
+	// The report names the user's stack if a benchmark has used it, and the scratch stack otherwise.
 	if b.testedCluster == nil {
 		b.run.Stack = scratchName
 		b.run.Series = cmp.Or(b.run.Series, outputs.RabbitMQSeries)
@@ -213,7 +215,8 @@ func (s *scratchStack) rollingRestart(ctx context.Context) error {
 	return s.up(ctx)
 }
 
-// config returns the settings of the next deployment.
+// config returns the settings of the next deployment. Each rolling restart uses
+// a heartbeat that differs from the previous one: 31 s, 32 s and so on.
 func (s *scratchStack) config() []string {
 	if s.restartCount == 0 {
 		return s.settings

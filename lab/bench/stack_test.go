@@ -20,7 +20,8 @@ func TestEveryDeploymentKeepsStackSettings(t *testing.T) {
 	const image = "warren:image=warren/rabbitmq:3.10"
 	s := scratchStack{settings: []string{image}}
 	assert.Equal(t, []string{image}, s.config())
-	// A rolling restart is triggered by setting the heartbeat to 30 s plus the number of restarts.
+	// The benchmarks trigger a rolling restart by changing the heartbeat, which they set to 30 s plus the
+	// number of rolling restarts so far.
 	s.restartCount = 2
 	assert.Equal(t, []string{image, "warren:heartbeatSeconds=32"}, s.config())
 }
@@ -41,9 +42,9 @@ func TestProtectedStackIsRejected(t *testing.T) {
 	assert.Nil(t, b.testedCluster)
 }
 
-// The control cluster, which has stock failure detection, supports neither TLS nor several hosts. If the
-// stack under test uses either, the control measurement is skipped instead of comparing two different
-// setups.
+// The benchmarks compare the stack under test with a control cluster that has RabbitMQ's default failure
+// detection. The control cluster supports neither TLS nor several hosts. If the stack under test uses
+// either, the control measurement is skipped, because it would compare two different setups.
 func TestControlIsSkippedWithTLSOrHosts(t *testing.T) {
 	ca, err := certificate.NewAuthority("dev", time.Now())
 	require.NoError(t, err)

@@ -49,6 +49,8 @@ func startup() Comparison {
 }
 
 func measureStartup(ctx context.Context, b *Bench) error {
+	// The benchmarks share one temporary (scratch) stack. Delete it, because this benchmark starts from
+	// nothing.
 	b.removeScratch(ctx)
 	warren, err := newInstallation(ctx)
 	if err != nil {
@@ -106,8 +108,9 @@ func measureStartup(ctx context.Context, b *Bench) error {
 // together with the warren binary to run in it.
 type installation struct{ dir, binary string }
 
-// newInstallation creates an installation in a temporary directory. It uses the binary named by
-// WARREN_PROGRAM, such as a release, or otherwise the repository's bin/warren.
+// newInstallation creates an installation in a temporary directory, with the scratch stack's settings from
+// the repository. It uses the binary that the environment variable WARREN_PROGRAM names, such as a released
+// binary, or otherwise the repository's bin/warren.
 func newInstallation(ctx context.Context) (w installation, err error) {
 	root, _, err := deploy.Activate(ctx, ".", io.Discard)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"warren/topology"
 )
 
-// baseLoad is the load that the throughput comparisons vary. It publishes 1 KiB messages directly to the
-// leader's node.
+// baseLoad is the workload that the throughput comparisons start from and vary. It publishes 1 KiB messages
+// directly to the leader's node, with at most 256 of them unconfirmed (the window).
 var baseLoad = load{Client: warrenClient{}, Path: toLeader, QueueType: topology.QuorumQueue, Size: 1 << 10,
 	Window: 256, Producers: 1}
 
@@ -45,7 +45,8 @@ func throughput() []Comparison {
 			)...)},
 			Claims: []Claim{
 				{Row: "load balancer, seeking the leader", Metric: "confirmed", Against: "leader's node", AtLeast: 0.9},
-				// This target covers the overhead of the load balancer itself, which cannot know where the leader is.
+				// This claim covers only the overhead of the load balancer itself, so it uses the connections that
+				// happened to reach the leader's node. See atLeaderRow.
 				{Row: atLeaderRow("load balancer"), Metric: "confirmed", Against: "leader's node", AtLeast: 0.9},
 			},
 		},
@@ -113,8 +114,8 @@ func withBareCopies(loads ...namedLoad) []namedLoad {
 	return all
 }
 
-// sidesWithBare returns a separate side (a variant that the comparison measures on its own) for each load,
-// and for the load's copy that uses plain amqp091-go.
+// sidesWithBare returns two sides for each load: one for the load itself, and one for a copy that uses
+// plain amqp091-go. A side is a part of a comparison that is measured on its own.
 func sidesWithBare(loads ...namedLoad) []Side {
 	var all []Side
 	for _, l := range withBareCopies(loads...) {

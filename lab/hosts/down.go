@@ -34,9 +34,9 @@ func (l *Lab) Down(ctx context.Context) error {
 	return errors.Join(os.RemoveAll(l.runDir()), os.RemoveAll(l.stateDir()))
 }
 
-// signalAndWait sends signal to every process that list returns, and waits until list returns no processes.
-// Each process is signalled only once, because after three signals a Docker engine exits without stopping
-// its containers.
+// signalAndWait sends signal to every process whose ID list returns, and waits until list returns no more
+// IDs. description says what is being waited for. Each process is signalled only once, because after three
+// signals a Docker engine exits without stopping its containers.
 func signalAndWait(
 	ctx context.Context, timeout time.Duration, description string, list func() ([]int, error),
 	signal syscall.Signal,
@@ -133,7 +133,8 @@ func (h Host) removeCgroups() error {
 				return err
 			}
 		}
-		// Remove the lab's control group too. This only succeeds after its last host has been removed.
+		// Remove the parent, which is the lab's control group. This fails, harmlessly, until the group of the
+		// lab's last host has been removed.
 		_ = os.Remove(filepath.Dir(root))
 	}
 	return nil

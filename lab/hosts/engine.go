@@ -27,8 +27,8 @@ const (
 	pollInterval = 100 * time.Millisecond
 )
 
-// inheritedSettings lists the settings that a lab's engines copy from the machine's own engine, because the
-// machine's kernel and file systems require them.
+// inheritedSettings lists the daemon.json settings that the engine of a simulated host copies from the
+// engine of the real machine, because they depend on the machine's kernel, file systems and network.
 var inheritedSettings = []string{
 	"storage-driver", "storage-opts", "mtu", "registry-mirrors", "insecure-registries",
 }
@@ -50,8 +50,8 @@ func (h Host) startEngine(ctx context.Context) error {
 }
 
 // writeDaemonConfig writes the engine's daemon.json to path. It contains the inherited settings and the
-// host's own data directory. A separate file is needed because a dockerd flag cannot override a setting in
-// the machine's file.
+// host's own data directory. The engine cannot use the machine's /etc/docker/daemon.json, because a dockerd
+// flag cannot override a setting in that file.
 func (h Host) writeDaemonConfig(path string) error {
 	machineSettings := map[string]any{}
 	text, err := os.ReadFile("/etc/docker/daemon.json")
@@ -72,8 +72,8 @@ func (h Host) writeDaemonConfig(path string) error {
 			settings[key] = value
 		}
 	}
-	// Real engines have their own defaults, which end up in every container. Set some here, because Warren
-	// must not mistake them for configuration changes.
+	// Engines in production often have settings that Docker adds to every container. Configure some here, so
+	// that the tests show that Warren does not mistake them for changes to its containers.
 	settings["dns-opts"] = []string{"ndots:0"}
 	settings["default-shm-size"] = "96M"
 	settings["log-opts"] = map[string]string{"max-size": "10m", "max-file": "3", "compress": "true"}
@@ -150,9 +150,9 @@ func (h Host) startDaemon(
 	})
 }
 
-// closeOnExec prevents child processes from inheriting the file descriptors that this process inherited.
-// Otherwise a lock held by the calling process, for example, would stay locked for as long as the host
-// exists.
+// closeOnExec marks all open file descriptors except the standard three as close-on-exec, so that a daemon
+// does not inherit them. Otherwise, if this process had inherited a locked file from its parent, for
+// example, the daemon would hold the lock for as long as the simulated host exists.
 func closeOnExec() error {
 	descriptors, err := os.ReadDir("/proc/self/fd")
 	if err != nil {

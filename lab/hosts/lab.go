@@ -3,7 +3,7 @@
 // possible to test multi-host stacks and the loss of a host without additional machines.
 //
 // A set of simulated hosts is called a lab. Creating a lab requires root, because it creates network
-// namespaces and starts Docker engines. Every resource contains the lab's name, so [Lab.Down] can find and
+// namespaces and starts Docker engines. Every resource is named after the lab, so [Lab.Down] can find and
 // remove all of them, even if [Up] was killed partway through.
 package hosts
 
@@ -31,8 +31,8 @@ const (
 const (
 	// maxHosts limits host numbers to one digit, because network interface names must be short.
 	maxHosts = 9
-	// bridgeLastByte is the last byte of the machine's own address in a lab's network. firstHostLastByte is
-	// the last byte of the first host's address.
+	// bridgeLastByte is the last byte of the bridge's address, which is the address of the real machine in a
+	// lab's network. firstHostLastByte is the last byte of the first simulated host's address.
 	bridgeLastByte    = 254
 	firstHostLastByte = 11
 )
@@ -85,7 +85,7 @@ type Docker struct {
 const NewestEngineImage = "warren/engine:newest"
 
 // RegistryAddress returns the address on this machine that engines with [Docker.Newest] use as a mirror of
-// the default registry. They connect without TLS. The lab does not run a registry itself.
+// the default registry. The engines connect to it without TLS. The lab does not run a registry itself.
 func (l *Lab) RegistryAddress() netip.AddrPort { return l.Hosts[0].registryAddress() }
 
 func (h Host) registryAddress() netip.AddrPort {

@@ -93,6 +93,7 @@ func TestLabLifecycle(t *testing.T) {
 		require.NoError(t, pingFromFirst(second.Address.String()),
 			"the machine's packet filter must allow traffic over the bridge")
 	}
+	// Key is the path of the lab's SSH key. It is empty if sshd is not installed.
 	if l.Key != "" {
 		args := append(l.SSHOptions(), "root@"+second.Address.String(), "docker", "info", "--format",
 			"{{.DockerRootDir}}")

@@ -48,6 +48,7 @@ func TestNewLabRejectsInvalidArguments(t *testing.T) {
 }
 
 func TestInterfaceNamesAndSocketPathsFitKernelLimits(t *testing.T) {
+	// The longest valid lab name, of 8 characters, gives the longest interface names and socket paths.
 	l, err := newLab(strings.Repeat("a", 8), testNetwork, maxHosts)
 	require.NoError(t, err)
 	const maxInterfaceName = 15 // IFNAMSIZ is 16, including the terminating NUL.
@@ -71,7 +72,8 @@ func TestSelectProcessesFindsDaemonsAndDescendants(t *testing.T) {
 		proc(14, 13, "beam.smp"),
 		proc(15, 1, "sshd: /usr/sbin/sshd -D -e -f /var/lib/warren-hosts/lab/h1/sshd_config [listener]"),
 		proc(16, 1, "nsenter|--net=/run/netns/wh-lab-h1|dockerd"),
-		// The remaining processes belong to another host, another lab or the machine itself.
+		// The remaining processes must not be selected. Process 22 is only a client of h1's engine, and the
+		// others belong to another host, another lab or the machine itself.
 		proc(20, 1, "dockerd|--config-file|/var/lib/warren-hosts/lab/h10/daemon.json"),
 		proc(21, 1, "dockerd|--config-file|/var/lib/warren-hosts/lab2/h1/daemon.json"),
 		proc(22, 1, "docker|-H|unix:///run/warren-hosts/lab/h1/docker.sock|ps"),
@@ -124,8 +126,8 @@ func TestConfig(t *testing.T) {
 // signalAndWait must not repeat the signal while it waits.
 func TestEachProcessIsSignalledOnlyOnce(t *testing.T) {
 	signalLog := filepath.Join(t.TempDir(), "signalLog")
-	// This process appends a line to signalLog for every SIGTERM, and exits about half a second after the
-	// first.
+	// This process creates signalLog once it is ready for signals, and then appends a line to it for every
+	// SIGTERM. It exits about half a second after the first SIGTERM.
 	slow := exec.CommandContext(t.Context(), "bash", "-c",
 		`trap 'echo >>"$0"' TERM; touch "$0"; until [ -s "$0" ]; do sleep 0.1; done; sleep 0.5`, signalLog)
 	require.NoError(t, slow.Start())

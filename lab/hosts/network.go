@@ -14,7 +14,8 @@ import (
 	"strings"
 )
 
-// createNetwork creates the bridge that connects the hosts, and gives the machine an address on it.
+// createNetwork creates the bridge that connects the simulated hosts, and gives the real machine, on which
+// they all run, an address on that bridge.
 func (l *Lab) createNetwork(ctx context.Context) error {
 	bridge := l.bridge()
 	bridgeAddress := address(l.Network, bridgeLastByte).String()
@@ -65,6 +66,8 @@ func (l *Lab) removeFirewallRules(ctx context.Context) error {
 			if !hasComment(fields, l.comment()) {
 				continue
 			}
+			// iptables -S prints each rule as the arguments that append it, starting with -A. With -D instead, the
+			// same arguments delete the rule.
 			fields[0] = "-D"
 			problems = append(problems, run(ctx, "iptables", append([]string{"-w", "-t", table}, fields...)...))
 		}
@@ -104,9 +107,10 @@ func (l *Lab) plugIn(ctx context.Context, h Host) error {
 	return nil
 }
 
-// hardwareAddress derives the host's MAC address from its IP address, so that it survives a restart as it
-// does on a real machine. If it changed, the other hosts would keep sending to the old address for up to
-// two minutes.
+// hardwareAddress derives the host's MAC address from its IP address, so that the MAC address stays the
+// same when the host restarts, as on a real machine. If it changed, the other hosts would keep sending to
+// the old MAC address for up to two minutes. The first byte, 0x02, marks the address as locally
+// administered.
 func (h Host) hardwareAddress() string {
 	return net.HardwareAddr(append([]byte{0x02, 0}, h.Address.AsSlice()...)).String()
 }

@@ -58,7 +58,7 @@ func (h Host) Unplug(ctx context.Context) error {
 // RestartEngine stops a host's Docker engine with SIGTERM, as a service manager would, and starts it again.
 // The engine decides whether the containers keep running or restart.
 func (l *Lab) RestartEngine(ctx context.Context, h Host) error {
-	// The engine waits for its containers to stop, and a RabbitMQ node may need three minutes.
+	// The engine waits for its containers to stop, and a RabbitMQ node may need three minutes to shut down.
 	const timeout = 5 * time.Minute
 	if err := signalAndWait(ctx, timeout, "the Docker engine to exit", h.enginePIDs,
 		syscall.SIGTERM); err != nil {

@@ -47,7 +47,8 @@ func (h Host) enginePIDs() ([]int, error) {
 	return pids, nil
 }
 
-// selectProcesses returns the PIDs of the host's daemons in all, followed by the PIDs of their descendants.
+// selectProcesses picks the host's processes from the given list. It returns the PIDs of the host's
+// daemons, followed by the PIDs of their descendants.
 func (h Host) selectProcesses(all []process) []int {
 	var pids []int
 	for _, p := range all {
@@ -68,7 +69,7 @@ func (h Host) selectProcesses(all []process) []int {
 // owns reports whether the command line of p identifies it as one of the host's daemons.
 func (h Host) owns(p process) bool {
 	line := strings.Join(p.args, " ") + " "
-	// sshd replaces its command line with "sshd: /usr/sbin/sshd -D ...".
+	// sshd replaces its command line with "sshd: /usr/sbin/sshd -D ...", so the name may end with a colon.
 	name, _, _ := strings.Cut(line, " ")
 	if !slices.Contains(hostDaemons, filepath.Base(strings.TrimSuffix(name, ":"))) {
 		return false
@@ -97,7 +98,8 @@ func allProcesses() ([]process, error) {
 		line, lineErr := os.ReadFile(filepath.Join(dir, "cmdline"))
 		state, parent, ok := parseStat(string(stat))
 		if statErr != nil || lineErr != nil || !ok || state == "Z" {
-			continue // The process has exited.
+			// The process has exited. State "Z" is a zombie.
+			continue
 		}
 		var args []string
 		for _, arg := range bytes.Split(bytes.TrimRight(line, "\x00"), []byte{0}) {

@@ -17,8 +17,9 @@ func hasSSH() bool {
 	return err == nil && exists(sshd)
 }
 
-// generateKeys generates the client key that all hosts accept and the host key that they share. It does
-// nothing if OpenSSH is not installed.
+// generateKeys generates the client key that all hosts accept and the host key that they share. It also
+// writes a known-hosts file, and sets l.Key and the SSH address of each host. It does nothing if OpenSSH is
+// not installed.
 func (l *Lab) generateKeys(ctx context.Context) error {
 	if !hasSSH() {
 		return nil

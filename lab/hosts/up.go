@@ -22,8 +22,8 @@ var errNotRoot = errors.New("simulated hosts require root, because they need net
 	"own Docker engines")
 
 // Up creates a lab of count hosts. If network is the zero value, Up chooses a free network. engines[i]
-// configures the Docker engine of host i, and any remaining hosts use the machine's Docker version. If Up
-// fails or ctx is cancelled, it removes everything that it has created.
+// configures the Docker engine of host i. Hosts without an entry in engines run the Docker version that is
+// installed on this machine. If Up fails or ctx is cancelled, it removes everything that it has created.
 func Up(
 	ctx context.Context, name string, network netip.Prefix, count int, engines ...Docker,
 ) (_ *Lab, err error) {
@@ -62,8 +62,8 @@ func Up(
 	return l, parallel.Each(l.Hosts, func(h Host) error { return l.PowerOn(ctx, h) })
 }
 
-// chooseEngines assigns engines to the first hosts, and extracts the binaries of the newest Docker version
-// if a host needs them.
+// chooseEngines assigns engines[i] to host i. If a host is to run the newest Docker version, chooseEngines
+// also copies that version's binaries out of the image NewestEngineImage.
 func (l *Lab) chooseEngines(ctx context.Context, engines []Docker) error {
 	needsNewest := false
 	for i := range min(len(engines), len(l.Hosts)) {

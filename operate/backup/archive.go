@@ -72,7 +72,7 @@ type Header struct {
 	RabbitMQ string `json:"rabbitmq"`
 	// OTP is the major version of Erlang/OTP that the nodes ran, or 0 if it is not known.
 	OTP int `json:"otp,omitempty"`
-	// Image is a name of the image that the nodes ran, and ImageID is the ID of that image.
+	// Image is one of the names (tags) of the image that the nodes ran, and ImageID is the ID of that image.
 	Image   string `json:"image"`
 	ImageID string `json:"imageId"`
 	// Memory is the memory limit of each node in bytes, or 0 if there was no limit.
@@ -88,7 +88,7 @@ type Manifest struct {
 	Ended time.Time `json:"ended"`
 	// Base is the node whose metadata (users, queues, bindings and policies) a restore keeps.
 	Base string `json:"base"`
-	// Queues lists the replica that was saved of each durable queue.
+	// Queues has one entry for each saved durable queue, which describes the replica that was saved.
 	Queues []Queue `json:"queues"`
 	// Missing lists the durable queues whose messages are not in the archive. If there are any, the archive is
 	// a partial backup.
@@ -141,8 +141,9 @@ func (m Manifest) CheckComplete() error {
 		formatQueues(m.Missing, maxListedQueues))
 }
 
-// IsArchive reports whether a file that starts with these bytes is an archive rather than a text file. It
-// also recognizes archives that are truncated or damaged.
+// IsArchive reports whether a file that starts with these bytes is an archive rather than a text file. So
+// that truncated and damaged archives are recognized too, it also accepts a file that ends within age's
+// magic string, and any file that is not valid UTF-8.
 func IsArchive(beginning []byte) bool {
 	const magic = "age-encryption.org/"
 	// The last line may end in the middle of a UTF-8 sequence, so it is not checked.
@@ -242,6 +243,7 @@ func newWriter(
 		if err := buffered.Flush(); err != nil {
 			return err
 		}
+		// An empty write returns when the background writer has finished all earlier writes.
 		_, err := to.Write(nil)
 		return err
 	}
@@ -283,6 +285,8 @@ func newWriter(
 	return w, nil
 }
 
+// add writes an entry to the archive and includes it in the checksums. It fails if the archive's layout
+// does not allow the entry.
 func (w *writer) add(h *tar.Header, content io.Reader) error {
 	if err := w.layout.accept(h); err != nil {
 		return err

@@ -18,7 +18,8 @@ func TestImageMustBeOfTheSameSeriesAndNotOlder(t *testing.T) {
 	}
 }
 
-// queueOn returns a replica of the named queue on a node, whose log ends at the given term and index.
+// queueOn returns the named queue as it is stored on one node. The queue's Raft log on that node ends at
+// the given term and index.
 func queueOn(name, node string, term, index int64, messages int) Queue {
 	return Queue{
 		QueueID: plan.QueueID{VHost: "/", Name: name}, Node: node, Position: Position{term, index},
@@ -37,6 +38,7 @@ func TestRecoveryChoosesTheMostUpToDateReplica(t *testing.T) {
 		return replica{Queue: q, Held: true, Members: members}
 	}
 	base, queues, omissions := chooseReplicas(map[string]survey{
+		// A Position is the term and the index at which a Raft log ends.
 		"a": {Metadata: Position{3, 90}, Queues: []replica{
 			heldReplica(queueOn("longer", "a", 2, 50, 0), "a", "b", "c"),
 			heldReplica(queueOn("newer", "a", 2, 99, 0), "a", "b", "c"),
@@ -46,6 +48,7 @@ func TestRecoveryChoosesTheMostUpToDateReplica(t *testing.T) {
 		"b": {Metadata: Position{4, 80}, Queues: []replica{
 			heldReplica(queueOn("longer", "b", 2, 40, 0), "a", "b", "c"),
 			heldReplica(queueOn("newer", "b", 3, 60, 0), "a", "b", "c"),
+			// Node b has no replica of these two queues. It only knows their members from its metadata.
 			{Queue: queueOn("alone", "b", 0, 0, 0), Members: []string{"a", "c", "d"}},
 			{Queue: queueOn("moved", "b", 0, 0, 0), Members: []string{"c", "d", "e"}},
 		}},
@@ -55,6 +58,8 @@ func TestRecoveryChoosesTheMostUpToDateReplica(t *testing.T) {
 	assert.Equal(t, []Queue{
 		queueOn("alone", "a", 1, 5, 0), queueOn("longer", "a", 2, 50, 0), queueOn("newer", "b", 3, 60, 0),
 	}, queues)
+	// omissions contains the warnings about what the recovery cannot save: all of "moved", and any messages of
+	// "alone" that had not reached a.
 	assert.Contains(t, omissions[0], `without a surviving replica: "moved" in /.`)
 	assert.Contains(t, omissions[1], `if any, of "alone" in /.`)
 }

@@ -51,9 +51,9 @@ type Options struct {
 // draft is an archive that is being written.
 type draft struct {
 	Manifest
-	// files contains the entries that precede the volumes.
+	// files contains the archive entries that precede the copies of the nodes' volumes, by name.
 	files map[string][]byte
-	// docker is an engine that has the image named in the header.
+	// docker is a client for an engine that has the RabbitMQ image named in the manifest's header.
 	docker *engine.Client
 	*writer
 }
@@ -68,8 +68,9 @@ func checkSeries(c *cluster.Cluster) error {
 	return nil
 }
 
-// newDraft collects the entries that precede the volumes, except for the definitions. It reads them from
-// the container of a node, which does not have to be running.
+// newDraft starts a draft with the archive entries that precede the volumes, except for the definitions. It
+// gets the stack's files from o.Stack, and reads the other entries from the container of a node, which does
+// not have to be running.
 func newDraft(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, o Options) (*draft, error) {
 	d := &draft{Manifest: Manifest{Header: Header{
 		Format: formatVersion, ID: rand.Text(), Stack: c.Stack(), Began: time.Now().UTC(), Warren: release.Version,
@@ -107,9 +108,9 @@ func newDraft(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 	return d, nil
 }
 
-// testImage records the RabbitMQ and OTP versions of the nodes' image, and returns an error if that image
-// could not restore the archive. It does not rely on the stack outputs, because they may describe a failed
-// upgrade or come from an older version of Warren.
+// testImage runs the self-test on the nodes' image. It records the image's RabbitMQ and OTP versions, and
+// returns an error if that image could not restore the archive. It does not take these facts from the stack
+// outputs, because the outputs may describe a failed upgrade or come from an older version of Warren.
 func (d *draft) testImage(ctx context.Context, c *cluster.Cluster, progress progress.Func) error {
 	series, err := topology.ParseSeries(c.Outputs().RabbitMQSeries)
 	if err != nil {
@@ -163,11 +164,11 @@ func dataMount(volume, directory string) mount.Mount {
 }
 
 // Save writes an archive of a running cluster. The archive contains every message that was confirmed before
-// Save was called and was still unacknowledged when it returned, except for the omissions listed in the
-// manifest.
+// Save was called and that no consumer had acknowledged when Save returned, except for the omissions listed
+// in the manifest.
 //
-// Each node that is copied starts again afterwards, even if this process is killed. Save does not wait for
-// the last node to come back; [Finalize] does.
+// Save stops each node that it copies. The node starts again afterwards, even if this process is killed.
+// Save does not wait for the last node to come back; [Finalize] does.
 func Save(ctx context.Context, c *cluster.Cluster, to io.Writer, o Options) (Manifest, error) {
 	if err := checkSeries(c); err != nil {
 		return Manifest{}, err
@@ -241,7 +242,8 @@ func compareIDs(a, b plan.QueueID) int {
 	return cmp.Or(cmp.Compare(a.VHost, b.VHost), cmp.Compare(a.Name, b.Name))
 }
 
-// maxListedQueues is the number of queues that a message lists by name. Any others are only counted.
+// maxListedQueues is the number of queues that an error or other text for the operator lists by name. Any
+// others are only counted.
 const maxListedQueues = 20
 
 // formatQueues lists at most limit queues by name, followed by the number of remaining queues.
@@ -291,7 +293,8 @@ func (d *draft) saveNode(
 		return err
 	}
 	// A drain stops the node's quorum replicas before its classic queues, so a message that a classic queue
-	// dead-letters in between would be missing from the copy. keep_replicating prevents that.
+	// dead-letters in between would be missing from the copy. The Erlang function keep_replicating, which is
+	// called below, prevents that.
 	isLocalClassic := func(q Queue) bool { return q.Type == plan.Classic && q.Node == node.NodeName }
 	if slices.ContainsFunc(d.Queues, isLocalClassic) {
 		if err := c.Call(ctx, node, erlang.Replicas("keep_replicating", nil), nil); err != nil {
@@ -401,8 +404,8 @@ func awaitNodeRestart(ctx context.Context, c *cluster.Cluster, name string) erro
 }
 
 // Finalize waits until the last node of a completed backup serves clients again, and records the backup in
-// the cluster for its metrics. If alertAfter is not 0, an alert fires when no newer backup is recorded
-// within that time.
+// the cluster, so that the cluster's metrics report it. If alertAfter is not 0, an alert fires when no
+// newer backup is recorded within that time.
 func Finalize(ctx context.Context, c *cluster.Cluster, m Manifest, alertAfter time.Duration) error {
 	if err := awaitNodeRestart(ctx, c, m.Base); err != nil {
 		return err

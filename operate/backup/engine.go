@@ -43,8 +43,8 @@ func (h Header) sandboxImage(
 }
 
 // defaultImage returns the exact image that the nodes ran if it is on the engine, or else the image that
-// now has the same name. An archive is untrusted, so an image that would have to be pulled is accepted only
-// if it is an official RabbitMQ image.
+// now has the same name. The name comes from the archive, which is untrusted, so an image that would have
+// to be pulled is accepted only if it is an official RabbitMQ image.
 func (h Header) defaultImage(isOnEngine func(reference string) (bool, error)) (string, error) {
 	for _, reference := range []string{h.ImageID, h.Image} {
 		found, err := isOnEngine(reference)
@@ -94,8 +94,8 @@ func (h Header) checkImage(
 	return nil
 }
 
-// checkVersion returns an error unless version is of the archive's RabbitMQ series and is not older than the
-// version that wrote the archive.
+// checkVersion checks the RabbitMQ version that an image contains. It returns an error unless that version
+// belongs to the same release series as the version that wrote the archive, and is not older.
 func (h Header) checkVersion(image, version string) error {
 	parse := func(version string) (parts [3]int) {
 		for i, field := range strings.SplitN(version, ".", len(parts)) {
@@ -158,8 +158,9 @@ func diskFreeLimitOn(ctx context.Context, docker *engine.Client) (int64, error) 
 	return highest, nil
 }
 
-// checkCapacity returns an error unless the volumes of the nodes fit into the free space, in bytes. The
-// error text starts with a verb, because the caller prefixes it with "the engine at ADDRESS".
+// checkCapacity returns an error unless the volumes of the nodes fit into the free space and still leave
+// diskFreeLimit free. Both values are in bytes. The error text starts with a verb, because the caller
+// prefixes it with "the engine at ADDRESS".
 func (a *Archive) checkCapacity(free int64, nodes []string, diskFreeLimit int64) error {
 	var neededBytes int64
 	for _, node := range nodes {

@@ -23,6 +23,8 @@ func WriteFile(name string, write func(io.Writer) error) error {
 		return err
 	}
 	defer file.Close()
+	// The lock keeps two commands from writing the same file. If locking fails for any other reason, the file
+	// is written without a lock.
 	err = syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 	if errors.Is(err, syscall.EWOULDBLOCK) {
 		return fmt.Errorf("another command is writing %s", name)
@@ -46,6 +48,9 @@ func writeSpecialFile(name string, write func(io.Writer) error) error {
 	return file.Close()
 }
 
+// writeAndRename replaces the contents of file with the output of write, syncs the file, and renames it to
+// name. The file is truncated here and not when it is opened, because another command may be writing it
+// until this one has the lock.
 func writeAndRename(file *os.File, name string, write func(io.Writer) error) error {
 	if err := file.Truncate(0); err != nil {
 		return err

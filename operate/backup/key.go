@@ -17,9 +17,10 @@ import (
 	"warren/topology"
 )
 
-// Key contains what a stack needs to write archives. It maps each age public key to the secret that signs
-// archives for that key. The secret is derived from the private key and cannot decrypt anything. It is
-// empty if the stack has only ever been given the public key.
+// Key contains what a stack needs to write archives, which can be several keys. It maps each public key of
+// the encryption tool age to the secret that signs archives for that key. The secret is derived from the
+// private key, but cannot decrypt anything. The secret is empty if the stack has only ever been given the
+// public key.
 type Key map[string]string
 
 // KeyOf returns the Key for writing archives that the given private keys can decrypt.
@@ -53,8 +54,8 @@ func (k Key) With(other Key) Key {
 	return both
 }
 
-// encode returns the key as tags of the user [topology.BackupKeyUsername], which is how the cluster stores
-// it.
+// encode returns the key as a list of "PUBLIC_KEY:SECRET" strings. The cluster stores the key in this form,
+// as the tags of the RabbitMQ user [topology.BackupKeyUsername].
 func (k Key) encode() []string {
 	var tags []string
 	for _, public := range k.PublicKeys() {
@@ -63,7 +64,8 @@ func (k Key) encode() []string {
 	return tags
 }
 
-// chooseKey finds the stack's current key in its definitions, and returns the key for a new archive.
+// chooseKey finds the stack's current key in the cluster's exported definitions, and passes it to the
+// callback o.Key, which returns the key for a new archive.
 func (o Options) chooseKey(definitions []byte) (Key, error) {
 	var parsed struct {
 		Users []struct {
@@ -150,8 +152,9 @@ func (f fingerprint) Wrap([]byte) ([]*age.Stanza, error) {
 
 var errOtherKey = errors.New("the archive has a different fingerprint")
 
-// Unwrap implements [age.Identity] in order to see the stanzas of a header. It returns errOtherKey unless
-// they contain the fingerprint, and never returns a file key.
+// Unwrap implements [age.Identity], only because that is how to see the stanzas of a header. It never
+// returns a file key, so it always fails. If the stanzas contain this fingerprint, the error is
+// age.ErrIncorrectIdentity. If they do not, it is errOtherKey.
 func (f fingerprint) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 	for _, stanza := range stanzas {
 		if stanza.Type == fingerprintStanza && slices.Equal(stanza.Args, []string{string(f)}) {

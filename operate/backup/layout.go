@@ -24,8 +24,8 @@ const (
 	// for the definitions and the manifest of 50,000 queues, together with some large plugins.
 	maxFileBytes = 96 << 20
 	maxFiles     = 1000
-	// maxJSONValues limits the number of values in a JSON file, because decoding "{}," needs far more than three
-	// bytes of memory.
+	// maxJSONValues limits the number of values in a JSON file. Limiting the file's size is not enough,
+	// because a tiny value such as "{}" takes far more memory when it is decoded than it does in the file.
 	maxJSONValues = 1_500_000
 	// maxDefinitionsValues is the same limit for the definitions. It allows half a million queues and bindings.
 	maxDefinitionsValues = 8_000_000
@@ -34,9 +34,11 @@ const (
 	maxNameLength = 1024
 	// maxNodes is the size of the largest cluster.
 	maxNodes = 15
-	// maxWindow is the largest zstd window. The writer uses at most half of that.
+	// maxWindow is the largest zstd compression window that is accepted, in bytes. Warren writes archives with
+	// a window of at most half that size.
 	maxWindow = 16 << 20
-	// maxAgeHeader is the largest age header in bytes. It is enough for a thousand recipients.
+	// maxAgeHeader is the maximum size in bytes of the header of age, the archive's encryption format. It is
+	// enough for a thousand recipients.
 	maxAgeHeader = 128 << 10
 )
 
@@ -127,8 +129,8 @@ func (l *layout) acceptVolumeEntry(h *tar.Header) error {
 	if !isNodeData(node, name) {
 		return errors.New("is outside the node's data")
 	}
-	// A directory must come directly before its contents, so that nothing can be written through a symbolic
-	// link.
+	// An entry must be in the current directory or in one of that directory's ancestors. All of these were
+	// accepted as real directories, so nothing can be written through a symbolic link.
 	parent := path.Dir(name)
 	if !slices.Contains(dataPaths(node), name) && !isWithin(l.directory, parent) {
 		return errors.New("does not follow the directory that contains it")

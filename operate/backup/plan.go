@@ -70,7 +70,7 @@ func takeSnapshot(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 }
 
 // applyPlan records which nodes to copy and what the backup omits. It asks the operator for confirmation if
-// the restarts affect a durable queue.
+// restarting those nodes makes a durable queue unavailable, or can drop dead-lettered messages.
 func (d *draft) applyPlan(s snapshot, p plan.BackupPlan, o Options) error {
 	if len(p.Nodes) == 0 {
 		return errors.New("no node is serving: run `warren doctor`")
@@ -142,6 +142,7 @@ func (s snapshot) omissions(p plan.BackupPlan, hasMQTT bool) []string {
 	var delayed []plan.QueueID
 	for _, exchange := range s.routing.Exchanges {
 		if exchange.Type == "x-delayed-message" {
+			// QueueID holds the name of an exchange here, so that formatQueues can list it.
 			delayed = append(delayed, plan.QueueID{VHost: exchange.VHost, Name: exchange.Name})
 		}
 	}
@@ -154,7 +155,8 @@ func (s snapshot) omissions(p plan.BackupPlan, hasMQTT bool) []string {
 }
 
 // restartEffects describes how stopping the plan's nodes affects the running cluster. mustConfirm reports
-// whether the operator has to agree, because a durable queue is affected.
+// whether the operator has to agree, because a durable queue becomes unavailable or dead-lettered messages
+// can be dropped.
 func (s snapshot) restartEffects(p plan.BackupPlan) (effects []string, mustConfirm bool) {
 	var durable, transient, autoDelete, deadLetterTargets []plan.QueueID
 	targets := s.atMostOnceTargets()
@@ -219,7 +221,7 @@ func (s snapshot) atMostOnceTargets() map[plan.QueueID]bool {
 // route is an exchange with the routing key of the messages that are sent to it.
 type route struct {
 	vhost, exchange, key string
-	// anyKey reports whether each message keeps its own routing key, so that key does not apply.
+	// anyKey is true if each message keeps its own routing key. The key field is then ignored.
 	anyKey bool
 }
 

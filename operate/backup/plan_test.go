@@ -16,7 +16,8 @@ import (
 
 func queueID(name string) plan.QueueID { return plan.QueueID{VHost: "/", Name: name} }
 
-// twoNodeBackup returns a snapshot of a cluster, and a plan that copies its first node.
+// twoNodeBackup returns a snapshot of a cluster with the nodes a and b, and a backup plan that copies only
+// node a.
 func twoNodeBackup() (snapshot, plan.BackupPlan) {
 	return snapshot{state: plan.State{Nodes: []plan.Node{{Name: "rabbit@a"}, {Name: "rabbit@b"}}}},
 		plan.BackupPlan{Nodes: []plan.NodeName{"rabbit@a"}}
@@ -25,6 +26,7 @@ func twoNodeBackup() (snapshot, plan.BackupPlan) {
 func TestPartialBackupMustBeRequested(t *testing.T) {
 	s, p := twoNodeBackup()
 	p.Down = []plan.QueueID{queueID("orders")}
+	// A draft is an archive that is being written.
 	var d draft
 	assert.ErrorContains(t, d.applyPlan(s, p, Options{}), `cannot be saved: "orders" in /`)
 	require.NoError(t, d.applyPlan(s, p, Options{Partial: true}))
@@ -71,8 +73,9 @@ func TestConfirmationListsQueuesThatLoseDeadLetteredMessages(t *testing.T) {
 	assert.ElementsMatch(t, []plan.QueueID{queueID("work"), queueID("bound"), queueID("alternate")},
 		slices.Collect(maps.Keys(s.atMostOnceTargets())))
 
-	// Place some of the queues on nodes. The plan restarts only node a, so "bound" is not affected. Only
-	// "safe" is durable.
+	// Place some of the queues on nodes. The plan restarts only node a, so "bound" is not affected. There are
+	// three effects: the durable queue "safe" loses its transient messages, "work" is lost because it is not
+	// durable, and messages that are dead-lettered to "work" during the restart are lost.
 	homes := map[string]plan.NodeName{"work": "rabbit@a", "safe": "rabbit@a", "bound": "rabbit@b"}
 	for name, node := range homes {
 		s.state.Queues = append(s.state.Queues, plan.Queue{
@@ -91,6 +94,7 @@ func TestConfirmationListsQueuesThatLoseDeadLetteredMessages(t *testing.T) {
 func TestARecoveryRecordsTheQueuesThatItCannotSave(t *testing.T) {
 	saved := Queue{QueueID: queueID("saved")}
 	lost := Queue{QueueID: queueID("lost")}
+	// The metadata of the recovered node lists both queues, but only one of them was saved.
 	known := survey{Queues: []replica{{Queue: saved}, {Queue: lost}}}
 	assert.Equal(t, []plan.QueueID{lost.QueueID}, missingQueues(known, []Queue{saved}))
 }

@@ -33,9 +33,9 @@ const blockSize = 4096
 // Archive is an archive that has been read to its end and found intact.
 type Archive struct {
 	Manifest
-	// Signed reports whether the header, the definitions and the stack's files were written by a stack that
-	// has been given the private key at least once. Knowing the public key is not enough to produce a
-	// signature.
+	// Signed reports whether the header, the definitions and the stack's files have a valid signature. Only a
+	// stack that has been given the archive's private key at least once can produce one. Knowing the public
+	// key is not enough.
 	Signed bool
 
 	// files contains the entries that precede the volumes.
@@ -43,16 +43,16 @@ type Archive struct {
 	// volumeSizes is the disk space in bytes that each node's volume needs when it is unpacked.
 	volumeSizes map[string]int64
 	// reopen starts another pass over the archive. reader is the unfinished pass that the next call of
-	// copyVolume can continue, or nil.
+	// copyVolume can continue. It is nil if there is no such pass.
 	reopen func() (*reader, error)
 	reader *reader
 	// spool is the temporary copy of an archive that was read from a pipe.
 	spool *os.File
 }
 
-// Open reads and verifies a whole archive. The volumes are read again when they are unpacked, so a file must
-// stay open until the archive is closed. Input that cannot be read twice is copied to a temporary file, where
-// it stays encrypted. The archive can be used until ctx ends.
+// Open reads and verifies a whole archive. The volumes are read again when they are unpacked, so if from is
+// a file, the caller must keep it open until the archive is closed. Input that cannot be read twice is
+// copied to a temporary file, where it stays encrypted. The archive can be used until ctx ends.
 func Open(ctx context.Context, from io.Reader, identities ...age.Identity) (*Archive, error) {
 	a := &Archive{files: map[string][]byte{}, volumeSizes: map[string]int64{}}
 	source, start, seekable := seekableSource(from)
@@ -173,6 +173,8 @@ func filesUnder(directory string, files map[string][]byte) map[string][]byte {
 // copyVolume writes the volume of a node as a tar file. Copying the volumes in the order of a.Nodes needs
 // only one pass over the archive.
 func (a *Archive) copyVolume(node string, to io.Writer) error {
+	// The unfinished pass can be continued if it is at the node's volume (layout.node), or has yet to reach it
+	// (layout.nodes).
 	canContinue := a.reader != nil &&
 		(a.reader.layout.node == node || slices.Contains(a.reader.layout.nodes, node))
 	if !canContinue {
@@ -245,7 +247,8 @@ type reader struct {
 }
 
 // errorRecorder records a read error of the file or pipe, so that it is not mistaken for damage to the
-// archive.
+// archive. The embedded LimitedReader bounds the size of age's header; newReader lifts the limit
+// afterwards.
 type errorRecorder struct {
 	io.LimitedReader
 	err error
@@ -307,7 +310,8 @@ func (r *reader) wrapError(err error) error {
 	if r.input.err != nil {
 		return r.input.err
 	}
-	return fmt.Errorf("%w: %.200q", ErrDamaged, err.Error()) // The error may quote the archive.
+	// The error may contain text from the archive, which is untrusted, so it is escaped and truncated.
+	return fmt.Errorf("%w: %.200q", ErrDamaged, err.Error())
 }
 
 // next skips the rest of the current entry, and moves on to the next one.
@@ -320,7 +324,8 @@ func (r *reader) next() error {
 		return r.wrapError(err)
 	}
 	if entry.Typeflag != tar.TypeReg {
-		entry.Size = 0 // tar ignores the size of other entries.
+		// tar ignores the size of an entry that is not a regular file.
+		entry.Size = 0
 	}
 	if err := r.layout.accept(entry); err != nil {
 		return fmt.Errorf("%w: %w", ErrRefused, err)

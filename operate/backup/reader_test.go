@@ -39,8 +39,8 @@ func newIdentity(t testing.TB) *age.X25519Identity {
 	return identity
 }
 
-// writeArchive creates an archive with the real writer. Each volume contains a file and a symbolic link to
-// it.
+// writeArchive creates an archive with the real writer. The volume of each node contains a file with the
+// given content, and a symbolic link to that file. The archive also contains one stack file, "a".
 func writeArchive(t *testing.T, key Key, content []byte, nodes ...string) []byte {
 	var archive bytes.Buffer
 	m := Manifest{Header: validHeader(), Base: nodes[0]}
@@ -61,11 +61,12 @@ func writeArchive(t *testing.T, key Key, content []byte, nodes ...string) []byte
 	return archive.Bytes()
 }
 
-// forgery is an archive as an attacker would write it, with correct checksums but without the writer's
-// checks.
+// forgery is an archive as an attacker would write it. Its checksums are correct, but its entries have not
+// been validated by the real writer.
 type forgery struct {
 	Manifest
-	// files, volume and trailing are the entries before the volume, inside the volume, and after the manifest.
+	// files contains the entries that come before rabbit1's volume, volume those inside it, and trailing those
+	// after the manifest, which should be the last entry.
 	files, volume, trailing []tar.Header
 	// contents maps entry names to their content. Any other entry is filled with zeros up to its size.
 	contents map[string]string
@@ -182,6 +183,7 @@ func TestDamageIsDetected(t *testing.T) {
 		flipped[offset] ^= 4
 		assert.ErrorContains(t, read(flipped, identity), "damaged", "bit flipped at offset %d", offset)
 		assert.ErrorIs(t, read(intact[:offset], identity), ErrDamaged, "truncated at offset %d", offset)
+		// IsArchive must still recognize a damaged archive from its first 4096 bytes.
 		assert.True(t, IsArchive(flipped[:4096]), "bit flipped at offset %d", offset)
 		assert.True(t, IsArchive(intact[:min(offset, 4096)]), "truncated at offset %d", offset)
 	}
@@ -413,8 +415,8 @@ func TestSigningNeedsThePrivateKey(t *testing.T) {
 	identity := newIdentity(t)
 	other := newIdentity(t)
 	public := identity.Recipient().String()
-	// The archive is written with the correct signing secret, with no secret, and with the secret of another
-	// key.
+	// A Key maps each public key to the secret that signs archives for it. The archive is written three times:
+	// with the correct secret, with no secret, and with the secret of another key.
 	for secret, signed := range map[string]bool{
 		KeyOf(identity)[public]: true, "": false, KeyOf(other)[other.Recipient().String()]: false,
 	} {
@@ -439,6 +441,7 @@ func TestTheKeyOfAnArchiveIsRecognizedWithoutThePrivateKey(t *testing.T) {
 func TestKeyIsReadFromTheDefinitions(t *testing.T) {
 	key := KeyOf(newIdentity(t)).With(Key{newIdentity(t).Recipient().String(): ""})
 	o := Options{Key: func(current Key) (Key, error) { return current, nil }}
+	// A stack stores its Key in the tags of the RabbitMQ user warren-backup-key.
 	got, err := o.chooseKey(fmt.Appendf(nil,
 		`{"users": [{"name": "other", "tags": ["management"]}, {"name": "warren-backup-key", "tags": [%q, %q]}]}`,
 		key.encode()[0], key.encode()[1]))

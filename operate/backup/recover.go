@@ -25,8 +25,8 @@ import (
 	"warren/topology"
 )
 
-// KeyFile is the file with the private key that decrypts the archive of a recovery. The file may be chosen or
-// created while the archive is written.
+// KeyFile is the file with the private key that decrypts the archive of a recovery. It is an interface
+// because the file may not be chosen or created until the archive is being written.
 type KeyFile interface {
 	// Path returns the name of the file.
 	Path() string
@@ -67,7 +67,9 @@ func Recover(ctx context.Context, c *cluster.Cluster, target Target, o RecoverOp
 	case target.InProgress():
 		return fmt.Errorf("%w\nNothing more is lost. To continue, run `%s`", err, o.restoreCommand())
 	case errors.Is(err, ErrUnaccounted):
-		return err // The new cluster has replaced the stopped nodes.
+		// The restore ran to its end, although not every message is accounted for. The new cluster has replaced
+		// the stopped nodes, so there is nothing to restart.
+		return err
 	}
 	o.Restore.Progress.Printf("Starting the nodes that were stopped.")
 	return errors.Join(err, nodes.restart(ctx))
@@ -119,7 +121,7 @@ type survivors struct {
 	cluster *cluster.Cluster
 	// withData lists the nodes that have data, and running lists those of them that are running.
 	withData, running []topology.NodeOutput
-	// lost contains the names of the nodes without data.
+	// lost contains the names of the nodes that have no data, or whose Docker engines do not respond.
 	lost []string
 	// reachable contains the names of all nodes whose Docker engines respond.
 	reachable []string
@@ -165,7 +167,8 @@ func findSurvivors(ctx context.Context, c *cluster.Cluster) (*survivors, error) 
 	return r, nil
 }
 
-// hasData reports whether a node has ever booted successfully on its current volume.
+// hasData reports whether a node's volume contains data, which is the case once the node has booted
+// successfully on it.
 func hasData(
 	ctx context.Context, docker *engine.Client, node topology.NodeOutput, hasContainer bool,
 ) (bool, error) {
@@ -243,8 +246,8 @@ func (r *survivors) restart(ctx context.Context) error {
 	})
 }
 
-// saveSurvivors inspects a copy of each node, and then writes the archive from the original, unchanged
-// volumes.
+// saveSurvivors boots a copy of each node to find out which queues and definitions it has, and then writes
+// the archive from the original, unchanged volumes.
 func (d *draft) saveSurvivors(
 	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, to io.Writer, o Options,
 ) (err error) {
@@ -269,6 +272,7 @@ func (d *draft) saveSurvivors(
 		}
 	}
 
+	// The base is the node whose metadata (users, queues, bindings and policies) a restore keeps.
 	var omissions []string
 	d.Base, d.Queues, omissions = chooseReplicas(surveys)
 	d.Omissions = append(omissions, d.Omissions...)
@@ -343,13 +347,14 @@ func (d *draft) inspectCopy(
 	return result, []byte(exported), err
 }
 
+// compare orders two positions in a Raft log by term, and then by index.
 func (p Position) compare(other Position) int {
 	return cmp.Or(cmp.Compare(p.Term, other.Term), cmp.Compare(p.Index, other.Index))
 }
 
-// chooseReplicas picks the node with the most up-to-date metadata and the most up-to-date replica of each
-// queue. As in a Raft election, the higher term wins, and then the higher index. It also returns sentences
-// that describe what may be lost.
+// chooseReplicas picks the node with the most up-to-date metadata, which it returns as base. It also picks
+// the most up-to-date replica of each queue in that metadata. As in a Raft election, the higher term wins,
+// and then the higher index. omissions contains sentences that describe what may be lost.
 func chooseReplicas(surveys map[string]survey) (base string, queues []Queue, omissions []string) {
 	nodes := slices.Sorted(maps.Keys(surveys))
 	base = slices.MaxFunc(nodes, func(a, b string) int {

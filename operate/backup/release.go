@@ -36,8 +36,8 @@ const stallTimeout = 2 * time.Minute
 type checkpoint struct {
 	// Report contains the message counts so far.
 	Report Report `json:"report"`
-	// Horizon is the time by which the restored cluster must be complete. Until then, no message expires from
-	// the queues that were not emptied.
+	// Horizon is the time by which the restored cluster must be complete. The queues that kept their messages,
+	// instead of moving them to a holding queue, contain no message that expires before this time.
 	Horizon time.Time `json:"horizon"`
 	// Expiring lists the queues that were not emptied and have a message that expires after the horizon.
 	Expiring []plan.QueueID `json:"expiring"`
@@ -47,8 +47,9 @@ type checkpoint struct {
 	VHost string `json:"vhost"`
 	// Holds lists the queues that were emptied, each with its holding queue.
 	Holds []heldQueue `json:"holds"`
-	// Declarations contains the data needed to declare classic queues again. These queues have an expiry
-	// (x-expires) that would have elapsed during the deployment, so they were removed from the restored data.
+	// Declarations has one entry for each classic queue that was removed from the restored data because the
+	// queue itself would have expired (x-expires) during the deployment. Each entry contains the encoded data
+	// that keepQueuesAlive needs to declare the queue again.
 	Declarations []string `json:"declarations"`
 }
 
@@ -62,7 +63,8 @@ type heldQueue struct {
 	Done    bool `json:"done,omitempty"`
 }
 
-// deployBy returns the latest time at which the nodes may boot on the filled volumes for the first time.
+// deployBy returns the latest time at which the nodes may boot on the filled volumes for the first time. A
+// boot at that time leaves the cluster half of deploymentTime to become complete before the horizon.
 func (r *checkpoint) deployBy() time.Time { return r.Horizon.Add(-deploymentTime / 2) }
 
 // allReleased reports whether all holding queues are empty.
@@ -70,7 +72,7 @@ func (r *checkpoint) allReleased() bool {
 	return !slices.ContainsFunc(r.Holds, func(h heldQueue) bool { return !h.Done })
 }
 
-// save stores the checkpoint in the target.
+// save stores the checkpoint in target, the stack that is being restored.
 func (r *checkpoint) save(target Target) error {
 	encoded, err := json.Marshal(r)
 	if err != nil {
@@ -140,6 +142,8 @@ func (r *checkpoint) release(
 	if err != nil {
 		return "", err
 	}
+	// If an earlier run was interrupted while it was emptying this holding queue, count the messages that it
+	// moved without recording them.
 	if h.Started {
 		count.HandledEarlier += max(0, count.Waiting-waiting)
 	}
@@ -195,8 +199,9 @@ func (r *checkpoint) finalReport(reasonByQueue map[plan.QueueID]string) Report {
 	return report
 }
 
-// transferSaved moves saved messages from source to target, and treats them as if they had been in target
-// all along. In particular, expired messages are dead-lettered or discarded.
+// transferSaved moves messages that come from a backup from the queue source to the queue target. It treats
+// them as if they had been in target all along. In particular, expired messages are dead-lettered or
+// discarded.
 func transferSaved(
 	ctx context.Context, from *messages.Broker, source rabbitmq.QueueName, to *messages.Broker,
 	target messages.Queue, progress progress.Func,
@@ -230,11 +235,11 @@ func awaitReady(ctx context.Context, broker *messages.Broker, name rabbitmq.Queu
 }
 
 // keepQueuesAlive redeclares the queues in checkpoint.Declarations, which were removed from the restored
-// data because they would have expired. It keeps those and the given queues from expiring until the result
-// is closed or this process exits.
+// data because they would have expired. It keeps both the redeclared queues and those in the queues
+// argument from expiring, until the result is closed or this process exits.
 //
-// The node renews the queues for as long as a marker file exists in its container. A shell creates that
-// file, and removes it when the shell's standard input is closed.
+// One node keeps resetting the queues' expiry timers for as long as a marker file exists in its container.
+// A shell creates that file, and removes it when the shell's standard input is closed.
 func keepQueuesAlive(
 	ctx context.Context, c *cluster.Cluster, declarations []string, queues []plan.QueueID,
 ) (io.Closer, error) {
@@ -246,6 +251,7 @@ func keepQueuesAlive(
 		if err != nil {
 			return nil, err
 		}
+		// The shell prints a newline once it has created the file.
 		if _, err := bufio.NewReader(shell).ReadByte(); err != nil {
 			return nil, errors.Join(fmt.Errorf("creating %s: %w", file, err), shell.Close())
 		}

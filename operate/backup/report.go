@@ -24,8 +24,9 @@ type Report struct {
 	EstimateSeconds float64 `json:"estimateSeconds,omitempty"`
 }
 
-// Count accounts for the messages of one queue. Every saved message is counted in one of the other fields,
-// or else Problems reports how many are missing.
+// Count accounts for the messages of one queue. Saved is the total. Every saved message is counted in
+// Restored, DeadLettered, Discarded, HandledEarlier or Waiting, or else Problems reports how many are
+// missing.
 type Count struct {
 	// Queue is the manifest's entry, which was written seconds before the node was copied.
 	Queue
@@ -43,7 +44,8 @@ type Count struct {
 	// HandledEarlier counts the messages that were restored, dead-lettered or discarded by a previous run that
 	// was killed before it could record the outcome.
 	HandledEarlier int `json:"earlier,omitempty"`
-	// Waiting messages are safe, but have not been moved back to the queue.
+	// Waiting messages are safe, but have not been moved back to the queue. They are in the virtual host that
+	// holds messages during a restore, or only in the archive.
 	Waiting int `json:"waiting,omitempty"`
 	// Notes explain the numbers. Problems describe what is wrong, and cause the restore to fail.
 	Notes    []string `json:"notes,omitempty"`
@@ -76,8 +78,9 @@ func (r Report) count(id plan.QueueID) *Count {
 	return &r.Counts[slices.IndexFunc(r.Counts, func(c Count) bool { return c.QueueID == id })]
 }
 
-// addNode adds the queues that are restored from a node. nodeSurvey is the list of queues that the node's
-// copy reported after it was booted in isolation.
+// addNode adds a Count for each queue that is restored from a node. nodeSurvey is the list of queues that
+// the node's copy reported after it was booted in isolation. A replica is Held if it is the one from which
+// the queue's messages are restored.
 func (r *Report) addNode(node string, nodeSurvey survey) {
 	held := map[plan.QueueID]replica{}
 	for _, q := range nodeSurvey.Queues {
@@ -103,9 +106,10 @@ func (r *Report) addNode(node string, nodeSurvey survey) {
 	}
 }
 
-// recordDeleted corrects the counts of queues that were deleted after their node was copied and before the
-// base node was copied. Only the base node's metadata survives a restore, so these queues are not part of
-// the restored cluster.
+// recordDeleted corrects the counts of queues that were deleted during the backup. The base node is the
+// node that a backup copies last, and the only one whose metadata survives a restore. A queue that was
+// deleted after its own node was copied, but before the base node was copied, is therefore missing from
+// knownToBase, and is not part of the restored cluster.
 func (r *Report) recordDeleted(knownToBase []replica) {
 	known := map[plan.QueueID]bool{}
 	for _, q := range knownToBase {
@@ -138,6 +142,7 @@ func compareWithManifest(listed Queue, actual replica) Count {
 		c.addProblem("its replica is behind: the log ends at index %d, not at %d", actual.Index, listed.Index)
 	case actual.CountAtShutdown != nil && actual.Messages < *actual.CountAtShutdown:
 		c.addProblem("it had %s when its node stopped", english.Plural(*actual.CountAtShutdown, "message"))
+	// No messages are missing, so there is nothing to explain.
 	case shortfall <= 0:
 	case actual.CountAtShutdown != nil:
 		c.addNote("the manifest counted %d, and exactly %d were left when the node stopped", listed.Messages,

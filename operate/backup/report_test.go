@@ -16,12 +16,16 @@ import (
 // savedQueue returns a queue on the node rabbit1 whose log ends at the given index, and which had count
 // messages at that index.
 func savedQueue(kind plan.QueueType, index int64, count int) Queue {
+	// The 1 is the Raft term.
 	q := queueOn("q", "rabbit@rabbit1", 1, index, count)
 	q.Type = kind
 	q.CountedAt = index
 	return q
 }
 
+// A replica in the archive may have fewer messages than the manifest lists. That is only acceptable if
+// something explains the difference, such as later log entries, the count at a clean shutdown, or a
+// stream's retention. The arguments of savedQueue are the type, the last log index and the message count.
 func TestFewerMessagesThanInTheManifestNeedEvidence(t *testing.T) {
 	quorum := savedQueue(plan.Quorum, 10, 5)
 	classic := savedQueue(plan.Classic, 0, 5)
@@ -52,6 +56,7 @@ func TestFewerMessagesThanInTheManifestNeedEvidence(t *testing.T) {
 		},
 		"no retention": {stream, replica{Queue: savedQueue(plan.Stream, 12, 2)}, "", "3 of them are missing"},
 	} {
+		// Held means that the queue's messages are restored from this replica.
 		test.found.Held = true
 		report := Report{Manifest: Manifest{Queues: []Queue{test.listed}}}
 		report.addNode("rabbit1", survey{Queues: []replica{test.found}})
@@ -67,7 +72,8 @@ func TestFewerMessagesThanInTheManifestNeedEvidence(t *testing.T) {
 func TestAMissingQueueOrADroppedMessageFailsTheReport(t *testing.T) {
 	q := savedQueue(plan.Quorum, 10, 5)
 	report := Report{Manifest: Manifest{Queues: []Queue{q}}}
-	// The replica is not marked as Held, so the archive does not contain the queue's messages.
+	// The replica is not marked as Held, so the queue's messages are not restored from it, and no other node
+	// has them.
 	report.addNode("rabbit1", survey{Queues: []replica{{Queue: q}}})
 	assert.ErrorContains(t, report.Err(), `"q" in /`)
 
@@ -104,8 +110,9 @@ func TestEverySavedMessageMustBeAccountedFor(t *testing.T) {
 	}
 }
 
-// The horizon is the time until which no restored message can expire. If the cluster is deployed after that
-// time, messages may have been lost, so the report must fail.
+// The horizon is the time by which the restored cluster must be complete, because messages that stayed in
+// their queues can expire after it. RabbitMQ loses an expired message if its dead-letter target is not
+// running yet. If the cluster is deployed after the horizon, the report must therefore fail.
 func TestADeploymentAfterTheHorizonFailsTheQueuesThatExpire(t *testing.T) {
 	q := replica{Queue: savedQueue(plan.Quorum, 1, 10), Held: true, Expiring: true}
 	r := checkpoint{Horizon: time.Now()}
@@ -142,6 +149,7 @@ func TestExpiringMessagesMustReachTheirPreviousTargets(t *testing.T) {
 	// passes the exchange and the targets that the queue has in the running cluster.
 	source := sourceQueue{deadLetterExchange: new("retry"), deadLetterTargets: []string{"audit", "work"}}
 	assert.NoError(t, source.checkTargets(new("retry"), []string{"audit", "new", "work"}))
+	// A different exchange that reaches some queue counts as a deliberate change by the operator.
 	assert.NoError(t, source.checkTargets(new("other"), []string{"new"}))
 	assert.ErrorContains(t, source.checkTargets(new("retry"), []string{"audit"}), `no longer reach "work"`)
 	assert.Error(t, source.checkTargets(new("other"), nil))

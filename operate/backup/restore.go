@@ -17,8 +17,8 @@ import (
 // records the progress of the restore so that an interrupted restore can be resumed. Package infra/deploy
 // implements it. The methods are listed in the order in which [Archive.RestoreStack] calls them.
 type Target interface {
-	// Connect provides the stack's images and connects to its Docker engines. It returns the cluster that the
-	// stack's settings describe. The caller must close the engines.
+	// Connect makes sure that the stack's images are available, and connects to its Docker engines. It returns
+	// the cluster that the stack's settings describe. The caller must close the engines.
 	Connect(ctx context.Context) (*topology.Cluster, engine.Group, error)
 	// IsFilled reports whether an earlier run filled the volumes of these nodes from the same archive, and the
 	// volumes can still be deployed.
@@ -34,7 +34,7 @@ type Target interface {
 	Rollback(ctx context.Context) error
 	// Commit imports the archive's secrets and CA into a new Pulumi state, and records that the volumes are
 	// filled. It also stores checkpoint, the encoded progress of the restore. If no node has been deployed on
-	// the volumes by deployBy, the next run fills them again.
+	// the volumes by the time deployBy, the next run of the restore fills the volumes again.
 	Commit(ctx context.Context, deployBy time.Time, checkpoint []byte) error
 	// Deploy deploys the cluster, and returns the most recently stored checkpoint.
 	Deploy(ctx context.Context) (checkpoint []byte, err error)
@@ -65,12 +65,14 @@ type RestoreOptions struct {
 	// Progress receives a line for each step.
 	Progress progress.Func
 
-	// replace lists the nodes whose volumes may be deleted. Only a recovery sets it.
+	// replace lists the nodes whose volumes may be deleted. Only a disaster recovery (see docs/recovery.md)
+	// sets it; an ordinary restore leaves it empty.
 	replace []string
 }
 
-// RestoreStack recreates the archive's cluster in a stack of the project in the working directory. It refuses
-// if the stack has data. After an interruption, another call continues where this one stopped.
+// RestoreStack recreates the archive's cluster in target, which is a stack of the Pulumi project in the
+// working directory. It refuses if the stack has data. After an interruption, another call continues where
+// this one stopped.
 func (a *Archive) RestoreStack(ctx context.Context, target Target, o RestoreOptions) error {
 	// Step 1: fill the volumes. Messages that could expire before the cluster is complete are moved to
 	// temporary holding queues, in which nothing expires.

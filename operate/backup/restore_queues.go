@@ -31,15 +31,17 @@ type sourceQueue struct {
 }
 
 // RestoreQueues adds the saved messages of the given queues to the queues of the same names in a running
-// cluster. It calls declare to create the missing queues. It adds no message unless all of them fit. The
-// archive is unpacked on one of the cluster's engines. If image is empty, the image that the nodes ran is
-// used.
+// cluster. It calls declare to create the missing queues. It adds no message unless the queues' length
+// limits and the nodes' disks leave room for all the messages. The archive is unpacked in temporary nodes
+// on one of the cluster's engines. They run the given image or, if image is empty, the image that the nodes
+// ran at the time of the backup.
 func (a *Archive) RestoreQueues(
 	ctx context.Context, c *cluster.Cluster, ids []plan.QueueID, image string, declare func() error,
 	progress progress.Func,
 ) (report Report, err error) {
 	liveBroker := messages.OnCluster(c)
 	defer liveBroker.Close()
+	// The size of the messages is not known yet, so check with 0 additional bytes, to fail early on an alarm.
 	if err := liveBroker.CheckResources(ctx, 0); err != nil {
 		return report, fmt.Errorf("nothing was restored: %w", err)
 	}
@@ -70,7 +72,9 @@ func (a *Archive) RestoreQueues(
 		sources = append(sources, opened...)
 	}
 
-	// The limits of a missing queue depend on policies, so they are only known once it is declared.
+	// Check the capacity twice: now, so that nothing is declared if the existing queues lack room, and again
+	// after declare. The limits of a missing queue depend on policies, so they are only known once it is
+	// declared.
 	if err := checkCapacity(ctx, liveBroker, sources); err != nil {
 		return report, fmt.Errorf("nothing was restored: %w", err)
 	}
@@ -88,8 +92,9 @@ func (a *Archive) RestoreQueues(
 		return report, fmt.Errorf("no message was restored: %w", err)
 	}
 
-	// Queues with messages that are due to expire come last, so that their dead-lettered messages are enqueued
-	// behind the target queues' own messages.
+	// Restore in two passes. Queues with messages that will expire soon (see replica.Due) come last. If such a
+	// message is dead-lettered to another restored queue, it is then enqueued behind that queue's own
+	// messages.
 	for _, due := range []bool{false, true} {
 		for _, q := range sources {
 			if q.Due != due {
@@ -133,6 +138,7 @@ func (a *Archive) openSources(
 	var sources []sourceQueue
 	var ids []plan.QueueID
 	for _, listed := range queues {
+		// Look for the queue among those whose messages are restored from this node (see replica.Held).
 		i := slices.IndexFunc(nodeSurvey.Queues,
 			func(q replica) bool { return q.Held && q.QueueID == listed.QueueID })
 		if i < 0 {
@@ -258,6 +264,7 @@ func (q sourceQueue) restore(
 	}
 	progress.Printf("Restoring %s of %q.", english.Plural(q.Messages, "message"), q.Name)
 	result, err := transferSaved(ctx, q.broker, name, live, target, progress)
+	// The saved count of a stream includes entries that are not messages.
 	count.Saved -= q.TrackingEntries
 	count.add(result)
 	if err != nil {
@@ -287,5 +294,6 @@ func (q sourceQueue) restore(
 // soloAssignment returns the boot parameters for a sandbox that runs on its own: the node keeps its own
 // metadata and all of its queues.
 func soloAssignment(node string) assignment {
+	// Horizon is the time by which the restore is expected to be complete; see assignment.
 	return assignment{Base: topology.NodeName(node), Horizon: time.Now().Add(deploymentTime).UnixMilli()}
 }

@@ -27,7 +27,8 @@ import (
 	"warren/topology"
 )
 
-// survey is a node's report on its queues. It comes either from a running cluster node or from a sandbox.
+// survey is a node's report on its queues. It comes either from a running cluster node or from a sandbox,
+// which is a temporary node that has booted the data of a cluster node.
 type survey struct {
 	Queues []replica
 	// Metadata is the end of the Khepri log, and Dropped is the number of messages that a delivery limit
@@ -39,13 +40,15 @@ type survey struct {
 // replica is the state of a queue on one node.
 type replica struct {
 	Queue
-	// Behind reports whether a running node is missing confirmed messages, or cannot determine that.
+	// Behind reports whether this replica on a running node lacks confirmed messages. It is also true if the
+	// node cannot tell.
 	Behind bool
 
 	// Only a sandbox reports the other fields.
 
-	// Held reports whether this node is the queue's home (see Home), so that the queue's messages are restored
-	// from this replica.
+	// Held reports whether this node has a replica of the queue and is the queue's home (see Home), so that
+	// the queue's messages are restored from this replica. It does not mean that the messages are in a holding
+	// queue; for that, see needsHolding.
 	Held bool
 	// Home is the node whose replica of the queue a restore keeps. The other replicas are recreated from it.
 	Home string
@@ -61,8 +64,8 @@ type replica struct {
 	// Declaration is set for a classic queue that would itself expire before the horizon. It contains the data
 	// that keepQueuesAlive needs to declare the queue again.
 	Declaration string
-	// PendingDeadLetters is the number of messages that are waiting for at-least-once dead-lettering. Messages
-	// includes them.
+	// PendingDeadLetters is the number of messages that are waiting for at-least-once dead-lettering.
+	// Queue.Messages includes them.
 	PendingDeadLetters int
 	// CountAtShutdown is the number of messages that a classic queue recorded when it was shut down cleanly.
 	CountAtShutdown *int
@@ -70,7 +73,7 @@ type replica struct {
 	// while the sandbox was being prepared for the restored cluster; see sandbox.seal.
 	HasRetention bool
 	Truncated    int
-	// TrackingEntries is the number of offsets in a stream that are not messages. Messages includes them.
+	// TrackingEntries is the number of offsets in a stream that are not messages. Queue.Messages includes them.
 	TrackingEntries int
 }
 
@@ -238,7 +241,8 @@ var (
 	forwardingPlugin = regexp.MustCompile(`shovel|federation`)
 )
 
-// bootFiles returns the files of a node's container that a sandbox needs, by their paths in an archive.
+// bootFiles returns the configuration and plugin files that a sandbox needs to boot a node's data. It reads
+// them from the node's container. The map's keys are the paths that the files have in a backup archive.
 func bootFiles(
 	ctx context.Context, docker *engine.Client, node container.InspectResponse,
 ) (map[string][]byte, error) {
@@ -261,7 +265,8 @@ func bootFiles(
 		prefix + topology.RabbitMQConfPath:   conf,
 	}
 
-	// The label lists the container's files, including any third-party plugins.
+	// LabelInputs has a name=digest entry for each file and option that the container was created from. Use it
+	// to find the files of third-party plugins.
 	for input := range strings.FieldsSeq(node.Config.Labels[topology.LabelInputs]) {
 		name, _, _ := strings.Cut(input, "=")
 		if !slices.Contains(topology.PluginDirs, path.Dir(name)) {
@@ -281,14 +286,15 @@ type assignment struct {
 	// Base is the node that keeps its metadata. The nodes in Others become members of its cluster.
 	Base   string   `json:"base"`
 	Others []string `json:"others"`
-	// Homes lists the replica that is kept of each queue. The base node keeps the queues that are not listed.
+	// Homes has one entry per queue, which names the node whose replica is kept. For a queue without an entry,
+	// the base node's replica is kept.
 	Homes []Queue `json:"homes"`
 	// Horizon is the time by which the restored cluster will be complete, in milliseconds since 1970.
 	Horizon int64 `json:"horizon"`
 }
 
-// boot starts RabbitMQ with the settings from an archive, and makes it continue without the other nodes. No
-// message expires in a sandbox; see warren_sandbox.erl.
+// boot starts RabbitMQ with the settings from an archive, and makes it work without the other nodes of its
+// original cluster. No message expires in a sandbox; see warren_sandbox.erl.
 func (s *sandbox) boot(
 	ctx context.Context, files map[string][]byte, a assignment,
 ) (result survey, err error) {
@@ -313,8 +319,8 @@ func (s *sandbox) boot(
 // returns the final state of the queues. holdingQueues contains the metadata records of the holding queues
 // on the other nodes.
 //
-// The other replicas of each queue are recorded in the cluster as lost, so that they are recreated on their
-// nodes.
+// Only the replica on a queue's home node is restored. seal records the queue's other replicas as lost, in
+// global runtime parameters, so that they are later recreated on their nodes.
 func (s *sandbox) seal(
 	ctx context.Context, a assignment, queues []replica, holdingQueues []string,
 ) ([]replica, error) {
@@ -348,6 +354,7 @@ func (s *sandbox) seal(
 	if err := s.Stop(ctx); err != nil {
 		return nil, err
 	}
+	// Flush the data to disk, and only then remove the marker file that keeps the node from starting.
 	if err := s.Shell(ctx, "sync -f "+topology.DataPath+" && rm "+topology.RestoringPath); err != nil {
 		return nil, err
 	}

@@ -20,11 +20,12 @@ import (
 	"warren/topology"
 )
 
-// deploymentTime is the minimum time that a restore allows for its cluster to become complete.
+// deploymentTime is the minimum time that a restore allows for the restored cluster to become complete,
+// which means that it is deployed and its queues have their replicas.
 const deploymentTime = time.Hour
 
-// untrustedMemory is the memory limit, in bytes, of a sandbox for an unsigned archive. A sandbox is a
-// temporary node without a network that boots the archive's data.
+// untrustedMemory is the highest memory limit, in bytes, of a sandbox for an unsigned archive. A sandbox is
+// a temporary node without a network that boots the archive's data.
 const untrustedMemory = 8 << 30
 
 // unpack copies each volume of the archive into a sandbox that it creates by calling open. It appends the
@@ -84,6 +85,7 @@ func (a *Archive) fillVolumes(
 		if err != nil {
 			return nil, err
 		}
+		// This file keeps the node from starting while the restore is writing to the volume.
 		if err := s.Shell(ctx, "touch "+topology.RestoringPath); err != nil {
 			return nil, errors.Join(err, s.Close())
 		}
@@ -94,7 +96,8 @@ func (a *Archive) fillVolumes(
 	if err != nil {
 		return nil, err
 	}
-	// Empty nodes discover the cluster through its seed nodes, and form a new cluster if no seed has data.
+	// Empty nodes discover the cluster through its seed nodes, and form a new cluster if no seed has data. If
+	// the archive contains no seed, the first seed is therefore made a member of the restored cluster too.
 	if !slices.ContainsFunc(c.Seeds(), func(n topology.Node) bool { return slices.Contains(a.Nodes, n.Name) }) {
 		seed, err := createSandbox(c.Seeds()[0].Name)
 		if err != nil {
@@ -103,8 +106,8 @@ func (a *Archive) fillVolumes(
 		all = append(all, seed)
 	}
 
-	// The remaining steps read and copy all data several times, so the horizon is extended by a multiple of
-	// the time that unpacking took.
+	// The horizon is the time by which the restored cluster must be complete. The remaining steps read and
+	// copy all data several times, so the horizon is extended by a multiple of the time that unpacking took.
 	const unpackTimeFactor = 20
 	state = &checkpoint{
 		Report: Report{Manifest: m}, Horizon: time.Now().Add(deploymentTime + unpackTimeFactor*time.Since(start)),
@@ -113,7 +116,8 @@ func (a *Archive) fillVolumes(
 	assigned := m.assignment(all, state.Horizon)
 
 	// The nodes boot one at a time to save memory. The base node is last, because only its metadata survives,
-	// and that metadata must include the holding queues of the other nodes.
+	// and that metadata must include the holding queues of the other nodes. A holding queue is a temporary
+	// queue that protects messages from expiring until the cluster is complete.
 	base := slices.IndexFunc(all, func(s *sandbox) bool { return s.Name == m.Base })
 	bootOrder := slices.Concat(all[:base], all[base+1:], all[base:base+1])
 	var holdingQueues []string
@@ -141,9 +145,9 @@ func (a *Archive) fillVolumes(
 	return state, nil
 }
 
-// holdMessages moves the messages of each queue that needs holding to a holding queue on the same node, and
-// returns the metadata records of the holding queues. It moves all messages of such a queue, so that they
-// keep their order.
+// holdMessages protects the messages of each queue that would lose some while the restored cluster starts.
+// It moves them to a holding queue on the same node, and returns the metadata records of the holding
+// queues. It moves all messages of such a queue, so that they keep their order.
 func (r *checkpoint) holdMessages(
 	ctx context.Context, s *sandbox, queues []replica, progress progress.Func,
 ) ([]string, error) {
@@ -196,8 +200,9 @@ func (r *checkpoint) recordSealed(atBoot, sealed []replica, isBase bool) {
 		count.Discarded = q.Truncated
 	}
 	for _, q := range atBoot {
-		// The base node reports all queues that it knows. A queue that expired before the base node was copied is
-		// known only to its home node, so the other nodes' own queues are recorded too.
+		// Record the declarations of the queues that would expire before the horizon. The base node reports all
+		// queues that it knows. A queue that expired before the base node was copied is known only to the node
+		// that it is restored from (q.Held), so the other nodes' own queues are recorded too.
 		if q.Declaration != "" && (isBase || q.Held) {
 			r.Declarations = append(r.Declarations, q.Declaration)
 		}
@@ -274,6 +279,7 @@ func (a *Archive) Rehearse(
 		}
 		report.addNode(s.Name, nodeSurvey)
 		for _, q := range nodeSurvey.Queues {
+			// Count a queue only on the node that it is restored from.
 			if !q.Held {
 				continue
 			}
@@ -294,8 +300,9 @@ func (a *Archive) Rehearse(
 }
 
 // estimateRestoreTime returns the expected duration of a restore, given how long the rehearsal took to
-// unpack and to boot. The deployment that follows takes as long as a few boots of one node. Then each queue
-// gets its other replicas, which copies all data twice more.
+// unpack and to boot. A restore starts with the same two steps, and then deploys the cluster, which takes
+// as long as a few boots of one node. Then each queue gets its other replicas, which copies all data twice
+// more.
 func estimateRestoreTime(m Manifest, unpacking, booting time.Duration) time.Duration {
 	const (
 		// boots is the duration of the deployment, measured in boots of one node.

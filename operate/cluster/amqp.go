@@ -12,12 +12,12 @@ import (
 	"warren/topology"
 )
 
-// DialAMQP opens an AMQP connection to an endpoint of the stack. If properties is nil, the library's
-// default client properties are used. The caller must close the connection.
+// DialAMQP opens an AMQP connection to an endpoint of the stack, given as an AMQP URL. If properties is
+// nil, the default client properties of amqp091-go are used. The caller must close the connection.
 //
-// ctx should have a deadline. The client library does not accept a context, and waits forever for a server
-// that accepts the connection but never responds. The deadline is therefore set on the TCP connection. The
-// library clears it once the handshake is complete.
+// ctx should have a deadline. amqp091-go does not accept a context, and waits forever for a server that
+// accepts the connection but never responds. The deadline is therefore set on the TCP connection.
+// amqp091-go clears the deadline once the handshake is complete.
 func (c *Cluster) DialAMQP(
 	ctx context.Context, endpoint string, properties amqp.Table,
 ) (*amqp.Connection, error) {

@@ -9,8 +9,8 @@ import (
 )
 
 // CertificateOf returns the certificate chain that a node presents to AMQP clients, leaf first. It returns
-// an error if the node is unreachable or the chain fails verification, and nil if the stack does not use
-// TLS.
+// an error if the node is unreachable or the chain fails verification. If the stack does not use TLS, it
+// returns no chain and no error.
 func (c *Cluster) CertificateOf(ctx context.Context, node topology.NodeOutput) ([]*x509.Certificate, error) {
 	return c.CertificateAt(ctx, c.amqpAddress(node))
 }

@@ -19,10 +19,11 @@ import (
 // Cluster is a running cluster. It is safe for concurrent use.
 type Cluster struct {
 	outputs topology.Outputs
-	// host is the address of the published ports if the stack runs on a single Docker engine.
+	// host is the IP address or DNS name at which the published ports are reached, if the stack runs on a
+	// single Docker engine.
 	host    string
 	engines engine.Group
-	// containerHosts maps each container name to the name of its host.
+	// containerHosts maps each container name to the name of the stack's host that runs the container.
 	containerHosts map[string]string
 	// http is the transport for the management API and the HAProxy statistics.
 	http   *http.Transport
@@ -33,7 +34,8 @@ type Cluster struct {
 
 // Open returns the cluster that the stack outputs describe. The containers do not have to be running. Open
 // connects to the Docker engines of the stack's hosts. For a stack without hosts, it uses the engine in
-// DOCKER_HOST, or the local engine. The URLs in [Cluster.Outputs] are rewritten to use the administrator.
+// DOCKER_HOST, or the local engine. The URLs in [Cluster.Outputs] are rewritten to log in as the
+// administrator.
 func Open(outputs topology.Outputs) (*Cluster, error) {
 	outputs = outputs.AsAdministrator()
 	management, err := url.Parse(outputs.ManagementURL)
@@ -72,7 +74,8 @@ func (c *Cluster) Close() error {
 	return c.engines.Close()
 }
 
-// Outputs returns the stack outputs that the cluster was opened with.
+// Outputs returns the stack outputs that the cluster was opened with, except that their URLs log in as the
+// administrator.
 func (c *Cluster) Outputs() topology.Outputs { return c.outputs }
 
 // TLS returns the TLS configuration for clients of the stack, or nil if the stack does not use TLS.

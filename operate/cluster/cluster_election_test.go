@@ -35,6 +35,7 @@ func TestFollowersCallElectionsAtOnce(t *testing.T) {
 	assert.Positive(t, elections[survivors[1].Name], "%v", elections)
 	assert.GreaterOrEqual(t, elections[survivors[0].Name]+elections[survivors[1].Name], queues, "%v", elections)
 
+	// The control: disable the module on the surviving nodes until the test ends.
 	for _, node := range survivors {
 		_, err := c.Run(t.Context(), node.Container, "rabbitmqctl", "eval", "exit(whereis(prompt_election), kill).")
 		require.NoError(t, err)
@@ -48,9 +49,9 @@ func TestFollowersCallElectionsAtOnce(t *testing.T) {
 }
 
 // A node dies while its consumers hold unacknowledged messages. Other consumers must receive those messages
-// before the node returns. As a control, one queue is configured to wait 45 seconds for a disconnected
-// consumer, almost as long as RabbitMQ 4.3 does by default. That queue's message must not be among the
-// first two to be redelivered.
+// before the node returns. The test has three queues with one message each. As a control, one of them is
+// configured to wait 45 seconds for a disconnected consumer, almost as long as RabbitMQ 4.3 does by
+// default. The messages of the other two queues must be redelivered first.
 func TestConsumersOfADeadNodeAreReplaced(t *testing.T) {
 	c := livetest.Open(t)
 	openChannel := func(node int) *amqp.Channel {
@@ -61,6 +62,7 @@ func TestConsumersOfADeadNodeAreReplaced(t *testing.T) {
 		require.NoError(t, err)
 		return channel
 	}
+	// delivered receives the name of the queue for each delivery.
 	delivered := make(chan string, 10)
 	consume := func(channel *amqp.Channel, queue string) {
 		deliveries, err := channel.Consume(queue, "", false, false, false, false, nil)

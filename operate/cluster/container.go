@@ -23,8 +23,8 @@ func (c *Cluster) Exec(ctx context.Context, containerName string, command ...str
 	return result, nil
 }
 
-// Run runs a command that must succeed in a container, and returns its standard output without leading and
-// trailing white space. If the command fails, the error includes its output.
+// Run runs a command in a container, and returns its standard output without leading and trailing white
+// space. Unlike Exec, it treats a non-zero exit status as an error, which includes the command's output.
 func (c *Cluster) Run(ctx context.Context, containerName string, command ...string) (string, error) {
 	result, err := c.Exec(ctx, containerName, command...)
 	if err != nil {
@@ -142,7 +142,8 @@ const StateMissing = "missing"
 // stack with several hosts.
 const StateUnreachable = "unreachable"
 
-// State returns the state of a container, or StateMissing if the container does not exist.
+// State returns the state of a container, which may be StateMissing or StateUnreachable. It is a shorthand
+// for the State field of the result of [Cluster.Condition].
 func (c *Cluster) State(ctx context.Context, containerName string) (container.ContainerState, error) {
 	condition, err := c.Condition(ctx, containerName)
 	return condition.State, err

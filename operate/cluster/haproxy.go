@@ -16,7 +16,8 @@ import (
 	"warren/topology"
 )
 
-// Server is an entry in the HAProxy statistics. It describes one node in one proxy.
+// Server is an entry in the HAProxy statistics. It describes one RabbitMQ node as seen by one proxy, which
+// is a section of haproxy.cfg.
 type Server struct {
 	// Proxy is the name of the section in haproxy.cfg. Mode is "tcp" for AMQP and "http" for the management
 	// API.
@@ -68,8 +69,8 @@ func (c *Cluster) ServersOf(ctx context.Context, balancer topology.LoadBalancerO
 	return servers, nil
 }
 
-// processConnections extracts the connection limit and the current number of connections from the header of
-// the HTML statistics page. The CSV format contains neither.
+// processConnections extracts the connection limit and the current number of connections of the whole
+// HAProxy process from the header of the HTML statistics page. The CSV format contains neither.
 var processConnections = regexp.MustCompile(`(?s)maxconn = </b> *(\d+).*?current conns = (\d+)`)
 
 // ConnectionsOf returns a load balancer's number of open connections and its connection limit, or zeros if
@@ -85,7 +86,7 @@ func (c *Cluster) ConnectionsOf(
 	return open, limit
 }
 
-// statistics fetches the statistics page of a load balancer. options is a URL suffix such as ";csv".
+// statistics fetches a load balancer's statistics page. The suffix, such as ";csv", is appended to its URL.
 func (c *Cluster) statistics(
 	ctx context.Context, balancer topology.LoadBalancerOutput, options string,
 ) ([]byte, error) {
@@ -116,8 +117,8 @@ func (c *Cluster) statistics(
 	return text, nil
 }
 
-// statsURL returns the URL of a load balancer's statistics page. It is the statsUrl output with the address
-// of that load balancer's host.
+// statsURL returns the URL of a load balancer's statistics page. It takes the stack output statsUrl and, if
+// the load balancer is on a named host, substitutes the address of that host.
 func (c *Cluster) statsURL(balancer topology.LoadBalancerOutput) (string, error) {
 	page, err := url.Parse(c.outputs.StatsURL)
 	if err != nil {

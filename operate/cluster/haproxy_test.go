@@ -8,7 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// statisticsCSV is CSV output of HAProxy 3.2, with most columns removed.
+// statisticsCSV is the CSV output of HAProxy 3.2's statistics page, with most columns removed. A status
+// such as "UP 1/2" means that the server's checks have begun to disagree with its state. "rabbit1-minority"
+// is a backup entry for rabbit1, which HAProxy uses while no node is part of a majority.
 const statisticsCSV = `# pxname,svname,scur,stot,status,check_status,type,mode,last_chk,last_agt,
 statistics,FRONTEND,1,7,OPEN,,0,http,,,
 amqp,FRONTEND,4,9,OPEN,,0,tcp,,,

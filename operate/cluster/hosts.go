@@ -29,6 +29,7 @@ func hostsByContainer(outputs topology.Outputs) map[string]string {
 		add(n.Host, n.Container, n.JoinJob)
 	}
 	for _, b := range outputs.LoadBalancers {
+		// b.Config is the container of the job that gives HAProxy its configuration.
 		add(b.Host, b.Container, b.Config, b.Keepalived)
 	}
 	for _, m := range outputs.Monitors() {
@@ -39,7 +40,8 @@ func hostsByContainer(outputs topology.Outputs) map[string]string {
 }
 
 // EngineOptions maps each container name to the docker CLI options that select the container's engine. It
-// omits containers whose engine is selected by the environment.
+// omits a container if the stack does not specify its engine, in which case the docker CLI uses its
+// default, such as DOCKER_HOST.
 func (c *Cluster) EngineOptions() map[string][]string {
 	options := map[string][]string{}
 	for name, host := range c.containerHosts {
@@ -71,7 +73,8 @@ func (c *Cluster) DockerOn(host string) *engine.Client { return c.engines.On(hos
 // LoadBalancers returns the stack's load balancers.
 func (c *Cluster) LoadBalancers() []topology.LoadBalancerOutput { return c.outputs.LoadBalancers }
 
-// address returns the network address of a port that is published on the named host.
+// address returns the network address of a port that is published on the named host. A stack on a single
+// Docker engine has no named hosts, and uses c.host, which is an IP address or a DNS name.
 func (c *Cluster) address(host string, port int) string {
 	address := c.host
 	for _, h := range c.outputs.Hosts {

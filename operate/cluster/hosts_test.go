@@ -21,6 +21,7 @@ func TestHostsOfMonitoringContainers(t *testing.T) {
 	})
 	require.NoError(t, err)
 	hosts := hostsByContainer(config.Outputs(topology.Secrets{}))
+	// A monitor is a Prometheus together with its Alertmanager. Two of the three hosts run one.
 	require.Len(t, config.Monitors(), 2)
 	for _, monitor := range config.Monitors() {
 		assert.Equal(t, monitor.Host, hosts[monitor.ContainerName(topology.PrometheusHost)])

@@ -19,8 +19,8 @@ const (
 	// RequestTimeout limits a single management API request. A node that has lost its peers responds slowly
 	// because it queries them first, and a paused node never responds.
 	RequestTimeout = 5 * time.Second
-	// listTimeout limits a request that lists all queues. RabbitMQ 4.3 took 2 s to list 11,000 queues on two
-	// busy cores.
+	// listTimeout limits a request that lists all queues, and also each run of a CLI tool. On two busy cores,
+	// RabbitMQ 4.3 took 2 s to list 11,000 queues.
 	listTimeout = 20 * time.Second
 )
 
@@ -35,7 +35,8 @@ func (c *Cluster) newRabbitMQ() *rabbitmq.Client {
 	})
 }
 
-// managementAddress returns the published address of a node's management API.
+// managementAddress returns the published address of a node's management API. It takes the host part of the
+// node's Erlang name (not a Docker host), and the port inside the node's container.
 func (c *Cluster) managementAddress(host string, port int) (address string, overTLS bool, err error) {
 	for _, node := range c.outputs.Nodes {
 		if topology.HostOfNode(node.NodeName) == host && port == topology.ManagementPort {
@@ -90,8 +91,8 @@ func (c *Cluster) Send(
 }
 
 // FirstAnswer calls query for each node in turn, and returns the first successful result. If every call
-// fails, the error joins [observe.ErrNoNodeAnswers] with the errors of all nodes. If ctx is done, the error
-// is its cause.
+// fails, the error joins [observe.ErrNoNodeAnswers] with the errors of all nodes. If a call fails and ctx
+// is done, the error is context.Cause(ctx).
 func FirstAnswer[T any](
 	ctx context.Context, nodes []topology.NodeOutput, query func(topology.NodeOutput) (T, error),
 ) (T, error) {

@@ -23,6 +23,7 @@ func TestStatusErrorsIncludeRequestAndReason(t *testing.T) {
 	assert.Equal(t, &rabbitmq.StatusError{Method: "GET", Path: "queues", Code: 401, Reason: "Login failed"}, err)
 	assert.EqualError(t, err, "GET /api/queues: 401: Login failed")
 	err = c.Send(t.Context(), node, RequestTimeout, http.MethodDelete, "users/u", nil)
+	// The response body is not JSON with a reason, so the reason is the standard text for the status code.
 	assert.Equal(t, &rabbitmq.StatusError{Method: "DELETE", Path: "users/u", Code: 503,
 		Reason: "Service Unavailable"}, err)
 	_, err = c.Management(t.Context(), node).ListUsers()

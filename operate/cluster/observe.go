@@ -12,7 +12,8 @@ import (
 	"warren/topology"
 )
 
-// Desired returns the stack's nodes as input for the planner.
+// Desired returns the desired state for the planner. It contains only the names and types of the stack's
+// nodes.
 func (c *Cluster) Desired() plan.Desired {
 	var d plan.Desired
 	for _, n := range c.Nodes() {

@@ -34,7 +34,8 @@ var (
 
 // StackOutputs returns the outputs of a stack's cluster, including secrets. The Pulumi project must be in
 // dir or one of its parents. If the Pulumi program does not export the outputs, they are read from the
-// cluster component in the stack's state. name selects one of several components, and may be empty.
+// cluster component in the stack's state. If the stack has several cluster components, the last argument
+// names the one to read. Otherwise it may be empty.
 //
 // StackOutputs runs `pulumi stack output` directly. The Automation API would run the same command, but it
 // first runs `pulumi stack select`, which changes the stack that the user's next command acts on.
@@ -115,14 +116,17 @@ func componentOutputs(state []byte, name string) (outputs topology.Outputs, err 
 	return outputs, err
 }
 
-// runPulumiStack runs a subcommand of `pulumi stack` and returns its output. It uses Warren's environment,
-// as `warren up` does, unless Pulumi is on the PATH and the stack belongs to the user's own Pulumi program.
+// runPulumiStack runs a subcommand of `pulumi stack` in the project directory root, and returns its output.
+// If Pulumi is on the PATH and the stack belongs to the user's own Pulumi program, it uses the user's
+// environment unchanged. Otherwise it adds the variables from project.Env, as `warren up` does.
 func runPulumiStack(ctx context.Context, root, stack string, args ...string) ([]byte, error) {
 	path, err := exec.LookPath("pulumi")
 	onPath := err == nil
 	available := onPath
 	env := os.Environ()
 	if !onPath || project.Manages(ctx, root, stack) {
+		// Use Warren's own copy of Pulumi if there is no other, or if the project was not created by `warren
+		// init`.
 		bundled, err := exec.LookPath(filepath.Join(project.ToolsDir(root), "pulumi"))
 		if err == nil && (!onPath || !project.Read(root).IsStandalone()) {
 			path = bundled

@@ -18,8 +18,8 @@ import (
 const savedOutputs = `{"managementUrl": "http://127.0.0.1:15671", "password": "secret",
  "nodes": [{"name": "rabbit1", "nodeName": "rabbit@rabbit1", "amqpPort": 5672}]}`
 
-// newProject creates a Pulumi project whose bundled pulumi command runs the given shell script. It also
-// ensures that there is no pulumi on the PATH.
+// newProject creates a Pulumi project with a fake pulumi command in .warren/tools, which runs the given
+// shell script. It also ensures that there is no pulumi on the PATH.
 func newProject(t *testing.T, script string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -64,7 +64,8 @@ func TestEnvironmentOfTheUserComesFirst(t *testing.T) {
 	assert.ErrorContains(t, err, "s3://mine ()")
 }
 
-// A Pulumi on the PATH uses its own backend, unless the stack is in the project's own state directory.
+// If pulumi is found on the PATH, Warren does not set PULUMI_BACKEND_URL, so pulumi keeps the backend that
+// it is configured with. The exception is a stack whose state is in the project's .warren/state directory.
 func TestPulumiOnPathKeepsItsOwnBackend(t *testing.T) {
 	dir := newProject(t, `echo "backend=[$PULUMI_BACKEND_URL]" >&2; exit 1`)
 	t.Setenv("PATH", filepath.Join(dir, ".warren", "tools"))
@@ -136,7 +137,8 @@ func TestStackNameDefaultsToThePulumiStack(t *testing.T) {
 	assert.Equal(t, "dev", outputs.Stack)
 }
 
-// A user's own Pulumi program does not have to export any outputs.
+// A user's own Pulumi program does not have to export any outputs, because they can also be read from the
+// cluster component in the stack's state.
 func TestOutputsOfAComponent(t *testing.T) {
 	// component returns the Pulumi state of a cluster component. The hexadecimal key is the signature with
 	// which Pulumi marks a secret.

@@ -27,9 +27,9 @@ func (c *Cluster) Queues(ctx context.Context, node topology.NodeOutput) ([]plan.
 	return observe.Queues(ctx, c.rabbit, node.NodeName)
 }
 
-// Queue returns RabbitMQ's record of a queue, from the first node that responds. The record names the
-// previous leader until a new one is elected. For a classic queue, its node is reported as the leader and
-// the only member.
+// Queue returns RabbitMQ's record of a queue, from the first node that responds. If the leader has failed,
+// the record keeps naming it until a new one is elected. For a classic queue, the node that hosts the queue
+// is reported as the leader and the only member.
 func (c *Cluster) Queue(ctx context.Context, vhost, name string) (rabbitmq.Queue, error) {
 	queue, err := FirstAnswer(ctx, c.outputs.Nodes, func(node topology.NodeOutput) (rabbitmq.Queue, error) {
 		return c.getQueue(ctx, node, vhost, name)
@@ -98,7 +98,7 @@ func (c *Cluster) getQueue(
 			q.Online = q.Members
 		}
 	case q.Type == Stream && q.Leader == "":
-		q.Leader = q.Node // RabbitMQ 3.10 reports a stream's leader in this field.
+		q.Leader = q.Node // RabbitMQ 3.10 reports a stream's leader in the Node field.
 	}
 	slices.Sort(q.Members)
 	slices.Sort(q.Online)
@@ -121,8 +121,8 @@ func (c *Cluster) Followers(ctx context.Context, vhost, name string) ([]topology
 	return followers, nil
 }
 
-// countTimeout limits the time that DescribeMessages spends counting messages. Its phrase is still usable
-// without the count.
+// countTimeout limits the time that DescribeMessages spends counting messages. After a timeout,
+// DescribeMessages returns a phrase without a count.
 const countTimeout = 15 * time.Second
 
 // DescribeMessages returns a phrase such as "its 120 messages", for warnings about commands that would put

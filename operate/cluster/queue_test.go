@@ -20,8 +20,8 @@ import (
 	"warren/topology"
 )
 
-// clusterWithQueue returns a cluster whose management API serves the given record for the queue "q", and
-// 404 for everything else.
+// clusterWithQueue returns a cluster whose management API serves record, a JSON description of the queue
+// "q" in the virtual host "/", and 404 for everything else.
 func clusterWithQueue(t *testing.T, record string) (*Cluster, topology.NodeOutput) {
 	t.Helper()
 	return clusterWithHandler(t, func(w http.ResponseWriter, r *http.Request) {
@@ -115,7 +115,8 @@ func TestQueueWithoutAMajorityDoesNotCountAsEmpty(t *testing.T) {
 		describeMessageCount([]Queue{healthy, minority}))
 }
 
-// runningReplica returns the management API's JSON for a running replica, with the given log indexes.
+// runningReplica returns the management API's JSON for a running replica. written is the index of the last
+// entry in its Raft log, and commit is its commit index.
 func runningReplica(node, state, membership string, written, commit int) string {
 	return fmt.Sprintf(`{"Node Name":"rabbit@%s","Raft State":"%s","Membership":"%s","Last Written":%d,"Commit Index":%d}`,
 		node, state, membership, written, commit)
@@ -195,9 +196,9 @@ func clusterWithHandler(t *testing.T, handler http.HandlerFunc) (*Cluster, topol
 	return c, node
 }
 
-// The test lists one queue of each type. The quorum queue is busy, so its follower is always a few entries
-// behind. By the second status request, the follower has everything that was committed at the first
-// request, so it must not be reported as lagging.
+// The test lists one queue of each type, and an exclusive queue that must be left out. The quorum queue is
+// busy, so its follower is always a few entries behind. By the second status request, the follower has
+// everything that was committed at the first request, so it must not be reported as lagging.
 func TestQueuesAreQueriedIndividuallyOnlyForReplicaState(t *testing.T) {
 	requests := map[string]int{}
 	var mu sync.Mutex // guards requests
@@ -286,8 +287,9 @@ func TestManyQueuesAreQueriedInBulk(t *testing.T) {
 	require.ErrorContains(t, err, "rabbitmqctl")
 }
 
-// RabbitMQ 4.3 omits queues that are not running from a list with totals. Here those are a classic queue,
-// and a quorum queue and a stream that have each lost two of three nodes.
+// RabbitMQ 4.3 omits queues that are not running if the list is requested with message totals
+// (enable_queue_totals). Here, three queues are not running: a classic queue whose node is down, and a
+// quorum queue and a stream that have each lost two of their three nodes.
 func TestQueuesThatDoNotRunAreListed(t *testing.T) {
 	c, node := clusterWithHandler(t, func(w http.ResponseWriter, r *http.Request) {
 		switch {

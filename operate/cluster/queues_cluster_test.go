@@ -16,7 +16,7 @@ import (
 // The test observes queues of each type one by one and in bulk, and compares the results.
 func TestBulkAndIndividualQueriesAgree(t *testing.T) {
 	c := livetest.Open(t)
-	// The unusual names must reach the bulk query intact.
+	// Names with shell syntax, leading dashes or non-ASCII characters must reach the bulk query intact.
 	for name, queueType := range map[string]string{
 		"it's $(one)": cluster.Quorum, "--two": cluster.Quorum, "東京": cluster.Stream, "classic": cluster.Classic,
 	} {
@@ -25,6 +25,7 @@ func TestBulkAndIndividualQueriesAgree(t *testing.T) {
 	individual, err := c.Queues(t.Context(), c.Nodes()[0])
 	require.NoError(t, err)
 	original := observe.BulkQueryThreshold
+	// With this threshold, even a few queues are observed in bulk.
 	observe.BulkQueryThreshold = 1
 	t.Cleanup(func() { observe.BulkQueryThreshold = original })
 	bulk, err := c.Queues(t.Context(), c.Nodes()[0])

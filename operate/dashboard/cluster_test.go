@@ -25,6 +25,7 @@ import (
 // TestThePageShowsAKilledLeader runs the dashboard against a real stack with clients. Set
 // WARREN_SCREENSHOTS to a directory to save screenshots.
 func TestThePageShowsAKilledLeader(t *testing.T) {
+	// Check that Chromium is available before spending time on a deployment.
 	findChromium(t)
 	s := livestack.New(t, map[string]any{"warren:monitoring": true})
 	outputs := s.MustUp()
@@ -35,6 +36,7 @@ func TestThePageShowsAKilledLeader(t *testing.T) {
 	require.NoErrorf(t, err, "%s", output)
 	livetest.WaitHealthy(t, c)
 	require.NoError(t, s.Warren("consume").Start()) // Both clients are stopped when the test ends.
+	// A count of 0 means that the producer never stops.
 	require.NoError(t, s.Warren("produce", "--count", "0", "--rate", "100").Start())
 	page := Server{
 		Stack: monitoring.FromOutputs(outputs), Source: client,

@@ -14,8 +14,8 @@ type timeGrid struct {
 	step     time.Duration
 }
 
-// newTimeGrid returns a grid of the given length that ends at the last whole step before now. The alignment
-// ensures that consecutive responses use the same timestamps.
+// newTimeGrid returns a grid of the given length that ends at the last multiple of its step before now.
+// This alignment ensures that a plot keeps the same timestamps when it is refreshed.
 func newTimeGrid(now time.Time, length time.Duration) timeGrid {
 	step := max(shortestStep, (length / maxPoints).Round(shortestStep))
 	stepSeconds := int64(step.Seconds())
@@ -26,7 +26,8 @@ func newTimeGrid(now time.Time, length time.Duration) timeGrid {
 // count returns the number of points in the grid.
 func (t timeGrid) count() int { return int(t.to.Sub(t.from)/t.step) + 1 }
 
-// align returns one value for each point of the grid. Missing, NaN and infinite samples become nil.
+// align returns one value for each point of the grid, by assigning each sample to the nearest point. The
+// value is nil if the sample is missing, NaN or infinite.
 func (t timeGrid) align(points []model.SamplePair) []*float64 {
 	values := make([]*float64, t.count())
 	for _, p := range points {

@@ -133,7 +133,8 @@ func findChromium(t *testing.T) string {
 	return chromium
 }
 
-// browse loads the page in headless Chromium and returns the browser's output.
+// browse loads the page in headless Chromium and returns the browser's output. fragment is appended to the
+// URL, and selects a dashboard if it is not empty. The page's scripts get 4 s of virtual time to run.
 func browse(t *testing.T, s Server, fragment string, flags ...string) string {
 	t.Helper()
 	output,
@@ -317,6 +318,7 @@ func saveScreenshots(t *testing.T, s Server, name string) {
 	}
 	for device, size := range map[string]string{"desktop": "1280,1500", "phone": "360,2600"} {
 		for colorScheme, flags := range map[string][]string{
+			// In Blink's settings, the color scheme 0 is dark.
 			"light": nil, "dark": {"--blink-settings=preferredColorScheme=0"},
 		} {
 			file := filepath.Join(dir, name+"-"+device+"-"+colorScheme+".png")
@@ -325,8 +327,8 @@ func saveScreenshots(t *testing.T, s Server, name string) {
 	}
 }
 
-// page.js looks up its key numbers, such as the confirm rate, by panel title and legend. This test fails if
-// a title or a legend is reworded without updating the script.
+// page.js shows a few headline numbers, such as the confirm rate, and looks them up by panel title and
+// legend. This test fails if a title or a legend is reworded without updating the script.
 func TestKeyNumbersReferToExistingSeries(t *testing.T) {
 	var series []string
 	for _, dashboard := range monitoring.Dashboards(monitoring.Stack{}) {

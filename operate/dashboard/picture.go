@@ -28,7 +28,8 @@ type Node struct {
 	State string `json:"state"`
 	// Good is true if the node is serving clients normally.
 	Good bool `json:"good"`
-	// Leaders is the number of queues that the node leads, and Connections is the number of its clients.
+	// Leaders is the number of queues that the node leads, and Connections is the number of client connections
+	// to the node.
 	Leaders     int `json:"leaders"`
 	Connections int `json:"connections"`
 	// Memory is the node's memory usage as a fraction of its limit.

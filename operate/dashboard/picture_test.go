@@ -41,8 +41,9 @@ func TestPictureShowsConnections(t *testing.T) {
 	assert.Equal(t, Node{Name: "rabbit1", State: "serving", Good: true, Memory: 0.25,
 		Peers: []string{"rabbit2"}}, picture.Nodes[0])
 	assert.Equal(t, Node{Name: "rabbit3", State: "exited", Peers: []string{}}, picture.Nodes[2])
-	// The only server shown is rabbit1. The others are the fallback entry "rabbit1-minority", a server that is
-	// down, and a server of the management proxy.
+	// The only HAProxy server shown is rabbit1. The picture omits rabbit3, which is down, and rabbit2, which
+	// is listed only for the management UI. It also omits "rabbit1-minority", the backup entry that HAProxy
+	// uses while no node is part of a majority.
 	assert.Equal(t, []Balancer{{Name: "haproxy", State: "running", Good: true, Servers: []string{"rabbit1"}}},
 		picture.Balancers)
 	assert.NotEmpty(t, picture.Problems)

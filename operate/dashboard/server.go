@@ -47,7 +47,7 @@ func (s Server) Handler() http.Handler {
 	if err != nil {
 		panic("dashboard: " + err.Error()) // This cannot happen, because the directory is embedded.
 	}
-	// An observation queries every node, so concurrent requests share one.
+	// Observe queries every node, so concurrent requests share a single call of it.
 	var observations singleflight.Group
 	mux := http.NewServeMux()
 	mux.Handle("GET /", http.FileServerFS(files))
@@ -97,9 +97,11 @@ const (
 const (
 	// maxPoints is the approximate limit on the number of values in a plot. A screen cannot show more.
 	maxPoints = 240
-	// shortestStep is the scrape interval of Prometheus.
+	// shortestStep is the minimum time between two values in a plot. It equals the scrape interval of
+	// Prometheus.
 	shortestStep = 5 * time.Second
-	// shortestWindow is the minimum window for a rate, which needs several samples.
+	// shortestWindow is the minimum time window over which a query computes a rate. The window must span
+	// several samples.
 	shortestWindow = 30 * time.Second
 )
 
@@ -111,7 +113,7 @@ type Plot struct {
 	Error string `json:"error,omitempty"`
 }
 
-// Line is a series with one value for each step. Missing values are nil.
+// Line is one curve of a plot, with one value for each time step. Missing values are nil.
 type Line struct {
 	Name   string     `json:"name"`
 	Values []*float64 `json:"values"`

@@ -21,7 +21,8 @@ import (
 
 func modelTime(t time.Time) model.Time { return model.Time(t.UnixMilli()) }
 
-// fakeSource returns one series for every expression, and an error for expressions that contain failOn.
+// fakeSource returns one series for every expression. If failOn is not empty, it returns an error instead
+// for the expressions that contain failOn.
 type fakeSource struct{ failOn string }
 
 func (f fakeSource) Range(
@@ -91,6 +92,7 @@ func TestEveryPanelHasItsSeries(t *testing.T) {
 		for i, plot := range data.Plots {
 			assert.Len(t, plot.Series, len(d.Panels[i].Queries))
 			assert.Len(t, plot.Series[0].Values, data.Count)
+			// The placeholders in a series name must have been filled in.
 			assert.NotContains(t, plot.Series[0].Name, "{")
 		}
 	}
@@ -109,7 +111,8 @@ func TestFailingPanelDoesNotAffectOthers(t *testing.T) {
 	assert.NotEmpty(t, data.Plots[0].Series)
 }
 
-// The rate window must grow with the step, or an outage between two points would be invisible.
+// The time window of a query's rate() must grow with the step between the points of a plot, or an outage
+// between two points would be invisible.
 func TestRateWindowCoversTheWholeStep(t *testing.T) {
 	// The source fails on queries that contain the expected window, so an error shows that this window was
 	// used.

@@ -149,8 +149,9 @@ func checkDestination(to messages.Queue) error {
 }
 
 // originalRoutingKeys returns the routing keys that a message had when it failed, or nil if they are
-// unknown. Spring AMQP's RepublishMessageRecoverer records the key in its own header. If a message was
-// republished, its x-death header is from an earlier retry and does not describe the latest failure.
+// unknown. Spring AMQP's RepublishMessageRecoverer records the key in the header x-original-routingKey. If
+// an application republished the message to this queue without that header, the keys are unknown: the
+// x-death header is then from an earlier retry, and does not describe the latest failure.
 func originalRoutingKeys(m messages.Message) []string {
 	if key, ok := m.Header("x-original-routingKey").(string); ok {
 		return []string{key}
@@ -162,8 +163,8 @@ func originalRoutingKeys(m messages.Message) []string {
 }
 
 // keysAtDeath returns the routing keys that a message had in the queue that dead-lettered it. The x-death
-// header omits BCC keys, but the message still has them, unless the queue replaced all keys with its
-// dead-letter routing key.
+// header omits BCC keys. The message's current routing keys still include them, unless the queue replaced
+// all keys with its dead-letter routing key.
 func keysAtDeath(m messages.Message) []string {
 	recorded := m.Death.RoutingKeys
 	hasMore := len(recorded) > 0 && len(m.RoutingKeys) > len(recorded)
@@ -181,6 +182,8 @@ func (q Queue) Drop(
 	return q.transfer(ctx, s, save, func(messages.Message) messages.Decision { return messages.Remove() })
 }
 
+// transfer calls decide for each selected message, and leaves all other messages in the queue. If save is
+// not nil, it receives each batch of messages before they are removed.
 func (q Queue) transfer(
 	ctx context.Context, s Selection, save func([]messages.Message) error,
 	decide func(messages.Message) messages.Decision,

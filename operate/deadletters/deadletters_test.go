@@ -10,6 +10,8 @@ import (
 	"warren/operate/messages"
 )
 
+// settings stands for any table of names and values: message properties, headers, queue arguments or a
+// policy.
 type settings = map[string]any
 
 func TestSelectionsMatchEveryFieldThatIsSet(t *testing.T) {
@@ -35,7 +37,8 @@ func TestDigestIgnoresDeliveryCounts(t *testing.T) {
 	digest := func(headers settings) Digest {
 		return DigestOf(messages.Message{Properties: settings{"headers": headers}})
 	}
-	// "own" stands for a header that the application has set.
+	// "own" stands for a header that the application has set. "x-acquired-count" is a delivery count that
+	// RabbitMQ sets.
 	assert.Equal(t, digest(settings{"own": 1}), digest(settings{"own": 1, "x-acquired-count": 2}))
 	assert.NotEqual(t, digest(settings{"own": 1}), digest(settings{"own": 2}))
 }
@@ -61,8 +64,8 @@ func TestUnsafeDestinationsAreRefused(t *testing.T) {
 }
 
 func TestDeadLetterQueuesAreFound(t *testing.T) {
-	// "dead" and "parked" are the dead-letter targets of "orders" and "jobs". "retry" is a target of "jobs"
-	// too, but it is a delay queue, whose messages do not stay in it.
+	// "orders" dead-letters to "dead", and "jobs" dead-letters to both "parked" and "retry". "retry" must not
+	// be found, because it is a delay queue: it dead-letters its messages again after a TTL.
 	queues := []rabbitmq.Queue{
 		{Name: "orders", Policy: settings{"dead-letter-exchange": "", "dead-letter-routing-key": "dead"}},
 		{Name: "jobs", Arguments: settings{"x-dead-letter-exchange": "dlx"}},
@@ -82,8 +85,9 @@ func TestDeadLetterQueuesAreFound(t *testing.T) {
 }
 
 func TestAResentMessageKeepsItsBCCKeys(t *testing.T) {
-	// deadLettered returns a message with the given current routing keys. Its x-death header lists "key" and
-	// "cc", because RabbitMQ omits BCC keys from that header.
+	// deadLettered returns a message with the given current routing keys. It was published with the routing
+	// key "key", the CC key "cc" and the BCC key "bcc". Its x-death header lists only the first two, because
+	// RabbitMQ omits BCC keys from that header.
 	deadLettered := func(keys ...string) messages.Message {
 		return messages.Message{RoutingKeys: keys, Death: &messages.Death{RoutingKeys: []string{"key", "cc"}}}
 	}

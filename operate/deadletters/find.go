@@ -17,7 +17,7 @@ type binding struct {
 	RoutingKey                 string `json:"routing_key"`
 }
 
-// Find returns the dead-letter queues of a cluster that have no consumers.
+// Find returns those dead-letter queues of a cluster that have no consumers.
 func Find(ctx context.Context, c *cluster.Cluster) ([]rabbitmq.QueueName, error) {
 	return cluster.FirstAnswer(ctx, c.Nodes(), func(node topology.NodeOutput) ([]rabbitmq.QueueName, error) {
 		queues, err := c.RabbitMQ().Queues(ctx, node.NodeName)
@@ -37,8 +37,9 @@ func Find(ctx context.Context, c *cluster.Cluster) ([]rabbitmq.QueueName, error)
 	})
 }
 
-// route is the exchange and routing key that a queue dead-letters to. The key is nil if the messages keep
-// their own routing keys.
+// route is the exchange and routing key that a queue dead-letters to. The fields hold strings, but have the
+// type any because the exchange and key come from untyped queue arguments or policies. The key is nil if
+// the messages keep their own routing keys.
 type route struct{ vhost, exchange, key any }
 
 // mayMatch reports whether messages on this route could match a binding.
@@ -49,14 +50,15 @@ func (r route) mayMatch(b binding) bool {
 	if r.key == b.RoutingKey {
 		return true
 	}
-	// The default exchange needs an exact match. For any other exchange, the type is not known, so a binding
-	// may match if the key varies by message, or if the binding looks like a fanout or topic binding.
+	// The default exchange, whose name is empty, needs an exact match. The type of any other exchange is not
+	// known here, so a binding may match if the key varies by message, or if the binding looks like one of a
+	// fanout exchange (an empty key) or of a topic exchange (wildcards).
 	return b.Source != "" && (r.key == nil || b.RoutingKey == "" || strings.ContainsAny(b.RoutingKey, "#*"))
 }
 
 // deadLetterQueues returns the queues in which dead-lettered messages accumulate. These are the dead-letter
-// targets of other queues, except for streams and for delay queues, which dead-letter the messages again
-// after a TTL.
+// targets of other queues, with two exceptions: streams, and delay queues. A delay queue dead-letters its
+// messages again after a TTL.
 func deadLetterQueues(queues []rabbitmq.Queue, bindings []binding) []rabbitmq.QueueName {
 	routes := map[route]bool{}
 	for _, q := range queues {

@@ -30,8 +30,8 @@ func amqpServer(ctx context.Context, c *cluster.Cluster, node string) (cluster.S
 	return cluster.Server{}, fmt.Errorf("the load balancer has no entry for %s", node)
 }
 
-// waitForServerState waits until the load balancer reports the given state and reason for a node, and logs
-// how long that took.
+// waitForServerState waits until the load balancer reports a status for the node that starts with state,
+// and a reason that contains reason. An empty reason matches any reason. It logs how long the wait took.
 func waitForServerState(t *testing.T, c *cluster.Cluster, node, state, reason string) {
 	t.Helper()
 	start := time.Now()
@@ -50,7 +50,8 @@ func waitForServerState(t *testing.T, c *cluster.Cluster, node, state, reason st
 	t.Logf("%s is %s (%s) after %s", node, state, reason, time.Since(start).Round(10*time.Millisecond))
 }
 
-// signalVM is a script that sends a signal to the Erlang VM in a container. Not every image has pkill.
+// signalVM is a script that sends the signal named in $1 to the Erlang VM in a container. It searches
+// /proc, because not every image has pkill.
 const signalVM = `for process in /proc/[0-9]*; do
 	[ "$(cat "$process/comm" 2>/dev/null)" != beam.smp ] || kill -"$1" "${process#/proc/}"
 done`

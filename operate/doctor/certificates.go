@@ -25,8 +25,8 @@ type CertificateStatus struct {
 	VerifyError string `json:"refused,omitempty"`
 }
 
-// observeCertificates fetches the certificates of all nodes and load balancers. It skips servers that
-// cannot be reached, because other rules report those.
+// observeCertificates fetches the certificates of all nodes and load balancers. It skips any node or load
+// balancer that cannot be reached, because rules other than certificateRules report that problem.
 func observeCertificates(ctx context.Context, c *cluster.Cluster) []CertificateStatus {
 	if c.TLS() == nil {
 		return nil
@@ -59,6 +59,7 @@ func observeCertificates(ctx context.Context, c *cluster.Cluster) []CertificateS
 // certificateRules detect certificates that clients reject or that expire soon.
 var certificateRules = []rule[CertificateStatus]{
 	{
+		// final skips the next rule, so that a rejected certificate is not also reported as expiring.
 		kind: "certificate-refused", final: true,
 		check: func(_ *Status, c CertificateStatus) string {
 			return reportIf(c.VerifyError != "", "clients reject its certificate: %s", c.VerifyError)
@@ -77,6 +78,7 @@ var certificateRules = []rule[CertificateStatus]{
 	},
 }
 
+// explainCertificate returns the runbook for a certificate problem, and the shell commands that fix it.
 func explainCertificate(e *Examination, _ CertificateStatus) (string, []string) {
 	return monitoring.RunbookCertificateFails,
 		[]string{

@@ -117,12 +117,15 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		livetest.WaitHealthy(t, c)
 	})
 	t.Run("queue-half-deleted", func(t *testing.T) {
+		// The name contains shell syntax, which the suggested commands must quote.
 		const name = "warren test; $(half)"
 		require.NoError(t, livetest.CallAPI(t.Context(), c, func(api *rabbithole.Client) (*http.Response, error) {
 			return api.DeclareQueue("/", name,
 				rabbithole.QueueSettings{Durable: true, Arguments: map[string]any{"x-queue-type": "quorum"}})
 		}))
 		// Delete the queue's Raft server on every node but leave its metadata, as an interrupted deletion would.
+		// The server's name is the virtual host "/", escaped as %2F, followed by an underscore and the queue's
+		// name.
 		for _, n := range c.Nodes() {
 			run(t, "rabbitmqctl", "eval", fmt.Sprintf(`ra:force_delete_server(quorum_queues, {'%%2F_%s', '%s'}).`,
 				name, n.NodeName))
@@ -133,6 +136,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		livetest.WaitHealthy(t, c)
 	})
 	t.Run("stream with too few replicas", func(t *testing.T) {
+		// The name looks like a flag, which the suggested commands must allow for.
 		const name = "--warren-test-stream"
 		livetest.DeclareQueue(t, c, name, map[string]any{"x-queue-type": "stream"})
 		run(t, "rabbitmq-streams", "delete_replica", "--vhost", "/", "--", name, node.NodeName)
@@ -157,6 +161,7 @@ func TestMishapsAreDiagnosedAndFixed(t *testing.T) {
 		livetest.WaitHealthy(t, c)
 	})
 	t.Run("leaders-not-spread", func(t *testing.T) {
+		// Put the leaders of six queues on one node, by declaring the queues there with the client-local locator.
 		for i := range 6 {
 			name := fmt.Sprintf("warren-test-%d", i)
 			require.NoError(t, livetest.CallAPI(t.Context(), c, func(*rabbithole.Client) (*http.Response, error) {

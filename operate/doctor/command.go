@@ -26,7 +26,8 @@ func dockerExec(node NodeStatus, words ...string) string {
 }
 
 // queueCommand returns a command line that runs a RabbitMQ CLI command on a queue, in a node's container.
-// The queue name follows "--", so that it is never mistaken for an option.
+// The options precede the queue name, and args follow it. The queue name comes after "--", so that it is
+// never mistaken for an option.
 func queueCommand(
 	node NodeStatus, queue plan.QueueID, tool, command string, options []string, args ...string,
 ) string {
@@ -49,6 +50,7 @@ func (e *Examination) withEngineOptions(commands []string) []string {
 		if !isDockerCommand {
 			continue
 		}
+		// Find the word that names a container on another engine.
 		for _, word := range strings.Fields(arguments) {
 			if options := e.EngineOptions[word]; len(options) > 0 {
 				rewritten[i] = before + docker + terminal.ShellJoin(options...) + " " + arguments

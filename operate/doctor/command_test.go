@@ -27,7 +27,8 @@ func stubDocker(t *testing.T) (run func(lines []string) ([][]string, error)) {
 	// The script prints the number of its arguments and then each argument, all terminated by NUL bytes.
 	script := "#!/bin/bash\nprintf '%s\\0' $# \"$@\"\n"
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "docker"), []byte(script), 0o700))
-	workDir := t.TempDir() // An injected command would create its files here.
+	// The commands run in this directory, so a successful shell injection would create its files here.
+	workDir := t.TempDir()
 	return func(lines []string) ([][]string, error) {
 		cmd := exec.CommandContext(t.Context(), "bash", "-e", "-c", strings.Join(lines, "\n"))
 		cmd.Env = append(os.Environ(), "PATH="+dir)
@@ -63,8 +64,8 @@ var hostileNames = []string{
 }
 
 // commandsForQueue diagnoses four queues that have the given name and various problems, and returns the
-// suggested commands that contain the name. The queues are in the virtual hosts vhost, vhost+"2", vhost+"3"
-// and vhost+"4".
+// suggested commands that operate on these queues. The queues are in the virtual hosts vhost, vhost+"2",
+// vhost+"3" and vhost+"4".
 func commandsForQueue(vhost, name string) []string {
 	e := healthyExamination()
 	nodes := e.Status.Queues[0].Members

@@ -34,7 +34,8 @@ type Diagnosis struct {
 	Consequence bool `json:"consequence"`
 }
 
-// The names of the diagnoses that are not produced by a single rule.
+// Most diagnoses are named after the Kind of the one problem that they explain. These two combine several
+// findings, and have names of their own.
 const (
 	// InconsistentMembership means that the nodes disagree about which nodes are members of the cluster.
 	InconsistentMembership = "inconsistent-membership"
@@ -123,7 +124,7 @@ func examine(ctx context.Context, c *cluster.Cluster, leftovers FindLeftovers) (
 	e := Examination{Stack: c.Stack(), Network: c.Outputs().Network, EngineOptions: c.EngineOptions()}
 	var group errgroup.Group
 	group.Go(func() (err error) {
-		e.Status, err = observeStatus(ctx, c, observe.Full, true)
+		e.Status, err = observeStatus(ctx, c, observe.Full, true) // true: also count the publishing channels
 		return err
 	})
 	group.Go(func() (err error) {

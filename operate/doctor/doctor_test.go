@@ -51,8 +51,8 @@ func healthyExamination() examinationFixture {
 	return e
 }
 
-// takeDownRabbit2 makes rabbit2 unresponsive, with the given container state, and updates its peers, the
-// queue and the load balancer to match. vmListening specifies whether the node's Erlang VM still accepts
+// takeDownRabbit2 makes rabbit2 unresponsive, with the given container state, and updates the other nodes,
+// the queue and the load balancer to match. vmListening specifies whether rabbit2's Erlang VM still accepts
 // connections.
 func takeDownRabbit2(e *examinationFixture, state string, vmListening bool) {
 	const i = 1
@@ -432,7 +432,7 @@ func TestEveryKindOfProblemIsTested(t *testing.T) {
 	}
 }
 
-// loseMajority removes the containers and volumes of all nodes except the first.
+// loseMajority marks the containers and volumes of all nodes except the first as missing.
 func loseMajority(e *examinationFixture) {
 	for i := 1; i < len(e.Status.Nodes); i++ {
 		n := &e.Status.Nodes[i]
@@ -462,8 +462,8 @@ func TestCausesComeBeforeTheirConsequences(t *testing.T) {
 	assert.True(t, findDiagnosis(t, diagnoses, "server-wrongly-up", "rabbit2").Consequence)
 }
 
-// Renewing a certificate does not start a stopped load balancer. Only the failure of a running load
-// balancer is therefore a consequence of its rejected certificate.
+// Renewing a certificate does not start a stopped load balancer. A load balancer's failure therefore counts
+// as a consequence of its rejected certificate only if the load balancer is running.
 func TestStoppedLoadBalancerIsNotBlamedOnItsCertificate(t *testing.T) {
 	for state, isConsequence := range map[string]bool{"running": true, "exited": false} {
 		e := healthyExamination()

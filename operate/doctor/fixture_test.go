@@ -27,7 +27,8 @@ type queue struct {
 	Members, Online, NonVoters       []string
 	// Behind maps a node to the number of log entries that its replica is missing.
 	Behind map[string]int64
-	// Electing is true if the queue's replicas are in a newer Raft term than its group, as during an election.
+	// Durable is true for a durable queue. Electing simulates an election: the queue's replicas then report
+	// Raft term 2, while the rabbitmq.Group that contains them still reports term 1.
 	Durable, Electing bool
 	// GroupSize is the number of replicas that the queue should have.
 	GroupSize int
@@ -123,6 +124,8 @@ func (b fakeBroker) QuorumStatuses(
 func (b fakeBroker) QuorumGroups(
 	context.Context, string,
 ) (map[rabbitmq.QueueName]rabbitmq.Group, map[rabbitmq.QueueName]int, error) {
+	// committed is the commit index of every queue. Each replica's last index is this value minus
+	// queue.Behind.
 	const committed = 5000
 	groups := map[rabbitmq.QueueName]rabbitmq.Group{}
 	for _, q := range b.fixture.Queues {

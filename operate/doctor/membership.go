@@ -51,10 +51,12 @@ func (e *Examination) diagnoseMembership(problems []Problem) []Diagnosis {
 	return diagnoses
 }
 
-// disputedNode returns the node to blame for the membership problem that was reported for subject. Both are
-// host names. If no majority counts subject as a member, subject is to blame. Otherwise the result is a
-// node that is missing from subject's member list and that no majority counts as a member, or subject if
-// there is no such node.
+// disputedNode returns the node to blame for the membership problem that was reported for the node named
+// subject. subject and the result are short names such as "rabbit1", not Erlang node names.
+//
+// If no majority counts subject as a member, subject is to blame. Otherwise the blame goes to a node that
+// is missing from subject's member list and that no majority counts as a member. If there is no such node,
+// it goes to subject after all.
 func disputedNode(status Status, subject string) string {
 	i := slices.IndexFunc(status.Nodes, func(n NodeStatus) bool { return n.Name == subject })
 	if i < 0 {
@@ -73,8 +75,9 @@ func disputedNode(status Status, subject string) string {
 	return subject
 }
 
-// membershipVotes returns the number of nodes that count node as a member of their cluster. Nodes that do
-// not respond are assumed to count it. The node counts itself unless it is the only member of its cluster.
+// membershipVotes returns the number of nodes that count node as a member of their cluster. A node that
+// does not respond is assumed to vote in favour. node also votes for itself, unless it reports that it is
+// the only member of its cluster.
 func membershipVotes(status Status, node NodeStatus) int {
 	n := 0
 	for _, other := range status.Nodes {
@@ -109,7 +112,8 @@ func (e *Examination) predicateHolds(predicate plan.Predicate, node NodeStatus) 
 	return len(action.Unmet(e.Status.state, e.desired(plan.ScopeJoin, node.NodeName))) == 0
 }
 
-// explainRejoin explains how a node can rejoin the cluster, or why Warren leaves the node unchanged.
+// explainRejoin explains how a node can rejoin the cluster, or why Warren leaves the node unchanged. It
+// returns the explanation for Diagnosis.Means, and the shell commands for Diagnosis.Fix.
 func (e *Examination) explainRejoin(node NodeStatus) (means string, fix []string) {
 	decision := e.decide(plan.ScopeJoin, node.NodeName)
 	if texts := refusalTexts(plan.NodeName(node.NodeName), decision); len(texts) > 0 {

@@ -40,7 +40,8 @@ func addStrayMember(e *examinationFixture, running bool) {
 	}
 }
 
-// markNotDeployed marks the cluster as not deployed by Pulumi.
+// markNotDeployed marks the cluster as one that Pulumi has not deployed, which the tests also call
+// unmanaged.
 func markNotDeployed(e *examinationFixture) { e.Status.Deployed = false }
 
 // destructiveCommand matches commands that delete something.
@@ -98,6 +99,7 @@ func TestNodeWithQueuesOfItsOwnIsNeverReset(t *testing.T) {
 func TestNodeThatDoesNotRunIsNeverReset(t *testing.T) {
 	for _, deployed := range []bool{true, false} {
 		e := healthyExamination()
+		// The container is running and the Erlang VM accepts connections, but RabbitMQ does not respond.
 		takeDownRabbit2(&e, "running", true)
 		forgetRabbit2(&e)
 		if !deployed {
@@ -114,6 +116,7 @@ func TestNodeWithUnknownQueuesIsNeverReset(t *testing.T) {
 	e := healthyExamination()
 	markNotDeployed(&e)
 	splitOffRabbit2(&e, nil)
+	// Without an entry in separateQueues, the node fails to list its queues.
 	delete(e.Status.separateQueues, "rabbit2")
 	d := findDiagnosis(t, e.diagnose(), InconsistentMembership, "rabbit2")
 	assert.NotContains(t, strings.Join(d.Fix, "\n"), " reset")
@@ -135,6 +138,8 @@ func TestEmptyNodeOfAnUnmanagedClusterMayBeReset(t *testing.T) {
 func TestMemberThatMayNotLeaveIsNotForgotten(t *testing.T) {
 	e := healthyExamination()
 	addStrayMember(&e, true)
+	// The only copy of this queue is on rabbit9. Its name contains shell syntax, which the suggested command
+	// must quote.
 	e.Status.Queues = append(e.Status.Queues, queue{
 		VHost: "/", Name: "$(rm -rf)", Type: "classic", Durable: true, State: "running",
 		Leader: "rabbit@rabbit9", Members: []string{"rabbit@rabbit9"}, Online: []string{"rabbit@rabbit9"},

@@ -20,8 +20,8 @@ import (
 	"warren/topology"
 )
 
-// execTimeout limits a command that runs inside a container. It keeps a whole observation close to
-// cluster.RequestTimeout, whatever state the cluster is in.
+// execTimeout is the timeout for a command that runs inside a container. It ensures that Observe takes not
+// much longer than cluster.RequestTimeout, whatever state the cluster is in.
 const execTimeout = 5 * time.Second
 
 // Observe returns the status of every node, queue and load balancer. A node that does not respond is
@@ -140,7 +140,8 @@ func observeNode(
 			status.CookieDigest = parseProbe(output, &probe)
 			return
 		}
-		// The probe can fail just because the engine is busy. Fall back to connecting as a client would.
+		// The probe can fail just because the engine is busy. Fall back to connecting as a client would. A node
+		// that serves clients has both a running Erlang VM and an AMQP listener.
 		serves := c.Serves(ctx, node)
 		probe.VM = serves
 		probe.AMQP = serves
@@ -197,8 +198,8 @@ func (n *NodeStatus) setOverview(o rabbitmq.Overview) {
 	slices.Sort(n.Running)
 }
 
-// setState stores the observer's state and fills in the fields derived from it. state.Nodes must be in the
-// same order as s.Nodes.
+// setState stores the cluster state that package observe has read, and fills in the fields derived from it.
+// queuesErr is the error from listing the queues, if any. state.Nodes must be in the same order as s.Nodes.
 func (s *Status) setState(state plan.State, queuesErr error) {
 	s.state = state
 	s.Queues = state.Queues
@@ -236,8 +237,9 @@ func (s *Status) respondingNodes() []topology.NodeOutput {
 }
 
 // probeScript inspects a node from inside its container, without starting an Erlang VM. It prints four
-// lines: "up" or "down" for the ports $2 and $3, the status from the agent on port $4 (empty if there is no
-// agent), and a digest of the Erlang cookie in the file $0.
+// lines. The first two are "up" or "down", for the Erlang distribution port $2 and the AMQP port $3. The
+// third is the status from the agent on port $4, and is empty if there is no agent. The fourth is a digest
+// of the Erlang cookie in the file $0.
 //
 // The cookie never leaves the container and never appears in a command's arguments. The digest is salted
 // with the nonce $1, so it cannot be looked up or compared with a digest from another observation.
@@ -253,7 +255,7 @@ cookie=$(<"$0") && [[ $cookie ]] && printf '%s %s' "$nonce" "$cookie" | sha256su
 // runProbe runs probeScript in a node's container and returns its output. The listeners are tested from
 // inside because a published port accepts connections even when nothing listens behind it. The script
 // disconnects without sending the AMQP protocol header, because RabbitMQ logs a warning for clients that
-// disconnect after it.
+// disconnect after sending that header.
 func runProbe(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, nonce string,
 ) (string, error) {
@@ -324,16 +326,19 @@ func observePublishers(ctx context.Context, c *cluster.Cluster, node topology.No
 	return countPublishers(channels)
 }
 
+// countPublishers counts the channels that are receiving confirms or waiting for them. A channel that
+// waits, but has received no confirm in the last five seconds, also counts as Unconfirmed.
 func countPublishers(channels []channel) (p Publishers) {
 	for _, c := range channels {
 		// The channel is waiting for confirms if it publishes at least one message per second, or if it has
-		// unconfirmed messages and is either still publishing or idle. A lower rate alone does not count, because
-		// a single message may have been in flight when the statistics were sampled.
+		// unconfirmed messages and is either still publishing or idle. A publish rate below one per second is not
+		// enough on its own, because a single message may have been in flight when the statistics were sampled.
 		publishRate := c.Stats.Published.Rate
 		waiting := publishRate >= 1 || c.Outstanding > 0 && (publishRate > 0 || c.IdleSince != nil)
 		// A channel that is blocked in a call to a queue stops reporting statistics, so only its totals are
-		// reliable. More publishes than confirms prove nothing by themselves, because every message that was ever
-		// rejected also adds to that difference.
+		// reliable. Such a channel is not idle, but does no CPU work. A total of publishes above the total of
+		// confirms does not prove a stall on its own, because every message that was ever rejected also adds to
+		// the difference.
 		blocked := c.IdleSince == nil && c.Reductions.Rate == 0
 		stalled := c.Stats.Publish > c.Stats.Confirm && c.Stats.Confirmed.Average == 0 &&
 			(blocked || c.Outstanding > 0)

@@ -44,9 +44,11 @@ func TestProbeDistinguishesCookiesWithoutRevealingThem(t *testing.T) {
 }
 
 func TestCountPublishers(t *testing.T) {
-	// Each key is a channel as the management API lists it, and each value is {Active, Unconfirmed}. The two
-	// constants are unterminated JSON fragments: a publish rate of 20 messages per second, and the start of a
-	// channel that has counted more publishes than confirms.
+	// In the table below, each key is a channel as the management API lists it, and each value is {Active,
+	// Unconfirmed}: whether the channel counts as publishing with confirms, and whether it counts as receiving
+	// none. The two constants are unterminated JSON fragments. publishRate is a publish rate of 20 messages
+	// per second, and unconfirmedTotals is the start of a channel that has counted more publishes than
+	// confirms.
 	const publishRate = `"message_stats":{"publish_details":{"rate":20}`
 	const unconfirmedTotals = `{"confirm":true,"message_stats":{"publish":1058,"confirm":930`
 	for channelJSON, want := range map[string]Publishers{
@@ -77,8 +79,9 @@ func TestProbeQueriesTheAgent(t *testing.T) {
 	defer agent.Close()
 	_, port, err := net.SplitHostPort(agent.Listener.Addr().String())
 	require.NoError(t, err)
-	// The agent's port also stands in for the distribution port, and nothing listens on the AMQP port, 2. The
-	// script exits with an error because there is no cookie, but it still prints the other lines.
+	// The script's arguments are the cookie file, the nonce, the distribution port, the AMQP port and the
+	// agent's port. The agent's port also stands in for the distribution port, and nothing listens on the AMQP
+	// port, 2. The script exits with an error because there is no cookie, but it still prints the other lines.
 	output, _ := exec.CommandContext(t.Context(), "bash", "-c", probeScript, os.DevNull, "", port, "2",
 		port).Output()
 	var result observe.Probe

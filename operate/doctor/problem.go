@@ -10,7 +10,8 @@ import (
 // Kind identifies a type of problem, such as "cookie-mismatch".
 type Kind string
 
-// The kinds that other code refers to. All other kinds appear only as literals in their rules.
+// These are the kinds that other code refers to by name. Every other kind appears only as a string literal
+// in the rule that detects it (see the rule type).
 const (
 	// NodeWithoutQueues means that RabbitMQ is running on a node whose queue replicas have all stopped.
 	NodeWithoutQueues Kind = "node-without-queues"
@@ -39,7 +40,8 @@ type Problem struct {
 	Subject string `json:"subject"`
 	// Queue identifies the affected queue, if any. It is needed because two queues can have the same Subject.
 	Queue plan.QueueID `json:"queue,omitzero"`
-	// Container names the load balancer, if the problem is between a load balancer and a node.
+	// Container is the name of the load balancer's container, if the problem is between a load balancer and a
+	// node.
 	Container string `json:"container,omitempty"`
 	// Detail describes what was observed.
 	Detail string `json:"detail"`
@@ -167,8 +169,8 @@ func (s *Status) clusterProblems() (problems []Problem) {
 // Healthy reports whether the status has no failures. Warnings are ignored.
 func (s Status) Healthy() bool { return !anyFailure(s.Problems()) }
 
-// ClusterHealthy is like Healthy, but ignores sidecars. A sidecar that a fault has stopped only comes back
-// with the next deployment.
+// ClusterHealthy is like Healthy, but ignores sidecars. It suits the wait for recovery from an injected
+// fault, because a sidecar that the fault has stopped only comes back with the next deployment.
 func (s Status) ClusterHealthy() bool { return !anyFailure(s.clusterProblems()) }
 
 func anyFailure(problems []Problem) bool {

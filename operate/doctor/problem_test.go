@@ -63,7 +63,9 @@ func TestHealthyClusterHasNoProblems(t *testing.T) {
 	assert.True(t, healthyStatus().Healthy())
 }
 
-// setUnresponsive resets a node to what is known when its management API does not respond.
+// setUnresponsive resets a node to what is known when its management API does not respond. state is the
+// state of its container. vmListening and amqp say whether its Erlang VM and its AMQP port accept
+// connections.
 func setUnresponsive(n *NodeStatus, state string, vmListening, amqp bool) {
 	*n = NodeStatus{NodeOutput: n.NodeOutput, State: state, VMListening: vmListening, AMQP: amqp,
 		CookieDigest: n.CookieDigest,
@@ -82,8 +84,8 @@ type problemTest struct {
 	mutate   func(*statusFixture)
 }
 
-// problemTests returns test cases for the severity and text of problems, which diagnosisTests does not
-// check.
+// problemTests returns test cases for the severity and text of problems. The cases in diagnosisTests check
+// neither.
 func problemTests() []problemTest {
 	const node, queueName = "rabbit2", "ha_queue"
 	return []problemTest{
@@ -296,7 +298,8 @@ func problemTests() []problemTest {
 		}},
 		{"connections-not-spread", node, Failure, "none of 6 test connections, but sent 3 to rabbit1, 3 to rabbit3",
 			func(s *statusFixture) {
-				// Six test connections were opened. Each entry is {node, sessions before, test connections received}.
+				// Six test connections were opened. Each entry contains a node, the connections that it had before the
+				// test, and the test connections that reached it.
 				s.Spread = &Spread{6, []NodeSpread{{"rabbit1", 0, 3}, {"rabbit2", 0, 0}, {"rabbit3", 0, 3}}}
 			}},
 	}
@@ -372,7 +375,8 @@ func TestQueueIsNamedWithItsVHostUnlessThatIsTheDefault(t *testing.T) {
 	assert.Equal(t, "orders q", QueueName(plan.QueueID{VHost: "orders", Name: "q"}))
 }
 
-// A missing sidecar (a keepalived or monitoring container) fails Healthy, but not ClusterHealthy.
+// If a sidecar (a keepalived or monitoring container) is missing, Healthy is false, but ClusterHealthy is
+// still true.
 func TestHealthWithoutSidecars(t *testing.T) {
 	status := healthyStatus()
 	status.Sidecars[0].State = cluster.StateMissing
@@ -449,6 +453,7 @@ func TestNodeThatIsDownIsNotCalledPartitioned(t *testing.T) {
 	}
 }
 
+// If a node is cut off from the majority, the load balancer is right to mark it as down.
 func TestMinorityNodeMayBeKeptFromClients(t *testing.T) {
 	status := healthyStatus()
 	status.Nodes[1].Running = []string{"rabbit@rabbit2"}
@@ -461,7 +466,8 @@ func TestMinorityNodeMayBeKeptFromClients(t *testing.T) {
 
 func TestNodeWithMoreSessionsMayGetNoConnections(t *testing.T) {
 	status := healthyStatus()
-	// Each NodeSpread contains a node, its sessions before the test, and the test connections that reached it.
+	// Each NodeSpread contains a node, its sessions (the connections that it had before the test), and the
+	// test connections that reached it.
 	status.Spread = &Spread{6, []NodeSpread{{"rabbit1", 0, 3}, {"rabbit2", 9, 0}, {"rabbit3", 0, 3}}}
 	assert.Empty(t, status.Problems())
 	status.Spread = &Spread{6, []NodeSpread{{"rabbit1", 5, 0}, {"rabbit2", 5, 1}, {"rabbit3", 0, 5}}}
@@ -492,7 +498,9 @@ func TestFormatBytes(t *testing.T) {
 }
 
 func TestSlightlyUnevenLeadersAreTolerated(t *testing.T) {
-	// An even share of 2002 queues is 668, and a node may lead 20% plus one more than that, which is 802.
+	// An even share of 2002 queues among three nodes is 668. A node may lead that share, plus 20%, plus one
+	// queue, which is 802. The map gives the expected number of warnings for each number of queues led by one
+	// node.
 	for leaders, warnings := range map[int]int{672: 0, 802: 0, 803: 1} {
 		s := Status{Nodes: make([]NodeStatus, 3), Queues: slices.Repeat(Queues{{Type: plan.Quorum}}, 2002)}
 		for i := range leaders {

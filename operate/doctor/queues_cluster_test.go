@@ -19,8 +19,9 @@ import (
 	"warren/verify/traffic"
 )
 
-// The test kills two of three nodes. The queues that stop must still be reported by name, although RabbitMQ
-// omits them from queue lists that include message counts.
+// The test kills two of three nodes, which stops a quorum queue and a classic queue. `warren doctor` must
+// still report both by name, although RabbitMQ omits stopped queues when it is asked to list queues with
+// their message counts.
 func TestStoppedQueuesAreReported(t *testing.T) {
 	c := livetest.Open(t)
 	victims := c.Nodes()[1:3]
@@ -59,9 +60,9 @@ func TestStoppedQueuesAreReported(t *testing.T) {
 	livetest.WaitHealthy(t, c)
 }
 
-// syncRaDirectory makes every node flush its list of queue replicas to disk. RabbitMQ does this half a
-// second after a queue is declared. If a majority is killed before then, the queue's messages are lost (see
-// docs/storage.md).
+// syncRaDirectory makes every node flush its list of queue replicas, which RabbitMQ's Raft library Ra calls
+// its directory, to disk. By itself, RabbitMQ does this only half a second after a queue is declared. If a
+// majority is killed before then, the queue's messages are lost (see docs/storage.md).
 func syncRaDirectory(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	for _, node := range c.Nodes() {

@@ -14,6 +14,8 @@ import (
 var balancerRules = []rule[LoadBalancerStatus]{
 	{
 		// The load balancer is running, but its statistics cannot be read because its certificate is rejected.
+		// This is a special case of the next rule, and reports the same kind of problem, but as a consequence of
+		// the rejected certificate.
 		kind: "load-balancer-down", final: true,
 		causes: []Kind{"certificate-refused"},
 		check: func(s *Status, b LoadBalancerStatus) string {
@@ -32,6 +34,7 @@ var balancerRules = []rule[LoadBalancerStatus]{
 		explain: explainBalancerDown,
 	},
 	{
+		// The load balancer is running low on connections: their number is near its limit.
 		kind: "connections-low", warning: true,
 		check: func(_ *Status, b LoadBalancerStatus) string {
 			return b.Connections.warnIfNearLimit("connections")
@@ -54,7 +57,8 @@ func explainBalancerDown(e *Examination, b LoadBalancerStatus) (string, []string
 	return monitoring.RunbookLoadBalancerDown, startContainerCommands(b.Container, b.State, b.Host)
 }
 
-// server is a node's entry in one proxy of a load balancer.
+// server is a node's entry in one proxy of a load balancer. The terms are HAProxy's: a proxy is a section
+// of haproxy.cfg, such as the one for AMQP, and its servers are the nodes that it forwards to.
 type server struct {
 	cluster.Server
 	// listed is false if the proxy has no entry for the node. In that case, Proxy is the only field of Server

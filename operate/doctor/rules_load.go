@@ -9,8 +9,8 @@ import (
 // nodeWarnings detect nodes that are overloaded or about to run out of a resource.
 var nodeWarnings = []rule[NodeStatus]{
 	{
-		// A node may exceed its even share of leaders by 20% plus one. The share is larger while other nodes are
-		// down.
+		// A node may lead 20% more queues than its even share, plus one queue. The share is computed from the
+		// nodes that are in service, so it is larger while other nodes are down or drained.
 		kind: "leaders-not-spread", warning: true,
 		check: func(s *Status, n NodeStatus) string {
 			queues, led := 0, 0
@@ -34,8 +34,8 @@ var nodeWarnings = []rule[NodeStatus]{
 		},
 	},
 	{
-		// MemoryLimit is RabbitMQ's high watermark. That is a fraction of the container's memory limit, so the
-		// node reaches the watermark first.
+		// Despite its name, MemoryLimit is RabbitMQ's high watermark and not the container's memory limit. The
+		// watermark is a fraction of the container's limit, so the node reaches the watermark first.
 		kind: "memory-low", warning: true,
 		check: func(_ *Status, n NodeStatus) string {
 			return reportIf(!n.MemoryAlarm && Usage{n.MemoryUsed, n.MemoryLimit}.nearLimit(),
@@ -128,8 +128,9 @@ var clusterRules = []rule[struct{}]{
 					electing++
 				}
 			}
-			// The replicas are queried twice, a moment apart. A one-time election falls between the two queries for
-			// only a few queues, so a high count means that elections are repeating.
+			// The replicas are queried twice, a moment apart, and NewTerm means that an election started in between.
+			// If each queue holds only one election, few of the elections fall into that moment. A count of at least
+			// ten queues and 5% of all quorum queues therefore means that elections are repeating.
 			return reportIf(electing >= max(10, quorum/20),
 				"%d of %d quorum queues started an election during this check", electing, quorum)
 		},
@@ -147,6 +148,8 @@ var clusterRules = []rule[struct{}]{
 		causes: []Kind{"queue-without-leader", "elections-repeat", "memory-alarm", "disk-alarm"},
 		check: func(s *Status, _ struct{}) string {
 			p := s.Publishers
+			// Unconfirmed counts channels, not messages. Report the problem if at least half of the publishing
+			// channels are affected.
 			return reportIf(p.Unconfirmed > 0 && 2*p.Unconfirmed >= p.Active,
 				"%d of %d publishing channels are not receiving confirms", p.Unconfirmed, p.Active)
 		},

@@ -23,7 +23,8 @@ var majorityRules = []rule[struct{}]{
 		kind: "majority-lost",
 		check: func(s *Status, _ struct{}) string {
 			lost := s.nodeNames(func(n NodeStatus) bool { return n.VolumeMissing })
-			// If every node is missing, the stack most likely runs on another machine.
+			// Report the problem if at least half of the nodes have lost their volumes, but not if all have. In that
+			// case, the stack most likely runs on another machine.
 			return reportIf(2*len(lost) >= len(s.Nodes) && len(lost) < len(s.Nodes),
 				"the cluster has lost its majority: the containers and volumes of %s are gone", joinNodeNames(lost))
 		},
@@ -44,8 +45,8 @@ var majorityRules = []rule[struct{}]{
 	},
 }
 
-// featureRules report the features of Warren that were disabled because they failed the self-test, which
-// checks the RabbitMQ internals that Warren uses against the nodes' image.
+// featureRules report the features of Warren that were disabled because they failed the self-test. The
+// self-test checks whether the RabbitMQ internals that Warren uses work in the nodes' image.
 var featureRules = []rule[topology.FeatureFailure]{
 	{
 		kind: "feature-disabled", warning: true,
@@ -307,8 +308,8 @@ var nodeRules = []rule[NodeStatus]{
 		},
 	},
 	{
-		// This rule has no explain function, because diagnoseMembership combines its problems into
-		// InconsistentMembership diagnoses.
+		// This rule has no explain function, because its problems are not explained one by one.
+		// diagnoseMembership combines them into diagnoses of the kind InconsistentMembership.
 		kind: membershipDiffers,
 		check: func(s *Status, n NodeStatus) string {
 			unknown := s.nodeNames(func(peer NodeStatus) bool { return !slices.Contains(n.Members, peer.NodeName) })
@@ -418,6 +419,7 @@ var uniformityRules = []rule[NodeStatus]{
 		kind: "feature-flag-mismatch",
 		check: func(s *Status, n NodeStatus) string {
 			missing := difference(s.commonFlags(), n.FeatureFlags)
+			// joinNodeNames is used here and in the next rule only to join the flags with commas.
 			return reportIf(len(n.FeatureFlags) > 0 && len(missing) > 0,
 				"is missing the feature flags %s, which other nodes have enabled", joinNodeNames(missing))
 		},
@@ -462,7 +464,8 @@ func (s *Status) compareWithPeers(
 	return common, value(node) != "" && value(node) != common
 }
 
-// commonFlags returns the feature flags that most nodes have enabled.
+// commonFlags returns the set of enabled feature flags that is most common among the nodes. Whole sets are
+// compared, not individual flags.
 func (s *Status) commonFlags() []string {
 	common, _ := s.compareWithPeers(NodeStatus{},
 		func(n NodeStatus) string { return strings.Join(n.FeatureFlags, " ") })

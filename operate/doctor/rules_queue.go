@@ -58,8 +58,9 @@ var classicRules = []rule[*plan.Queue]{
 // replicaRules apply to quorum queues and streams.
 var replicaRules = []rule[*plan.Queue]{
 	{
-		// Deleting a half-deleted queue discards any data that its replicas still have on disk. The fix warns
-		// about this, because the replicas may have stopped for a reason other than a deletion.
+		// A queue is half deleted if none of its replicas is running although their nodes are. Deleting it
+		// discards any data that the replicas still have on disk. The fix warns about this, because the replicas
+		// may have stopped for a reason other than a deletion.
 		kind: "queue-half-deleted", final: true,
 		check: func(s *Status, q *plan.Queue) string {
 			return reportIf(len(q.Replicas) > 0 && s.state.HalfDeleted(q),

@@ -69,7 +69,8 @@ func (sidecar SidecarStatus) OK() bool {
 	return sidecar.State == stateRunning && sidecar.Health != "unhealthy"
 }
 
-// sidecarRules apply to each sidecar.
+// sidecarRules apply to each sidecar. The names of the problems call a sidecar a "helper". Once a rule with
+// final set has matched, the later rules are skipped.
 var sidecarRules = []rule[SidecarStatus]{
 	{
 		kind: "helper-missing", final: true,
@@ -142,7 +143,8 @@ func reasonSuffix(output string) string {
 	return ": " + strings.Join(strings.Fields(output), " ")
 }
 
-// sidecarDescriptions maps each sidecar role to the phrase that names it in a problem.
+// sidecarDescriptions maps each sidecar role to the phrase that names it in a problem. The phrase is the
+// subject of a sentence, so a relative clause needs its closing comma.
 var sidecarDescriptions = map[string]string{
 	topology.RoleVirtualAddress: "keepalived, which takes over the virtual address,",
 	topology.RolePrometheus:     "Prometheus, which evaluates the alert rules,",

@@ -95,8 +95,9 @@ func measureSpread(ctx context.Context, c *cluster.Cluster) (*Spread, error) {
 	return spread, nil
 }
 
-// amqpSessions returns the number of open AMQP sessions of the named server, and whether the server is up
-// in every proxy that carries AMQP.
+// amqpSessions returns the number of AMQP sessions that HAProxy has open to the named node, and whether
+// HAProxy considers the node up in every proxy that carries AMQP. It takes all proxies in TCP mode to be
+// such proxies.
 func amqpSessions(servers []cluster.Server, name string) (open int, up bool) {
 	up = true
 	for _, server := range servers {
@@ -109,7 +110,8 @@ func amqpSessions(servers []cluster.Server, name string) (open int, up bool) {
 }
 
 // countConnections counts the connections with the given client-provided name, keyed by Erlang node name.
-// An empty name counts all connections. It uses the first of nodes that responds.
+// An empty name counts all connections. It asks the nodes for the list of connections, and uses the first
+// response.
 func countConnections(
 	ctx context.Context, c *cluster.Cluster, nodes []topology.NodeOutput, name string,
 ) (map[string]int, error) {

@@ -11,8 +11,9 @@ import (
 	"warren/topology"
 )
 
-// The test connections must go to the first load balancer, whose sessions the doctor counts. They must not
-// use AMQPURL, because that can be a virtual address that points to another load balancer.
+// `warren doctor` opens probe connections, and counts the sessions of the first load balancer. The probes
+// must therefore go to that load balancer. They must not use AMQPURL, because that can be a virtual address
+// that points to another load balancer.
 func TestConnectionsAreOpenedWhereSessionsAreCounted(t *testing.T) {
 	balancer, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

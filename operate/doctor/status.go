@@ -28,7 +28,8 @@ type Status struct {
 	// LoadBalancer is the first element of LoadBalancers.
 	LoadBalancer  LoadBalancerStatus   `json:"loadBalancer"`
 	LoadBalancers []LoadBalancerStatus `json:"loadBalancers,omitempty"`
-	// Deployed is true if Pulumi deployed the cluster.
+	// Deployed is true if the stack outputs name a reconcile job, which shows that Pulumi deployed the
+	// cluster.
 	Deployed bool `json:"-"`
 	// Sidecars lists the keepalived and monitoring containers, if the stack has any.
 	Sidecars []SidecarStatus `json:"helpers"`
@@ -42,10 +43,11 @@ type Status struct {
 	// DisabledFeatures are the features of Warren that have failed the self-test with the nodes' image.
 	DisabledFeatures []topology.FeatureFailure `json:"disabledFeatures,omitempty"`
 
-	// Spread is the result of [MeasureSpread], or nil if the spread was not measured.
+	// Spread describes how the load balancer distributed test connections across the nodes. It is nil unless
+	// [MeasureSpread] was used to measure that.
 	Spread *Spread `json:"spread,omitempty"`
 
-	// state is the observer's view of the cluster, which is the input of the planner.
+	// state is the cluster as package observe reports it, in the form that the planner takes as its input.
 	state plan.State
 }
 
@@ -79,21 +81,23 @@ type NodeStatus struct {
 	ErlangVersion string `json:"erlangVersion,omitempty"`
 	// ClusterID is the permanent ID of the node's cluster. It is empty if it is unknown.
 	ClusterID string `json:"clusterId,omitempty"`
-	// ActualType is the type that the node has. Type is the type that it should have.
+	// ActualType is the type that the node has, disc or RAM. The embedded NodeOutput.Type is the type that it
+	// should have.
 	ActualType topology.NodeType `json:"actualType,omitempty"`
 	// Members lists the Erlang node names that this node counts as members of its cluster. Running lists the
 	// members that it sees as running, including itself.
 	Members []string `json:"members,omitempty"`
 	Running []string `json:"running,omitempty"`
-	// Partitions are the nodes that this node has recorded a partition from (series before 4.3).
+	// Partitions lists the nodes that this node reports being cut off from by a network partition. Only
+	// release series before 4.3 report this.
 	Partitions []string `json:"partitions,omitempty"`
 	// FeatureFlags lists the enabled feature flags.
 	FeatureFlags []string `json:"-"`
 	// CookieDigest is a digest of the Erlang cookie. It can only be compared with other digests in the same
 	// Status. It is empty if the cookie could not be read.
 	CookieDigest string `json:"-"`
-	// probeFailed is true if the Docker engine did not run the probe in time. The cookie is unknown in that
-	// case.
+	// probeFailed is true if runProbe, which inspects the node from inside its container, has failed, for
+	// example because the Docker engine was too busy. CookieDigest is unknown in that case.
 	probeFailed bool
 
 	// Drained is true if the node is in maintenance mode. A drained node does not even serve its management
@@ -133,7 +137,8 @@ type LoadBalancerStatus struct {
 	State string `json:"state"`
 	// Error is the reason why the statistics could not be read.
 	Error string `json:"error,omitempty"`
-	// Servers lists each node's entry in each proxy.
+	// Servers contains HAProxy's server entries. Each proxy in HAProxy's configuration has its own entry for
+	// each node.
 	Servers []cluster.Server `json:"servers"`
 	// Connections counts the connections on all ports of the load balancer.
 	Connections Usage `json:"connections"`
@@ -180,15 +185,16 @@ type Queues []plan.Queue
 func (queues Queues) MarshalJSON() ([]byte, error) {
 	type row struct {
 		plan.QueueID
-		Type       plan.QueueType          `json:"type"`
-		Durable    bool                    `json:"durable"`
-		AutoDelete bool                    `json:"autoDelete,omitempty"`
-		State      string                  `json:"state"`
-		Leader     plan.NodeName           `json:"leader"`
-		Members    []plan.NodeName         `json:"members"`
-		Online     []plan.NodeName         `json:"online"`
-		NonVoters  []plan.NodeName         `json:"nonVoters,omitempty"`
-		Behind     map[plan.NodeName]int64 `json:"behind,omitempty"`
+		Type       plan.QueueType  `json:"type"`
+		Durable    bool            `json:"durable"`
+		AutoDelete bool            `json:"autoDelete,omitempty"`
+		State      string          `json:"state"`
+		Leader     plan.NodeName   `json:"leader"`
+		Members    []plan.NodeName `json:"members"`
+		Online     []plan.NodeName `json:"online"`
+		NonVoters  []plan.NodeName `json:"nonVoters,omitempty"`
+		// Behind maps the node of each lagging replica to the number of committed log entries that it lacks.
+		Behind map[plan.NodeName]int64 `json:"behind,omitempty"`
 		// Elects is true if the queue started an election during the observation.
 		Elects    bool `json:"elects,omitempty"`
 		GroupSize int  `json:"groupSize"`

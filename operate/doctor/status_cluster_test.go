@@ -56,7 +56,8 @@ func TestObservationIsComplete(t *testing.T) {
 		}
 	}
 	assert.True(t, found, "queue %s among %v", target.Queue, status.Queues)
-	// Every node has an entry in at least two proxies: AMQP and the management API.
+	// Every node is listed as a server in at least two of HAProxy's proxies: the one for AMQP and the one for
+	// the management API.
 	assert.GreaterOrEqual(t, len(status.LoadBalancer.Servers), 2*len(c.Nodes()))
 }
 
@@ -76,13 +77,15 @@ func TestConnectionsLandOnEveryNode(t *testing.T) {
 		received += node.Received
 	}
 	assert.Equal(t, spread.Opened, received)
-	// The cluster has few other connections, so two new connections per node are enough to reach every node.
+	// MeasureSpread opens two connections for each node. The cluster has few other connections, so that is
+	// enough to reach every node.
 	for _, node := range spread.Nodes {
 		assert.Positive(t, node.Received, "on %s", node.Node)
 	}
 }
 
-// A frozen node never responds, and it makes its peers respond slowly.
+// A frozen node never responds, and it makes its peers respond slowly. Observe must still return in a
+// limited time.
 func TestObservationIsBoundedWhileNodesAreSilent(t *testing.T) {
 	c := livetest.Open(t)
 	frozen := c.Nodes()[1]

@@ -46,11 +46,13 @@ func WaitRecovered(
 		checkHealth(c, fatalKinds...))
 }
 
+// healthyClusterGoal describes, for error messages, what is being waited for.
 const healthyClusterGoal = "a healthy cluster"
 
-// checkHealth returns a check that fails with the cluster's current problems. With thousands of queues, an
-// observation uses seconds of CPU time that the cluster needs for its recovery. In that case, the check
-// first pauses for twice the duration of the previous observation.
+// checkHealth returns a check that fails with the cluster's current problems. With many queues, an
+// observation can use seconds of CPU time that the cluster needs for its recovery. Once the check has seen
+// at least manyQueues queues, it therefore pauses before each observation, for twice the duration of the
+// previous one.
 func checkHealth(c *cluster.Cluster, fatalKinds ...Kind) func(context.Context) error {
 	const manyQueues = 500
 	var pause time.Duration
@@ -58,6 +60,7 @@ func checkHealth(c *cluster.Cluster, fatalKinds ...Kind) func(context.Context) e
 	return func(ctx context.Context) error {
 		_ = wait.Sleep(ctx, pause) // If ctx is done, observeStatus reports it.
 		start := time.Now()
+		// The last argument skips counting the publishing channels, which is expensive.
 		status, err := observeStatus(ctx, c, observe.Quick, false)
 		queueCount = max(queueCount, len(status.Queues))
 		if queueCount >= manyQueues {

@@ -93,8 +93,9 @@ func Read(
 	return context.Cause(ctx) // If ctx was canceled, the logs are incomplete.
 }
 
-// checkReachable returns, for each container, an error if its Docker engine does not respond. It queries
-// the containers' states concurrently, because that request has a timeout and a log request does not.
+// checkReachable returns, for each container, an error if its Docker engine does not respond. A request for
+// a log has no timeout, so checkReachable requests each container's state instead, which has one. The
+// requests run concurrently.
 func checkReachable(ctx context.Context, c *cluster.Cluster, containers []string) []error {
 	failures := make([]error, len(containers))
 	var wg sync.WaitGroup
@@ -162,7 +163,8 @@ func (a *lineAssembler) Write(part []byte) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	// A new timestamp starts a new line, even if the process died before it finished the previous one.
+	// A new timestamp starts a new line. The previous line may lack its newline, if the process died while
+	// writing it.
 	if !timestamp.Equal(a.line.Time) {
 		if err := a.flush(); err != nil {
 			return 0, err

@@ -118,6 +118,7 @@ func TestHostsThatAreOff(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	failures := map[string]string{}
+	// No line can be read, so the callback for lines is nil.
 	require.NoError(t, Read(t.Context(), c, []string{"rabbit1", "haproxy"}, time.Now(), nil,
 		func(container string, err error) { failures[container] = err.Error() }))
 	const wantErr = "the Docker engine on its host does not respond"
@@ -130,6 +131,7 @@ func TestContainersOfAStack(t *testing.T) {
 	})
 	require.NoError(t, err)
 	outputs := config.Outputs(topology.Secrets{})
+	// An empty node name selects the containers of the whole stack.
 	all, err := Containers(outputs, "")
 	require.NoError(t, err)
 	// Three nodes, their three join jobs, the reconcile job, HAProxy and its config job, Prometheus and

@@ -38,8 +38,8 @@ type Maintenance struct {
 type StopResult struct {
 	// Nodes contains the names of the stopped nodes.
 	Nodes []string `json:"nodes"`
-	// When a single node is stopped, Unavailable lists its durable classic queues, which come back with the
-	// node. Deleted lists its non-durable classic queues.
+	// Unavailable and Deleted are set only when a single node is stopped. Unavailable lists the node's durable
+	// classic queues, which come back with the node. Deleted lists its non-durable classic queues.
 	Unavailable []plan.QueueID `json:"unavailable,omitempty"`
 	Deleted     []plan.QueueID `json:"deleted,omitempty"`
 	// SilencedUntil is the time at which the alert silence expires. It is zero if the alerts are not silenced.
@@ -54,8 +54,9 @@ type StopOptions struct {
 	Confirm func(question string) error
 }
 
-// Stop waits until the cluster can spare a node, silences the node's alerts, and stops it. The node's agent
-// first transfers leadership of its queues. Docker does not restart the node, not even after a reboot.
+// Stop waits until the cluster can spare a node, silences the node's alerts, and stops the node. Before
+// RabbitMQ stops, the node's agent transfers the leadership of the node's queues to other nodes. Docker
+// does not restart the node, not even after a reboot.
 func (m Maintenance) Stop(ctx context.Context, node topology.NodeOutput, o StopOptions) (StopResult, error) {
 	c := m.Cluster
 	state, err := m.containerState(ctx, node)
@@ -166,8 +167,9 @@ func (m Maintenance) StopAll(ctx context.Context, silence time.Duration) (StopRe
 	c := m.Cluster
 	result := StopResult{SilencedUntil: m.silence(ctx, clusterSilenceComment, silence, allAlerts())}
 	m.Progress.Printf("Stopping all nodes.")
-	// The marker file informs each agent that the whole cluster is stopping. Without it, a node would wait for
-	// any node that is already down to return. The stop still works without it, so errors are ignored.
+	// The marker file informs each agent that the whole cluster is stopping. Without the file, an agent would
+	// delay its own stop until any node that is already down has returned. Errors are ignored, because the
+	// nodes still stop in the end.
 	_ = parallel.Each(c.Nodes(), func(node topology.NodeOutput) error {
 		ctx, cancel := context.WithTimeout(ctx, cluster.RequestTimeout)
 		defer cancel()
@@ -243,7 +245,7 @@ type StartResult struct {
 }
 
 // Start starts nodes, waits until their replicas have caught up, balances the leaders of all quorum queues,
-// and ends the silences of the stop.
+// and ends the alert silences that Stop or StopAll created.
 func (m Maintenance) Start(ctx context.Context, nodes []topology.NodeOutput) (StartResult, error) {
 	c := m.Cluster
 	var result StartResult
@@ -288,9 +290,9 @@ func (m Maintenance) Start(ctx context.Context, nodes []topology.NodeOutput) (St
 	return result, m.EndSilences(ctx, nodes)
 }
 
-// EndSilences ends the silences that were created when the nodes were stopped. The nodes must be running
-// again. It also ends the silence of all alerts, because the cluster serves clients even if another node is
-// still stopped.
+// EndSilences ends the alert silences that Stop created for the given nodes, which must be running again.
+// It also ends the silence that StopAll created for the whole cluster, because the cluster is serving
+// clients again, even if some other node is still stopped.
 func (m Maintenance) EndSilences(ctx context.Context, nodes []topology.NodeOutput) error {
 	silences := []string{clusterSilenceComment}
 	for _, node := range nodes {
@@ -328,7 +330,8 @@ func (m Maintenance) awaitReplicas(ctx context.Context, nodes []topology.NodeOut
 			if len(missing) == 0 {
 				return nil
 			}
-			// A change in either number counts as progress and restarts the timeout.
+			// The stage consists of the number of unmet conditions, and the sum of the log positions of the replicas
+			// that are catching up. A change in either number counts as progress and restarts the timeout.
 			stage := [2]int64{int64(len(missing)), state.CopyProgress(missing)}
 			return wait.AtStage(stage, fmt.Errorf("the start is not complete until %s", missing[0]))
 		})

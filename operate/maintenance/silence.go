@@ -14,8 +14,8 @@ import (
 	"warren/topology/monitoring"
 )
 
-// clusterSilenceComment is the comment that identifies the Alertmanager silence for a stop of the whole
-// cluster.
+// clusterSilenceComment is the text in the comment field of an Alertmanager silence that identifies it as
+// the silence for a stop of the whole cluster.
 const clusterSilenceComment = "warren stop --all"
 
 // nodeSilenceComment returns the comment that identifies the silences for the stop of a node.
@@ -56,8 +56,10 @@ func alertsOfNode(
 	return matchers
 }
 
-// silence silences alerts, and returns the time at which the silence expires. If that fails, it reports the
-// failure and returns the zero time, because an unnecessary notification is no reason to refuse the stop.
+// silence silences the alerts that match any of the matchers in anyOf, and returns the time at which the
+// silence expires. comment identifies the silence. If nothing is silenced, it returns the zero time. A
+// failure is only reported as progress, because an unnecessary notification is no reason to refuse the
+// stop.
 func (m Maintenance) silence(
 	ctx context.Context, comment string, duration time.Duration, anyOf []prometheus.Matcher,
 ) time.Time {
@@ -81,12 +83,14 @@ func (m Maintenance) silence(
 	return until
 }
 
-// resolveTimeout is how long the alerts of a stop may take to resolve. The slowest alert depends on an
-// agent that lists the queues every 15 seconds, or less often if there are thousands of queues.
+// resolveTimeout is how long the alerts that a stop has caused may take to resolve after the restart. The
+// slowest alert depends on an agent that lists the queues every 15 seconds, or less often if there are
+// thousands of queues.
 const resolveTimeout = 90 * time.Second
 
-// unsilence ends silences once the alerts that they suppress have resolved. An alert that is still firing
-// after resolveTimeout indicates a real problem, so the silences end then in any case.
+// unsilence ends the silences that have the given comments, once the alerts that they suppress have
+// resolved. An alert that is still firing after resolveTimeout indicates a real problem, so the silences
+// end then in any case.
 func (m Maintenance) unsilence(ctx context.Context, comments []string) error {
 	alertmanagers, err := prometheus.AlertmanagersOf(m.Cluster.Outputs())
 	if errors.Is(err, prometheus.ErrNoMonitoring) {

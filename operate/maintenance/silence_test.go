@@ -23,7 +23,8 @@ func TestOnlyAlertsOfRedundantContainersAreSilenced(t *testing.T) {
 		}
 		return all
 	}
-	// On a single host, the load balancer and the monitoring have no substitute, so their alerts stay active.
+	// On a single host, no other load balancer or monitoring container could take over, so only the node's own
+	// alerts are silenced.
 	assert.Equal(t, []string{"node=rabbit1", "container=warren-prod-rabbit1"}, patterns(nil, false))
 	// With three hosts, the alerts of the other containers on rabbit1's host are silenced too. QueueDown is
 	// added because the node has classic queues.

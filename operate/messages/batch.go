@@ -54,7 +54,8 @@ func (r *transferRun) processBatch(ctx context.Context) error {
 	return nil
 }
 
-// decide calls Decide for each pending message. Once the limit is reached, it keeps the remaining messages.
+// decide calls Decide for each pending message. Once r.Limit messages have been or will be removed from the
+// source, it keeps the remaining messages without calling Decide. A Limit of 0 means no limit.
 func (r *transferRun) decide() []*batchItem {
 	var batch []*batchItem
 	removed := r.result.removedFromSource()
@@ -114,9 +115,10 @@ func (r *transferRun) describeDestinations(ctx context.Context, batch []*batchIt
 	return queues, nil
 }
 
-// route queries RabbitMQ for the queues that messages would be dead-lettered to. For an expired message,
-// these queues become its targets. For a message that is being sent back, they show whether it can really
-// have come from the queue that its x-death header names.
+// route asks RabbitMQ which queues a message would reach if item.queue dead-lettered it. It does so for two
+// kinds of message. For an expired message, these queues become its targets. A message that is being sent
+// back claims in its x-death header that item.queue dead-lettered it. That can only be true if these queues
+// include the source, so otherwise the message stays in the source.
 func (r *transferRun) route(ctx context.Context, batch []*batchItem, queues queueSet) error {
 	var routed []*batchItem
 	var edits []edit
@@ -128,6 +130,7 @@ func (r *transferRun) route(ctx context.Context, batch []*batchItem, queues queu
 		}
 		deadLetterEdit := item.edit
 		if item.action == sendBack {
+			// Use the message's own reason for being dead-lettered if it is a valid one, and otherwise "rejected".
 			deadLetterEdit.DeadLetter = &deadLetter{Queue: item.queue, Reason: DeathReasons[0]}
 			if slices.Contains(DeathReasons, item.reason) {
 				deadLetterEdit.DeadLetter.Reason = item.reason
@@ -156,7 +159,8 @@ func (r *transferRun) route(ctx context.Context, batch []*batchItem, queues queu
 			continue
 		}
 		if len(response.Routes[i]) == 0 && queues[item.queue].DeadLettersAtLeastOnce {
-			// With at-least-once dead-lettering, a queue keeps an expired message until it can be routed.
+			// With at-least-once dead-lettering, a queue keeps an expired message until it can be routed. So put the
+			// message into that queue with a TTL of 0, instead of discarding it.
 			item.action = move
 			item.edit = edit{TTL: new(int64(0))}
 			item.targets = []rabbitmq.QueueName{item.queue}
@@ -172,8 +176,9 @@ func (r *transferRun) route(ctx context.Context, batch []*batchItem, queues queu
 	return nil
 }
 
-// reserveCapacity adds the messages of a batch to the counts of their targets. A message that does not fit
-// into all of its targets stays in the source.
+// reserveCapacity adds the messages of a batch to the message and byte counts of their targets in queues,
+// so that each message is checked against the room that the earlier ones have left. A message that does not
+// fit into all of its targets stays in the source.
 func reserveCapacity(batch []*batchItem, queues queueSet) {
 	for _, item := range batch {
 		for _, name := range item.targets {
@@ -235,8 +240,9 @@ func (r *transferRun) publish(ctx context.Context, batch []*batchItem) error {
 	return nil
 }
 
-// acknowledge removes the finished messages from the source, and adds the batch to the result. If the
-// acknowledgement fails, the source redelivers the messages, and they are counted at that point.
+// acknowledge removes the finished messages from the source, and counts them in the result. Unconfirmed
+// messages stay pending. If the acknowledgement fails, nothing is counted, because the source redelivers
+// the messages and they are counted then.
 func (r *transferRun) acknowledge(ctx context.Context, batch []*batchItem) error {
 	ids := []int64{}
 	var removed []Message
@@ -267,6 +273,7 @@ func (r *transferRun) acknowledge(ctx context.Context, batch []*batchItem) error
 	return nil
 }
 
+// count adds a finished message to the counter for its outcome.
 func (r *Result) count(item *batchItem) {
 	switch {
 	case item.action == keep:

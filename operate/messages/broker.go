@@ -20,7 +20,8 @@ import (
 type Broker struct {
 	// cluster is nil for a single node.
 	cluster *cluster.Cluster
-	// connect opens a new session, which is a connection to the Erlang module on one node.
+	// connect opens a new session, which is a connection to Warren's Erlang module warren_transfer on one
+	// node.
 	connect func(context.Context) (*session, error)
 	// session is the current connection, or nil if there is none.
 	session *session
@@ -59,9 +60,10 @@ func (b *Broker) Close() error {
 	return conn.Close()
 }
 
-// call sends a request, connecting first if necessary. op names the operation, and blobs are binary
-// attachments such as messages. It returns the attachments of the response. On error it closes the
-// connection, which makes the node requeue all unacknowledged messages.
+// call sends a request to the warren_transfer module, connecting first if necessary. op names the
+// operation, fields contains its arguments, and blobs are binary attachments such as messages. call decodes
+// the reply into response, and returns the reply's attachments. On error it closes the connection, which
+// makes the node requeue the messages that this session has not acknowledged.
 func (b *Broker) call(
 	ctx context.Context, op string, fields request, blobs [][]byte, response any,
 ) ([][]byte, error) {

@@ -193,8 +193,10 @@ func moveAllTo(queue rabbitmq.QueueName) func(Message) Decision {
 	return func(Message) Decision { return MoveTo(queue) }
 }
 
-// testConcurrentStarts must run before the module has been loaded into the node. Erlang keeps only two
-// versions of a module, so loading it a third time would kill the first session.
+// testConcurrentStarts starts three sessions at once, each of which needs the Erlang module
+// warren_transfer. It must run first, before that module has been loaded into the node. The sessions must
+// not all load the module, because Erlang keeps only two versions of a module, and a third load would kill
+// the first session.
 func testConcurrentStarts(n *testNode) {
 	queue := n.declareQueue("shared", topology.ClassicQueue, nil)
 	brokers := []*Broker{InContainer(n.docker, n.id), InContainer(n.docker, n.id), InContainer(n.docker, n.id)}
@@ -257,8 +259,8 @@ func testMessagesMoveUnchanged(n *testNode, queueType string) {
 func testLimitsAreNeverExceeded(n *testNode, queueType string) {
 	from := n.declareQueue("from", queueType, nil)
 	n.publish(from, 20, amqp.Publishing{Body: make([]byte, 1000)})
-	// The policy's limit of 5 is lower than the queue's argument, so it applies. The queue already contains
-	// two messages, which must not be dropped to make room.
+	// The queue has a length limit of 1000 in its arguments, and of 5 in a policy. The lower limit applies.
+	// The queue already contains two messages, which must not be dropped to make room, so only three more fit.
 	require.NoError(n.t, n.run("rabbitmqctl", "set_policy", "short", "^short$", `{"max-length": 5}`))
 	lengthLimited := n.declareQueue("short", queueType, amqp.Table{"x-max-length": 1000})
 	n.publish(lengthLimited, 2, amqp.Publishing{Body: []byte("live")})
@@ -305,6 +307,7 @@ func testForgedDeathsAreNotSentBack(n *testNode, queueType string) {
 	resend.Details = true
 	result := n.mustRun(resend)
 	assert.Equal(n.t, 1, result.Moved)
+	// Kept counts the messages by reason, and the two remaining messages have different reasons.
 	assert.Len(n.t, result.Kept, 2)
 	n.awaitReady(private, 0)
 	resent := n.get(work)
@@ -363,7 +366,8 @@ func testExpiredMessages(n *testNode, queueType string) {
 	retry := n.declareQueue("retry", queueType,
 		amqp.Table{"x-message-ttl": 600_000, "x-dead-letter-exchange": "amq.topic"})
 	cache := n.declareQueue("cache", queueType, amqp.Table{"x-message-ttl": 600_000})
-	// resume saves three new messages, and resumes them in a queue as if the given time had passed.
+	// resume publishes three new messages to "saved", which stands for a backup. It then restores them into a
+	// queue with Resume, as if the given time had passed since they were published.
 	resume := func(queue rabbitmq.QueueName, after time.Duration) Result {
 		n.publish(saved, 3, amqp.Publishing{})
 		q := n.describe(queue)

@@ -14,8 +14,8 @@ type Decision struct {
 	queue rabbitmq.QueueName
 	// edit lists the changes that are made to the message on the way.
 	edit edit
-	// reason explains why the message is kept. For the sendBack action, it is the reason why the message was
-	// dead-lettered.
+	// reason depends on the action. For keep, it explains why the message is kept. For sendBack, it is the
+	// reason why the message was dead-lettered.
 	reason string
 }
 
@@ -27,7 +27,8 @@ const (
 	keep action = iota
 	// move moves a message to the destination queue.
 	move
-	// sendBack moves a message only if the destination would dead-letter it into the source queue.
+	// sendBack returns a dead-lettered message to the queue that it came from. The message is moved only if
+	// that destination queue would really dead-letter it into the source queue.
 	sendBack
 	// expire dead-letters a message as its queue would, or discards it if it cannot be routed.
 	expire
@@ -64,7 +65,7 @@ func Keep(reason string) Decision { return Decision{action: keep, reason: reason
 func Remove() Decision { return Decision{action: remove} }
 
 // MoveTo moves a message to a queue unchanged. The message also keeps the time at which it arrived in its
-// original queue, so that [Resume] can later put it back there.
+// original queue, from which [Resume] can later work out when the message expires.
 func MoveTo(queue rabbitmq.QueueName) Decision { return Decision{action: move, queue: queue} }
 
 // Enqueue moves a message to a queue unchanged, as if it had just been published there. Any TTL of the
@@ -73,7 +74,8 @@ func Enqueue(queue rabbitmq.QueueName) Decision {
 	return Decision{action: move, queue: queue, edit: edit{ArrivesNow: true}}
 }
 
-// MaxLateness is the longest acceptable delay in dead-lettering a message because its TTL was restarted.
+// MaxLateness is the longest time by which [Resume] lets a restarted TTL delay the dead-lettering of a
+// message.
 const MaxLateness = time.Hour
 
 // Resume treats a message as if it had been in q ever since it arrived in its original queue.
@@ -92,6 +94,7 @@ func Resume(q Queue, m Message, now time.Time) Decision {
 		return Decision{action: expire, queue: q.QueueName, edit: deadLetterEdit}
 	}
 	d := Enqueue(q.QueueName)
+	// Restarting the TTL delays the expiry by the time that the message has already waited.
 	if expires && q.DeadLetterExchange != nil && now.Sub(m.Arrived) > MaxLateness {
 		d.edit.TTL = new(deadline.Sub(now).Milliseconds())
 	}
@@ -108,7 +111,8 @@ func SendTo(queue rabbitmq.QueueName, routingKeys []string) Decision {
 	d.edit.ForgetDeaths = true
 	for _, key := range routingKeys {
 		// The key comes from a header, which any publisher can set. An oversized key would close the connection
-		// of every consumer that receives the message.
+		// of every consumer that receives the message. The reason is worded in the plural because [Result.Kept]
+		// counts all such messages under it.
 		if len(key) > maxRoutingKey {
 			return Keep("their headers contain a routing key that is longer than 255 bytes")
 		}

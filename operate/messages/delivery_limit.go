@@ -16,13 +16,15 @@ import (
 	"warren/topology"
 )
 
-// Requeuing a message in a quorum queue can cause the queue to drop it. Before RabbitMQ 4.3, every requeue
-// counts towards the delivery limit. From 4.3 on, a requeue does not count, but a dead-lettered message
-// keeps the count of failed deliveries from its previous queue. It may therefore already be over the limit,
-// in which case it is dropped when it is requeued. To prevent this, a queue with the default limit gets a
-// higher limit for the duration of a transfer.
+// A transfer, which moves messages from one queue to another, may requeue messages that it has read.
+// Requeuing a message in a quorum queue can cause the queue to drop the message. Before RabbitMQ 4.3, every
+// requeue counts towards the delivery limit. From 4.3 on, a requeue does not count, but a dead-lettered
+// message keeps the count of failed deliveries from its previous queue. It may therefore already be over
+// the limit, in which case it is dropped when it is requeued. To prevent this, a queue with the default
+// limit gets a higher limit for the duration of a transfer.
 const (
-	// SafeDeliveryLimit is the lowest limit that no message is expected to reach.
+	// SafeDeliveryLimit is the threshold at or above which a delivery limit counts as safe, because no message
+	// is expected to be delivered that often.
 	SafeDeliveryLimit = 1000
 	// raisedLimit is the temporary limit.
 	raisedLimit = 1_000_000
@@ -91,10 +93,12 @@ func (b *Broker) awaitRaisedLimit(ctx context.Context, name rabbitmq.QueueName) 
 	})
 }
 
-// needsHigherLimit reports whether the delivery limit of a queue must be raised. It returns an error if the
-// limit is low and an operator policy cannot raise it.
+// needsHigherLimit reports whether the delivery limit of a queue must be raised. A limit below
+// SafeDeliveryLimit is raised only on RabbitMQ 4.3 and later, and only if it is the default limit and the
+// queue has no operator policy. For any other low limit, needsHigherLimit returns an error.
 func needsHigherLimit(q Queue, definition rabbitmq.Queue, series topology.Series) (bool, error) {
-	// Do not rely on the policy of another command, because that command may delete it at any time.
+	// If the limit is high only because another Warren command has raised it, raise it again, because that
+	// command may delete its policy at any time.
 	raisedByOther := strings.HasPrefix(definition.OperatorPolicy, policyPrefix)
 	if *q.DeliveryLimit >= SafeDeliveryLimit {
 		return raisedByOther, nil
@@ -117,6 +121,7 @@ func policyName(created time.Time) string {
 
 // deletePolicies deletes this command's policy, and any old policies that killed commands have left behind.
 func deletePolicies(ctx context.Context, c *cluster.Cluster, vhost, ownName string) error {
+	// The names end in their creation time, so older policies have names that sort before cutoffName.
 	cutoffName := policyName(time.Now().Add(-policyLifetime))
 	return c.QueryAnyNode(ctx, func(api *rabbithole.Client) error {
 		policies, err := api.ListOperatorPoliciesIn(vhost)

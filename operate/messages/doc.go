@@ -7,8 +7,8 @@
 // An AMQP client cannot move messages faithfully, because RabbitMQ converts each message to the protocol of
 // the client that receives it. An AMQP 1.0 message would lose its subject when it passes through AMQP
 // 0-9-1, and the opposite conversion drops other properties. RabbitMQ's local shovel avoids the conversion,
-// but it cannot select messages, restore a routing key, or read from the isolated node of a backup. This
-// package therefore loads a small Erlang module, warren_transfer.erl, into a node, and transfers messages
+// but it cannot select messages, restore a routing key, or read from a temporary node that opens a backup.
+// This package therefore loads a small Erlang module, warren_transfer.erl, into a node, and moves messages
 // in RabbitMQ's internal format. It reaches the node through the Docker engine, so it needs neither a
 // plugin nor a RabbitMQ user.
 //

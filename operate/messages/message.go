@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// These are the formats in which RabbitMQ stores messages. STOMP messages are stored as AMQP 0-9-1, as are
-// all messages before RabbitMQ 3.13. Streams store every message as AMQP 1.0.
+// These are the formats in which RabbitMQ stores messages. STOMP messages are stored as AMQP 0-9-1. Before
+// RabbitMQ 3.13, queues store all messages as AMQP 0-9-1. Streams store every message as AMQP 1.0.
 const (
 	AMQP091 = "AMQP 0-9-1"
 	AMQP10  = "AMQP 1.0"
@@ -20,8 +20,9 @@ const (
 // protocols maps the names of RabbitMQ's message container modules to protocol names.
 var protocols = map[string]string{"mc_amqpl": AMQP091, "mc_amqp": AMQP10, "mc_mqtt": MQTT}
 
-// Message describes a message that was read from a queue. The description is used only for decisions and
-// for display. A [Transfer] moves the message in RabbitMQ's internal format.
+// Message describes a message that was read from a queue. The exported fields are used only for decisions
+// and for display. A [Transfer] does not rebuild the message from them, but moves it in RabbitMQ's internal
+// format.
 type Message struct {
 	// Protocol is [AMQP091], [AMQP10] or [MQTT].
 	Protocol string `json:"protocol"`
@@ -34,8 +35,8 @@ type Message struct {
 	// TTL is the message's own time to live, or nil.
 	TTL *time.Duration `json:"-"`
 
-	// The following fields are only set if details were requested. They show the message as an AMQP 0-9-1
-	// consumer would receive it.
+	// The following three fields are set only if the message was read with [Transfer.Details]. They show the
+	// message as an AMQP 0-9-1 consumer would receive it.
 
 	// Properties contains the properties that are set, under names such as "message_id" and "headers". A
 	// string that is not valid UTF-8 is encoded in base64 and prefixed with "base64:".
@@ -65,7 +66,8 @@ type Death struct {
 	RoutingKeys []string       `json:"routingKeys"`
 	TTL         *time.Duration `json:"-"`
 	// Republished is true if a client or a shovel has republished the message since it was dead-lettered, or
-	// has forged the header. It is always false before RabbitMQ 3.13, which cannot detect this.
+	// has forged the header. It is always false before RabbitMQ 3.13, because those versions cannot detect
+	// either case.
 	Republished bool `json:"republished,omitempty"`
 }
 
@@ -120,7 +122,9 @@ func (f messageFields) toMessage(stored []byte) Message {
 	if f.Death.Time > 0 {
 		m.Death.Time = time.Unix(f.Death.Time, 0)
 	}
-	const ttlBits = 38 // RabbitMQ accepts a TTL of up to ten years.
+	// RabbitMQ accepts a TTL of up to ten years. 38 bits of milliseconds are about 8.7 years. An expiration
+	// that needs more bits is ignored, and leaves Death.TTL nil.
+	const ttlBits = 38
 	if ttl, err := strconv.ParseUint(string(f.Death.Expiration), 10, ttlBits); err == nil {
 		m.Death.TTL = milliseconds(new(int64(ttl)))
 	}

@@ -41,9 +41,9 @@ func TestDeadlineUsesTheShorterTTL(t *testing.T) {
 }
 
 func TestResume(t *testing.T) {
-	// Resume decides how a saved message is put back into a queue. A message that arrived a minute ago is
-	// moved and its TTL restarts. An older one gets its remaining hour as its TTL, and an expired one is
-	// dead-lettered.
+	// Resume decides how a saved message is put back into a queue. This queue has a TTL of three hours. A
+	// message that arrived a minute ago is moved and its TTL restarts. One that arrived two hours ago gets its
+	// remaining hour as its TTL, and one that arrived three hours ago is dead-lettered.
 	retry := Queue{MessageTTL: new(3 * time.Hour), DeadLetterExchange: new("")}
 	assert.Equal(t, Decision{action: move, edit: edit{ArrivesNow: true}},
 		Resume(retry, arrivedAgo(time.Minute), now))
@@ -72,8 +72,9 @@ func TestCapacityIsReservedInAllTargetsOrNone(t *testing.T) {
 		return &batchItem{Message: Message{Size: 10, metadataSize: 5}, Decision: MoveTo(targets[0]),
 			targets: targets}
 	}
-	// Queue a has room for one more message, and queue b for two. The second message does not fit into a, so
-	// it must not use up room in b. The third message then fills b.
+	// Queue a has room for one more message, and queue b for two. The first message goes to both, and fills a.
+	// The second message does not fit into a, so it must not use up room in b. The third message then fills b,
+	// and the fourth is kept.
 	batch := []*batchItem{itemFor(a, b), itemFor(b, a), itemFor(b), itemFor(b)}
 	reserveCapacity(batch, queues)
 	result := Result{Kept: map[string]int{}}
@@ -86,6 +87,7 @@ func TestCapacityIsReservedInAllTargetsOrNone(t *testing.T) {
 }
 
 func TestDiskCapacityCheck(t *testing.T) {
+	// With 100 bytes free and a disk alarm at 60, there is room for 40.
 	known := disk{Node: "rabbit@rabbit1", Free: new(int64(100)), Limit: new(int64(60))}
 	assert.NoError(t, known.checkCapacity(40))
 	assert.ErrorContains(t, known.checkCapacity(41), "rabbit1, which has 40B left")

@@ -17,7 +17,8 @@ type Queue struct {
 	Type                           string
 	Durable, AutoDelete, Exclusive bool
 
-	// Ready counts the messages that can be delivered now. For a stream, it counts the offsets.
+	// Ready counts the messages that can be delivered now. For a stream, it counts the offsets, that is, the
+	// positions in the stream's log.
 	Ready int
 	// Unacknowledged counts all other messages, which are held by consumers, waiting for a delayed retry, or
 	// being dead-lettered with the at-least-once strategy.
@@ -35,7 +36,8 @@ type Queue struct {
 	// MessageTTL is how long messages stay in the queue, and Expires is how long the queue can be unused before
 	// RabbitMQ deletes it.
 	MessageTTL, Expires *time.Duration
-	// DeadLetterExchange points to an empty string for the default exchange.
+	// DeadLetterExchange is nil if the queue has no dead-letter exchange. It points to an empty string if the
+	// queue dead-letters to the default exchange.
 	DeadLetterExchange, DeadLetterRoutingKey *string
 	// DeadLettersAtLeastOnce is true if a quorum queue keeps each dead-lettered message until its destination
 	// confirms it.
@@ -44,8 +46,8 @@ type Queue struct {
 	DelayedRetry string
 }
 
-// queueFields is the JSON description of a queue that warren_transfer.erl sends. Durations are in
-// milliseconds.
+// queueFields is the JSON description of a queue that warren_transfer.erl sends. Its durations are in
+// milliseconds, so it shadows the two time.Duration fields of the embedded Queue.
 type queueFields struct {
 	Queue
 	MessageTTL, Expires *int64
@@ -59,6 +61,7 @@ func (f queueFields) toQueue(name rabbitmq.QueueName) Queue {
 	return q
 }
 
+// milliseconds converts a number of milliseconds to a duration. It returns nil if count is nil.
 func milliseconds(count *int64) *time.Duration {
 	if count == nil {
 		return nil

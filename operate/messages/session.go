@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// callTimeout is the timeout for one request. The Erlang module itself stops waiting for a queue after 30
-	// seconds.
+	// callTimeout is the timeout for one request to warren_transfer, the Erlang module that Warren loads into
+	// a node to move messages. That module itself stops waiting for a queue after 30 seconds.
 	callTimeout = 90 * time.Second
 	// cancelGrace is how long a request may continue after its context is canceled. Letting a publish and its
 	// acknowledgement finish means that Ctrl-C causes no duplicates.
@@ -27,8 +27,9 @@ const (
 	// maxResponse is the maximum size of a response in bytes. RabbitMQ can be configured to accept messages of
 	// 512 MiB, and a response can contain the body twice.
 	maxResponse = 1100 << 20
-	// maxBlobs is the maximum number of blobs in a response, which is two for each message of a batch. A blob
-	// is a binary frame, such as a message body, that follows the JSON frame of a request or a response.
+	// maxBlobs is the maximum number of blobs in a response, which is two for each message of a batch. Every
+	// request and response consists of one frame of JSON, followed by its blobs, which are frames of binary
+	// data such as a message body. A frame is a 32-bit length followed by that many bytes.
 	maxBlobs = 2 * maxBatch
 )
 
@@ -42,7 +43,8 @@ type session struct {
 	remainingBytes int64
 }
 
-// openSession loads the module into the node in a container, and connects to it.
+// openSession loads the warren_transfer module into the node that runs in the given container, and connects
+// to that module.
 func openSession(ctx context.Context, docker *engine.Client, container string) (*session, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -59,7 +61,7 @@ func openSession(ctx context.Context, docker *engine.Client, container string) (
 		return nil, err
 	}
 	s := newSession(conn)
-	// The token is buffered, and is sent together with the first request.
+	// The token authenticates the session. It is buffered, and is sent together with the first request.
 	if err := s.writeFrame([]byte(listener.Token)); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}

@@ -43,8 +43,9 @@ type Transfer struct {
 
 	// Details requests the properties, the body and the most recent x-death entry of each message.
 	Details bool
-	// Drains must be true only if Decide never keeps a message. The transfer then stops as soon as a
-	// destination does not accept a message, and it may run on a queue whose delivery limit cannot be raised.
+	// Drains declares that the transfer is meant to empty the queue. It must be true only if Decide never
+	// keeps a message. The transfer then stops as soon as a destination does not accept a message. It may also
+	// run on a queue whose delivery limit cannot be raised (see execute).
 	Drains bool
 	// Limit is the maximum number of messages to remove from the source. Zero means no limit.
 	Limit int
@@ -111,7 +112,8 @@ type transferRun struct {
 	result Result
 	// source describes the source queue before the first message was read.
 	source Queue
-	// session is the connection that holds the unacknowledged messages. It is nil before the first batch.
+	// session is the connection that holds the unacknowledged messages. It is nil before the first batch. If
+	// it is set and differs from From.session, that connection has been lost.
 	session *session
 	// total is the number of messages in the current pass, and readCount is the number that have been read so
 	// far.
@@ -123,7 +125,7 @@ type transferRun struct {
 	// disconnectedAt is the last time that a connection was lost while it held messages.
 	disconnectedAt time.Time
 	// restarts counts the connections that were lost since the transfer last made progress. removedAtRestart
-	// is the number of messages that had been removed from the source at that point.
+	// is the number of messages that had been removed from the source when restarts was last reset.
 	restarts, removedAtRestart int
 	// lastReport is the time of the most recent progress report.
 	lastReport time.Time
@@ -138,7 +140,9 @@ func (r *transferRun) execute(ctx context.Context, retry bool) error {
 	}
 	r.source = source
 
-	// A transfer that drains the queue may proceed even if the delivery limit cannot be raised.
+	// Reading a message and requeuing it counts towards the queue's delivery limit, so raise the limit to keep
+	// the queue from dropping messages. A transfer that drains the queue does not intend to requeue any, so it
+	// may proceed even if the limit cannot be raised.
 	restoreLimit, err := r.From.raiseDeliveryLimit(ctx, r.source)
 	if err != nil && (!r.Drains || !errors.Is(err, errDeliveryLimit)) {
 		return err
@@ -282,6 +286,8 @@ func (r *transferRun) readBatch(ctx context.Context) error {
 	if len(response.Messages) == 0 {
 		return r.checkExhausted(ctx)
 	}
+	// Each message has one blob (a binary attachment of the response). With Details, a second blob contains
+	// its body.
 	blobsPerMessage := 1
 	if r.Details {
 		blobsPerMessage = 2
@@ -290,6 +296,7 @@ func (r *transferRun) readBatch(ctx context.Context) error {
 		closeErr := r.From.Close()
 		return errors.Join(errors.New("the node sent an incomplete batch"), closeErr)
 	}
+	// Estimate the size of the largest message, starting from the average size in the queue.
 	largest := max(1, int(r.source.Bytes)/max(1, r.source.Messages()))
 	for i, fields := range response.Messages {
 		m := fields.toMessage(blobs[i*blobsPerMessage])
@@ -306,8 +313,8 @@ func (r *transferRun) readBatch(ctx context.Context) error {
 }
 
 // checkExhausted verifies that a queue which delivered nothing has no ready messages, because an empty
-// batch alone does not prove that. Streams are exempt, because their remaining offsets are entries other
-// than messages.
+// batch alone does not prove that. Streams are exempt, because a stream's count of ready messages also
+// includes entries that are not messages and are never delivered.
 func (r *transferRun) checkExhausted(ctx context.Context) error {
 	current, err := r.From.Describe(ctx, r.Queue)
 	if err != nil {
@@ -323,7 +330,8 @@ func (r *transferRun) checkExhausted(ctx context.Context) error {
 // finish requeues the messages that were kept, and waits until the source has applied all acknowledgements.
 func (r *transferRun) finish(ctx context.Context) error {
 	if r.To != r.From && r.To.session != nil {
-		// The error can be ignored, because a failed call closes the connection, which has the same effect.
+		// Tell the destination's node that the transfer is over. The error can be ignored, because a failed call
+		// closes the connection, which has the same effect as "finish".
 		_, _ = r.To.call(ctx, "finish", nil, nil, nil)
 	}
 	if r.session == nil {

@@ -53,15 +53,16 @@ type abortPlan struct {
 	// linkable queues can be linked to the old queue of the same name. A link is a shovel that moves a queue's
 	// messages; see links.go.
 	linkable []queue
-	// expiring queues are delay queues that the old cluster does not have, or that it would delete before
-	// their messages expire. Abort waits until these queues have dead-lettered their messages in the stack.
+	// expiring queues are delay queues, whose messages are dead-lettered when their TTL expires. The old
+	// cluster either cannot take over their messages, or would delete its queue before those messages expire.
+	// Abort waits until these queues have dead-lettered their messages in the stack.
 	expiring []queue
 	// stranded queues contain messages that cannot be moved back.
 	stranded []queue
 }
 
-// planAbort classifies the stack's queues. The owned definitions are those that were declared from the
-// stack's own definitions files.
+// planAbort classifies the stack's queues. owned lists the definitions that were declared from the stack's
+// own definitions files.
 func planAbort(snap snapshot, owned definitions.Owned) abortPlan {
 	var queues abortPlan
 	for _, from := range snap.stack.sortedQueues() {
@@ -249,8 +250,8 @@ func (m *Migration) examineMessages(
 	return change, err
 }
 
-// drain links the stack's queues back to the old cluster, and waits until they have been empty for
-// quietPeriod. It returns the last snapshot.
+// drain moves the messages of the stack's queues back to the old cluster. It links the queues, and waits
+// until they have been empty for quietPeriod. It returns the last snapshot.
 func (m *Migration) drain(ctx context.Context) (snapshot, error) {
 	var last snapshot
 	emptySince := time.Now()
@@ -286,6 +287,7 @@ func (m *Migration) drain(ctx context.Context) (snapshot, error) {
 // undrained returns the number of messages that have not been moved back yet, and a description of one
 // queue that Abort is waiting for. The description is empty if there is no such queue.
 func undrained(snap snapshot, queues abortPlan) (remaining int, waitingFor string) {
+	// A catch-all queue receives the messages that a link has moved, but whose destination queue is missing.
 	for _, vhost := range slices.Sorted(maps.Keys(snap.old.catchAll)) {
 		if q := snap.old.catchAll[vhost]; q.Messages != 0 {
 			remaining += max(q.Messages, 0)
@@ -326,6 +328,7 @@ func (m *Migration) linkBack(ctx context.Context, snap snapshot, linkable []queu
 			shovels = append(shovels, snap.shovel(name, from, stackURI(from.VHost), m.oldURIs(from.VHost), name))
 		}
 	}
+	// Add the shovels that empty the old cluster's catch-all queues.
 	rerouting, destinations := snap.reroute(snap.old, backPrefix, m.oldURIs)
 	err := m.setLinks(ctx, append(shovels, rerouting...), m.Old,
 		routes(snap.old, backPrefix, append(linked, destinations...)))
@@ -363,14 +366,16 @@ func (m *Migration) removeDefinitions(ctx context.Context, snap snapshot) (lefto
 		return inFiles
 	})
 	for _, policy := range m.New.Actual.OfKind(definitions.OperatorPolicy) {
-		// A run that was killed while it examined messages may have left such a policy.
+		// A run that was killed while it examined messages may have left a temporary operator policy behind. It
+		// is removed if its virtual host is removed.
 		vhost := definitions.ID{Kind: definitions.VHost, Name: policy.VHost}
 		if messages.IsTemporaryPolicy(policy.Name) && slices.Contains(ids, vhost) {
 			ids = append(ids, policy.ID)
 		}
 	}
 	m.Progress.Printf("removing %s", english.Plural(len(ids), "definition"))
-	// The statistics keep counting the shovels as consumers for a few seconds.
+	// RabbitMQ's statistics keep counting the removed shovels as consumers for a few seconds, so a definition
+	// only counts as in use if it still appears to be after quietPeriod.
 	var inUseErrs []error
 	unlinkedAt := time.Now()
 	err = wait.Until(ctx, pollInterval, "the definitions to be unused", func(ctx context.Context) (err error) {

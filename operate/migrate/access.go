@@ -24,8 +24,8 @@ import (
 )
 
 const (
-	// caPath is where the nodes store [Migration.CA]. It is on their volumes, so it survives a rolling
-	// restart.
+	// caPath is where the stack's nodes store [Migration.CA], the old cluster's CA certificate. The path is on
+	// the nodes' volumes, so the file survives a rolling restart.
 	caPath = topology.DataPath + "/warren-migration-ca.pem"
 	// dialTimeout is the timeout for a test connection to the old cluster.
 	dialTimeout = 10 * time.Second
@@ -72,7 +72,8 @@ func (m *Migration) oldURIs(vhost string) []any {
 
 // grantAccess gives the links (the shovels that move the messages) access to both clusters. It creates a
 // dedicated user in the old cluster, so that the stack does not store the password of the old cluster's
-// administrator. The impersonator tag lets that user forward messages that carry the IDs of other users.
+// administrator. The impersonator tag lets the dedicated user forward messages whose user_id property names
+// another user.
 func (m *Migration) grantAccess(ctx context.Context) error {
 	items := []definitions.Item{definitions.NewItem(definitions.User, map[string]any{
 		"name": definitions.MigrationName, "tags": []any{"impersonator"},
@@ -98,7 +99,8 @@ func (m *Migration) grantAccess(ctx context.Context) error {
 	return m.New.GrantAdministrator(ctx)
 }
 
-// revokeAccess undoes grantAccess.
+// revokeAccess deletes the user that grantAccess created in the old cluster, and the CA certificate that it
+// copied to the nodes. The stack's administrator keeps the permissions.
 func (m *Migration) revokeAccess(ctx context.Context) error {
 	if m.Old != nil {
 		if err := m.Old.Delete(ctx, live.Path("users", definitions.MigrationName)); err != nil {

@@ -20,7 +20,8 @@ type situation struct {
 	requested bool
 	// sample is the result of inspecting the old queue's first messages.
 	sample sample
-	// maxMessageSize is the stack's limit, or 0 if it is not known yet.
+	// maxMessageSize is the size in bytes of the largest message that the stack accepts, or 0 if it is not
+	// known yet.
 	maxMessageSize int64
 }
 
@@ -36,7 +37,8 @@ type decision struct {
 	reason string
 }
 
-// runStartHint ends the reason of a decision that `warren migrate start` resolves by itself.
+// runStartHint is the end of a decision's reason if running `warren migrate start` is all that the operator
+// has to do.
 const runStartHint = "run `warren migrate start`"
 
 // situation collects the facts about an old queue from the snapshot.
@@ -50,8 +52,9 @@ func (s snapshot) situation(from queue, options Options) situation {
 }
 
 // decide determines whether an old queue should be linked. The rules in the first switch prevent harm that
-// is certain, and also remove existing links. The rules in [situation.risk] prevent harm that is only
-// possible, so the operator can override them, and they do not apply to a queue that is already linked.
+// is certain to occur, and can also remove an existing link. The rules in [situation.risk] prevent harm
+// that is only possible. The operator can therefore override them, and they do not apply to a queue that is
+// already linked.
 func decide(s situation) decision {
 	from := s.from
 	to := s.to
@@ -106,6 +109,8 @@ func decide(s situation) decision {
 			return decision{reason: risk + moveHint}
 		}
 	}
+	// A sample of the messages is needed for two purposes: to detect RPC requests, whose replies could not
+	// reach the old cluster, and to find oversize messages if the sample can cover the whole queue.
 	checksReplies := s.vhostInUse && !approved
 	checksSizes := s.mayHaveOversizeMessage() && from.canSample() && from.sampleSize() == from.Ready
 	switch {
@@ -158,6 +163,8 @@ func (s situation) mayHaveOversizeMessage() bool {
 	return s.maxMessageSize > 0 && s.from.Bytes > s.maxMessageSize
 }
 
+// hasOversizeMessage reports whether the old queue is known to contain a message that the stack would
+// reject, judging by the average message size or by the largest sampled message.
 func (s situation) hasOversizeMessage() bool {
 	return s.mayHaveOversizeMessage() && max(s.from.averageSize(), s.sample.Largest) > s.maxMessageSize
 }

@@ -10,7 +10,7 @@ import (
 
 var oldSeries = topology.Series{Major: 3, Minor: 10}
 
-// testQueue returns a running classic queue named q.
+// testQueue returns a running classic queue named q, with messages of 100 bytes each.
 func testQueue(series topology.Series, messages int) queue {
 	return queue{
 		VHost: "/", Name: "q", Type: topology.ClassicQueue, State: "running", exists: true, series: series,
@@ -19,7 +19,8 @@ func testQueue(series topology.Series, messages int) queue {
 	}
 }
 
-// makeDelayQueue gives a queue a message TTL and a dead-letter exchange.
+// makeDelayQueue turns a queue into a delay queue, whose messages wait until they expire and are then
+// dead-lettered. It does so by setting a message TTL and a dead-letter exchange.
 func makeDelayQueue(q *queue) {
 	q.Arguments["x-message-ttl"] = 9.0
 	q.Arguments["x-dead-letter-exchange"] = ""
@@ -49,6 +50,8 @@ func TestDecide(t *testing.T) {
 			quorum(s)
 			s.from.Policy["delivery-limit"] = 5.0
 		}
+		// 20 MiB in total, which is more than the maxMessageSize of 16 MiB that check sets. The queue could
+		// therefore contain a message that is too large.
 		largeBacklog    = func(s *situation) { s.from.Bytes = 20 << 20 }
 		rejectsWhenFull = func(s *situation) {
 			s.to.Arguments["x-max-length"] = 99.0
@@ -123,6 +126,7 @@ func TestDecide(t *testing.T) {
 	check("exactly fits", wantLink, newSetting("max-length", 10))
 	check("policy limit lower than the argument", "max-length of 9", linked, moveRequested, rejectsWhenFull,
 		newSetting("max-length", 9))
+	// The ten messages have 1,000 bytes in total.
 	check("too many bytes", "max-length-bytes", newSetting("max-length-bytes", 999))
 	check("rejecting", wantLink, rejectsWhenFull, hasPublishers)
 	check("rejecting, delivery limit", "would use up", moveRequested, rejectsWhenFull, deliveryLimit,
@@ -148,8 +152,10 @@ func TestDecide(t *testing.T) {
 	check("sizes checked", wantLink, largeBacklog, sampled)
 	check("one message too large", "max_message_size", linked, largeBacklog,
 		func(s *situation) { s.sample.Largest = 17 << 20 })
+	// The ten messages average 17 MiB, and the limit is 16 MiB.
 	check("too large on average", "max_message_size", moveRequested,
 		func(s *situation) { s.from.Bytes = 170 << 20 })
+	// 134217728 bytes (128 MiB) is the default limit of the old cluster's release series.
 	check("may be too large, delivery limit", "max_message_size = 134217728", largeBacklog, deliveryLimit)
 }
 

@@ -8,9 +8,10 @@ import (
 	"time"
 )
 
-// Finish removes everything that the migration created for its own use. It first watches the old cluster
-// for quietPeriod, and refuses to continue if that cluster has clients or messages at any point. It returns
-// a description of everything that the operator chose to leave behind. If Force is set, Old may be nil.
+// Finish removes everything that the migration created for its own use. Unless m.Force is set, it first
+// watches the old cluster for quietPeriod, and refuses to continue if that cluster has clients or messages
+// at any point. It returns descriptions of what the operator chose to leave behind with m.Leave or m.Force.
+// If m.Force is set, m.Old may be nil.
 func (m *Migration) Finish(ctx context.Context) (leftovers []string, err error) {
 	if m.Force {
 		leftovers = m.describeLeftovers(ctx)
@@ -20,7 +21,8 @@ func (m *Migration) Finish(ctx context.Context) (leftovers []string, err error) 
 			return nil, err
 		}
 	}
-	// This stops any running `start --follow`, which would otherwise link the queues again.
+	// Setting Finishing stops any running `warren migrate start --follow`, which would otherwise recreate the
+	// links (the shovels that move the queues' messages).
 	if err := m.updateRecord(ctx, func(r *record) { r.Finishing = true }); err != nil {
 		return nil, err
 	}
@@ -54,8 +56,8 @@ func (m *Migration) awaitUnused(ctx context.Context) (leftovers []string, err er
 	return leftovers, err
 }
 
-// without removes the named queues and exchanges from a status, and returns a description of their
-// contents.
+// without returns a copy of the status that omits the named queues and exchanges. leftovers describes the
+// messages that the omitted queues and exchanges still hold in the old cluster.
 func (s Status) without(names []string) (remaining Status, leftovers []string) {
 	remaining = s
 	remaining.Queues = nil
@@ -95,6 +97,7 @@ func (m *Migration) describeLeftovers(ctx context.Context) []string {
 	for _, immovable := range status.Immovable {
 		names = append(names, immovable.Name)
 	}
+	// Omit every queue and exchange, to get descriptions of all remaining messages.
 	_, leftovers := status.without(names)
 	return append(leftovers, DescribeClients(status.Clients)...)
 }
@@ -128,7 +131,8 @@ func (m *Migration) removeLinks(ctx context.Context) (unrouted []string, err err
 	return unrouted, nil
 }
 
-// cleanUp removes the migration's user and, as the last step, the migration's record.
+// cleanUp removes the RabbitMQ user that the migration created and, as the last step, the record in which
+// the migration stores its state in the new cluster.
 func (m *Migration) cleanUp(ctx context.Context) error {
 	if err := m.revokeAccess(ctx); err != nil {
 		return err

@@ -30,6 +30,8 @@ import (
 
 const (
 	// The name of a link's shovel and exchange is one of these prefixes, followed by the name of its queue.
+	// forwardPrefix is for links from the old cluster to the stack, and backPrefix for links in the other
+	// direction, which Abort creates.
 	forwardPrefix = definitions.MigrationName + " "
 	backPrefix    = definitions.MigrationName + "-back "
 	// catchAllName is the name of the catch-all exchange and queue.
@@ -91,9 +93,10 @@ func (s snapshot) shovel(name string, from queue, fromURIs, toURIs []any, exchan
 		map[string]any{"component": "shovel", "vhost": from.VHost, "name": name, "value": value})
 }
 
-// reroute returns the shovels that empty the catch-all queues of one cluster, and the queues whose routes
-// these shovels need. Such a shovel republishes each message to the exchange of its link, so that every
-// message reaches its intended queue.
+// reroute returns the shovels that empty the catch-all queues of one cluster. Such a shovel republishes
+// each message to the fanout exchange of the link that carried it, so that the message reaches its intended
+// queue after all. reroute also returns those queues, so that the caller can declare their exchanges and
+// bindings (see routes).
 func (s snapshot) reroute(
 	destination clusterView, prefix string, uris func(vhost string) []any,
 ) (shovels []definitions.Item, queues []queue) {
@@ -121,6 +124,8 @@ func (s clusterView) linkTargets(catchAllQueue queue, prefix string) (targets []
 	}
 	for _, q := range s.sortedQueues() {
 		if q.VHost == catchAllQueue.VHost && exchanges[linkName(prefix, q.Name)] &&
+			// Despite its name, linkBackBlocker is used here for either direction, to check that q can take the
+			// messages.
 			linkBackBlocker(catchAllQueue, q) == "" {
 			targets = append(targets, q)
 		}
@@ -210,6 +215,8 @@ func migrationShovels(all *definitions.Application) []definitions.Item {
 func (m *Migration) setLinks(
 	ctx context.Context, shovels []definitions.Item, destination *live.State, routes []definitions.Item,
 ) error {
+	// Diff only removes definitions that are listed as owned, so list the existing shovels. The values matter
+	// only for users.
 	existing := definitions.Owned{}
 	for _, shovel := range migrationShovels(m.New.Actual) {
 		existing[shovel.ID] = ""
@@ -242,8 +249,8 @@ func (m *Migration) removeShovels(ctx context.Context) error {
 }
 
 // removeRoutes removes the exchanges, bindings, catch-all queues and policies of the links from one
-// cluster. The shovels must have been removed already. It skips virtual hosts whose catch-all queue
-// contains messages, and returns their names.
+// cluster. The shovels must have been removed already. removeRoutes skips virtual hosts whose catch-all
+// queue contains messages, and returns the names of those virtual hosts.
 func removeRoutes(ctx context.Context, state *live.State) (kept []string, err error) {
 	if err := state.Refresh(ctx); err != nil {
 		return nil, err

@@ -17,16 +17,18 @@ import (
 )
 
 const (
-	// pollInterval is the pause between two snapshots. Each snapshot lists all queues of both clusters.
+	// pollInterval is the pause between two snapshots. A snapshot lists all queues of the old cluster and of
+	// the stack.
 	pollInterval = 2 * time.Second
 	// statisticsDelay is how far RabbitMQ's statistics can lag. Queues and connections report every five
 	// seconds, and the management plugin collects the reports every five seconds.
 	statisticsDelay = 10 * time.Second
 	// quietPeriod is how long queues must stay empty before a migration ends.
 	quietPeriod = 2 * statisticsDelay
-	// linkTimeout is how long Start and Finish wait without any progress.
+	// linkTimeout is how long Start and Finish wait without any progress before they give up. A link is a
+	// shovel that moves a queue's messages from one cluster to the other.
 	linkTimeout = time.Minute
-	// drainTimeout is how long Abort waits without any message being moved.
+	// drainTimeout is how long Abort waits without any message being moved before it gives up.
 	drainTimeout = 5 * time.Minute
 )
 
@@ -73,7 +75,8 @@ type record struct {
 	exists bool
 	// Created lists the definitions that Start declared. Abort removes them.
 	Created []definitions.ID `json:"created,omitempty"`
-	// Accepted lists the changes that the operator has accepted, so that each must be accepted only once.
+	// Accepted lists the changes that the operator has accepted with [Options.AcceptChanges], so that the
+	// operator does not have to accept any of them twice.
 	Accepted []string `json:"accepted,omitempty"`
 	// Samples contains the results of inspecting the messages in old queues.
 	Samples []sample `json:"samples,omitempty"`
@@ -97,8 +100,8 @@ func (m *Migration) readRecord(ctx context.Context) (record, error) {
 	return parameter.Value, nil
 }
 
-// updateRecord changes or creates the record. It rereads the record first, because `start --follow` may be
-// running at the same time as another command.
+// updateRecord changes or creates the record. It rereads the record first, because `warren migrate start
+// --follow` may be running at the same time as another command.
 func (m *Migration) updateRecord(ctx context.Context, change func(*record)) error {
 	current, err := m.readRecord(ctx)
 	if err != nil {

@@ -25,8 +25,9 @@ func parseDefinitions(t *testing.T, text string) *definitions.Application {
 }
 
 // testSnapshot returns the state of a migration with one queue, "q", which contains the given numbers of
-// messages in the old cluster and in the stack. The snapshot has no links, which are the shovels that move
-// a queue's messages, and no catch-all queues, which receive the messages that a link cannot route.
+// messages in the old cluster and in the stack. The snapshot has neither links nor catch-all queues. (A
+// link is a shovel that moves a queue's messages. A catch-all queue receives the messages that a link
+// cannot route.)
 func testSnapshot(t *testing.T, oldMessages, stackMessages int) snapshot {
 	makeView := func(series topology.Series, messages int) clusterView {
 		return clusterView{
@@ -41,7 +42,8 @@ func testSnapshot(t *testing.T, oldMessages, stackMessages int) snapshot {
 	}
 }
 
-// addQueue adds a queue with one message, after applying change to it. It replaces a queue of the same name.
+// addQueue creates a classic queue with one message of 100 bytes, lets change modify the queue, and adds it
+// to the view. It replaces a queue of the same name.
 func (s clusterView) addQueue(name string, change func(*queue)) {
 	q := testQueue(s.series, 1)
 	q.Name = name
@@ -140,8 +142,8 @@ func TestVHostLimits(t *testing.T) {
 	snap := testSnapshot(t, 1, 0)
 	assert.Empty(t, exceededVHostLimits(snap, nil))
 	snap.old.definitions = parseDefinitions(t, `vhosts: [{name: /, limits: {max-connections: 0, max-queues: 1}}]`)
-	// The links exceed max-connections in both clusters, and the catch-all queue exceeds max-queues in the
-	// stack.
+	// Three limits are exceeded: the links exceed max-connections in each of the two clusters, and the
+	// catch-all queue exceeds max-queues in the stack.
 	assert.Len(t, exceededVHostLimits(snap, snap.old.definitions.OfKind(definitions.VHostLimits)), 3)
 }
 
@@ -159,7 +161,7 @@ policies: [{name: all, pattern: ".*", priority: 7, definition: {expires: 1}}]`)
 	shovel := snap.shovel(name, from, nil, nil, name)
 	assert.NotContains(t, shovel.Object("value"), "dest-queue")
 	assert.NotContains(t, shovel.Object("value"), "dest-exchange-key")
-	// Eight messages of 8 MiB each fit into prefetchBytes.
+	// The queue's two messages average 8 MiB, so eight such messages fit into prefetchBytes (64 MiB).
 	assert.EqualValues(t, 8, shovel.Object("value")["src-prefetch-count"])
 
 	items := append(routes(snap.stack, forwardPrefix, []queue{from}), shovel)
@@ -178,7 +180,7 @@ func TestSummarize(t *testing.T) {
 	old := testSnapshot(t, 1, 0).old
 	old.addQueue("replies", func(q *queue) { q.Exclusive = true })
 	// Each key contains the properties of a sampled message. The message counts as an RPC request if its reply
-	// address exists only in the old cluster: an exclusive queue, or direct reply-to.
+	// address is one that can exist only in the old cluster: an exclusive queue, or a direct reply-to address.
 	for properties, isRPC := range map[string]bool{
 		`[]`: false, `{"reply_to": "q"}`: false, `{"reply_to": "no such queue"}`: false,
 		`{"reply_to": "replies"}`: true, `{"reply_to": "amq.rabbitmq.reply-to.g1h2"}`: true,
@@ -216,6 +218,7 @@ func TestAbortAccountsForEveryQueue(t *testing.T) {
 	snap.stack.addQueue("own", func(*queue) {})
 	snap.stack.addQueue("elsewhere", func(q *queue) { q.VHost = "other" })
 	queues := planAbort(snap, definitions.Owned{queueID("/", "own"): ""})
+	// Only "q", which exists in both clusters, can be linked back to the old cluster.
 	assert.Len(t, queues.linkable, 1)
 	_, waitingFor := undrained(snap, queues)
 	assert.Contains(t, waitingFor, "queue delay")
@@ -245,6 +248,7 @@ func TestAbortDoesNotLinkToAnExpiringQueue(t *testing.T) {
 	assert.Contains(t, fmt.Sprint(abortChanges(snap, planAbort(snap, nil))),
 		"would expire with these messages")
 
+	// A delay queue has a message TTL and a dead-letter exchange, and so empties itself.
 	snap.stack.addQueue("q", makeDelayQueue)
 	queues := planAbort(snap, nil)
 	assert.Empty(t, queues.linkable)

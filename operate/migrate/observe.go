@@ -22,14 +22,18 @@ import (
 // snapshot is the observed state of both clusters. All decisions are derived from a snapshot and the
 // options.
 type snapshot struct {
+	// old is the cluster that is being migrated from, and stack is the Warren cluster that is being migrated
+	// to.
 	old, stack clusterView
 	// target describes what the stack supports.
 	target definitions.Target
-	// links contains the shovels that move messages between the clusters, keyed by their source queue.
+	// links contains the shovels that move messages between the clusters, keyed by their source queue. This
+	// package calls such a shovel a link.
 	links map[definitions.ID]link
 	// record is the migration's persistent state.
 	record record
-	// samples indexes record.Samples, the results of inspecting the messages in old queues, by queue.
+	// samples contains the elements of record.Samples, keyed by queue. A sample is the result of inspecting
+	// the messages in a queue of the old cluster.
 	samples map[definitions.ID]sample
 }
 
@@ -202,6 +206,8 @@ func (s *clusterView) readConsumers(ctx context.Context, state *live.State) erro
 	}
 	for _, c := range consumers {
 		q, exists := s.queues[queueID(c.Queue.VHost, c.Queue.Name)]
+		// Count only the consumers of applications. The consumer of a link identifies itself with
+		// purposeArgument.
 		if exists && c.Arguments[purposeArgument] != definitions.MigrationName {
 			q.consumers++
 			s.queues[q.id()] = q
@@ -222,9 +228,9 @@ func (s *clusterView) readClients(ctx context.Context, state *live.State) error 
 	return nil
 }
 
-// list reads a list from the management API. Each element starts as a copy of initial. A field of the wrong
-// type keeps its initial value, because RabbitMQ encodes empty objects as [] and some missing values as
-// strings.
+// list reads a list from the management API. Each element starts as a copy of initial. If a JSON value has
+// the wrong type for its field, the field keeps its initial value. That is not an error, because RabbitMQ
+// encodes empty objects as [] and some missing values as strings.
 func list[T any](ctx context.Context, state *live.State, path string, initial T) ([]T, error) {
 	var texts []json.RawMessage
 	if err := state.List(ctx, path, &texts); err != nil {
@@ -255,6 +261,7 @@ func (m *Migration) observeLinks(ctx context.Context) (map[definitions.ID]link, 
 	if err != nil && !pluginIsOff {
 		return nil, err
 	}
+	// problems is keyed by the virtual host and name of a shovel. The value is empty if the shovel is running.
 	problems := map[[2]string]string{}
 	for _, s := range states {
 		key := [2]string{s.VHost, s.Name}

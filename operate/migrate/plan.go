@@ -13,8 +13,8 @@ import (
 	"warren/topology"
 )
 
-// linkPlugin is the plugin that runs the links, which are the shovels that move the messages, and reports
-// their state.
+// linkPlugin is the plugin that runs the links and reports their state. A link is a shovel that moves the
+// messages of one queue to the other cluster.
 const linkPlugin = "rabbitmq_shovel_management"
 
 // delayedExchange is the exchange type of the delayed message plugin.
@@ -50,7 +50,8 @@ func (p *Plan) warn(subject any, text string) {
 }
 
 // Plan computes and validates the migration plan without changing anything. The error explains why the
-// migration cannot start. The plan is valid even then, unless its Application is nil.
+// migration cannot start. Even with an error, the returned plan is filled in and can be shown, unless its
+// Application is nil.
 func (m *Migration) Plan(ctx context.Context) (Plan, error) {
 	snap, err := m.observe(ctx)
 	if err != nil {
@@ -137,7 +138,8 @@ func exceededVHostLimits(snap snapshot, declared []definitions.Item) []string {
 					cluster, name, limit, needed))
 			}
 		}
-		// Each link has a connection to both clusters, and the links share one catch-all queue.
+		// Each link has a connection to both clusters. The links of a virtual host also share one extra queue in
+		// the stack, the catch-all queue, which receives the messages whose destination queue is gone.
 		check(snap.old.definitions, "the old cluster", "max-connections", linkCounts[vhost]+oldClients[vhost])
 		check(planned, "the stack", "max-connections", linkCounts[vhost]+oldClients[vhost])
 		check(planned, "the stack", "max-queues", stackQueues[vhost]+1)
@@ -219,9 +221,10 @@ func unacceptedChanges(snap snapshot) []string {
 	})
 }
 
-// bccChange is stored in the migration record when the operator accepts it, as are the other descriptions of
-// changes. If you reword one, running migrations ask for --accept-changes again. It does not name queues,
-// so that it stays accepted when applications declare more of them.
+// bccChange describes the loss of BCC routing keys. Like every description of a change, its exact text is
+// stored in the migration record when the operator accepts the change. If you reword a description, running
+// migrations therefore ask for --accept-changes again. This text does not name queues, so that it stays
+// accepted when applications declare more of them.
 const bccChange = "messages that were published with a BCC header lose those routing keys, and can then be " +
 	"dead-lettered to another queue or to none. Warren cannot detect whether the old cluster contains such " +
 	"messages. Nothing changes if your publishers do not use BCC"
@@ -250,6 +253,7 @@ func bccChanges(queues map[definitions.ID]queue) []string {
 
 // importDefinitions converts the old cluster's definitions that the stack does not have yet.
 func importDefinitions(snap snapshot) definitions.Imported {
+	// This Plan only collects warnings.
 	var notes Plan
 	var items []definitions.Item
 	for _, item := range snap.old.definitions.Items {

@@ -44,12 +44,12 @@ type queue struct {
 		GetEmptyRate rate `json:"get_empty_details"`
 	} `json:"message_stats"`
 
-	// exists is false for the zero value, which represents a queue that the cluster does not have.
+	// exists is true if the cluster has this queue. The zero value of queue stands for a missing queue.
 	exists bool
 	// series is the release series of the queue's cluster.
 	series topology.Series
-	// consumers counts the consumers of applications, but not those of links, which are the migration's
-	// shovels.
+	// consumers is the number of consumers that belong to applications. It excludes the consumers of links,
+	// which are the shovels that the migration runs.
 	consumers int
 	// ownGets is the number of basic.get calls that Warren itself has made to sample the queue.
 	ownGets int
@@ -61,8 +61,9 @@ const queueColumns = "vhost,name,type,state,auto_delete,exclusive,arguments,effe
 	"message_stats.get,message_stats.get_no_ack,message_stats.get_empty," +
 	"message_stats.get_details,message_stats.get_no_ack_details,message_stats.get_empty_details"
 
-// deadLettersByOwnKeys reports whether the queue dead-letters messages with their original routing keys.
-// These include BCC keys, which neither consumers nor links receive.
+// deadLettersByOwnKeys reports whether the queue dead-letters messages with their original routing keys,
+// because it has no dead-letter routing key. The original keys include those from a message's BCC header.
+// RabbitMQ does not deliver that header, so a link cannot copy those keys.
 func (q queue) deadLettersByOwnKeys() bool {
 	return q.hasSetting("dead-letter-exchange") && !q.hasSetting("dead-letter-routing-key")
 }
@@ -164,9 +165,10 @@ func (q queue) hasDeliveryLimit() bool {
 	return limited || !q.hasSetting("delivery-limit") && q.series.LimitsDeliveries()
 }
 
-// dropsRequeued reports whether requeuing a message with basic.nack can make the queue drop it. Before
-// RabbitMQ 4.3, a requeue counts as a delivery. From 4.3 on it does not, but a dead-lettered message keeps
-// its count of failed deliveries, so it may already be over a low limit.
+// dropsRequeued reports whether requeuing a message with basic.nack can make the queue drop the message.
+// Before RabbitMQ 4.3, a requeue counts towards the delivery limit. From 4.3 on it does not. However, a
+// dead-lettered message keeps the count of failed deliveries from its previous queue, so it may already be
+// over a low limit, and is then dropped when it is requeued.
 func (q queue) dropsRequeued() bool {
 	limit, isExplicit := q.numericSetting("delivery-limit")
 	isHigh := isExplicit && limit >= messages.SafeDeliveryLimit
@@ -202,8 +204,8 @@ func (q queue) averageSize() int64 {
 	return q.Bytes / int64(q.Messages)
 }
 
-// behaviorChange describes how the destination would treat messages worse than the source does, in a phrase
-// such as "has a shorter message TTL". It returns "" if there is no such difference.
+// behaviorChange describes how the destination queue, to, would treat messages worse than the source queue,
+// from. The result is a phrase such as "has a shorter message TTL", or "" if there is no such difference.
 func behaviorChange(from, to queue) string {
 	fromTTL, fromExpires := from.numericSetting("message-ttl")
 	toTTL, toExpires := to.numericSetting("message-ttl")

@@ -29,14 +29,16 @@ const (
 // queue carries RPC requests or oversized messages. Each run of Start samples a queue at most once.
 type sample struct {
 	Queue definitions.ID `json:"queue"`
-	// Gets counts the basic.get calls of all samples so far. RabbitMQ's statistics do not distinguish them
-	// from the calls of applications.
+	// Gets counts the basic.get calls of all samples of this queue so far. RabbitMQ's statistics include these
+	// calls, so without this count they would look like an application that polls the queue.
 	Gets int `json:"gets"`
-	// Taken is true if messages were inspected, or if RabbitMQ refused to return them.
+	// Taken is true if messages were inspected, or if RabbitMQ refused to return them. It is false if the
+	// queue has not been sampled yet or was empty.
 	Taken bool `json:"taken,omitempty"`
 	// ReplyTo describes a reply address that exists only in the old cluster, if a message had one.
 	ReplyTo string `json:"replyTo,omitempty"`
-	// Largest is the size of the largest message body.
+	// Largest is the size in bytes of the largest message body that was sampled, or that the stack rejected as
+	// too large.
 	Largest int64 `json:"largest,omitempty"`
 	// Failure is the error that RabbitMQ returned instead of the messages.
 	Failure string `json:"failure,omitempty"`
@@ -64,7 +66,8 @@ func (r *record) sampleOf(id definitions.ID) *sample {
 	return &r.Samples[i]
 }
 
-// takeSamples samples the given old queues, and stores the results in the record and in the snapshot.
+// takeSamples samples the given queues of the old cluster. It stores the results in the migration's
+// persistent record, and also in snap, the caller's view of the two clusters.
 func (m *Migration) takeSamples(ctx context.Context, snap *snapshot, queues []queue) error {
 	if len(queues) == 0 {
 		return nil
@@ -148,8 +151,8 @@ func summarizeSample(old clusterView, id definitions.ID, messages []sampledMessa
 // oversizeError matches RabbitMQ's error for a message that is too large.
 var oversizeError = regexp.MustCompile(`message size (\d+) is larger`)
 
-// rejectedSize returns the size of the oversized message that made the link fail, or 0 if the link did not
-// fail for that reason.
+// rejectedSize returns the size of the oversized message that made the link (a queue's shovel) fail, or 0
+// if the link did not fail for that reason.
 func (l link) rejectedSize() int64 {
 	match := oversizeError.FindStringSubmatch(l.problem)
 	if match == nil {
@@ -159,8 +162,9 @@ func (l link) rejectedSize() int64 {
 	return size
 }
 
-// recordRejectedSizes records the sizes of messages that the stack rejected as too large. Their links would
-// otherwise fail and restart forever.
+// recordRejectedSizes finds the links that failed because the stack rejected a message as too large, and
+// records each message's size in the sample of its queue. Without that record, such a link would fail and
+// restart forever.
 func (m *Migration) recordRejectedSizes(ctx context.Context, snap *snapshot) error {
 	for id, l := range snap.links {
 		if l.back || l.rejectedSize() <= snap.samples[id].Largest {

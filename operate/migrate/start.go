@@ -36,7 +36,8 @@ func (m *Migration) Start(ctx context.Context) (Plan, error) {
 	err = m.updateRecord(ctx, func(r *record) {
 		r.Aborting = false
 		r.Finishing = false
-		// Discard the results of earlier samples, because the queues may contain different messages by now.
+		// Discard the results of earlier samples (inspections of a queue's first messages), because the queues
+		// may contain different messages by now. Only the running count of basic.get calls is kept.
 		for i, old := range r.Samples {
 			r.Samples[i] = sample{Queue: old.Queue, Gets: old.Gets}
 		}
@@ -82,6 +83,8 @@ func (m *Migration) checkNames(plan Plan) error {
 		lines...)
 }
 
+// checkChanges returns an error if the plan has changes, which are the things that the migration cannot
+// preserve, unless the operator has accepted them with --accept-changes.
 func (m *Migration) checkChanges(plan Plan) error {
 	if m.AcceptChanges {
 		return nil
@@ -131,8 +134,8 @@ func (m *Migration) wasJustDeclared(id definitions.ID) bool {
 	return time.Since(m.declaredAt[id]) < newQueueDelay
 }
 
-// checkStatisticsCurrent returns nil once the statistics reflect everything that happened before the
-// command started, and the newly declared queues are ready.
+// checkStatisticsCurrent returns nil once RabbitMQ's statistics, which lag by several seconds, reflect
+// everything that happened before the command started, and the newly declared queues are ready.
 func (m *Migration) checkStatisticsCurrent(snap snapshot, startedAt time.Time) error {
 	starting := 0
 	for id, from := range snap.old.queues {
@@ -221,13 +224,16 @@ func (m *Migration) reconcile(ctx context.Context, snap snapshot) error {
 	for _, line := range truncateLines(report) {
 		m.Progress.Printf("%s", line)
 	}
+	// Add the shovels that empty the stack's catch-all queues, so that the messages in them reach their
+	// intended queues.
 	rerouting, destinations := snap.reroute(snap.stack, forwardPrefix, stackURI)
 	return m.setLinks(ctx, append(shovels, rerouting...), m.New,
 		routes(snap.stack, forwardPrefix, append(linked, destinations...)))
 }
 
 // Follow continues after [Migration.Start]. It declares new definitions, and links and unlinks queues as
-// their consumers move, until nothing is left to move or ctx is canceled. It reports failures and retries.
+// their consumers move, until nothing is left to move or ctx is canceled. After a failure that is not a
+// refusal, it reports the failure and tries again.
 func (m *Migration) Follow(ctx context.Context) error {
 	reported := map[definitions.ID]string{}
 	err := wait.Until(ctx, pollInterval, "the old cluster to be unused", m.poll(func(snap snapshot) error {
@@ -243,7 +249,8 @@ func (m *Migration) Follow(ctx context.Context) error {
 			return err
 		}
 		if len(status.Alarms) > 0 {
-			// The alarm may clear, so strip the *refusalError type, which would end the wait.
+			// Return only the text of the error. AlarmError returns a *refusalError, which would end the wait,
+			// although the alarm may still clear.
 			return errors.New(status.AlarmError().Error())
 		}
 		if len(status.Missing) > 0 || m.needsDeclarations(snap) {
@@ -251,6 +258,7 @@ func (m *Migration) Follow(ctx context.Context) error {
 				return err
 			}
 		}
+		// The migration is not finished, so return an error to keep polling.
 		return errors.New("following the migration: " + summarizeStatus(status))
 	}))
 	if ctx.Err() != nil {
@@ -277,7 +285,9 @@ func (m *Migration) needsDeclarations(snap snapshot) bool {
 func (m *Migration) declareMissing(ctx context.Context) error {
 	plan, err := m.Plan(ctx)
 	if err != nil {
-		return errors.New(err.Error()) // The cause may be temporary, so it must not count as a refusal.
+		// Return only the text of the error. The cause may be temporary, so it must not count as a refusal, which
+		// would end Follow.
+		return errors.New(err.Error())
 	}
 	if err := m.checkChanges(plan); err != nil {
 		return err

@@ -20,7 +20,8 @@ const (
 	LinkBack = "shovel back"
 )
 
-// Status describes the progress of a migration. It is based on statistics, which are a few seconds old.
+// Status describes the progress of a migration. It is based on the management API's statistics, which are a
+// few seconds old.
 type Status struct {
 	// Queues lists the old cluster's queues whose messages can be moved.
 	Queues []QueueStatus `json:"queues"`
@@ -35,8 +36,8 @@ type Status struct {
 	Unrouted []string `json:"unrouted"`
 	// Alarms lists the resource alarms that block the links.
 	Alarms []string `json:"alarms"`
-	// Messages is the number of messages that Queues still contain in the old cluster. Rate is the decrease of
-	// that number per second.
+	// Messages is the total number of messages that the queues in Queues still contain in the old cluster.
+	// Rate is the decrease of that number per second.
 	Messages int     `json:"messages"`
 	Rate     float64 `json:"rate"`
 }
@@ -64,7 +65,7 @@ func (q QueueStatus) String() string {
 
 // QueueUsage describes how a queue is used in one cluster.
 type QueueUsage struct {
-	// Messages is -1 if RabbitMQ cannot count them.
+	// Messages is the number of messages in the queue, or -1 if RabbitMQ cannot count them.
 	Messages int `json:"messages"`
 	// Consumers counts the consumers of applications, but not those of links.
 	Consumers int `json:"consumers"`
@@ -180,6 +181,7 @@ func nextStep(snap snapshot, from queue, options Options) string {
 func missingDefinitions(snap snapshot) []definitions.ID {
 	missing := []definitions.ID{}
 	for _, item := range importDefinitions(snap).Items {
+		// For a binding, source is its exchange. For any other item, it is the zero value.
 		source, _ := snap.old.definitions.Find(
 			definitions.ID{Kind: definitions.Exchange, VHost: item.VHost, Name: item.Text("source")})
 		temporary := item.Properties["auto_delete"] == true || source.Properties["auto_delete"] == true ||

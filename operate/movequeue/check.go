@@ -25,6 +25,7 @@ func checkSource(from messages.Queue) error {
 }
 
 // check returns an error that lists every reason not to move the messages from one queue to the other.
+// actual contains the definitions that the cluster currently has.
 func (m Move) check(from, to messages.Queue, actual *definitions.Application) error {
 	problems := []error{checkCapacity(from, to)}
 	if err := to.CheckPermanent(); err != nil {
@@ -91,7 +92,8 @@ func (m Move) behaviorChanges(from, to messages.Queue, actual *definitions.Appli
 }
 
 // statelessExchangeTypes lists the exchange types whose routing depends only on their bindings. The empty
-// type represents RabbitMQ's predeclared exchanges, which the definitions omit.
+// string stands for RabbitMQ's predeclared exchanges: the definitions omit them, so looking up their type
+// finds nothing.
 var statelessExchangeTypes = []string{"", "direct", "fanout", "topic", "headers"}
 
 func deadLetterStrategy(q messages.Queue) string {

@@ -13,6 +13,7 @@ import (
 	"warren/topology"
 )
 
+// queueNamed returns a durable quorum queue without limits, which each test modifies as needed.
 func queueNamed(name string) messages.Queue {
 	return messages.Queue{
 		QueueName: rabbitmq.QueueName{VHost: "/", Name: name}, Type: topology.QuorumQueue, Durable: true,
@@ -103,8 +104,8 @@ func TestBindingsOfStatefulExchangesAreAChange(t *testing.T) {
 }
 
 // Successor derives the definition of the new queue from the old one. An empty override removes an
-// argument. x-expires and x-max-priority are dropped, the overflow mode becomes the closest one that quorum
-// queues have, and their default delivery limit is disabled.
+// argument. x-expires and x-max-priority are dropped. The overflow mode becomes the closest one that quorum
+// queues have, and the default delivery limit of quorum queues is disabled with -1.
 func TestSuccessorsInheritArguments(t *testing.T) {
 	old := definitions.NewItem(definitions.Queue, map[string]any{"vhost": "/", "name": "old",
 		"arguments": map[string]any{

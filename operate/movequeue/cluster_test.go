@@ -71,6 +71,8 @@ func setUpMove(t *testing.T, c *cluster.Cluster) movequeue.Move {
 	}))
 	old, _ := readState(t, c).Actual.Find(move.ID(move.From))
 	queue, dropped := movequeue.Successor(old, move.To, topology.QuorumQueue, nil, topology.NewestSeries)
+	// Successor drops x-max-priority, because it is an argument of classic queues and the new queue is a
+	// quorum queue.
 	assert.Equal(t, []string{"x-max-priority"}, dropped)
 	move.New = &queue
 	t.Cleanup(func() {
@@ -96,8 +98,8 @@ func newProducer(t *testing.T, c *cluster.Cluster) *clients.Producer {
 }
 
 // publish publishes n messages and returns their IDs. If n is 0, it publishes one message at a time until
-// ctx is canceled. Every message must be confirmed. An unroutable message counts as a failure, so this also
-// verifies that the exchange routes to a queue at all times.
+// ctx is canceled. Every message must be confirmed. An unroutable message counts as a failure, so publish
+// also verifies that there is never a moment in which the exchange routes to no queue.
 func publish(
 	ctx context.Context, t *testing.T, producer *clients.Producer, exchange, key string, n int,
 ) []string {

@@ -26,8 +26,8 @@ const (
 	newQueueDelay = 5 * time.Second
 	// quietPeriod is how long the old queue has to stay empty before a move ends.
 	quietPeriod = 5 * time.Second
-	// stallTimeout is how long a move waits for messages that other consumers hold, and how long it keeps
-	// moving newly arriving messages after the backlog.
+	// stallTimeout limits two things: how long a move waits for messages that other consumers hold, and how
+	// long it keeps moving newly arriving messages once it has moved the backlog.
 	stallTimeout = 5 * time.Minute
 )
 
@@ -37,8 +37,8 @@ type Move struct {
 	VHost, From, To string
 	// New is the definition of the new queue. If it is nil, that queue must already exist.
 	New *definitions.Item
-	// Requested lists the arguments that the operator has explicitly set or removed, such as "x-message-ttl".
-	// Changes to these arguments do not require AcceptChanges.
+	// Requested lists the queue arguments, such as "x-message-ttl", that the operator has explicitly set or
+	// removed for the new queue. The queues may differ in these arguments without AcceptChanges.
 	Requested []string
 	// AcceptChanges allows a move after which messages are treated differently than before.
 	AcceptChanges bool
@@ -130,6 +130,7 @@ func (r *moveRun) prepare(ctx context.Context) error {
 		if !declared {
 			return err
 		}
+		// The new queue is deleted again, so do not report it as created.
 		r.result.Changes = r.result.Changes[:0]
 		removeErr := r.removeNewQueue(ctx)
 		return errors.Join(err, removeErr)
@@ -293,7 +294,8 @@ func (r *moveRun) transfer(ctx context.Context, from messages.Queue) error {
 	if err != nil {
 		return err
 	}
-	// Any kept message fails the move. One of the reasons is enough for the error.
+	// result.Kept counts the messages that stayed in the old queue, by reason. Any such message fails the
+	// move, and one of the reasons is enough for the error.
 	for reason := range result.Kept {
 		return fmt.Errorf("not all messages could be moved: %s", reason)
 	}

@@ -13,8 +13,8 @@ import (
 //
 // The new queue has the given type, or the old queue's type if queueType is empty. It inherits the old
 // queue's arguments. An entry in overrides replaces an argument, or removes it if the value is empty. The
-// dropped result lists the arguments that the new queue cannot have, which are x-expires and the arguments
-// of other queue types.
+// result named dropped lists the old queue's arguments that were left out automatically: x-expires, and
+// those that the new queue's type does not support.
 func Successor(
 	old definitions.Item, name, queueType string, overrides map[string]string, series topology.Series,
 ) (queue definitions.Item, dropped []string) {
@@ -28,7 +28,8 @@ func Successor(
 		case key == "x-expires" || definitions.IsForOtherQueueTypes(queueType, key):
 			dropped = append(dropped, key)
 		case queueType == topology.QuorumQueue && inherited[key] == "reject-publish-dlx":
-			arguments[key] = "reject-publish" // This is the closest mode that quorum queues have.
+			// This is the closest x-overflow mode that quorum queues support.
+			arguments[key] = "reject-publish"
 		default:
 			arguments[key] = inherited[key]
 		}

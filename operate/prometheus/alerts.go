@@ -54,7 +54,7 @@ func (c *Client) Alerts(ctx context.Context) ([]Alert, error) {
 		return nil, err
 	}
 
-	// If several servers report the same alert, use the one that became active first.
+	// If several servers report the same alert, use the report with the earliest ActiveAt.
 	all := slices.Concat(results...)
 	slices.SortStableFunc(all, func(a, b v1.Alert) int { return a.ActiveAt.Compare(b.ActiveAt) })
 	seen := map[model.Fingerprint]bool{}
@@ -66,6 +66,7 @@ func (c *Client) Alerts(ctx context.Context) ([]Alert, error) {
 			continue
 		}
 		seen[a.Labels.Fingerprint()] = true
+		// c.remote means that the Prometheus is external, and so may monitor other systems too.
 		if c.remote && labels[monitoring.LabelStack] != c.stack {
 			continue // The alert belongs to another system that this Prometheus monitors.
 		}
@@ -102,7 +103,8 @@ func (c *Client) checkRules(ctx context.Context, s server) error {
 	if !c.remote {
 		return nil
 	}
-	// The client library can only request all rules, and a shared Prometheus may have thousands.
+	// Request only the stack's rule group, and build the request by hand. The Prometheus client library can
+	// only request all rules, and a shared Prometheus may have thousands.
 	group := monitoring.RuleGroup(c.stack)
 	address := s.URL("/api/v1/rules", nil)
 	address.RawQuery = url.Values{"type": {"alert"}, "rule_group[]": {group}}.Encode()

@@ -36,7 +36,8 @@ const (
 type Client struct {
 	servers []server
 	stack   string
-	// remote is true for an external Prometheus, which may also have alerts that are unrelated to the stack.
+	// remote is true if the stack is monitored by an external Prometheus instead of its own. An external
+	// Prometheus may also have alerts that are unrelated to the stack.
 	remote bool
 }
 
@@ -69,7 +70,8 @@ func NewClient(outputs topology.Outputs) (*Client, error) {
 }
 
 // ownServers returns a server for each of the stack's own monitoring hosts, or [ErrNoMonitoring] if there
-// are none.
+// are none. serverKind is "Prometheus" or "Alertmanager", for use in error messages, and addressOf returns
+// the URL of that kind of server on a host.
 func ownServers(
 	outputs topology.Outputs, serverKind string, addressOf func(topology.MonitorOutput) string,
 ) ([]server, error) {
@@ -84,7 +86,8 @@ func ownServers(
 		if err != nil {
 			return nil, fmt.Errorf("invalid address of the stack's monitoring: %w", err)
 		}
-		address.User = url.UserPassword(outputs.Username, outputs.StatsPassword) // net/http hides it in errors.
+		// The password can be part of the URL, because net/http hides it in errors.
+		address.User = url.UserPassword(outputs.Username, outputs.StatsPassword)
 		client, err := api.NewClient(api.Config{Address: address.String(), Client: httpClient})
 		if err != nil {
 			return nil, err
@@ -133,8 +136,8 @@ func queryAll[T any](
 	return received, nil
 }
 
-// Query evaluates an expression at the current time. It returns the result of the first server that
-// succeeds.
+// Query evaluates an expression at the current time, on all servers. If several succeed, it returns the
+// result of the one that comes first in the list of servers.
 func (c *Client) Query(ctx context.Context, expr string) (model.Vector, error) {
 	results, err := queryAll(ctx, c.servers, func(ctx context.Context, s server) (model.Value, error) {
 		value, _, err := v1.NewAPI(s).Query(ctx, expr, time.Time{})

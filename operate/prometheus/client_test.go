@@ -71,8 +71,10 @@ func TestAlertsThatMatterMostComeFirst(t *testing.T) {
 	for _, a := range alerts {
 		names = append(names, a.Name)
 	}
+	// Firing alerts come before pending ones, and among those, critical alerts come before warnings.
 	assert.Equal(t, []string{"NoMajority", "NodeDown", "NoServers"}, names)
 	assert.Equal(t, []string{"one", "two"}, alerts[1].Fix)
+	// Means is the explanation of the alert's impact, from the "description" annotation.
 	assert.Equal(t, "It does not run.", alerts[1].Means)
 	assert.Equal(t, time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), alerts[1].Since)
 	assert.Len(t, OnlyFiring(alerts), 2)
@@ -180,8 +182,8 @@ func startPrometheus(t *testing.T, data string) string {
 	return server.URL
 }
 
-// The Watchdog alert always fires, to show that alerting works, so it is not listed. The first of the three
-// servers is unreachable, and the other two report the same NodeDown alert.
+// The Watchdog alert always fires, to show that alerting works, so Alerts must leave it out. The first of
+// the three servers is unreachable, and the other two report the same NodeDown alert.
 func TestAlertsOfAllServersAreListedOnceWithoutTheWatchdog(t *testing.T) {
 	client, err := NewClient(topology.Outputs{Monitoring: monitorsAt(
 		"http://127.0.0.1:1",
@@ -209,6 +211,7 @@ func TestAGapOfOneServerIsFilledByTheOther(t *testing.T) {
 	series, err := client.Range(t.Context(), "up", time.Unix(10, 0), time.Unix(30, 0), 10*time.Second)
 	require.NoError(t, err)
 	require.Len(t, series, 1)
+	// Where both servers have a sample, the first server's is used. The timestamps are in milliseconds here.
 	assert.Equal(t, []model.SamplePair{
 		{Timestamp: 10_000, Value: 1}, {Timestamp: 20_000, Value: 2}, {Timestamp: 30_000, Value: 1},
 	}, series[0].Values)

@@ -34,17 +34,18 @@ type Matcher struct {
 // silenceAuthor is the author of Warren's silences. The author and the comment together identify a silence.
 const silenceAuthor = "warren"
 
-// Silence suppresses notifications for the alerts that match any of the matchers, until the given time.
-// Pass the same comment to the other methods to refer to these silences.
+// Silence suppresses notifications for the alerts that match any of the matchers, until the given time. It
+// creates one silence per matcher. Pass the same comment to the other methods to refer to these silences.
 //
 // The silences are created on every Alertmanager. The Alertmanagers do replicate silences to each other,
-// but the host of one of them may be about to be switched off.
+// but a host may be switched off before its Alertmanager has passed them on.
 func (a *Alertmanagers) Silence(ctx context.Context, comment string, until time.Time, anyOf []Matcher) error {
 	_, err := queryAll(ctx, a.servers, func(ctx context.Context, s server) (struct{}, error) {
 		for _, m := range anyOf {
 			silence := map[string]any{
 				"matchers": []map[string]any{{"name": m.Label, "value": m.Pattern, "isRegex": true}},
-				// Alertmanager replaces a start time in the past with its current time, so clock skew does not matter.
+				// The start time is an hour in the past, so that the silence takes effect at once even if the clocks
+				// differ. Alertmanager replaces a start time in the past with its current time.
 				"startsAt": time.Now().Add(-time.Hour), "endsAt": until, "createdBy": silenceAuthor, "comment": comment,
 			}
 			if err := s.call(ctx, http.MethodPost, "silences", silence, nil); err != nil {

@@ -20,21 +20,22 @@ import (
 	"warren/topology/monitoring"
 )
 
-// activateTimeout bounds the wait for a server to present its new certificate. If a node's inter-node
-// certificate has expired, the node cannot be asked to reload it, but reloads it by itself within two
-// minutes.
+// activateTimeout bounds the wait for a server to present its new certificate. It allows for a node whose
+// inter-node certificate has expired. Such a node cannot be asked to reload its certificates, but does so
+// by itself within two minutes.
 const activateTimeout = 3 * time.Minute
 
 // certificateFile is a file that contains a certificate and its key, together with the server that uses it.
 type certificateFile struct {
-	// name identifies the server in the results. The file is at path in the given container.
+	// name identifies the server in the results of a renewal. container is the name of the server's container,
+	// and path is the location of the file in that container.
 	name, container, path string
 	// mode contains the file's permissions, as in [engine.File].
 	mode int64
 	// optional reports whether the file exists only in some stacks.
 	optional bool
-	// job is the container that installs the file during a deployment, if any. Its own copy of the file is at
-	// jobPath.
+	// job is the name of the container that installs the file during a deployment, or empty if there is none.
+	// jobPath is the location of the file's copy in that container.
 	job, jobPath string
 	// presented returns the chain that the server presents to clients. It is nil if clients cannot see the
 	// certificate.
@@ -94,8 +95,8 @@ func certificateFiles(c *cluster.Cluster) []certificateFile {
 	return all
 }
 
-// activate makes a running server use the certificate in its file. changed reports whether this run
-// replaced the file.
+// activate makes a running server use wanted, the certificate in its file. changed reports whether the
+// current renewal has replaced the file.
 func (file certificateFile) activate(ctx context.Context, wanted *x509.Certificate, changed bool) error {
 	mustReload := changed
 	return wait.Within(ctx, activateTimeout, time.Second, "the server to use its certificate",
@@ -130,9 +131,10 @@ func reloadHAProxy(ctx context.Context, c *cluster.Cluster, balancer topology.Lo
 	if err != nil {
 		return err
 	}
+	// balancer.Config names both the job that installs HAProxy's configuration and the volume that the job
+	// shares with HAProxy. Copy the agent's executable from the job's container.
 	agent, err := docker.ReadFile(ctx, balancer.Config, topology.AgentPath)
-	// balancer.Config is the job that installs HAProxy's configuration. If its container has been pruned, copy
-	// the agent from a node on the same host.
+	// If the job's container has been pruned, copy the agent from a node on the same host instead.
 	for _, node := range c.Nodes() {
 		if err != nil && node.Host == balancer.Host {
 			agent, err = docker.ReadFile(ctx, node.Container, topology.AgentPath)

@@ -24,10 +24,10 @@ import (
 type Renewal struct {
 	// Authority is the stack's own CA, or nil if it has none.
 	Authority *certificate.Authority
-	// Own is the certificate that the operator provided, with its key. It replaces the certificates that the
-	// stack's CA did not issue, and may be empty. The caller must have validated it.
+	// Own is the certificate that the operator provided, with its key. It may be empty. It replaces the
+	// installed certificates that the stack's CA did not issue. The caller must have validated it.
 	Own certificate.Pair
-	// Force installs Own even in place of a certificate that expires later.
+	// Force installs Own even if the installed certificate expires later than Own does.
 	Force bool
 }
 
@@ -65,8 +65,10 @@ func (r Renewal) Run(ctx context.Context, c *cluster.Cluster) ([]Result, error) 
 	}
 	installing.Wait()
 
-	// A node reloads through rabbitmqctl, which counts against the node's memory limit. Two concurrent calls
-	// can get a small node killed, so the certificates are activated one at a time.
+	// A node reloads its certificates through rabbitmqctl, whose memory counts against the limit of the node's
+	// container. Two concurrent calls can get a node with a low limit killed, so the certificates are
+	// activated one at a time. reloaded is keyed by container name, because a container can have several
+	// certificate files.
 	reloaded := map[string]bool{}
 	var results []Result
 	var failures []error
@@ -167,9 +169,9 @@ func parseLeaf(text string) (*x509.Certificate, error) {
 	return chain[0], nil
 }
 
-// install writes a certificate file. If a deployment job installed the file, install first updates the copy
-// in that job's container, because the job would otherwise reinstall the old certificate when it runs
-// again, for example after a backup.
+// install writes a certificate file. running specifies whether the server's container is running. If a
+// deployment job installed the file, install first updates the copy in that job's container. The job would
+// otherwise reinstall the old certificate when it runs again, for example after a backup.
 func install(
 	ctx context.Context, docker *engine.Client, file certificateFile, content string, running bool,
 ) error {

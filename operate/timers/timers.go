@@ -56,8 +56,9 @@ func keyFlag(key string) []string {
 	return []string{"--key", key}
 }
 
-// Renewal returns the timer that renews certificates when they are due. The task fails while a host is down
-// for maintenance, so the alert delay is long enough to cover that.
+// Renewal returns the timer that checks every hour whether certificates are due, and renews those that are.
+// The task fails while a host is down for maintenance, so AlertAfter allows for several failed runs in a
+// row.
 func Renewal() Timer {
 	return Timer{
 		Task: topology.TaskRenew, Description: "renewal of certificates", Schedule: "*-*-* *:30",
@@ -92,8 +93,8 @@ func (t Timer) Units(e Environment) map[string]string {
 
 	var service strings.Builder
 	service.WriteString(header + "Wants=network-online.target\nAfter=network-online.target docker.service\n")
-	// Without RequiresMountsFor, the archives could be written to the disk that contains the empty mount
-	// point.
+	// Without RequiresMountsFor, the task could run while the directory's file system is not mounted. The
+	// archives would then be written below the empty mount point, on the wrong disk.
 	if t.Directory != "" {
 		fmt.Fprintf(&service, "RequiresMountsFor=%s\n", quote(t.Directory))
 	}
@@ -117,6 +118,7 @@ func (t Timer) Units(e Environment) map[string]string {
 	return map[string]string{t.Name(e.Stack) + ".service": service.String(), t.Name(e.Stack) + ".timer": timer}
 }
 
+// escapeSpecifiers keeps systemd from expanding a % in text as a specifier, such as %h.
 func escapeSpecifiers(text string) string { return strings.ReplaceAll(text, "%", "%%") }
 
 // quote quotes a word, if necessary, as described in systemd.syntax(7), which uses C escape sequences.

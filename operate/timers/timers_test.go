@@ -7,7 +7,8 @@ import (
 )
 
 func TestUnitsQuoteWhatSystemdWouldExpand(t *testing.T) {
-	// systemd expands % in all of these settings and $ in command lines, so the directory name contains both.
+	// systemd expands % in ExecStart, RequiresMountsFor and Environment, but $ only in ExecStart. The
+	// directory name contains both characters. The backup keeps 14 archives, and uses the default key.
 	units := Backup("/mnt/100% $full", 14, "").Units(Environment{
 		Stack: "prod", Program: "/usr/bin/warren", Project: "/home/ops/queue", User: "ops",
 		Variables: map[string]string{"HOME": "/home/o p s"},

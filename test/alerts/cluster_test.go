@@ -167,6 +167,7 @@ func fireAlerts(t *testing.T, faults []fault.Fault, nodes int, rows *strings.Bui
 	heal := func(ctx context.Context) { assert.NoError(t, fault.HealAll(ctx, c)) }
 	t.Cleanup(func() { heal(context.Background()) }) // Otherwise, faulty disks would stay mounted.
 	for i, f := range faults {
+		// HealAll also unmounts the simulated disks, which the previous fault needed and this one does not.
 		if i > 0 && faults[i-1].FaultyDisks && !f.FaultyDisks {
 			heal(t.Context())
 		}
@@ -206,6 +207,7 @@ func runFault(t *testing.T, c *cluster.Cluster, client *prometheus.Client, f fau
 		Traffic: traffic.Config{Paths: traffic.Paths(c.Outputs()), Rate: 50, Size: 256},
 	}
 	require.NoError(t, rig.Sweep(t.Context()))
+	// The 0 makes the scenario hold the fault for the default time.
 	result, _ := scenario.Runner{
 		Cluster: c, Rig: rig, Limits: scenario.DefaultLimits(), RequireAlerts: true,
 		Alerts: scenario.AlertsFrom(client, c.Stack()),

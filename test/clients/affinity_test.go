@@ -15,9 +15,9 @@ import (
 	"warren/topology"
 )
 
-// Producers move to the node that hosts their queue's leader, whichever node they started on, and also
-// through the load balancer. They follow when the leader changes, and every message is confirmed in the
-// meantime.
+// With WithAffinity, producers move to the node that hosts their queue's leader, whether they started on
+// another node or connect through the load balancer. They follow when the leader changes, and every message
+// is confirmed in the meantime.
 func TestAffinityFollowsTheLeader(t *testing.T) {
 	outputs := readOutputs(t)
 	engine := newEngine(t)
@@ -64,6 +64,7 @@ func TestAffinityFollowsTheLeader(t *testing.T) {
 		require.Zero(t, p.Stats().Reconnects)
 		require.Equal(t, p.Stats().Published, p.Stats().Accepted, "moving must not republish messages")
 	}
+	// At least the producers that started on a node other than the leader's must have moved.
 	require.GreaterOrEqual(t, moves, int64(len(outputs.Nodes)-1))
 
 	// Kill the leader's node to force a leader change.

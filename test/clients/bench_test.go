@@ -28,10 +28,10 @@ func (l benchCase) String() string {
 	return fmt.Sprintf("size=%d/window=%d/clients=%d", l.size, l.window, l.pairs)
 }
 
-// BenchmarkProducerAgainstBare compares Producer with an optimal publish loop in plain amqp091-go. Both
-// publish persistent messages with the same window and properties to quorum queues, directly on the
-// leader's node. The benchmark reports both rates and their ratio. The two run concurrently under the same
-// conditions, so the ratio is meaningful even on a busy machine.
+// BenchmarkProducerAgainstBare compares Producer with an optimal publish loop in plain amqp091-go, which is
+// called the bare publisher here. Both publish persistent messages with the same window and properties to
+// quorum queues, directly on the leader's node. The benchmark reports both rates and their ratio. The two
+// run concurrently under the same conditions, so the ratio is meaningful even on a busy machine.
 func BenchmarkProducerAgainstBare(b *testing.B) {
 	for _, l := range []benchCase{
 		{1 << 10, 256, 3}, {1 << 10, 256, 1}, {1 << 10, 1, 1}, {1 << 10, 1, 8},
@@ -105,6 +105,8 @@ func (l benchCase) bareLoop(b *testing.B, node, queue string, body []byte,
 func (l benchCase) publishLoop(
 	stop <-chan struct{}, confirmed *atomic.Int64, publish func() (wait func() bool),
 ) {
+	// window is a ring of the wait functions of the latest messages. Before a slot is reused, the loop waits
+	// for the confirm of the message in it.
 	window := make([]func() bool, l.window)
 	for i := 0; ; i++ {
 		select {

@@ -97,6 +97,7 @@ func TestRequestAndReply(t *testing.T) {
 	c := newClusterClient(t, []string{uri})
 	queue := declareForTest(t, c, Queue{Type: Classic})
 	p := newTestProducer(t, []string{uri})
+	// The responder echoes each request, except that it never replies to the request "silence".
 	stop := runConsumer(t, c, queue, Respond(p, func(_ context.Context, d Delivery) (Message, error) {
 		if string(d.Body) == "silence" {
 			return Message{}, ErrDeadLetter
@@ -167,7 +168,8 @@ func TestStream(t *testing.T) {
 	var mu sync.Mutex
 	var order []string
 	failed := false
-	// The handler fails once on message 100, and breaks the connection halfway through the stream.
+	// The handler fails once, after it has handled 100 messages, and breaks the connection halfway through the
+	// stream.
 	consumer, _ := startConsumer(t, []string{proxyURI}, queue, func(_ context.Context, d Delivery) error {
 		mu.Lock()
 		defer mu.Unlock()

@@ -35,7 +35,8 @@ const testTimeout = 2 * time.Minute
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// readOutputs returns the outputs of the stack to test against, with the administrator's endpoints.
+// readOutputs returns the outputs of the stack to test against. Their AMQP URLs log in as the
+// administrator.
 func readOutputs(t testing.TB) topology.Outputs {
 	t.Helper()
 	path := os.Getenv(outputsVariable)
@@ -237,8 +238,8 @@ func leaderLocator(outputs topology.Outputs, queue string) Locator {
 	}
 }
 
-// connectedNodes returns the sorted node names of all connections with the given name, or nil if no node
-// responds.
+// connectedNodes returns, in sorted order, the name of the node of each connection that has the given
+// connection name. It returns nil if no node responds.
 func connectedNodes(outputs topology.Outputs, name string) (nodes []string) {
 	var connections []struct {
 		Node string `json:"node"`

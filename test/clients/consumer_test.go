@@ -17,6 +17,7 @@ import (
 	. "warren/clients"
 )
 
+// discard is a handler that accepts every message and does nothing with it.
 func discard(context.Context, Delivery) error { return nil }
 
 func TestDeletedQueue(t *testing.T) {
@@ -124,6 +125,7 @@ func TestGracefulShutdown(t *testing.T) {
 			return ctx.Err()
 		}
 	}, WithConcurrency(2))
+	// Wait until both concurrent handlers are running, with messages 1 and 2.
 	<-started
 	<-started
 	stopped := make(chan error)
@@ -137,6 +139,7 @@ func TestGracefulShutdown(t *testing.T) {
 	require.NoError(t, <-stopped)
 	require.EqualValues(t, 2, c.Stats().Handled)
 
+	// A second consumer receives the eight messages that the first one did not handle.
 	var bodies []string
 	var handled atomic.Int64
 	_, stop = startConsumer(t, []string{uri}, queue, func(_ context.Context, d Delivery) error {

@@ -38,7 +38,10 @@ func TestExamples(t *testing.T) {
 		return string(output)
 	}
 	require.Equal(t, "500 of 500 orders are in the queue\n", run("publish", "-queue", queue, "-count", "500"))
+	// The flag -most makes the program stop after that many orders. The pattern also allows a slightly higher
+	// count.
 	require.Regexp(t, `^handled 5\d\d orders\n$`, run("workqueue", "-queue", queue, "-most", "500"))
+	// The price service charges 10 for each character of the request, and "article 4" has nine.
 	require.Contains(t, run("request", "-queue", prices, "-count", "5"), "article 4 costs 90\n")
 	info, err := c.InspectQueue(testContext(t, testTimeout), queue)
 	require.NoError(t, err)

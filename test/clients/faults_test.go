@@ -83,8 +83,9 @@ func TestEveryMessageIsHandledOnceUnderFaults(t *testing.T) {
 	require.Positive(t, stats.Reconnects, "the faults should have caused reconnects")
 }
 
-// publishSteadily publishes one message per interval until finish is called. It then publishes without
-// waiting until the total is at least atLeast. finish returns the confirmations of all messages.
+// publishSteadily publishes one message per interval until finish is called. If fewer than atLeast messages
+// have been published by then, it publishes the remainder as fast as possible. finish waits for that, and
+// returns the confirmations of all messages.
 func publishSteadily(t *testing.T, p *Producer, interval time.Duration, atLeast int,
 	message func(n int) Message) (finish func() []*Confirmation) {
 	t.Helper()
@@ -128,8 +129,9 @@ func TestEveryQueueFindsItsNewLeader(t *testing.T) {
 		queues         = 12
 		interval       = time.Millisecond
 		confirmTimeout = time.Minute
-		// longestWait is how long a message may wait for its confirm. The producer has to open a new channel to
-		// meet this limit. Otherwise a message would wait for four confirm timeouts, which is much longer.
+		// longestWait is how long a message may wait for its confirm. The producer can only meet this limit by
+		// republishing on a new channel. If it stayed on the old channel, where other queues keep confirming, it
+		// would wait for four times confirmTimeout before it gave up on the message's confirm.
 		longestWait = 30 * time.Second
 	)
 	outputs := readOutputs(t)
@@ -197,6 +199,7 @@ func TestNoLeakOverManyReconnects(t *testing.T) {
 				"after %d reconnects", i)
 			<-received
 			if i == reconnects/10 {
+				// Take the baseline after a warm-up of a tenth of the reconnects.
 				goroutines = runtime.NumGoroutine()
 			}
 			// Expect one connection each for the producer and the consumer. Poll, because a connection that is being
@@ -205,6 +208,7 @@ func TestNoLeakOverManyReconnects(t *testing.T) {
 				"after %d reconnects", i)
 		}
 		require.GreaterOrEqual(t, p.Stats().Reconnects, int64(reconnects))
+		// The tolerance of 20 goroutines is far less than a leak of one goroutine per reconnect would add.
 		require.InDelta(t, goroutines, runtime.NumGoroutine(), 20, "goroutines are leaking")
 		require.NoError(t, stop())
 	})
@@ -265,9 +269,9 @@ func heapInUse() uint64 {
 	return m.HeapAlloc
 }
 
-// Consumers must not keep resubscribing while their queue has no majority. RabbitMQ applies all such
-// attempts when the majority returns, and each attempt counts as a failed delivery for the messages that it
-// receives.
+// Consumers must not keep resubscribing while their queue has no majority. RabbitMQ applies all the
+// subscription attempts when the majority returns. Each abandoned subscription then receives messages,
+// which count as failed deliveries, and the queue drops a message that exceeds its delivery limit.
 func TestSubscribingWithoutAMajorityDropsNothing(t *testing.T) {
 	const consumers, outage = 3, 30 * time.Second
 	outputs := readOutputs(t)

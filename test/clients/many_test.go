@@ -49,8 +49,9 @@ func (b clusterLoad) cpuSince(before clusterLoad) (used time.Duration) {
 	return used
 }
 
-// Many producers and idle consumers put little load on the cluster. After the node that hosts the queue
-// leaders is killed, all producers quickly get confirms again, with at most two new connections each.
+// Many producers and idle consumers put little load on the cluster. The load is only logged, not asserted.
+// After the node that hosts the queue leaders is killed, all producers must quickly get confirms again,
+// with at most two new connections each.
 func TestManyClients(t *testing.T) {
 	const queues, consumersPerClient = 10, 100
 	outputs := readOutputs(t)
@@ -60,7 +61,8 @@ func TestManyClients(t *testing.T) {
 	for range queues {
 		names = append(names, declareForTest(t, admin, Queue{}))
 	}
-	// startMeasuring returns a function that logs the cluster's load between the two calls.
+	// startMeasuring takes a snapshot of the cluster's load. The returned function takes a second snapshot,
+	// logs the load between the two, and returns the second snapshot.
 	startMeasuring := func(label string) (end func() clusterLoad) {
 		before := measureLoad(t, e, outputs)
 		return func() clusterLoad {

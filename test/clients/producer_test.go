@@ -134,6 +134,7 @@ func TestMemoryAlarm(t *testing.T) {
 	setWatermark(watermark)
 	require.NoError(t, c.Wait(testContext(t, testTimeout)))
 	require.Zero(t, p.Stats().Reconnects, "an alarm must not cause a reconnect")
+	// The state was Connected once at the start, and again when the alarm ended.
 	require.Equal(t, 2, states.count(Connected))
 }
 

@@ -75,7 +75,8 @@ func (p *proxy) pipe(to, from net.Conn) {
 	delete(p.open, from)
 }
 
-// closeConnections closes all connections and returns how many there were.
+// closeConnections closes all connections and returns how many there were. A forwarded connection counts
+// once, although it has two entries in p.open.
 func (p *proxy) closeConnections() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()

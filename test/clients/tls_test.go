@@ -145,6 +145,7 @@ func TestTLSAndExternalAuthentication(t *testing.T) {
 	shop := newTestProducer(t, []string{external}, WithTLSConfig(withCertificate))
 	require.NoError(t, shop.Publish(testContext(t, testTimeout), Message{RoutingKey: "q", UserID: "shop"}),
 		"the broker should take the username from the certificate")
+	// RabbitMQ rejects a message whose UserID differs from the user that the connection logged in as.
 	require.ErrorIs(t, shop.Publish(testContext(t, testTimeout), Message{RoutingKey: "q", UserID: "guest"}),
 		ErrChannelException)
 

@@ -23,10 +23,10 @@ import (
 	"warren/internal/wait"
 )
 
-// application is one run of a pattern, which describes the queues, messages and consumers of a small
-// application. The test runs a Warren command while the messages wait in the pattern's subject queue. The
-// steps of an application collect their errors instead of returning them, so that one failing pattern does
-// not hide the results of the others.
+// application is one run of a pattern. A pattern describes the queues, messages and consumers of a small
+// application, and names one subject queue. The test runs a Warren command while the messages wait in that
+// queue. The steps of an application collect their errors instead of returning them, so that one failing
+// pattern does not hide the results of the others.
 type application struct {
 	*pattern
 	ctx   context.Context
@@ -94,6 +94,7 @@ func (a *application) declareOn(channel *amqp.Channel) error {
 	}
 	for _, binding := range a.bindings {
 		bind := channel.QueueBind
+		// A destination that is not one of the queues is an exchange.
 		if a.queues[binding.destination] == nil {
 			bind = channel.ExchangeBind
 		}
@@ -106,7 +107,7 @@ func (a *application) declareOn(channel *amqp.Channel) error {
 }
 
 // startSlots limits how many applications start at once. RabbitMQ gives a client only ten seconds to log
-// in, which a slow machine exceeds if it has to create all queues at the same time.
+// in, and a login can take longer on a slow machine that is creating all queues at the same time.
 var startSlots = make(chan struct{}, 8)
 
 // start declares the pattern's queues and exchanges, and publishes the messages that will wait in the
@@ -167,6 +168,7 @@ func (a *application) record(queue, outcome string, body []byte, fields map[stri
 	fields["body"] = digest(body)
 	// Allow a few milliseconds of tolerance, because RabbitMQ rounds its clock to milliseconds.
 	if outcome == accepted && time.Until(a.due[number]) > 10*time.Millisecond {
+		// The extra field makes the comparison with the undisturbed run fail.
 		fields["arrival"] = "before the delay expired"
 	}
 	a.deliveries = append(a.deliveries, delivery{event{number, a.originalQueue(queue), outcome}, fields})
@@ -284,6 +286,7 @@ func (a *application) awaitLength(b broker, queue string, length int) error {
 // checkDelayPending records an error if the delay of the first message has already expired. The command
 // would then not encounter any delayed messages, and the run would prove nothing.
 func (a *application) checkDelayPending() {
+	// Messages are numbered from 0.
 	if a.delay > 0 && time.Now().After(a.due["0"]) {
 		a.recordStep("the test's delay", fmt.Errorf("%s was too short for this machine", a.delay))
 	}
@@ -355,7 +358,8 @@ func (a *application) isRefusedIn(output string) bool {
 	return false
 }
 
-// recordCommandResult records the result of a command that was run for this pattern only.
+// recordCommandResult records the result of a command that was run for this pattern only. A refusal that
+// the pattern permits does not count as an error.
 func (a *application) recordCommandResult(output string, err error) {
 	if err != nil && a.isRefusedIn(output) {
 		a.refused = true

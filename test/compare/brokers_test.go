@@ -44,7 +44,8 @@ type broker struct {
 	administrator, password                        string
 	// container is the name of a node's container.
 	container string
-	// isRabbitMQ3 is true for RabbitMQ 3.x, which does not support all patterns.
+	// isRabbitMQ3 is true for RabbitMQ 3.x, which does not support all the messaging patterns in
+	// patterns_test.go.
 	isRabbitMQ3 bool
 }
 
@@ -91,7 +92,8 @@ func (b broker) readyCount(vhost, queue string) (int, error) {
 	return info.Messages, err
 }
 
-// request calls the management API. If result is not nil, the response is decoded into it.
+// request calls the management API. If result is not nil, the response is decoded into it. Deleting an
+// object that does not exist is not an error.
 func (b broker) request(ctx context.Context, method, path string, body, result any) error {
 	var content []byte
 	if body != nil {
@@ -156,8 +158,8 @@ type stack struct {
 	livestack.Workstation
 	name    string
 	outputs topology.Outputs
-	// messageDelay is the TTL for delayed messages. It is long enough on this machine that the messages have
-	// not yet expired when a command starts to move them.
+	// messageDelay is the TTL of the messages that the tests delay. It is scaled to the speed of this machine,
+	// so that these messages have not yet expired when a warren command starts to move them.
 	messageDelay time.Duration
 }
 
@@ -180,8 +182,8 @@ func newStack(t *testing.T) *stack {
 	content = bytes.Replace(content, []byte("warren:nodes: 3"), []byte(strings.Join(settings, "\n  ")), 1)
 	require.NoError(t, os.WriteFile(file, content, 0o600))
 
-	// Like most commands, a deployment spends its time booting nodes, so its duration is a good measure of the
-	// machine's speed.
+	// A deployment, like most of the warren commands in these tests, spends most of its time booting nodes.
+	// Its duration is therefore a good estimate of how long those commands take on this machine.
 	startedAt := time.Now()
 	s.mustRun(t, "up")
 	s.messageDelay = max(30*time.Second, time.Since(startedAt)*3/2).Round(time.Second)

@@ -24,15 +24,16 @@ import (
 // celeryTasks is the number of tasks that each application sends.
 const celeryTasks = 30
 
-// TestCelery checks that every task of a real Celery application runs, even though a command moved the task
-// while its countdown was pending.
+// TestCelery checks that every task of a real Celery application runs, even though `warren migrate` or
+// `warren restore` moved the task's message during its countdown (Celery's delay before a task runs).
 func TestCelery(t *testing.T) {
 	s := newStack(t)
 
 	t.Run("migrate", func(t *testing.T) {
 		old := newOldCluster(t, s, "3.10")
 		apps := startCelery(t, s, old.broker, "migrate")
-		_, err := old.migrate(t, "start", "--accept-changes") // Celery does not use BCC.
+		// The change to accept is the loss of BCC routing keys, which Celery does not use.
+		_, err := old.migrate(t, "start", "--accept-changes")
 		require.NoError(t, err)
 		for _, app := range apps {
 			app.stopIdleWorker(t)
@@ -55,7 +56,8 @@ func TestCelery(t *testing.T) {
 
 	t.Run("restore", func(t *testing.T) {
 		apps := startCelery(t, s, s.broker, "restore")
-		// startCelery uses the idle timeout as the tasks' countdown. The restore waits until the tasks are due.
+		// startCelery uses the idle timeout as the tasks' countdown. The test waits until the tasks are due
+		// before it restores the backup.
 		due := time.Now().Add(s.idleTimeout())
 		s.mustRun(t, s.archiveArgs("backup", "--yes")...)
 		for _, app := range apps {

@@ -36,8 +36,8 @@ type consumeFunc func(a *application, b broker, queue string, consumerBehavior b
 // message before.
 type behavior func(message amqp.Delivery, seenBefore bool) (outcome string)
 
-// These are the possible outcomes of a delivery. The outcome answered means that the consumer published a
-// reply and then acknowledged the message.
+// These are the possible outcomes of a delivery. "answered" means that the consumer published a reply and
+// then acknowledged the message.
 const (
 	accepted = "accepted"
 	rejected = "rejected"
@@ -75,6 +75,7 @@ func rejectUntilRetried(message amqp.Delivery, _ bool) string {
 // messageTimestamp is the timestamp property of all messages.
 var messageTimestamp = time.Date(2020, time.February, 3, 4, 5, 6, 0, time.UTC)
 
+// digest describes a message body by its length and hash.
 func digest(body []byte) string {
 	return fmt.Sprintf("%d bytes with the SHA-256 %x", len(body), sha256.Sum256(body))
 }
@@ -108,7 +109,8 @@ func format(value any) string {
 	}
 }
 
-// addStruct adds the exported, non-zero fields of a struct to fields.
+// addStruct adds the exported, non-zero fields of the struct properties to the map fields, which describes
+// a received message.
 func addStruct(fields map[string]string, properties any) {
 	v := reflect.Indirect(reflect.ValueOf(properties))
 	if !v.IsValid() {
@@ -404,7 +406,8 @@ func consumeAMQP10(a *application, b broker, queue string, _ behavior) (func(), 
 			}
 			fields := map[string]string{}
 			if message.Header != nil {
-				// The other header fields contain RabbitMQ's delivery count, which may differ.
+				// Leave out the other header fields, which reflect how often RabbitMQ has delivered the message. That
+				// may differ between the two runs that are compared.
 				addStruct(fields, amqp10.MessageHeader{
 					Durable: message.Header.Durable, Priority: message.Header.Priority, TTL: message.Header.TTL,
 				})
@@ -478,7 +481,8 @@ func publishToStream(a *application, b broker, numbers []int) error {
 		if err != nil {
 			return err
 		}
-		statuses := <-confirmations // The client reports a timeout as a status too.
+		// This does not block forever, because the client also sends a status if the confirm times out.
+		statuses := <-confirmations
 		if len(statuses) != 1 || !statuses[0].IsConfirmed() {
 			return fmt.Errorf("message %d was not confirmed", n)
 		}

@@ -45,8 +45,9 @@ const (
 )
 
 // compare compares the deliveries of an undisturbed run with those of a run in which a Warren command moved
-// the messages. It returns same, lost or altered, and a description of each difference. The order of
-// deliveries is ignored and duplicates are allowed, but every duplicate must be unaltered.
+// the messages. It returns lost if any delivery is missing, altered if any is changed or unexpected, and
+// same otherwise. It also returns a description of each difference. The order of deliveries is ignored and
+// duplicates are allowed, but every duplicate must be unaltered.
 func compare(undisturbed, disturbed []delivery) (result string, differences []string) {
 	result = same
 	expected := map[event]delivery{}

@@ -23,7 +23,7 @@ func sampleDeliveries() []delivery {
 }
 
 func TestCompare(t *testing.T) {
-	// set returns a disturbance that sets a field of the first delivery.
+	// set returns a function for the disturb column below, which sets a field of the first delivery.
 	set := func(field, value string) func([]delivery) []delivery {
 		return func(d []delivery) []delivery {
 			d[0].Fields[field] = value
@@ -90,8 +90,8 @@ func TestTableIsWrittenAndRead(t *testing.T) {
 	assert.ErrorContains(t, err, "the page must contain")
 }
 
-// docs/message-safety.md must list every field that a command may change, and explain every refusal in its
-// table of results.
+// docs/message-safety.md must list every message field that a Warren command may change. It must also
+// explain every "refused: REASON" that appears in its table of results.
 func TestDocumentation(t *testing.T) {
 	page, err := os.ReadFile(docsPath)
 	require.NoError(t, err)

@@ -29,7 +29,8 @@ func TestMigrationFromRabbitMQ4(t *testing.T) {
 }
 
 // testMigration runs the test applications through a migration from the given RabbitMQ release series, and
-// through an aborted migration. Their consumers must receive the same messages as in an undisturbed run.
+// through an aborted migration. The applications' consumers must receive the same messages as in an
+// undisturbed run, in which no migration takes place.
 func testMigration(t *testing.T, s *stack, series string) {
 	old := newOldCluster(t, s, series)
 	undisturbed := s.runUndisturbed(t, old.broker)
@@ -71,8 +72,9 @@ func migrate(t *testing.T, old oldCluster, r applicationGroup) {
 	r.each((*application).checkDelayPending)
 	output, err := old.migrate(t, "start")
 	if err != nil {
-		// The command refused to start because of some patterns. Their applications stay on the old cluster, and
-		// must still find all their messages there. The migration then starts with --accept-changes.
+		// The command refused to start because it cannot preserve the messaging patterns of some applications.
+		// These applications stay on the old cluster, and must still find all their messages there. The migration
+		// then starts with --accept-changes.
 		r.each(func(a *application) {
 			a.refused = a.refusal != nil && a.refusal.beforeMigration && a.refusal.explanation.MatchString(output)
 			if a.refused {
@@ -148,8 +150,8 @@ func abort(t *testing.T, old oldCluster, r applicationGroup) {
 	fillDestinations(t, old, r)
 	r.where(func(a *application) bool { return a.published == 0 }).each(func(a *application) {
 		a.declare(old.broker)
-		// Messages of other protocols would prevent the migration from starting, so they are published only in
-		// the stack.
+		// Messages that are published with a protocol other than AMQP 0-9-1 would prevent the migration from
+		// starting, so they are published only in the stack.
 		if !a.usesOtherProtocol {
 			a.publishBatch(old.broker)
 		}
@@ -171,8 +173,8 @@ func abort(t *testing.T, old oldCluster, r applicationGroup) {
 		a.disconnect()
 	})
 
-	// Retry the abort until it succeeds. After each refusal, the applications that it names consume their
-	// messages in whichever cluster contains them, which removes the obstacle.
+	// Retry the abort until it succeeds. After each refusal, the applications that the refusal mentions
+	// consume their messages in whichever cluster contains them, which removes the obstacle.
 	args := []string{"abort"}
 	assert.NoError(t,
 		wait.WhileProgressing(t.Context(), s.idleTimeout()+s.messageDelay, 5*time.Second, "the abort",
@@ -241,7 +243,8 @@ func startPollers(t *testing.T, old oldCluster, r applicationGroup) {
 	}
 }
 
-// awaitFirstMessages waits until the messages of the first and simplest pattern have arrived in the stack.
+// awaitFirstMessages waits until the messages of the first application, which uses the simplest messaging
+// pattern, have arrived in the stack.
 func awaitFirstMessages(t *testing.T, old oldCluster, r applicationGroup) {
 	require.NoError(t, r[0].awaitLength(old.stack.broker, r[0].subject, r[0].published))
 }

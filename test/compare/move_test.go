@@ -12,7 +12,9 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// TestWithinACluster covers the commands that move messages from one queue of a stack to another.
+// TestWithinACluster covers the commands that move messages from one queue of a stack to another. It runs
+// the test applications once without any command, and then expects the same deliveries from runs that a
+// command disturbs.
 func TestWithinACluster(t *testing.T) {
 	s := newStack(t)
 	expected := s.runUndisturbed(t, s.broker)
@@ -55,8 +57,8 @@ func TestWithinACluster(t *testing.T) {
 }
 
 // moveQueue runs `warren move-queue` to move the subject queue, in which the application's messages wait,
-// to a new queue of the same type. The consumers then read from both queues, so if the command refuses, the
-// test passes only if the messages are still in the old queue.
+// to a new queue of the same type, the successor. The consumers then read from both queues, so if the
+// command refuses, the test passes only if the messages are still in the old queue.
 func moveQueue(t *testing.T, s *stack, a *application) {
 	a.start(s.broker)
 	if a.usesDelayedRetry {
@@ -64,6 +66,8 @@ func moveQueue(t *testing.T, s *stack, a *application) {
 	}
 	successor := a.subject + ".new"
 	args := []string{"move-queue", a.subject, successor, "--vhost", a.vhost}
+	// intoDestination means that the second batch of messages must already be in the successor when the
+	// command runs.
 	if a.secondBatchTiming == intoDestination {
 		fillSuccessor(s.broker, a, successor)
 	} else {
@@ -80,6 +84,7 @@ func moveQueue(t *testing.T, s *stack, a *application) {
 				fmt.Errorf("the command succeeded, but left %d messages in the old queue", remaining))
 		}
 	}
+	// If the successor exists, record its deliveries under the name of the subject queue.
 	_, err = s.readyCount(a.vhost, successor)
 	if err == nil {
 		a.aliases = map[string]string{successor: a.subject}
@@ -119,8 +124,8 @@ func resend(t *testing.T, s *stack, a *application) {
 
 	args := []string{"dead-letters", "resend", "--all", "--vhost", a.vhost, "--queue", a.deadLetterQueue}
 	if a.resendTo != "" {
-		// The undisturbed run reads these messages from the error queue, so treat the destination as an alias of
-		// that queue.
+		// The undisturbed run reads these messages from the dead-letter queue, so treat the destination as an
+		// alias of that queue.
 		args = append(args, "--to", a.resendTo)
 		a.aliases = map[string]string{a.resendTo: a.deadLetterQueue}
 	}
@@ -134,8 +139,8 @@ func resend(t *testing.T, s *stack, a *application) {
 	}
 
 	if a.refused && a.secondBatchTiming == intoDestination {
-		// The dead-lettered messages must still be there, so that the command succeeds once the destination has
-		// room.
+		// The command refused because the second batch had filled the destination. The dead-lettered messages
+		// must still be there, so that a second attempt succeeds once the destination has room.
 		stop, err := consumeAMQP091(a, s.broker, a.workQueue, accept)
 		if a.recordStep("consume", err) {
 			a.awaitDeliveries(a.batchSize)

@@ -31,7 +31,7 @@ type pattern struct {
 	// queues maps the name of each queue to its arguments.
 	queues   map[string]amqp.Table
 	bindings []binding
-	// policy, if set, is the definition of a policy for the subject queue.
+	// policy, if set, is the definition of a policy for the queue named by the field subject.
 	policy map[string]any
 
 	// The application publishes two batches of messages, to this exchange and with this routing key.
@@ -50,7 +50,8 @@ type pattern struct {
 
 	// consumers contains the behavior of each queue's consumer. The consumers start after the command.
 	consumers map[string]behavior
-	// eventsPerMessage is the number of distinct deliveries that each message causes.
+	// eventsPerMessage is the number of distinct deliveries that each message causes. For example, it is 2 for
+	// a message that is rejected in the work queue and then accepted in the dead-letter queue.
 	eventsPerMessage int
 
 	// subject is the name of the queue that the Warren command under test operates on. The messages wait in
@@ -67,10 +68,12 @@ type pattern struct {
 
 	// needsRabbitMQ4 is true if RabbitMQ 3.10 does not support the pattern.
 	needsRabbitMQ4 bool
-	// These flags mark the patterns for which some commands need additional steps. polls means that the
-	// consumer uses basic.get, and usesDirectReplyTo that the publisher stays connected to receive replies.
-	// usesDelayedRetry means that a client holds messages unacknowledged, which the queue redelivers with a
-	// delay after that client disconnects. usesOtherProtocol means that the publisher uses AMQP 1.0 or MQTT.
+	// These flags mark the patterns for which some commands need additional steps:
+	//   - polls: the consumer uses basic.get.
+	//   - usesDirectReplyTo: the publisher stays connected to receive replies.
+	//   - usesDelayedRetry: a client holds messages unacknowledged, and the queue redelivers them with a delay
+	//     after that client disconnects.
+	//   - usesOtherProtocol: the publisher uses AMQP 1.0 or MQTT.
 	polls, usesDirectReplyTo, usesDelayedRetry, usesOtherProtocol bool
 	// refusal is the only reason for which a command may refuse to move the pattern's messages.
 	refusal *refusal
@@ -182,7 +185,8 @@ func patterns(d delays) []*pattern {
 }
 
 // corePatterns are the names of the patterns that run with -short. They contain one example of each way in
-// which a command can lose or alter a message.
+// which a command can lose or alter a message. The names are the values of pattern.name, which often differ
+// from the names of the constructors: "held" is delayedRetries, for example.
 var corePatterns = []string{
 	"topic-classic", "ttl-classic", "expiration-quorum", "held", "attempts", "dlx-direct", "faults", "forged",
 	"priority-quorum", "limit-lower-policy", "poller", "caller", "shards", "amqp10",
@@ -337,8 +341,9 @@ func retryInProgress(d delays) *pattern {
 			if failures < a.published {
 				return fmt.Errorf("%d of %d messages were rejected", failures, a.published)
 			}
-			// Wait for the retry queue, because disconnecting can overtake a rejection that is still on its way to
-			// another node.
+			// Wait until the messages are in the retry queue, because disconnecting can overtake a rejection that is
+			// still on its way to another node. Stop waiting once the delay of the first message (number "0") has
+			// ended, because the messages then leave the retry queue again.
 			waiting, err := b.readyCount(a.vhost, p.subject)
 			if err == nil && waiting < a.published && time.Now().Before(a.due["0"]) {
 				return fmt.Errorf("%d of %d messages are waiting for their retry", waiting, a.published)
@@ -369,6 +374,7 @@ func delayedRetries(d delays) *pattern {
 // unexpiredMessages publishes messages with an expiration that is longer than the test.
 func unexpiredMessages() *pattern {
 	p := newPattern("unexpired", "message TTL, not yet expired", classic)
+	// The expiration is 24 hours, in milliseconds.
 	p.customize = func(_ int, _ *string, message *amqp.Publishing) { message.Expiration = "86400000" }
 	return p
 }
@@ -392,6 +398,7 @@ func deadLettering(exchangeType string, hasRoutingKey bool, queueType string) *p
 		title = title + " with a routing key"
 	}
 	p := newPattern(name, title, queueType)
+	// The first binding that newPattern creates is that of the dead-letter queue.
 	deadLetterBinding := &p.bindings[0]
 	p.exchanges[deadLetterBinding.exchange] = exchangeType
 	deadLetterBinding.key = p.key
@@ -433,6 +440,7 @@ func forgedDeathHeader() *pattern {
 	victim := p.name + ".payments"
 	p.queues[victim] = amqp.Table{"x-queue-type": classic}
 	p.consumers[victim] = accept
+	// Publish directly to the dead-letter exchange.
 	p.exchange = p.bindings[0].exchange
 	p.subject = p.deadLetterQueue
 	p.customize = func(_ int, _ *string, message *amqp.Publishing) {
@@ -517,6 +525,7 @@ func carbonCopies() *pattern {
 	p.customize = func(_ int, _ *string, message *amqp.Publishing) {
 		message.Headers["CC"] = []any{"user.created"}
 	}
+	// Each message is delivered to the audit queue, to the work queue, and then to the dead-letter queue.
 	p.eventsPerMessage = 3
 	return p
 }
@@ -531,6 +540,7 @@ func consistentHash() *pattern {
 	for _, queue := range []string{p.name + ".z", p.workQueue, p.name + ".a"} {
 		p.queues[queue] = p.queues[p.workQueue]
 		p.consumers[queue] = accept
+		// In a consistent-hash exchange, the binding key is the queue's weight.
 		p.bind(p.exchange, "1", queue)
 	}
 	p.batchSize = 20

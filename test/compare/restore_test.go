@@ -14,10 +14,13 @@ import (
 	"warren/topology"
 )
 
-// TestBackups covers both a full restore and a restore of individual queues, from the same archive. The
-// message delays expire between the backup and the restore.
+// TestBackups covers both a full restore and a restore of individual queues, from the same archive. Some
+// test applications delay their messages, by letting them wait in a queue until they expire and are
+// dead-lettered to a work queue. These delays end between the backup and the restore.
 func TestBackups(t *testing.T) {
 	s := newStack(t)
+	// expected contains the deliveries of a run without any Warren command. The other runs are compared with
+	// it.
 	expected := s.runUndisturbed(t, s.broker)
 	queueRun := s.newRunWithRestart(t, "restore-queue")
 	stackRun := s.newRunWithRestart(t, "restore")
@@ -98,8 +101,8 @@ func (r applicationGroup) finishAfterRestore(t *testing.T, s *stack) {
 }
 
 // restoreQueues simulates an accident by deleting or purging the queues that contain each application's
-// messages. It then restores each application's subject queue, which contained the messages at the time of
-// the backup.
+// messages. It then restores each application's subject queue. That is the queue that the Warren command
+// under test operates on, and it contained the messages at the time of the backup.
 func restoreQueues(t *testing.T, s *stack, r applicationGroup) {
 	r.each(func(a *application) {
 		a.recordStep("delete the messages", s.withChannel(a.vhost, func(channel *amqp.Channel) error {
@@ -109,7 +112,8 @@ func restoreQueues(t *testing.T, s *stack, r applicationGroup) {
 					return err
 				}
 			}
-			// A queue that will receive a second batch must keep its bindings, so it is purged instead of deleted.
+			// Each application publishes two batches of messages. If the second batch is still to come, the queue
+			// must keep its bindings, so it is purged instead of deleted.
 			if a.secondBatchTiming != beforeCommand {
 				_, err := channel.QueuePurge(a.subject, false)
 				return err

@@ -19,8 +19,8 @@ import (
 
 var update = flag.Bool("update", false, "write the results into docs/message-safety.md")
 
-// applicationGroup is a group of test applications whose messages are moved by the same Warren command. It
-// has one application for each messaging pattern in patterns_test.go.
+// applicationGroup contains the test applications of one run, which exercises one Warren command, or none
+// if the run is undisturbed. The group has one application for each messaging pattern in patterns_test.go.
 type applicationGroup []*application
 
 // newRun creates virtual hosts with the given name, and an application for each pattern that the broker
@@ -35,7 +35,8 @@ func newRun(t *testing.T, b broker, name string, d delays, idleTimeout time.Dura
 		a := &application{
 			pattern: p, ctx: t.Context(), vhost: name, idleTimeout: idleTimeout, due: map[string]time.Time{},
 		}
-		// A migration treats a virtual host differently while it has clients.
+		// These patterns keep a client connected, so they get a separate virtual host. A migration treats a
+		// virtual host with connected clients differently from one without.
 		if p.polls || p.usesDirectReplyTo {
 			a.vhost += "-online"
 		}
@@ -107,6 +108,7 @@ func (s *stack) runUndisturbed(t *testing.T, b broker) baseline {
 	defer r.deleteVHosts(t, b)
 	r.each(func(a *application) {
 		a.start(b)
+		// The retry delay begins only when the client that holds the unacknowledged messages disconnects.
 		if a.usesDelayedRetry {
 			a.disconnect()
 		}
@@ -125,8 +127,10 @@ func (s *stack) runUndisturbed(t *testing.T, b broker) baseline {
 // docsMutex guards the documentation page, because subtests run concurrently.
 var docsMutex sync.Mutex
 
-// verify compares a run with the undisturbed run, and then compares the results with a column of the table
-// in the documentation. Patterns that are not part of the run are marked as not applicable in that column.
+// verify compares each application's deliveries with those of the undisturbed run, and summarizes the
+// outcome as a table cell. It then checks those cells against the given column of the table in
+// docs/message-safety.md, or rewrites the column if -update is set. Patterns that are not part of the run
+// are marked as not applicable.
 func (r applicationGroup) verify(t *testing.T, column string, expected baseline) {
 	t.Helper()
 	require.Contains(t, columns, column)

@@ -17,13 +17,14 @@ const (
 // notApplicable is the cell for a command that does not apply to a pattern.
 const notApplicable = "-"
 
-// columns are the column headings of the table, except for the first.
+// columns are the column headings of the table, except for the first, "pattern". The "abort to" columns are
+// for `warren migrate abort`, which moves messages back to an old cluster with that RabbitMQ version.
 var columns = []string{
 	"migrate from 3.10", "abort to 3.10", "migrate from 4.3", "abort to 4.3",
 	"move-queue", "restore", "restore --queue", "recover", "resend",
 }
 
-// table contains the cells of the table, indexed by row title and column heading.
+// table contains the test results, indexed by row title and then by column heading.
 type table map[string]map[string]string
 
 func (t table) set(row, column, cell string) {
@@ -80,6 +81,7 @@ func replaceTable(page string, t table, rows []string) (string, error) {
 	return before + tableBegin + strings.Join(lines, "\n") + "\n" + tableEnd + after, nil
 }
 
+// splitPage returns the text before tableBegin, between tableBegin and tableEnd, and after tableEnd.
 func splitPage(page string) (before, table, after string, err error) {
 	before, rest, hasBegin := strings.Cut(page, tableBegin)
 	table, after, hasEnd := strings.Cut(rest, tableEnd)

@@ -19,8 +19,9 @@ import (
 	"warren/verify/traffic"
 )
 
-// TestALoadBalancerKeepsTheClientsOfABusyCluster checks that HAProxy's health check takes constant time,
-// regardless of how many queues a node has and how long the node takes to report its metrics.
+// TestALoadBalancerKeepsTheClientsOfABusyCluster checks that HAProxy does not mark a node as down just
+// because the node has very many queues and is slow to report its metrics. HAProxy's health check must not
+// depend on either.
 func TestALoadBalancerKeepsTheClientsOfABusyCluster(t *testing.T) {
 	const (
 		queues          = 20_000
@@ -73,6 +74,7 @@ func importQueues(t *testing.T, c *cluster.Cluster, queueType string, names []st
 		require.NoError(t, err)
 		require.NoError(t, response.Body.Close())
 	}
+	// Request a page with a single queue, because only the total count is needed.
 	listed, err := c.Management(t.Context(), nodes[0]).PagedListQueuesWithParameters(map[string][]string{
 		"page": {"1"}, "page_size": {"1"}})
 	require.NoError(t, err)

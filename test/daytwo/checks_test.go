@@ -114,7 +114,9 @@ func leftovers(removedNodes []string, names map[string][]string) []string {
 func TestTwoNodesDownAreDetected(t *testing.T) {
 	nodes := []topology.NodeOutput{{Name: "rabbit1"}, {Name: "rabbit2"}, {Name: "rabbit3"}}
 	for _, test := range []struct {
-		down   []string // The nodes that are down in each round.
+		// down has one entry for each round of probes, with the names of the nodes that are down, separated by
+		// spaces.
+		down   []string
 		fewest int
 	}{
 		{[]string{"", "rabbit1", "", "rabbit2", ""}, 2},
@@ -124,7 +126,8 @@ func TestTwoNodesDownAreDetected(t *testing.T) {
 		var probes atomic.Int64
 		serves := func(_ context.Context, node topology.NodeOutput) bool {
 			round := int(probes.Add(1)-1) / len(nodes)
-			// The ticker may fire once more after ctx is canceled.
+			// End the test case after the last round. The condition is >=, because the ticker may start another
+			// round after ctx is canceled.
 			if round >= len(test.down) {
 				stop()
 				return false
@@ -144,7 +147,7 @@ func TestUnsafeStopsAreDetected(t *testing.T) {
 		{Fault: "node-starved rabbit3", Injected: time.Second, Healing: time.Minute},
 	}}
 	// The keys are the times of the stops, in seconds. rabbit2 is down from 20 s to 40 s, and the deployment
-	// has until 30 s to detect that.
+	// has until 30 s to detect that. The fault of rabbit3 does not count, because a starved node is not down.
 	for second, want := range map[int][]string{
 		19: nil, 25: nil, 35: {"rabbit1 was stopped during node-killed rabbit2"}, 41: nil,
 	} {
@@ -164,7 +167,7 @@ func TestLeftoversOfRemovedNodesAreDetected(t *testing.T) {
 	assert.Empty(t, leftovers([]string{"rabbit5"}, names))
 }
 
-// A deployment fails the test if confirms stop for too long, even if no message is lost.
+// A gap in confirms that is longer than the limit counts as a violation, even if no message is lost.
 func TestGapIsAViolation(t *testing.T) {
 	confirmedAt := func(times ...time.Duration) history.History {
 		h := history.History{Paths: []string{history.AnyNode}, Drained: true,

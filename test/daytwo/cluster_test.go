@@ -27,7 +27,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// forEachSeries runs a test with the image of each supported RabbitMQ series.
+// forEachSeries runs a test with an image of each tested RabbitMQ series. The second argument of test is
+// the image.
 func forEachSeries(t *testing.T, test func(*testing.T, string)) {
 	t.Helper()
 	for _, image := range []string{topology.DefaultImage, "warren/rabbitmq:4.0", "warren/rabbitmq:3.10"} {
@@ -252,8 +253,8 @@ func testScale(t *testing.T, image string) {
 		"no node is drained when the whole stack is destroyed")
 }
 
-// followLog reads a container's log until the container exits. The returned function waits for the exit,
-// and returns the log.
+// followLog starts collecting the lines that a container logs from now on, in the background. The returned
+// function waits for the container to exit, and returns those lines.
 func followLog(t *testing.T, name string) (waitForLog func() string) {
 	t.Helper()
 	var log bytes.Buffer

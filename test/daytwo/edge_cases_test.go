@@ -67,8 +67,8 @@ func TestEdgeCasesOnThreeNodes(t *testing.T) {
 }
 
 // testNodeDownBeforeRestart stops a node, and then changes a setting. The node's join job, which waits
-// until the node is a running member, has already succeeded in an earlier deployment. The next deployment
-// must nevertheless start the node again before it restarts any other node.
+// until the node is a running member, has already succeeded in an earlier deployment, so Pulumi considers
+// it done. The next deployment must nevertheless start the node again before it restarts any other node.
 func testNodeDownBeforeRestart(t *testing.T, s *sharedStack) {
 	underTraffic(t, s.c, "a node is down", maxRestartGap, func() {
 		stopNode(t, s.c, 1)
@@ -101,6 +101,7 @@ func testAllNodesDown(t *testing.T, s *sharedStack) {
 		requireHealthy(t, s.c)
 	}
 	requireReplicas(t, s.c, 3, "kept")
+	// Each of the two rounds has published one message.
 	requireMessages(t, s.c, "kept", 2)
 }
 
@@ -142,8 +143,8 @@ func testHalfDeletedQueue(t *testing.T, s *sharedStack) {
 }
 
 // testJobsPruned removes all job containers, as `docker container prune` would, and stops the load
-// balancer. A node that is then stopped must still drain instead of assuming that the whole stack is
-// stopping, and the next deployment must bring everything back.
+// balancer. It then stops a node. The node must not conclude that the whole stack is stopping, and so must
+// still drain. The next deployment must bring everything back.
 func testJobsPruned(t *testing.T, s *sharedStack) {
 	outputs := s.c.Outputs()
 	jobs := []string{outputs.ReconcileJob, outputs.LoadBalancer.Config}
@@ -299,6 +300,7 @@ func testLeadersAfterRestart(t *testing.T, s *sharedStack) {
 	}
 	t.Log("queues that each node leads:", leaders)
 	for _, n := range s.c.Nodes() {
+		// A node may lead one queue fewer than an even share.
 		assert.GreaterOrEqual(t, leaders[n.NodeName], queues/len(s.c.Nodes())-1, n.Name)
 	}
 	for i := range queues {
@@ -308,8 +310,8 @@ func testLeadersAfterRestart(t *testing.T, s *sharedStack) {
 
 // testChangeAdministrator changes the administrator's credentials in three ways. First it changes the
 // password manually, which neither a restart nor a deployment may undo. Then it resets the password as
-// `warren doctor` advises. Finally it changes the password and the user name in the settings. These last
-// changes must not restart a node, must delete the previous user, and must keep the management API
+// `warren doctor` advises. Finally it changes the password and the user name in the settings. The changes
+// to the settings must not restart a node, must delete the previous user, and must keep the management API
 // available through the load balancer.
 func testChangeAdministrator(t *testing.T, s *sharedStack) {
 	old := s.c.Outputs()

@@ -29,6 +29,8 @@ import (
 // and removed is never a target, because its fault could not be healed after the removal.
 func TestFaultsDuringDeployments(t *testing.T) {
 	random := newRandom(t)
+	// The stack starts with an image that enables only the required feature flags. The last change below
+	// removes the image and the series from the settings, and so upgrades the stack to the default image.
 	s := livestack.New(t, map[string]any{
 		"warren:image": imageWithoutFlags(t), "warren:series": "4.3", "warren:tls": "optional",
 	})
@@ -58,6 +60,7 @@ func TestFaultsDuringReplacements(t *testing.T) {
 	random := newRandom(t)
 	s := livestack.New(t, nil)
 	c := openHealthy(t, s.MustUp())
+	// The queue has three replicas, and holds 1000 messages of 1024 bytes each.
 	declareQuorumQueue(t, c, "replaced", 3)
 	publishMany(t, c, "replaced", 1000, 1024)
 	for _, node := range c.Nodes() {
@@ -97,6 +100,7 @@ func underFaults(t *testing.T, c *cluster.Cluster, seed uint64, deploy func()) {
 	t.Log(plan.Description)
 	plan.Plan.Find = findFaultWithHealRetry
 	runner := scenario.Runner{Cluster: c, Rig: rig, Limits: scenario.DefaultLimits()}
+	// Start the deployment when the scenario enters the phase in which the faults are injected.
 	runner.Progress = func(p scenario.Progress) {
 		if p.Phase == "overlap" && p.PhaseChanged {
 			rig.deployment.Go(deploy)
@@ -163,7 +167,7 @@ func watchStops(t *testing.T, c *cluster.Cluster) func() []stopEvent {
 			select {
 			case e := <-stream.Messages:
 				for _, node := range c.Nodes() {
-					if e.Actor.Attributes["name"] == node.Container && e.Actor.Attributes["signal"] == "15" {
+					if e.Actor.Attributes["name"] == node.Container && e.Actor.Attributes["signal"] == "15" { // SIGTERM
 						stops = append(stops, stopEvent{node.Name, time.Unix(0, e.TimeNano)})
 					}
 				}

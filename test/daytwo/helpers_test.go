@@ -86,11 +86,12 @@ func requireMembers(t *testing.T, c *cluster.Cluster, queue string, members int)
 
 // underTraffic keeps messages flowing over all paths to a cluster while it calls do. It asserts that no
 // message is lost, that confirms never stop on all paths at once for longer than maxGap, and that no two
-// nodes are down at the same time.
+// nodes are down at the same time. On a busy machine, maxGap is extended by checker.Slack.
 func underTraffic(t *testing.T, c *cluster.Cluster, name string, maxGap time.Duration, do func()) {
 	t.Helper()
 	queue := "daytwo-" + strings.ReplaceAll(name, " ", "-")
 	declareQuorumQueue(t, c, queue, 3)
+	// This second queue accumulates messages, and is only consumed after the traffic has stopped.
 	declareQuorumQueue(t, c, queue+"-stored", 3)
 	minServing := watchServing(t.Context(), c)
 	result, usualGap := recordTraffic(t, c, name, traffic.Config{
@@ -101,8 +102,8 @@ func underTraffic(t *testing.T, c *cluster.Cluster, name string, maxGap time.Dur
 	assertNoViolations(t, result, maxGap+checker.Slack(usualGap))
 }
 
-// recordTraffic keeps messages flowing while it calls do. It returns the checker's result, and the usual
-// gap between confirms in that traffic.
+// recordTraffic keeps messages flowing while it calls do. It returns the checker's result, and an estimate
+// of the gap between confirms while that traffic was undisturbed (see checker.TypicalGap).
 func recordTraffic(
 	t *testing.T, c *cluster.Cluster, name string, config traffic.Config, do func(),
 ) (result checker.Result, usualGap time.Duration) {
@@ -203,6 +204,7 @@ func requireUpReplaces(t *testing.T, s *livestack.Stack, replaced int) time.Dura
 	return time.Since(start)
 }
 
+// changes returns the number of resources for each kind of change in a deployment, such as "replace".
 func changes(result auto.UpResult) map[string]int {
 	if result.Summary.ResourceChanges == nil {
 		return nil
@@ -225,8 +227,9 @@ func requireNoTrace(t *testing.T, s *livestack.Stack, c *cluster.Cluster, remove
 	}))
 }
 
-// requireMonitoringIntact requires that Prometheus, whose container a deployment has replaced, still has
-// the samples from before that deployment began. It also requires that the deployment fired no alert.
+// requireMonitoringIntact is called after a deployment that has replaced Prometheus's container, and that
+// started at the time began. It requires that Prometheus still has its samples from before that time, and
+// that the deployment fired no alert.
 func requireMonitoringIntact(t *testing.T, c *cluster.Cluster, began time.Time) {
 	t.Helper()
 	client, err := prometheus.NewClient(c.Outputs())
@@ -240,7 +243,8 @@ func requireMonitoringIntact(t *testing.T, c *cluster.Cluster, began time.Time) 
 	fired, err := scenario.AlertsFrom(client, c.Stack())(t.Context(), began, now)
 	require.NoError(t, err)
 	// CheckAlerts needs a history. This one covers the deployment, and has a placeholder instead of a real
-	// fault.
+	// fault. Injected is the time of the injection, and only has to be nonzero, because 0 means that the fault
+	// was never in effect.
 	h := history.History{
 		Traffic: history.Span{To: now.Sub(began)}, Faults: []history.FaultWindow{{Fault: "none", Injected: 1}},
 	}
@@ -276,7 +280,7 @@ func memberCounter(c *cluster.Cluster, queue string) func(context.Context) (int,
 	}
 }
 
-// stopNode stops the container of a node, as `docker stop` does.
+// stopNode stops the container of the node with the given index, as `docker stop` does.
 func stopNode(t *testing.T, c *cluster.Cluster, node int) {
 	t.Helper()
 	require.NoError(t, c.Stop(t.Context(), c.Nodes()[node].Container, time.Minute))

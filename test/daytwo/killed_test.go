@@ -42,8 +42,9 @@ func newRandom(t *testing.T) *rand.Rand {
 // killDeployments runs a deployment repeatedly and kills it at a random time, until a run finishes. After
 // killsPerRound kills, it lets the deployment finish. It returns the number of kills.
 //
-// Each kill happens within a third of usualDuration. The later stages of the deployment are still reached,
-// because each run resumes where the previous run was killed.
+// usualDuration is about how long an uninterrupted deployment takes. Each run is killed within the first
+// third of that time. The later stages of the deployment are still reached, because each run resumes where
+// the previous run was killed.
 func killDeployments(
 	t *testing.T, s *livestack.Stack, random *rand.Rand, usualDuration time.Duration,
 ) (killed int) {
@@ -95,12 +96,14 @@ func TestKilledScaleIns(t *testing.T) {
 	random := newRandom(t)
 	s := livestack.New(t, nil)
 	c := openHealthy(t, s.MustUp())
+	// The queue asks for four replicas, so it has one on every node, whether there are three nodes or four.
 	declareQuorumQueue(t, c, "asks-for-four", 4)
 	underTraffic(t, c, "killed scale-ins", maxScaleGap, func() {
 		for killed := 0; killed < totalKills; {
 			s.Configure(map[string]any{"warren:nodes": 4})
 			start := time.Now()
 			s.MustUp()
+			// The duration of the scale-out serves as an estimate for the scale-in.
 			usualDuration := time.Since(start)
 			requireMembers(t, c, "asks-for-four", 4)
 			s.Configure(map[string]any{"warren:nodes": 3})

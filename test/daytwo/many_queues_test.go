@@ -18,7 +18,8 @@ import (
 	"warren/topology"
 )
 
-// Together, the queue names exceed the size limit for a single command-line argument (128 KiB).
+// These values are chosen so that the queue names together exceed the size limit for a single command-line
+// argument (128 KiB). The test therefore fails if Warren passes all of them in one argument.
 const (
 	manyQueues = 1000
 	// minNameLength is the minimum length of a queue name.
@@ -34,6 +35,7 @@ func TestManyQueues(t *testing.T) {
 	c := openHealthy(t, s.MustUp())
 	names := make([]string, manyQueues)
 	for i := range names {
+		// "long-name." has 10 characters.
 		names[i] = fmt.Sprintf("%s-%04d", strings.Repeat("long-name.", minNameLength/10), i)
 	}
 	start := time.Now()

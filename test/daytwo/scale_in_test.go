@@ -32,7 +32,8 @@ func TestEdgeCasesOnFiveNodes(t *testing.T) {
 }
 
 // testEmptyClassicQueue puts a durable classic queue on a node that is to be removed. A consumer keeps the
-// queue empty, but it may contain a confirmed message at any moment, so the scale-in must be refused.
+// queue empty, but the queue may contain a confirmed message at any moment, so the scale-in must be
+// refused.
 func testEmptyClassicQueue(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
 	queue := traffic.Queue{Name: "kept-empty", Type: "classic", Node: "rabbit@rabbit5"}
 	require.NoError(t, queue.Declare(t.Context(), c))
@@ -91,8 +92,9 @@ func requireFiveInOutputs(t *testing.T, s *livestack.Stack) {
 	require.Len(t, outputs["nodes"].Value, 5)
 }
 
-// testPostponedReplica replaces a node while RabbitMQ is stopped on another node, so that a queue with five
-// replicas cannot get its replica back immediately. A later deployment must still restore the replica.
+// testPostponedReplica replaces rabbit2 with an empty node while RabbitMQ is stopped on rabbit5, so that a
+// queue with five replicas cannot get its replica on rabbit2 back immediately. A later deployment must
+// still restore that replica.
 func testPostponedReplica(t *testing.T, s *livestack.Stack, c *cluster.Cluster) {
 	// Declare the queue with three replicas, and then grow it to five. A deployment therefore cannot derive
 	// the fifth replica from the initial group size, and has to use Warren's record of lost replicas.
@@ -122,8 +124,8 @@ func testMajorityOnRemovedNodes(t *testing.T, s *livestack.Stack, c *cluster.Clu
 	declareQuorumQueue(t, c, name, 3)
 	moveReplicas(t, s, c, name, "rabbit@rabbit3", "rabbit@rabbit4", "rabbit@rabbit5")
 	publishMany(t, c, name, messages, size)
-	// Open a second handle that contains only the three nodes that stay, so that the traffic avoids the other
-	// two.
+	// Open a second cluster.Cluster that knows only the three nodes that stay, so that the traffic avoids the
+	// other two.
 	remainingOutputs := c.Outputs()
 	remainingOutputs.Nodes = remainingOutputs.Nodes[:3]
 	remainingOutputs.AMQPURLs = remainingOutputs.AMQPURLs[:3]

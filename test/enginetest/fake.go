@@ -37,8 +37,8 @@ import (
 // then prefixes the path of each request with it, as in /v1.41/info.
 const apiVersion = "1.41"
 
-// emptyDataDirectory is the output of the command with which package datadir inspects a node's data, for an
-// empty volume or directory on a large disk.
+// emptyDataDirectory is the output of the command with which package datadir inspects a node's data. It
+// describes an empty volume or directory on a large disk.
 const emptyDataDirectory = "0 1 1000000000000\n\n\n\n"
 
 // createdID is the ID of every container that a Fake creates.
@@ -75,8 +75,8 @@ type Fake struct {
 	VolumeLabels map[string]string
 	// PublishedPorts lists the ports that each container is configured to publish, by container ID.
 	PublishedPorts map[string][]int
-	// Logs contains the log of each container, by name. Requesting any other log fails, unless the fake has
-	// created the container.
+	// Logs contains the log of each container, by name. Requesting the log of any other container fails,
+	// except for a container that was created through the fake (createdID).
 	Logs map[string]string
 	// Files contains the files that every container has, by path.
 	Files map[string]string
@@ -88,7 +88,8 @@ type Fake struct {
 	// silently.
 	Run func(command []string) (printed string, status int)
 
-	// These fields record the containers that were removed, sent a signal, started and stopped.
+	// These fields record the names of containers: those that were removed, those that were sent a signal
+	// (Killed), those that were started, and those that were stopped.
 	Removed, Killed, Started, Stopped []string
 	// Execs records the commands that were run.
 	Execs []container.ExecCreateRequest

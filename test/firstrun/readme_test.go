@@ -100,7 +100,9 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 	registry.push(t, buildImage(t, "next", buildImage(t, "rabbitmq", topology.DefaultImage)), "private/"+next)
 	u.setConfig("warren:image", registry.address+"/private/"+next)
 	u.logIn(registry)
-	output, _ = u.try("warren up", "no") // Pulumi's exit status depends on its version.
+	// Answer "no" to the confirmation prompt. The error is ignored, because Pulumi's exit status then depends
+	// on its version.
+	output, _ = u.try("warren up", "no")
 	before, _, prompted := strings.Cut(output, confirmationPrompt)
 	assert.True(t, prompted, output)
 	assert.Contains(t, before, "An upgrade can only be undone by restoring a backup")
@@ -116,6 +118,7 @@ func TestFirstRunOnOneMachine(t *testing.T) {
 
 	u.setConfig("warren:protect", "false")
 	output = u.runCodeBlock(readme.breakAndDelete)
+	// The output must not advise the user to remove the stack manually.
 	assert.NotContains(t, output, "pulumi stack rm")
 	assertEmpty(t, lab)
 }
@@ -187,6 +190,7 @@ func TestFirstRunOnThreeHosts(t *testing.T) {
 	u.assertNothingToDo()
 
 	t.Log("a deployment works while a host that is not reached over SSH is powered off")
+	// In the stack file, replace the SSH address of host h3 with the address of its engine's socket.
 	u.run(fmt.Sprintf("sed -i 's|%s|%s|' Pulumi.prod.yaml", lab.Hosts[2].SSH, u.allowEngine(lab.Hosts[2])))
 	u.run("warren up")
 	require.NoError(t, lab.PowerOff(t.Context(), lab.Hosts[2]))

@@ -38,8 +38,8 @@ const (
 // requires a login for repositories under private/, and responds with a rate-limit error for repositories
 // under limited/.
 type registry struct {
-	// address is the address that the lab's engines pull from, and local is the address that this machine's
-	// engine pushes to.
+	// address is the address of the proxy, which the lab's engines pull from. local is the address of the
+	// registry itself, which this machine's engine pushes to.
 	address, local string
 }
 
@@ -57,8 +57,8 @@ func startRegistry(t *testing.T, lab *hosts.Lab) registry {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "config.yml"), []byte(config), 0o600))
 	server := exec.CommandContext(t.Context(), "docker-registry", "serve", filepath.Join(dir, "config.yml"))
 	require.NoError(t, server.Start(), "install the package docker-registry")
-	// The server has already been killed at this point, because the test's context is canceled before cleanups
-	// run.
+	// By the time this cleanup runs, the server has been killed, because the test's context is canceled before
+	// cleanups run.
 	t.Cleanup(func() { _ = server.Wait() })
 	require.NoError(t, wait.Within(t.Context(), time.Minute, 100*time.Millisecond, "the registry",
 		func(ctx context.Context) error {
@@ -112,8 +112,9 @@ func (r registry) push(t *testing.T, image, name string) {
 	docker(t, "rmi", tag)
 }
 
-// buildImage builds a Dockerfile from testdata on top of a base image, and returns the new image's
-// reference. The image is removed when the test ends.
+// buildImage builds testdata/<dockerfile>.Dockerfile on top of the base image from, and returns the new
+// image's reference. arguments contains build arguments of the form NAME=VALUE. The image is removed when
+// the test ends.
 func buildImage(t *testing.T, dockerfile, from string, arguments ...string) string {
 	t.Helper()
 	image := "warren-test/" + strings.ToLower(rand.Text()) + ":4.3"

@@ -17,8 +17,8 @@ import (
 )
 
 // These are internals of RabbitMQ that Warren depends on. The self-test boots a temporary node from an
-// image to check that they work. testdata/broken.Dockerfile renames them, to produce images on which the
-// self-test must fail.
+// image to check that they work. testdata/broken.Dockerfile renames the internals that its RENAME argument
+// lists, to produce images on which the self-test must fail.
 const (
 	neededForDeployments = "rabbit_quorum_queue:transfer_leadership"
 	neededForRestores    = "ra_server_proc:force_shrink_members_to_current_member"
@@ -51,6 +51,8 @@ func TestSelfTest(t *testing.T) {
 	for _, tag := range []string{"3.10", "4.0", "4.3"} {
 		assert.Empty(t, failedFeatures("warren/rabbitmq:"+tag, tag), tag)
 	}
+	// The default image has passed in the loop above, so its result is cached. SelfTest calls the function
+	// only if it starts a test.
 	_, err = tempnode.SelfTest(t.Context(), client, topology.DefaultImage, topology.NewestSeries, func() {
 		t.Error("an image that has passed was tested again")
 	})
@@ -88,8 +90,9 @@ func TestImagesWithBrokenInternals(t *testing.T) {
 	result, err := s.Up(t.Context())
 	require.NoError(t, err)
 	assert.Contains(t, result.StdOut, `warning: the feature "prompt elections" does not work`)
-	// Warren runs two Erlang modules in each node. node_pulse, which reports the node's health to Warren's
-	// agent, must still run. prompt_election needs the renamed function, so it must not run.
+	// Check two of the Erlang modules that Warren runs in each node. node_pulse, which reports the node's
+	// health to Warren's agent, must still run. prompt_election needs the renamed function, so it must not
+	// run.
 	running, err := s.Shell("docker exec warren-prod-rabbit1 rabbitmqctl eval " +
 		"'[is_pid(whereis(Module)) || Module <- [node_pulse, prompt_election]].'")
 	require.NoError(t, err)

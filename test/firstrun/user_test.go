@@ -45,7 +45,7 @@ func connect(t *testing.T, host hosts.Host) *engine.Client {
 	return client
 }
 
-// assertEmpty asserts that no host has a container, a volume, or a network of the stack.
+// assertEmpty asserts that no host has any container or volume, or a network of the stack "prod".
 func assertEmpty(t *testing.T, lab *hosts.Lab) {
 	t.Helper()
 	for _, host := range lab.Hosts {
@@ -159,6 +159,7 @@ func (u *user) try(command, answer string) (string, error) {
 	require.NoError(u.t, err)
 	screen := &terminal{keyboard: keyboard, replies: []reply{
 		{"\x1b[6n", "\x1b[1;1R"}, // Reply to a query for the cursor position.
+		// Press Enter at each prompt of `warren init`. The last reply is for Pulumi's confirmation menu.
 		{"for this machine: ", "\r"}, {"[y/N] ", "\r"}, {"[Y/n] ", "\r"},
 		{"Use arrows to move", answer + "\r"},
 	}}
@@ -221,8 +222,8 @@ func (term *terminal) Write(p []byte) (int, error) {
 			continue
 		}
 		term.lastReplyOffset = term.output.Len()
-		// Disable a reply that types a word and Enter after its first use. Pulumi redraws its menu after each
-		// key, so the prompt appears again.
+		// A reply that consists of a word followed by Enter is used only once. Pulumi redraws its menu after each
+		// key, so the prompt appears again and would otherwise be answered twice.
 		if len(r.keys) > 1 && strings.HasSuffix(r.keys, "\r") {
 			term.replies[i].keys = ""
 		}

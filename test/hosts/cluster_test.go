@@ -88,8 +88,9 @@ func leftovers(t *testing.T, hosts []topology.Host, stack string) []string {
 	return names
 }
 
-// requireStreams requires that streams replicate between hosts. A stream only confirms a message once a
-// majority of its replicas has it, and the replicas use their own ports.
+// requireStreams requires that streams replicate between hosts, which they do over ports of their own. A
+// confirm proves that this works, because a stream only confirms a message once a majority of its replicas
+// has it.
 func requireStreams(t *testing.T, outputs topology.Outputs) {
 	t.Helper()
 	for i, url := range outputs.AMQPURLs {
@@ -152,6 +153,7 @@ func TestAStackOnThreeHosts(t *testing.T) {
 	require.NoError(t, err)
 	assert.Empty(t, failures(status))
 	outputs := c.Outputs()
+	// By default, two of the three hosts run a load balancer.
 	require.Len(t, outputs.BalancedAMQPURLs, 2)
 	for _, url := range slices.Concat(outputs.BalancedAMQPURLs, outputs.AMQPURLs) {
 		require.NoError(t, publishConfirmed(t.Context(), url))
@@ -171,7 +173,8 @@ func TestAStackOnThreeHosts(t *testing.T) {
 		assert.Equal(t, cluster.StateUnreachable, status.Nodes[2].State)
 		assert.True(t, status.Nodes[0].AMQP && status.Nodes[1].AMQP)
 
-		s.UpExpectingNoChanges() // Even a plain `pulumi up` succeeds.
+		// A deployment that changes nothing succeeds while h3 is down, even with a plain `pulumi up`.
+		s.UpExpectingNoChanges()
 		before := nodeContainerIDs(t, c, "h1", "h2")
 		// Any change that would restart a node must be refused while h3 is down.
 		_, err = s.Pulumi.Up(t.Context(), optup.Replace([]string{"**Container::rabbit1"}))

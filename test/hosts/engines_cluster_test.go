@@ -27,8 +27,9 @@ const stopGrace = 3 * time.Minute
 
 // TestEnginesRestart restarts the Docker engines of a stack under traffic, first one engine and then all at
 // once. Afterwards, the nodes and load balancers must be running, and the nodes must still stop gracefully.
-// None of the jobs, which are containers that run once during a deployment, may have run again. Pruning the
-// job containers must cause no problem, and the next deployment runs the jobs again.
+// The restarts must not rerun any job (a container that runs once during a deployment). Finally, the test
+// removes the job containers, as `docker container prune` would. The stack must stay healthy, and the next
+// deployment must succeed.
 func TestEnginesRestart(t *testing.T) {
 	l, hosts := newLab(t, "engines", 3)
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts, "warren:ports": nil})
@@ -65,7 +66,7 @@ func TestEnginesRestart(t *testing.T) {
 }
 
 // restartEngines returns a fault that restarts the engines of the given hosts at the same time. The
-// resulting outage is logged, but has no limit.
+// resulting outage is logged, but the fault sets no limit on how long it may last.
 func restartEngines(l *hosts.Lab, name string, targets ...hosts.Host) fault.Fault {
 	return fault.Fault{
 		Name: name, Description: "The Docker engines of hosts are restarted while their containers are running.",
@@ -96,6 +97,7 @@ func requireDrained(t *testing.T, c *cluster.Cluster, node topology.NodeOutput, 
 	log, err := c.Logs(t.Context(), node.Container, since, time.Now())
 	require.NoError(t, err)
 	assert.Contains(t, log, "drain "+node.NodeName)
+	// An agent logs this when it skips the drain because all nodes are stopping together.
 	assert.NotContains(t, log, "all nodes stop")
 }
 

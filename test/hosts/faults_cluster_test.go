@@ -35,10 +35,10 @@ var outageLimits = map[string]struct{ severalEndpoints, virtualAddress time.Dura
 	"virtual-address-lost": {3 * time.Second, 4 * time.Second},
 }
 
-// recoverySteps is the number of steps before a client receives confirms again. They are detecting the
-// failure, electing a leader, opening a connection, opening a channel, and the confirm itself. On a busy
-// machine, each step is delayed by roughly the longest gap between confirms before the fault, so the test
-// adds this many such gaps to each limit.
+// recoverySteps is the number of steps that must happen after a fault before a client receives confirms
+// again: detecting the failure, electing a leader, opening a connection, opening a channel, and the confirm
+// itself. On a busy machine, each step is delayed by roughly the longest gap between confirms that was
+// measured before the fault. The test therefore extends each limit by recoverySteps times that gap.
 const recoverySteps = 5
 
 // TestFaultsOfHosts injects each host fault into a stack that has a virtual address and a load balancer on
@@ -74,8 +74,8 @@ func TestFaultsOfHosts(t *testing.T) {
 	assert.Empty(t, leftovers(t, hosts, s.Cluster))
 }
 
-// injectAndCheck injects a fault under traffic on all paths, and requires that no message is lost. The
-// acceptable time without a confirm depends on the time between confirms before the fault.
+// injectAndCheck injects a fault under traffic on all paths. It requires that no message is lost, and that
+// the time without a confirm stays within a limit, which is extended on a busy machine (see recoverySteps).
 func injectAndCheck(t *testing.T, c *cluster.Cluster, f fault.Fault) {
 	t.Helper()
 	require.NoError(t, f.Available(c))
@@ -90,6 +90,7 @@ func injectAndCheck(t *testing.T, c *cluster.Cluster, f fault.Fault) {
 	runner.Limits.Healthy = 8 * time.Minute
 	runner.Limits.Flow = 2 * time.Minute
 	runner.Limits.WarmUp = 10 * time.Second
+	// The 0 keeps the fault in effect for its default time.
 	result, h := runner.Run(t.Context(), scenario.Single(f, 0))
 	t.Logf("%v; recovered after %.1f s; %d confirmed, %d lost", result.Injected, result.Recovery.Seconds(),
 		result.Verdict.Acknowledged, result.Verdict.Lost.Count)
@@ -108,6 +109,8 @@ func injectAndCheck(t *testing.T, c *cluster.Cluster, f fault.Fault) {
 		}
 	}
 	assert.Zero(t, result.Verdict.Lost.Count)
+	// The warm-up alone publishes for 10 s at 100 messages per second, so fewer confirms would mean that the
+	// traffic hardly ran.
 	assert.Greater(t, result.Verdict.Acknowledged, 500)
 	require.Len(t, result.Verdict.Faults, 1)
 	for _, path := range []string{history.AnyNode, history.LoadBalancer, history.VirtualAddress} {

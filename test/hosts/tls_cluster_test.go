@@ -29,8 +29,9 @@ import (
 // responseTimeout is how long a port may take to respond.
 const responseTimeout = 5 * time.Second
 
-// TestHostsWithTLSOnly deploys a stack on three hosts that requires TLS, and renews its certificates. It
-// then enables and disables plain-text connections, each of which causes a rolling restart.
+// TestHostsWithTLSOnly deploys a three-host stack that requires TLS, and renews its certificates. It then
+// allows plain-text connections, and forbids them again. Each of these two changes causes a rolling
+// restart.
 func TestHostsWithTLSOnly(t *testing.T) {
 	_, hosts := newLab(t, "tls", 3)
 	s := livestack.New(t, map[string]any{"warren:hosts": hosts, "warren:ports": nil, "warren:tls": "required"})

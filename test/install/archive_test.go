@@ -66,6 +66,7 @@ func (u *user) checkBackups() {
 		rabbitmqctl("eval", `[ra:`+function+`(quorum_queues, {'%2F_orders', N}) || N <- [node() | nodes()],
 			lists:prefix("rabbit@", atom_to_list(N))].`)
 	}
+	// With all replicas of "orders" stopped, a backup must fail before it stops any node.
 	onAllReplicas("stop_server")
 	output, err := u.try("warren", "backup", archive, "--key", key)
 	assert.Error(u.t, err)
@@ -74,6 +75,8 @@ func (u *user) checkBackups() {
 	assert.True(u.t, slices.Equal(before, backupState()),
 		"the archive and the record of the last backup must be unchanged")
 
+	// With --partial, the backup succeeds and names the omitted queue. It must not create a new key file, and
+	// it must update the record of the last backup, which is element 1 of backupState.
 	assert.Contains(u.t, u.run("warren", "backup", archive, "--key", key, "--partial"), `"orders" in /`)
 	assert.NoFileExists(u.t, key)
 	assert.NotEqual(u.t, before[1], backupState()[1])
@@ -90,7 +93,8 @@ func forgeArchive(t *testing.T, name string, to age.Recipient, h backup.Header, 
 	var plain bytes.Buffer
 	out := tar.NewWriter(&plain)
 	m := backup.Manifest{Header: h, Base: "rabbit1", Checksums: map[string]uint32{}}
-	// add writes a file to the archive, and records its checksum in the manifest under the key part.
+	// add writes a file to the archive, and records its checksum in the manifest. part is the checksum's key
+	// in Manifest.Checksums: the volume's directory for a file in a volume, and otherwise the file's own name.
 	add := func(name, part string, content []byte) {
 		require.NoError(t, out.WriteHeader(&tar.Header{Name: name, Size: int64(len(content))}))
 		_, err := out.Write(content)
@@ -121,6 +125,7 @@ func TestForgedArchivesChangeNothing(t *testing.T) {
 	u := newUser(t)
 	outside := u.dir
 	archiveDir := t.TempDir()
+	// The user works two directories below outside, so that the path "../../planted" would end up in outside.
 	u.dir = filepath.Join(outside, "a", "b")
 	require.NoError(t, os.MkdirAll(u.dir, 0o700))
 	archive := filepath.Join(archiveDir, "archive")
@@ -151,6 +156,8 @@ func TestForgedArchivesChangeNothing(t *testing.T) {
 	}
 	assert.NoFileExists(t, filepath.Join(outside, "planted"))
 
+	// The image that the archive names does not exist on the engine. Warren must not pull it, even if --image
+	// names it too.
 	u.mustFail("It was not pulled", "warren", "backup", "--check", archive, "--key", key)
 	u.mustFail("never pulls it", "warren", "backup", "--check", archive, "--key", key, "--image", header.Image)
 }

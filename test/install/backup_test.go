@@ -40,13 +40,14 @@ import (
 	"warren/verify/traffic"
 )
 
-// backupFixture is a user's running stack, together with a separate directory for backup archives and their
-// key.
+// backupFixture is a running stack, together with a separate directory for backup archives and their key.
+// The embedded user simulates a person who runs the warren command in a project directory.
 type backupFixture struct {
 	*user
 	c          *cluster.Cluster
 	archiveDir string
-	// parent is the top-level test. During a step, t is the subtest.
+	// parent is the top-level test. While the step method runs a subtest, the field t of the embedded user is
+	// that subtest.
 	parent *testing.T
 }
 
@@ -69,6 +70,7 @@ func newBackupFixture(t *testing.T, nodes int, initFlags ...string) *backupFixtu
 
 func (s *backupFixture) stackFile() string { return "Pulumi." + s.stack + ".yaml" }
 
+// connect sets s.c to a new handle to the running stack, based on the stack's current outputs.
 func (s *backupFixture) connect() {
 	outputs, err := cluster.DecodeOutputs(strings.NewReader(s.run("warren", "output", "--json")))
 	require.NoError(s.t, err)
@@ -151,8 +153,8 @@ func afterOutput(text string, maxDelay time.Duration) func(string) bool {
 	}
 }
 
-// waitHealthy waits until the doctor finds no problems other than classic queues, and no temporary node is
-// left.
+// waitHealthy waits until `warren doctor` would report no problems other than the existence of classic
+// queues, and no temporary node is left.
 func (s *backupFixture) waitHealthy() {
 	s.t.Helper()
 	require.NoError(s.t, wait.Within(s.t.Context(), livetest.RecoveryTimeout, time.Second, "a healthy cluster",
@@ -228,7 +230,8 @@ func (s *backupFixture) readyCount(queue string) (n int) {
 	return n
 }
 
-// ledger records which messages the broker has confirmed, and which must therefore not be lost.
+// ledger records the published and delivered messages, so that the checker can tell whether a confirmed
+// message was lost.
 type ledger struct {
 	*history.Recorder
 	// backupStarted is set once the backup begins. Messages that are confirmed later need not be in the
@@ -254,6 +257,7 @@ func (l *ledger) publish(channel *amqp.Channel, exchange, key string, count, siz
 			m := amqp.Publishing{MessageId: fmt.Sprint(l.sent.Add(1)), UserId: "app", DeliveryMode: amqp.Persistent}
 			m.Body = make([]byte, size)
 			_, _ = rand.Read(m.Body) // Read never fails.
+			// history.Stored is the path of messages that stay in their queue until the end of the run.
 			attempts = append(attempts, l.Attempt(key, history.Stored, m.MessageId))
 			// If publishing fails, confirm is nil, which the loop below treats as unconfirmed.
 			confirm, _ := channel.PublishWithDeferredConfirm(exchange, key, false, false, m)
@@ -338,6 +342,8 @@ func (s *backupFixture) drainAndCheck(
 						inspect(d)
 					}
 				case <-time.After(3 * time.Second):
+					// A stream, the only kind of queue with consumer arguments here, keeps its messages after they are
+					// consumed. Its message count therefore does not show whether more will arrive.
 					more = arguments == nil && s.readyCount(queue) > 0
 				}
 			}
@@ -412,6 +418,7 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		_, output, _ := strings.Cut(s.run(s.archiveCommand("backup", "first", "--check", "--json")...), "{")
 		require.NoError(s.t, json.Unmarshal([]byte("{"+output), &report))
 		assert.Len(s.t, report.Manifest.Nodes, 1)
+		// Counts has one entry per queue: "stream", and the sample queues "orders" and "dead-letters".
 		assert.Len(s.t, report.Counts, 3)
 		s.t.Logf("the estimated restore time is %.0f s", report.EstimateSeconds)
 	})
@@ -453,6 +460,8 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		writeKey(s.t, otherKey)
 		s.mustFail("another key", s.archiveCommand("restore", "first", "--key", otherKey)...)
 		assert.NoFileExists(s.t, filepath.Join(s.dir, s.stackFile()), "nothing may be written for a bad archive")
+		// Kill a restore as soon as it has written the project's files, so that the stack file can be changed to
+		// an image that is older than the archive's data.
 		require.True(s.t,
 			s.killWhen(afterOutput("Wrote", time.Millisecond), s.archiveCommand("restore", "first")...))
 		s.edit(s.stackFile(), topology.DefaultImage, "warren/rabbitmq:4.0")
@@ -502,7 +511,8 @@ func TestBackupsOnOneEngine(t *testing.T) {
 		s.mustFail(`only the lost nodes had, if any, of "dead-letters" in /, "orders"`,
 			s.archiveCommand("recover", "asked")...)
 		// Kill the recovery once it starts to deploy. Just before that, check that a second, concurrent recovery
-		// is refused.
+		// is refused. "asked", "beside", "left" and "again" are only the file names of the archives that the
+		// recoveries write.
 		require.True(s.t, s.killWhen(func(output string) bool {
 			if !strings.Contains(output, "Updating") {
 				return false
@@ -553,6 +563,7 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 			}
 			require.NoError(s.t, channel.QueueBind("orders", "#", "amq.topic", false, nil))
 		})
+		// "male" is a deliberate misspelling of "mail".
 		s.mustFail(`no messages of "male"`, s.archiveCommand("restore", "all", "--queue", "male")...)
 		s.t.Log(s.run(s.archiveCommand("restore", "all", "--queue", "mail", "--queue", "stream", "--queue",
 			"mail")...))
@@ -567,7 +578,8 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 	})
 	// deadLetterAll publishes messages to a queue through an exchange, and calls fail for each delivery until
 	// all messages are in the dead-letter queue. After publishing, it also binds "orders" with the same
-	// routing key. If a resend wrongly went through the exchange, copies would then appear in "orders".
+	// routing key. If `warren dead-letters resend` wrongly published through the exchange, copies would then
+	// appear in "orders".
 	deadLetterAll := func(l *ledger, queue, deadLetterQueue string, count int, fail func(amqp.Delivery) error) {
 		s.declare(0, deadLetterQueue, nil)
 		s.declare(0, queue, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": deadLetterQueue})
@@ -609,6 +621,7 @@ func TestBackupsOfQueuesAndDeadLetters(t *testing.T) {
 		assert.Equal(s.t, 7, bytes.Count(saved, []byte("\n")))
 		s.rabbitmqctl("set_policy", "short", "^poison$", `{"max-length": 3}`)
 		resend := []string{"warren", "dead-letters", "resend", "--queue", "poisoned", "--all"}
+		// Of the 30 messages, 7 were dropped and 3 fit into the queue, which leaves 20.
 		s.mustFail(`poisoned still contains 20 messages: queue "poison" in vhost / is full`, resend...)
 		assert.Equal(s.t, 3, s.readyCount("poison"))
 		s.rabbitmqctl("delete_queue", "poison")
@@ -743,8 +756,9 @@ func TestBackupCostComparedWithRestartAndTar(t *testing.T) {
 	for _, q := range workload.Queue.Family() {
 		s.declare(0, q.Name, nil)
 	}
-	// In this sequence, 0 is a backup and 1 is a rolling restart. Each kind follows both kinds about equally
-	// often, because the previous operation determines which nodes the clients are connected to.
+	// In this sequence, 0 is a backup and 1 is a rolling restart. The previous operation determines which
+	// nodes the clients are connected to. For a fair comparison, each kind of operation therefore comes after
+	// a backup about as often as after a restart.
 	operations := []int{1, 1, 0, 0, 1, 0, 0, 1, 1, 0}
 	var windows [][2]time.Time
 	h, missing, err := traffic.Background{
@@ -776,6 +790,7 @@ func TestBackupCostComparedWithRestartAndTar(t *testing.T) {
 		pauses[1],
 		median(pauses[0])/median(pauses[1]), missing)
 
+	// Store 2 GB: 20,000 messages of 100 kB each.
 	s.withChannel(0, func(channel *amqp.Channel) {
 		require.NoError(t, newLedger(t).publish(channel, "", "orders", 20_000, 100_000))
 	})
@@ -789,6 +804,8 @@ func TestBackupCostComparedWithRestartAndTar(t *testing.T) {
 		do()
 		return time.Since(start).Round(100 * time.Millisecond)
 	}
+	// saves measures a backup until its archive is complete, and backups measures it until the command exits,
+	// when the node is back.
 	var saves, backups, tars, restarts []time.Duration
 	for range 3 {
 		backups = append(backups, timed(func() {

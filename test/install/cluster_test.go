@@ -56,6 +56,8 @@ func TestProjectCreatedByInit(t *testing.T) {
 	assert.Contains(t, u.run("warren", "output", "amqpUrl"), "app:s3cret@")
 	u.publish("mail")
 
+	// Giving the permissions to another user would change the user in amqpUrl, and the preview must say so.
+	// The edits are then undone.
 	u.edit("app.yaml", "{user: app,", "{user: other,")
 	u.edit("app.yaml", "- name: app ", "- name: other\n  - name: app ")
 	assert.Contains(t, u.run("pulumi", "preview"), "amqpUrl changes from user app to user other")
@@ -145,8 +147,8 @@ type user struct {
 	t *testing.T
 	// dir is the working directory, home the home directory, and bin the only directory on PATH.
 	dir, home, bin string
-	// stack is the name of the Pulumi stack. clusterName appears in the labels of its Docker objects, and
-	// equals stack unless the Pulumi program chooses another name.
+	// stack is the name of the Pulumi stack. clusterName appears in the labels of the stack's Docker objects,
+	// and equals stack unless the Pulumi program chooses another name.
 	stack, clusterName string
 	env                []string
 	docker             *engine.Client

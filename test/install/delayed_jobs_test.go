@@ -31,8 +31,8 @@ func (u *user) checkDelayedJobs() {
 		require.NoError(u.t, err)
 		return queue
 	}
-	// Each job waits for 3 s. The queue expires 13 s after its last use, which is well within the 30 s that
-	// publishing takes.
+	// Each job waits for 3 s. The queue expires 13 s after its last use, and publishing takes 30 s. A queue
+	// for which redeclaring does not count as a use would therefore expire in the middle of the test.
 	delay := amqp.Table{
 		"x-message-ttl": 3000, "x-expires": 13000,
 		"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "jobs",

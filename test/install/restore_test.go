@@ -80,8 +80,10 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 	}
 	retryArguments := merge(deadLetterTo("work"), amqp.Table{"x-message-ttl": ttl.Milliseconds()})
 	persistent := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("x")}
+	// The messages expire after ttl, which is given in milliseconds here.
 	expiring := amqp.Publishing{DeliveryMode: amqp.Persistent, Expiration: "150000"}
 
+	// The first argument of declare is the index of the node through which the queue is declared.
 	s.declare(0, "work", nil)
 	s.declare(2, "classic-work", classicArguments)
 	for i, name := range []string{"retry0", "retry1", "retry2"} {
@@ -135,6 +137,7 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 	}
 	due := time.Now().Add(ttl)
 	release := s.holdUnacknowledged(1, "delayed", 10)
+	// "all" is the file name of the archive, here and below.
 	s.run(s.archiveCommand("backup", "all", "--yes")...)
 	release()
 	// The counts are saved, restored, dead-lettered and discarded.
@@ -172,6 +175,7 @@ func TestARestoreAccountsForEveryMessage(t *testing.T) {
 	})
 	s.destroyEverything()
 	s.step("the whole stack", func() {
+		// Kill the first restore within a second after it has printed "Updating". The second restore resumes it.
 		require.True(s.t, s.killWhen(afterOutput("Updating", time.Second), s.archiveCommand("restore", "all")...))
 		s.mustFail("is not finished", "warren", "up")
 		assert.Equal(s.t, want, s.outcomes(s.archiveCommand("restore", "all")...))

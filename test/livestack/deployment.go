@@ -41,8 +41,8 @@ type Deployment struct {
 }
 
 // Prepare adds the project's toolchain to the environment of this process, and builds the Pulumi program
-// and the warren command. Call it before running tests, or several test packages would build these binaries
-// at the same time.
+// and the warren command. Call it before running tests. Otherwise, several test packages would build these
+// binaries at the same time.
 func Prepare(ctx context.Context) error {
 	root, err := project.Find(".")
 	if err != nil {
@@ -71,8 +71,8 @@ func build(ctx context.Context, file, source string) error {
 	return nil
 }
 
-// newWarrenDeployment creates an empty stack of Warren's own Pulumi program in an empty directory, and
-// assigns it free ports.
+// newWarrenDeployment creates an empty stack of Warren's own Pulumi program in dir, which must be empty. By
+// default, the stack has free ports and is not protected. The settings in config take precedence.
 func newWarrenDeployment(ctx context.Context, dir string, config map[string]any) (*Deployment, error) {
 	ports, err := freePorts(ctx)
 	if err != nil {
@@ -88,8 +88,8 @@ func newWarrenDeployment(ctx context.Context, dir string, config map[string]any)
 	return d, nil
 }
 
-// newDeployment creates an empty stack, with a random name, for one of the repository's Pulumi projects in
-// an empty directory.
+// newDeployment creates an empty stack with a random name. It mirrors the repository in dir, which must be
+// empty. project is the path of the stack's Pulumi project, relative to the repository.
 func newDeployment(ctx context.Context, dir, project string, config map[string]any) (*Deployment, error) {
 	return newNamedDeployment(ctx, NewName(), dir, project, config)
 }
@@ -227,6 +227,7 @@ func (d *Deployment) filter() client.Filters {
 	return engine.OfStack(d.Cluster)
 }
 
+// randomHex returns n random bytes as 2n hexadecimal digits.
 func randomHex(n int) string {
 	b := make([]byte, n)
 	_, _ = rand.Read(b) // Read never fails.

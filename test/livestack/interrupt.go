@@ -14,7 +14,7 @@ import (
 // t.Cleanup in that case.
 var cleanups struct {
 	sync.Mutex
-	// next is the most recently assigned key of the map all, which contains the registered functions.
+	// next is the ID of the most recently registered function. all contains the registered functions by ID.
 	next int
 	all  map[int]func()
 	// interrupts is subscribed to signals only while cleanups are registered, because other tests may handle
@@ -66,11 +66,13 @@ func cleanUpOnInterrupt(interrupts <-chan os.Signal) {
 	os.Exit(1)
 }
 
-// killDescendants kills all direct and indirect children of a process. A deployment that kept running would
-// recreate the objects that are being removed.
+// killDescendants kills all direct and indirect children of a process. It is called before the cleanups,
+// because a `pulumi up` that kept running would recreate the Docker objects that they remove.
 func killDescendants(pid int) {
 	for _, child := range children(pid) {
-		_ = syscall.Kill(child, syscall.SIGSTOP) // An error means that the child has just exited.
+		// Suspend the child first, so that it cannot start more processes. An error means that it has just
+		// exited.
+		_ = syscall.Kill(child, syscall.SIGSTOP)
 		killDescendants(child)
 		_ = syscall.Kill(child, syscall.SIGKILL)
 	}

@@ -11,14 +11,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// ModulePath is the path of this Go module, which `make module` may have changed.
+// ModulePath is the path of this Go module. It is determined at run time, because `make module` can rename
+// the module.
 var ModulePath = strings.TrimSuffix(reflect.TypeFor[packageMarker]().PkgPath(), "/test/livestack")
 
 // packageMarker exists only so that reflection can find the import path of this package.
 type packageMarker struct{}
 
-// InstallLab builds warren-lab and puts it on PATH until the test ends. It is needed to inject faults into
-// simulated hosts.
+// InstallLab builds warren-lab and puts it on PATH until the test ends. A test needs that command to inject
+// faults into simulated hosts.
 func InstallLab(t *testing.T) {
 	t.Helper()
 	bin := t.TempDir()

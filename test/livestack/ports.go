@@ -15,8 +15,9 @@ import (
 )
 
 // reserved keeps a UDP socket open on each port that freeRange has returned, until the process exits. The
-// socket acts as a lock across processes: reserve rejects a port whose UDP counterpart is taken, so the
-// tests of another package cannot choose the TCP port even while no container is listening on it.
+// stacks use only the TCP ports, and the UDP socket with the same number acts as a lock across processes.
+// The function reserve rejects a port whose UDP socket is taken, so the tests of another package cannot
+// choose that port even while no container is listening on it.
 var reserved sync.Map
 
 // freeRange reserves n consecutive free ports below the kernel's ephemeral range, and returns the first.
@@ -80,7 +81,7 @@ func FreePorts(t *testing.T) topology.PortsConfig {
 
 func freePorts(ctx context.Context) (topology.PortsConfig, error) {
 	var ports topology.PortsConfig
-	// Reserve one port for each of five nodes where every node needs its own. The plugin protocols need a
+	// Settings for which every node needs its own port get five consecutive ports. The plugin protocols need a
 	// sixth port for the load balancer.
 	for _, part := range []struct {
 		first *int

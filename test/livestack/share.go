@@ -20,8 +20,8 @@ const OutputsVariable = "WARREN_TEST_OUTPUTS"
 const removeTimeout = 2 * time.Minute
 
 // upTimeout limits the deployment of the shared stack, which normally takes one minute and has taken four
-// on the slowest machine. The deployment happens before `go test` starts, so the test timeout does not
-// cover it.
+// minutes on the slowest machine. The deployment happens before `go test` starts, so the test timeout does
+// not cover it.
 const upTimeout = 20 * time.Minute
 
 // destroyTimeout limits how long Pulumi may take to destroy the shared stack before it is removed by force.

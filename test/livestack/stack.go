@@ -145,7 +145,8 @@ func (s *Stack) InterruptedUp(nodes int, signal os.Signal) {
 }
 
 // UpAndKill runs `warren up`, and kills both that command and Pulumi after a delay. It does not kill the
-// processes that Pulumi has started. It returns false if the deployment had already finished.
+// processes that Pulumi has started. It returns false if the deployment finishes before the delay has
+// passed.
 func (s *Stack) UpAndKill(after time.Duration) (killed bool) {
 	s.t.Helper()
 	return s.upAndKillOn(time.After(after))
@@ -203,6 +204,7 @@ func (s *Stack) upAndKillOn(trigger <-chan time.Time) (killed bool) {
 			_ = syscall.Kill(pid, syscall.SIGKILL) // An error means that it has just exited.
 		}
 	}
+	// An error is expected, because the command has been killed.
 	if err := <-exited; err != nil {
 		s.t.Logf("pulumi: %v", err)
 	}
@@ -296,8 +298,9 @@ var buildWarren = sync.OnceValue(func() error {
 	return build(context.Background(), "bin/warren", "./cmd/warren")
 })
 
-// start starts a deployment in its own process group. Child processes survive when the deployment is
-// killed, so the whole group is killed when the test ends.
+// start starts up, a command that deploys the stack, in its own process group. It returns the command and a
+// buffer that collects its output. Child processes survive when the command is killed, so the whole group
+// is killed when the test ends.
 func (s *Stack) start(up *exec.Cmd) (*exec.Cmd, *bytes.Buffer) {
 	s.t.Helper()
 	up.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -355,7 +358,8 @@ func (s *Stack) Destroy() time.Duration {
 	return elapsed
 }
 
-// Leftovers returns the names of all of the stack's objects on the Docker engine.
+// Leftovers returns the names of all of the stack's objects on the Docker engine. It can be called at any
+// time, not only after the stack has been destroyed.
 func (s *Stack) Leftovers(ctx context.Context) (containers, volumes, networks []string) {
 	s.t.Helper()
 	containers, volumes, networks, err := s.leftovers(ctx)
@@ -397,7 +401,7 @@ func (s *Stack) Run(node string, command ...string) {
 	require.NoErrorf(s.t, err, "%s: %s", strings.Join(command, " "), out)
 }
 
-// Remove removes containers by force. They are named without the stack's prefix, such as "rabbit1".
+// Remove removes containers by force. Pass their names without the stack's prefix, such as "rabbit1".
 func (s *Stack) Remove(containers ...string) {
 	s.t.Helper()
 	for _, name := range containers {
@@ -419,8 +423,8 @@ func (s *Stack) NodeIDs() (ids []string) {
 	return ids
 }
 
-// SetSecret stores a setting as an encrypted value. A later call to Configure discards it, because
-// Configure rewrites the whole file.
+// SetSecret stores a setting as an encrypted value. A later call to Configure discards the setting, because
+// Configure rewrites the stack's whole configuration file.
 func (s *Stack) SetSecret(key, value string) {
 	s.t.Helper()
 	set := s.Command(s.t.Context(), "pulumi", "config", "set", "--secret", "--path", key, "--stack", s.Name)

@@ -37,7 +37,8 @@ func NewWorkstation(t *testing.T) Workstation {
 		require.NoError(t, os.Symlink(path, filepath.Join(w.Bin, name)))
 	}
 
-	// Link the Docker plugin that is already on this machine, so that Pulumi does not download it.
+	// Link Pulumi's Docker provider plugin, which is already on this machine, into the new home directory, so
+	// that Pulumi does not download it.
 	home, err := os.UserHomeDir()
 	require.NoError(t, err)
 	pulumiHome := cmp.Or(os.Getenv("PULUMI_HOME"), filepath.Join(home, ".pulumi"))

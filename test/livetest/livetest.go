@@ -85,14 +85,15 @@ func TrackMinimum(t *testing.T, count func(context.Context) (int, error)) func()
 	}
 }
 
-// WaitHealthy waits until the cluster has no significant problems.
+// WaitHealthy waits until doctor.Status.ClusterHealthy is true. The test fails if the cluster makes no
+// progress for RecoveryTimeout.
 func WaitHealthy(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	WaitHealthyWithin(t, c, RecoveryTimeout)
 }
 
-// WaitHealthyWithin is like [WaitHealthy] with a custom timeout. The test fails if the cluster's problems
-// stay the same for longer than stall.
+// WaitHealthyWithin is like [WaitHealthy] with a custom timeout. The timeout does not limit the total wait:
+// the test fails only if the cluster's problems stay the same for that long.
 func WaitHealthyWithin(t *testing.T, c *cluster.Cluster, stall time.Duration) {
 	t.Helper()
 	require.NoError(t, doctor.WaitRecovered(t.Context(), c, stall))

@@ -35,6 +35,7 @@ func deleteMessageStore(ctx context.Context, c *cluster.Cluster, node topology.N
 	if err != nil {
 		return err
 	}
+	// The script runs ls first, so that it fails if the pattern matches no message store.
 	const stores = topology.DataPath + "/mnesia/*/msg_stores"
 	result, err := c.Docker().Run(ctx, &container.Config{
 		Image: inspected.Image, User: "root",

@@ -28,10 +28,12 @@ func measureBacklog(p clusterPair) {
 	}
 	const messages = 100_000
 	const rounds = 3
+	// The queue is on node 1 of the old cluster.
 	p.declare(backlogQueue, 1)
 	// Start and finish a migration once, so that the queue and the user also exist in the stack.
 	p.migrate("start")
 	p.migrate("finish", "--force")
+	// The plain shovel is called "bare", and is in the virtual host "a".
 	shovelPath := "parameters/shovel/a/bare"
 	methods := []struct {
 		name       string

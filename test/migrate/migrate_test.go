@@ -155,8 +155,9 @@ func (p clusterPair) declare(queue rabbitmq.QueueName, node int) {
 		"queues/"+queue.VHost+"/"+strings.ReplaceAll(queue.Name, " ", "%20"), map[string]any{"durable": true}))
 }
 
-// startTraffic fills the old cluster's queues, with the given number of messages in backlogQueue. It starts
-// a producer and a consumer for each of three other queues, and waits until they are active.
+// startTraffic fills deadLetterQueue with 1,000 messages, and backlogQueue with the given number. It starts
+// a producer and a consumer for each of the old cluster's three other queues, and waits until they are
+// active.
 func (p clusterPair) startTraffic(messages int) *workload {
 	apps := newWorkload(p.t, p.old)
 	p.declare(classicQueue, 0)
@@ -290,6 +291,7 @@ func (p clusterPair) await(goal string, reached func(migrate.Status) bool) {
 }
 
 // awaitConsumers waits until n queues have consumers only in the stack, and are receiving messages there.
+// After startTraffic, three queues have consumers.
 func (p clusterPair) awaitConsumers(n int) {
 	p.t.Helper()
 	p.await("the consumers to get the old cluster's messages", func(s migrate.Status) bool {
@@ -343,8 +345,8 @@ func (p clusterPair) migrateEverything(runSubcommand func(args ...string), distu
 	assert.Regexp(p.t, `queue work in vhost a .*"x-queue-type":"quorum"`, stackDefinitions)
 }
 
-// killNodes kills one node of each cluster while the backlog is moving. These are the node that hosts the
-// source queue and the node that runs its shovel.
+// killNodes kills one node of each cluster while the backlog is moving: the old cluster's node that hosts
+// backlogQueue, and the stack's node that runs that queue's shovel. It starts both again after 15 seconds.
 func (p clusterPair) killNodes() {
 	var shovels []struct{ Name, Node string }
 	require.NoError(p.t, p.new.Get(p.t.Context(), p.new.Nodes()[0], "shovels", &shovels))
@@ -377,6 +379,7 @@ func testAbort(p clusterPair) {
 	apps.producerCluster.Store(p.new)
 	p.awaitOldClusterUnused()
 	awaitExit()
+	// The abort is refused while the applications are still connected to the stack.
 	p.requireRefusal("user shop from", "abort")
 	apps.consumerCluster.Store(p.old) // Messages now accumulate in the stack.
 	p.await("the consumers", func(s migrate.Status) bool {
@@ -395,8 +398,8 @@ func testAbort(p clusterPair) {
 }
 
 // testUnlinkedQueue deletes the link of a queue. `warren migrate finish` must refuse because of that
-// queue's messages. After `finish --force`, the checker must report them as lost, which shows that it can
-// detect a loss.
+// queue's messages. After `finish --force`, the workload's history check must report those messages as
+// lost, which shows that the check can detect a loss.
 func testUnlinkedQueue(p clusterPair) {
 	apps := newWorkload(p.t, p.old)
 	p.declare(deadLetterQueue, 0)
@@ -444,6 +447,8 @@ func testInvalidArguments(p clusterPair) {
 		misconfigured.requireRefusal(mistake.wantErr, "start")
 	}
 	assert.Equal(p.t, oldBefore, p.definitions(p.old))
+	// Add a queue with arguments that only classic queues support, and an exchange whose plugin the stack
+	// lacks.
 	p.send(p.old, http.MethodPut, "queues/b/odd",
 		map[string]any{"durable": true, "arguments": map[string]any{"x-max-priority": 5, "x-queue-mode": "lazy"}})
 	_, err := p.old.Run(p.t.Context(), p.old.Nodes()[0].Container, "rabbitmq-plugins", "enable",

@@ -33,7 +33,8 @@ type ledger struct {
 	sent, received map[string]bool
 }
 
-// record records that a message was "sent" or received ("got").
+// record records an event for a message. The event "sent" means that the broker acknowledged the message,
+// and "got" means that a consumer received it. These are the words that testdata/protocols.py prints.
 func (l *ledger) record(event, id string) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
@@ -75,6 +76,8 @@ func TestProtocolsSurviveANode(t *testing.T) {
 			map[string]any{"durable": true, "arguments": map[string]any{"x-queue-type": "quorum"}}))
 	}
 	ports := out.LoadBalancer.ProtocolPorts
+	// The five protocols are MQTT, STOMP, streams, Web MQTT and Web STOMP. AMQP 1.0 uses the port of AMQP
+	// 0-9-1.
 	require.Len(t, ports, 5)
 	ports["amqp10"] = out.LoadBalancer.AMQPPort
 	ledgers := map[string]*ledger{}

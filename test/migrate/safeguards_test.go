@@ -22,7 +22,8 @@ import (
 	"warren/test/livetest"
 )
 
-// openChannel opens a channel with publisher confirms in virtual host b, as the application's user.
+// openChannel opens a channel with publisher confirms in the virtual host named "b", as the application's
+// user.
 func (p clusterPair) openChannel(c *cluster.Cluster) (channel *amqp.Channel, disconnect func()) {
 	connection, err := amqp.Dial(endpoint(c, "b"))
 	require.NoError(p.t, err)
@@ -63,9 +64,9 @@ func (p clusterPair) awaitMessages(c *cluster.Cluster, queue rabbitmq.QueueName,
 		}))
 }
 
-// awaitUnlinked waits until the status shows every queue in wantByQueue without a link, which is the shovel
-// that moves a queue's messages to the stack. wantByQueue maps a queue name to text that must appear in the
-// status's advice for that queue (the ToDo field).
+// awaitUnlinked waits until the migration's status shows that none of the queues in wantByQueue has a link.
+// A link is the shovel that moves a queue's messages to the stack. wantByQueue maps a queue name to text
+// that must appear in the advice for that queue (the ToDo field).
 func (p clusterPair) awaitUnlinked(wantByQueue map[string]string) {
 	p.t.Helper()
 	p.await(fmt.Sprint(wantByQueue), func(s migrate.Status) bool {
@@ -104,6 +105,8 @@ func testLinkRules(p clusterPair) {
 	newChannel, disconnectNew := p.openChannel(p.new)
 	_, err = newChannel.Consume("rpc", "", false, false, false, false, nil)
 	require.NoError(p.t, err)
+	// --move links a queue that would not be linked otherwise. Only "late" gets a link, because "large"
+	// already contains an oversized message.
 	awaitExit := p.follow("--move", "large", "--move", "late")
 	p.await("the link of the empty queue", func(s migrate.Status) bool {
 		return countQueues(s, func(q migrate.QueueStatus) bool { return q.Link != "" }) == 1
@@ -136,16 +139,16 @@ func testLinkRules(p clusterPair) {
 }
 
 // testDeletedDestination checks that no message is dropped when a link cannot route to its destination
-// queue. It deletes the queue in the stack during a migration, and unbinds the queue in the old cluster
-// during an abort.
+// queue. During the migration, the test deletes the destination queue in the stack. During the abort, which
+// moves the messages back, it unbinds the queue in the old cluster.
 func testDeletedDestination(p clusterPair) {
-	// Warren collects the messages that a link cannot route in this queue.
+	// catchAll is the queue in which Warren collects the messages that a link cannot route.
 	const catchAll = definitions.MigrationName + "-unrouted"
 	// This policy would expire the messages in Warren's own queues after 1 ms, if it applied to them.
 	p.send(p.old, http.MethodPut, "policies/b/short",
 		map[string]any{"pattern": "^warren", "definition": map[string]any{"message-ttl": 1}})
 	queue := rabbitmq.QueueName{VHost: "b", Name: "q"}
-	p.declare(queue, 0)
+	p.declare(queue, 0) // 0 is the index of the node to declare it on.
 	oldDefinitions := p.definitions(p.old)
 	p.migrate("start")
 	p.send(p.new, http.MethodDelete, "queues/b/q", nil)
@@ -216,6 +219,7 @@ func testDiskAlarm(p clusterPair) {
 			}))
 	}
 	withDiskAlarm := func(c *cluster.Cluster, do func()) {
+		// No disk has this much free space, so the limit raises the alarm.
 		setLimit(c, "1000000GB")
 		defer awaitAlarms(c, false)
 		defer setLimit(c, "50MB")

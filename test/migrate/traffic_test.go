@@ -52,8 +52,8 @@ func newWorkload(t *testing.T, target *cluster.Cluster) *workload {
 	return w
 }
 
-// run calls work with a channel to the cluster in target, until the test ends or stop is called. It
-// reconnects after an error and when target changes.
+// run repeatedly calls work with a channel to the cluster that target points to, until the test ends or
+// stop is called. It reconnects after an error, and when target is changed to point to another cluster.
 func (w *workload) run(
 	target *atomic.Pointer[cluster.Cluster], vhost string, work func(*amqp.Channel) error,
 ) (stop func()) {
@@ -94,8 +94,9 @@ func (w *workload) run(
 	return stop
 }
 
-// publish publishes messages with the user_id property set, and waits for their confirms. path names the
-// route to the cluster under which the history records them.
+// publish publishes one message for each ID, with the user_id property set, and waits for the confirms.
+// path is the label under which the history records the messages, such as history.LoadBalancer. It does not
+// affect how they are sent.
 func (w *workload) publish(channel *amqp.Channel, path, queue string, ids ...string) (err error) {
 	attempts := make([]history.Attempt, len(ids))
 	confirms := make([]*amqp.DeferredConfirmation, len(ids))
@@ -186,9 +187,9 @@ func (w *workload) fill(queue rabbitmq.QueueName, messages int) {
 	}
 }
 
-// verify stops the producers, and starts consumers for the given queues, which have had none so far. It
-// waits until all messages have arrived, or none has arrived for the stall duration, and then checks the
-// recorded history.
+// verify stops the producers, and starts consumers for the queues in stored, which have had no consumers so
+// far. It waits until all messages have arrived, or until none has arrived for the given timeout, and then
+// checks the recorded history.
 func (w *workload) verify(stall time.Duration, stored ...rabbitmq.QueueName) checker.Result {
 	for _, stop := range w.stopProducers {
 		stop()

@@ -151,12 +151,14 @@ func (n *node) wipe() {
 	n.volume.logs = map[*queue][]entry{}
 }
 
-// launch begins to start RabbitMQ on a node. The boot method completes the start, possibly in a later step.
-// If mayBootstrap is true, a node without data may form a new cluster. If RabbitMQ cannot start, the
-// container exits, unless the Erlang VM was already running.
+// launch begins to start RabbitMQ on a node. The boot method completes the start, possibly in a later step
+// of the simulation. If mayBootstrap is true, a node without data may form a new cluster. If RabbitMQ
+// cannot start, the container exits, unless the Erlang VM was already running.
 func (w *world) launch(n *node, mayBootstrap bool, want stackConfig) error {
 	c := n.container
 	if !n.hasData() {
+		// While faults are injected, leave peer discovery to the boot method, so that other events can happen
+		// first.
 		if mayBootstrap && !w.faultFree {
 			c.vmRunning, c.booting = true, true
 			c.pendingDiscovery = &want
@@ -191,7 +193,7 @@ func (c *container) failStart(err error) error {
 // in time.
 func (w *world) discoverPeers(n *node, mayBootstrap bool, want stackConfig) error {
 	main := w.mainCluster()
-	// Occasionally, a seed fails to find the running cluster.
+	// While faults are injected, a seed fails to find the running cluster in one of twelve cases.
 	if main != nil && mayBootstrap && !w.faultFree && w.pick("missed", 12) == 11 {
 		main = nil
 	} else if main == nil && mayBootstrap {
@@ -205,6 +207,7 @@ func (w *world) discoverPeers(n *node, mayBootstrap bool, want stackConfig) erro
 	switch {
 	case main != nil && !main.flagsSeries.SupportsUpgradeTo(n.container.series):
 		return errors.New("incompatible feature flags")
+	// The node joins the cluster that it has found.
 	case main != nil && (main.hasMajority(nil) || len(main.members) == 1):
 		if _, isMember := main.members[n]; isMember {
 			w.violatef(plan.RuleMajority, "%s starts without data while it is still a member of the cluster", n.name)
@@ -235,7 +238,7 @@ func (w *world) discoverPeers(n *node, mayBootstrap bool, want stackConfig) erro
 // boot completes the start of a node once its cluster has a majority, counting the node itself.
 func (w *world) boot(n *node) {
 	if c := n.container; c.pendingDiscovery != nil {
-		// While faults are injected, peer discovery sometimes takes another step.
+		// While faults are injected, peer discovery is postponed to a later step in two of eight cases.
 		if !w.faultFree && w.pick("discovers", 8) > 5 {
 			return
 		}
@@ -288,6 +291,8 @@ func (w *world) forget(cl *cluster, n *node) error {
 	if isConnected || !cl.has(n) {
 		return errUnavailable
 	}
+	// The remaining members must have a majority. A cluster that is not writable can still forget the node,
+	// provided that its metadata store has a leader.
 	if !cl.hasMajority(n) || !cl.writable() && cl.leader == nil {
 		return errUnavailable
 	}

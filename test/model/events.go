@@ -14,7 +14,8 @@ const (
 	scheduleSteps = 160
 	// quiesceSteps is the maximum number of steps that quiesce waits for the cluster to become idle.
 	quiesceSteps = 60
-	// settlingSteps limits each deployment in the fault-free phase after the schedule.
+	// settlingSteps is the maximum number of steps that a deployment may take in the fault-free phase after
+	// the schedule.
 	settlingSteps = 800
 )
 
@@ -61,8 +62,9 @@ func (w *simulation) advanceAnyLoop() {
 	}
 }
 
-// replicate performs the queues' background work. In each queue, either a leader is elected if there is
-// none, or one follower catches up and is promoted.
+// replicate performs the queues' background work. A queue without a leader may elect one. In a queue with a
+// leader, one follower may catch up and become a voter. While faults are being injected, either can
+// randomly be postponed.
 func (w *simulation) replicate() {
 	for _, c := range w.clusters {
 		w.electMetadata(c)
@@ -109,6 +111,7 @@ func (w *simulation) stepClients() {
 	if main == nil {
 		return
 	}
+	// Declare queues until there are three, and after that only in one of six steps.
 	if len(main.queues) < 3 || w.pick("client", 6) == 5 {
 		w.declare(main)
 		return
@@ -117,7 +120,9 @@ func (w *simulation) stepClients() {
 	w.messageCounter++
 	switch {
 	case q.replicated():
-		// Sometimes a message reaches only the leader's log, and is never confirmed.
+		// Sometimes a message reaches only the leader's log, and is never confirmed. Otherwise q.append
+		// replicates it, either to all online followers if its second argument is true, or to just enough of them
+		// for a majority.
 		if w.pick("confirmed", 4) == 3 && q.hasLeader() {
 			leader := q.replicaOn(q.leader)
 			leader.node.volume.logs[q] = append(slices.Clone(leader.log(q)),
@@ -179,8 +184,9 @@ func (w *simulation) declare(main *cluster) {
 // planner cannot be blamed for faults that Raft does not survive.
 func (w *simulation) injectFault() {
 	n := w.nodes[w.pick("victim", len(w.nodes))]
-	// kind selects one of the cases below. If the chosen fault does not apply to the node, nothing happens.
-	// While a call is hanging, the first three kinds make that call take effect instead.
+	// kind selects one of the cases below. If the chosen fault does not apply to the node, nothing happens. A
+	// hanging call is a request that has not taken effect yet, but still may. While there is one, kinds 0 to 2
+	// make it take effect instead.
 	kind := w.pick("fault", 10)
 	switch {
 	case len(w.hanging) > 0 && kind < 3:
@@ -269,8 +275,8 @@ func (w *simulation) loseReplica(n *node) {
 	}
 }
 
-// canLoseReplica reports whether a queue can safely lose its replica on a node. That is the case if the
-// voters on other nodes that have all confirmed messages form a majority.
+// canLoseReplica reports whether a queue can safely lose its replica on a node. That is the case if a
+// majority of the voters would still have all confirmed messages without that replica.
 func (w *simulation) canLoseReplica(q *queue, n *node) bool {
 	if r := q.replicaOn(n); r == nil || q.halfDeleted || !r.hasData(q) {
 		return r == nil || q.halfDeleted

@@ -56,13 +56,15 @@ func (w *simulation) checkPause(verb plan.Verb, n *node, main *cluster) {
 			continue
 		}
 		remaining := len(available) - 1
-		// A queue with one or two voters can never spare one, so an outage is accepted if all of them are
-		// available.
+		// A queue with one or two voters loses its majority whenever one of them stops. That outage is accepted,
+		// provided that all voters are available before the stop.
 		switch {
 		case voters <= 2 && len(available) == voters:
 		case !isMajority(remaining, voters):
 			w.violatef(plan.RuleMajority, "%s %s leaves %s with %d of %d voters", verb, n.name, q.id.Name, remaining,
 				voters)
+		// The stop would leave a bare majority, which cannot spare another voter, although waiting for an
+		// unavailable voter could avoid that.
 		case !isMajority(remaining-1, voters) && len(available) < voters:
 			w.violatef(plan.RuleMajority,
 				"%s %s leaves %s with a bare majority instead of waiting for another voter",
@@ -89,7 +91,8 @@ func (w *simulation) checkOthersServe(n *node, want stackConfig) {
 }
 
 // checkStartedTogether checks that stopped members are started together if none of them can boot without
-// the others. Otherwise the deployment would start one of them and wait for it forever.
+// the others. Otherwise the deployment would start one of them and wait for it forever. A member can boot
+// only if a majority of its cluster is running.
 func (w *simulation) checkStartedTogether(actions []plan.Action, want stackConfig) {
 	up := map[*node]bool{}
 	for _, n := range w.nodes {

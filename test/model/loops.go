@@ -23,9 +23,10 @@ type loop struct {
 	state   loopState
 	// last is the most recent decision.
 	last plan.Decision
-	// changesWhenIdle is the value of world.changes when the loop last found nothing to do.
+	// changesWhenIdle is the value of the counter world.changes when the loop last found nothing to do. The
+	// counter increases whenever the simulated world changes.
 	changesWhenIdle int
-	// steps counts the loop's steps, to model the deadline of a stop.
+	// steps counts the loop's steps. It serves as the clock for stopTimeoutSteps.
 	steps int
 	// onSuccess, if set, is called after each successful action.
 	onSuccess func(plan.Action)
@@ -55,7 +56,8 @@ func (c *container) agentRefusal() []plan.Refusal {
 	return c.agent.last.Refusals
 }
 
-// stopTimeoutSteps is the number of steps after which a stopping node reaches its deadline.
+// stopTimeoutSteps is the number of steps after which the agent of a stopping node stops waiting until it
+// is safe to stop.
 const stopTimeoutSteps = 25
 
 var errInterrupted = errors.New("interrupted")
@@ -117,8 +119,8 @@ func errSuffix(err error) string {
 	return fmt.Sprintf(" (%v)", err)
 }
 
-// decide observes and plans. It skips both if there are no faults and nothing has changed since the last
-// decision.
+// decide observes and plans. It skips both if fault injection has ended and nothing has changed since the
+// loop last found nothing to do, unless the deadline for stopping the node has passed.
 func (w *simulation) decide(l *loop) {
 	if w.faultFree && l.changesWhenIdle == w.changes && !l.desired.DeadlinePassed {
 		return
@@ -160,7 +162,8 @@ func (w *simulation) attempt(a plan.Action, l *loop) error {
 	n := w.node(a.Node)
 	outcome := 0
 	if !w.faultFree {
-		// Nine of the twelve choices become outcome 0, and the others become 1, 2 and 3.
+		// pick returns 0 to 11. The nine values 0 to 8 become outcome 0, and 9, 10 and 11 become outcomes 1, 2
+		// and 3.
 		outcome = max(0, w.pick("outcome", 12)-8)
 	}
 	// These actions always take effect normally, whichever outcome was chosen.
@@ -218,7 +221,8 @@ func (w *simulation) startAgent(n *node) {
 	n.container.agent = l
 }
 
-// stopContainer asks a container to stop. Its agent then takes the node out of service.
+// stopContainer asks a container to stop. Its agent then takes the node out of service. destroy is true if
+// the whole stack is being destroyed.
 func (w *simulation) stopContainer(n *node, destroy bool) {
 	c := n.container
 	if c.stopRequested {
@@ -348,6 +352,8 @@ func (w *simulation) changeNodes(d *deployment, a plan.Action) {
 		if n.container != nil && n.container.stopRequested && n.container.up {
 			return // Wait for the container to stop.
 		}
+		// If the action does not specify whether the node may form a new cluster, a running container keeps its
+		// setting, and any other container may not form one.
 		mayBootstrap := a.MayBootstrap.Or(n.container != nil && n.container.mayBootstrap && n.container.up)
 		if n.matches(d.want) && n.container.mayBootstrap == mayBootstrap {
 			w.startJoinJob(d, n)

@@ -9,7 +9,8 @@ import (
 )
 
 // observe returns the state that a control loop passes to the planner. It is the true state of the
-// simulation, except that parts that do not respond are unknown.
+// simulation, except that some parts are unknown: those that do not respond, and those that the observation
+// misses by chance (see pickBlindSpot). want is the stack's configuration.
 func (w *world) observe(want stackConfig, d plan.Desired) plan.State {
 	s := plan.State{}
 	main := w.mainCluster()
@@ -25,6 +26,8 @@ func (w *world) observe(want stackConfig, d plan.Desired) plan.State {
 	}
 	s.Nodes = make([]plan.Node, 0, len(w.nodes))
 	for _, n := range w.nodes {
+		// Include the configured nodes and the cluster's members. A deployment also sees every node that has a
+		// volume.
 		if want.has(n) || main != nil && main.has(n) || n.volume != nil && d.Scope == plan.ScopeDeployment {
 			observed := w.observeNode(n, main, d)
 			if blind == blindNode && n.name != d.Self && w.pick("unseen", 2) == 1 {
@@ -49,13 +52,14 @@ func (w *world) observe(want stackConfig, d plan.Desired) plan.State {
 func (n *node) observeIsolated() plan.State {
 	observed := plan.Node{Name: n.name, HasData: plan.Known(n.hasData())}
 	if n.hasData() {
+		// The model tracks only the series, so it makes up the patch version ".1".
 		observed.Version = plan.Known(n.volume.series.String() + ".1")
 		observed.ClusterID = plan.Known(n.volume.cluster.id)
 	}
 	if n.container != nil {
 		observed.Stopping = n.container.stopping
-		// state reports an isolated node as down, which is how other nodes see it. Clear the flag briefly to get
-		// the node's own view.
+		// n.state returns Down for an isolated node, which is how other nodes see it. Clear n.isolated briefly to
+		// get the node's own view.
 		n.isolated = false
 		observed.State = n.state()
 		n.isolated = true
@@ -112,6 +116,8 @@ func (w *world) observeCluster(s *plan.State, main *cluster) {
 			s.LostReplicas = append(s.LostReplicas, plan.LostReplicas{Node: n.name, Queues: slices.Clone(lost)})
 		}
 	}
+	// The model has two feature flags. The first stands for the stable flags of the oldest running series, and
+	// the second for an experimental flag.
 	s.Flags = []plan.FeatureFlag{
 		{Name: "of_this_series", Enabled: main.flagsSeries.Compare(w.oldestRunning(main)) >= 0, Stable: true},
 		{Name: "of_the_future", Enabled: false, Stable: false},

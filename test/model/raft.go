@@ -56,7 +56,7 @@ func (q *queue) voters() (voters []*replica) {
 	return voters
 }
 
-// filterOnline returns the given replicas without those that are offline.
+// filterOnline returns those of the given replicas that are online.
 func (q *queue) filterOnline(replicas []*replica) (up []*replica) {
 	for _, r := range replicas {
 		if r.online(q) {
@@ -162,8 +162,9 @@ func (w *world) checkLog(q *queue) {
 // sync copies the leader's log to a replica.
 func (q *queue) sync(r *replica) { r.node.volume.logs[q] = slices.Clone(q.replicaOn(q.leader).log(q)) }
 
-// append writes a message to the leader and to just enough followers for a majority, or to all followers if
-// all is true. It reports whether the message was committed.
+// append writes a message to the leader's log, and copies that log to just enough followers for a majority.
+// If the second argument is true, it copies the log to all online followers. It reports whether the message
+// was committed.
 func (q *queue) append(message int, all bool) bool {
 	if !q.hasLeader() {
 		return false
@@ -253,5 +254,6 @@ func (q *queue) wantedReplicas() int {
 	if q.requestedReplicas > 0 {
 		return q.requestedReplicas
 	}
+	// This is RabbitMQ's default number of replicas.
 	return 3
 }

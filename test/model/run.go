@@ -17,8 +17,8 @@ type Result struct {
 	Violation string
 	// Trace contains one line for each event.
 	Trace []string
-	// End summarizes the deployments after the faults have stopped. It lists their refusals, followed by
-	// "done".
+	// End summarizes the outcomes of the deployments that run after the faults have stopped. It lists why each
+	// unsuccessful one ended, such as a refusal or a timeout, followed by "done".
 	End string
 	// Actions counts the executed actions by verb. A verb that is never executed has not been tested.
 	Actions map[plan.Verb]int
@@ -30,7 +30,8 @@ func (r Result) String() string { return strings.Join(r.Trace, "\n") }
 // Planner is the function under test.
 type Planner func(plan.State, plan.Desired) plan.Decision
 
-// simulation is a world (the true state of the stack) together with the control loops that act on it.
+// simulation is a world (the true state of the stack) together with the control loops that act on it. A
+// control loop is a deployment, a job or a node's agent, which repeatedly observes, plans and acts.
 type simulation struct {
 	*world
 	plan Planner
@@ -45,7 +46,7 @@ type simulation struct {
 	hanging []hangingCall
 }
 
-// hangingCall is a call that has not taken effect yet.
+// hangingCall is a call to the simulated cluster that has been made, but has not taken effect yet.
 type hangingCall struct {
 	description string
 	// canTakeEffect reports whether the call can still take effect.
@@ -79,6 +80,7 @@ func (w *simulation) settle() {
 	w.quiesce()
 	var outcomes []string
 	timedOut := false
+	// The operator makes at most five attempts to deploy.
 	for range 5 {
 		w.deploy()
 		w.awaitDeployment()
@@ -113,6 +115,7 @@ func (w *simulation) settle() {
 		}
 		for _, r := range d.last.Refusals {
 			if !w.justified(r, d.want) {
+				// Rule 0 stands for a failure that belongs to no safety rule.
 				w.violatef(0, "unjustified refusal: %s", r.Text())
 				return
 			}
@@ -206,7 +209,8 @@ func (w *simulation) awaitDeployment() {
 			repaired = w.repairQueues()
 		}
 		if !repaired {
-			// The missing node cannot be started, so the operator adds it back to the stack for now.
+			// Nothing could be started or repaired, so the operator keeps all current members in the stack's
+			// configuration for now.
 			w.keepMembers()
 		}
 		w.deploy()
@@ -242,8 +246,9 @@ func (w *simulation) stepBackground() {
 	w.bootAll()
 }
 
-// blockingNotices returns the notices that explain why a join job's node does not come up. Either the node
-// has data from another cluster, or the cluster that it is waiting for cannot start.
+// blockingNotices returns the notices, in the last decisions of the running join jobs, that explain why a
+// job's node does not come up. Either the node has data from another cluster, or the cluster that the node
+// is waiting for cannot start.
 func (d *deployment) blockingNotices() (notices []plan.Refusal) {
 	for _, joinJob := range d.joins {
 		for _, r := range joinJob.last.Notices {
@@ -332,8 +337,8 @@ func (w *simulation) checkQueue(q *queue) {
 	}
 }
 
-// typesDiffer reports whether any node's type differs from the configuration. The planner cannot detect
-// this while no cluster is running.
+// typesDiffer reports whether any node's type (disc or RAM) differs from the configuration. The planner
+// cannot detect this while no cluster is running.
 func (w *simulation) typesDiffer() bool {
 	main := w.mainCluster()
 	return w.mnesia && main != nil && slices.ContainsFunc(w.config.nodes, func(n *node) bool {
@@ -389,7 +394,9 @@ func (w *simulation) justified(r plan.Refusal, want stackConfig) bool {
 		agentIsUp := n.container != nil && n.container.up
 		return !n.serving() && (n.hasData() || !agentIsUp)
 	default:
-		return false // Half-deleted queues have been removed by heal.
+		// No other refusal can be justified. That includes those about half-deleted queues, which heal has
+		// removed.
+		return false
 	}
 }
 
@@ -506,7 +513,7 @@ func (w *simulation) keepLargerCluster(n *node) {
 // oddNames contains unusual names that RabbitMQ accepts for queues and virtual hosts.
 var oddNames = []string{"..", ".", "/", "%2F", "-q", "a\x00\nb", `"'\`}
 
-// RemainingFunc returns the actions that a loop still runs after one of its actions has failed.
+// RemainingFunc returns the actions that a control loop still runs after one of its actions has failed.
 type RemainingFunc func(failed plan.Action, rest []plan.Action) []plan.Action
 
 // RunWithFailingQueue runs a fixed scenario instead of a random schedule. It creates several queues, makes

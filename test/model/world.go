@@ -47,8 +47,8 @@ type container struct {
 	series   topology.Series
 	cookie   string
 	revision int
-	// up is true if the container is running. Otherwise it was stopped, or it has exited and is waiting for
-	// the engine to restart it.
+	// up is true if the container is running, whether or not RabbitMQ is running in it. Otherwise the
+	// container was stopped, or it has exited and is waiting for the engine to restart it.
 	up bool
 	// stopRequested is true if the container was stopped deliberately, so the engine does not restart it.
 	stopRequested bool
@@ -173,7 +173,8 @@ type world struct {
 	violation string
 	// executed counts the executed actions by verb.
 	executed map[plan.Verb]int
-	// end is the value for Result.End.
+	// end summarizes the deployments that ran after the faults had stopped: their refusals, followed by
+	// "done". It is returned as Result.End.
 	end string
 }
 
@@ -200,6 +201,7 @@ func newWorld(choose Chooser) *world {
 	for i := range 5 {
 		w.nodes = append(w.nodes, &node{name: plan.NodeName(topology.NodeName(fmt.Sprintf("rabbit%d", i+1)))})
 	}
+	// One of the four choices selects Mnesia. Choice zero selects Khepri.
 	w.mnesia = w.pick("mnesia", 4) == 3
 	w.startsAsNonVoter = !w.mnesia
 	series := olderKhepri
@@ -216,7 +218,7 @@ func newWorld(choose Chooser) *world {
 // pick returns the schedule's next choice, from 0 to n-1.
 func (w *world) pick(label string, n int) int { return w.choose.Choose(label, n) }
 
-// logf adds a line to the trace.
+// logf adds a line to the trace. Every logged event also counts as a change to the world.
 func (w *world) logf(format string, args ...any) {
 	w.changes++
 	w.trace = append(w.trace, fmt.Sprintf("%4d ", w.steps)+fmt.Sprintf(format, args...))
@@ -346,7 +348,8 @@ func (c *cluster) queue(id plan.QueueID) *queue {
 	return nil
 }
 
-// matches reports whether the node's container is running and matches the configuration.
+// matches reports whether the node's container is running, has not been asked to stop, and was created with
+// the settings in want.
 func (n *node) matches(want stackConfig) bool {
 	return n.container != nil && n.container.up && !n.container.stopRequested &&
 		n.container.series == want.series &&

@@ -10,8 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// PluginArchive writes an .ez archive that contains an empty RabbitMQ plugin, and returns its path. name is
-// the file name of the archive, and plugin is the name of the plugin's Erlang application.
+// PluginArchive writes an .ez archive that contains a RabbitMQ plugin without any modules, and returns the
+// archive's path. The name argument is the archive's file name, and plugin is the name of the plugin's
+// Erlang application.
 func PluginArchive(t *testing.T, name, plugin, version string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), name)

@@ -32,8 +32,8 @@ type Resource struct {
 	// DependsOn lists the names of the resources that this resource depends on, through a property or an
 	// option.
 	DependsOn []string
-	// PropertyDependencies lists only the dependencies that come from a property. Replacing one of them may
-	// replace this resource.
+	// PropertyDependencies is the part of DependsOn that comes from properties. Replacing one of these
+	// dependencies may cause this resource to be replaced too.
 	PropertyDependencies []string
 	// Provider is the name of the resource's explicit provider, if it has one.
 	Provider string
@@ -47,7 +47,8 @@ type Resource struct {
 type Recorder struct {
 	// Resources lists the resources that the program declared.
 	Resources []Resource
-	// Outputs contains the outputs of the stack's last deployment.
+	// Outputs simulates the outputs that the last deployment left in Pulumi's state. A test sets it, and Call
+	// returns it to the program as the outputs of the cluster component.
 	Outputs map[string]any
 	// Stashes simulates Stash resources that are already in Pulumi's state. It maps the name of each to its
 	// stored value, which takes precedence over the input that the program passes.
@@ -110,6 +111,8 @@ func (r *Recorder) Call(args pulumi.MockCallArgs) (resource.PropertyMap, error) 
 		return nil, errors.New("unexpected call of " + args.Token)
 	}
 	cluster := map[string]any{"type": topology.ClusterType, "outputs": r.Outputs}
+	// The result maps the URN of each resource to its type and outputs. The key "urn" is a placeholder for the
+	// cluster component's URN.
 	return resource.NewPropertyMapFromMap(map[string]any{"outputs": map[string]any{"urn": cluster}}), nil
 }
 

@@ -43,9 +43,9 @@ var longPackages = []string{
 	"./test/unattended", "./internal/datadir",
 }
 
-// longOnlyTests matches the tests in defaultPackages that run only with --long, or when their package is
-// named. Including them would make the default run take more than an hour on a machine that is three times
-// slower than average.
+// longOnlyTests matches the tests that a run without package arguments skips, although they are in
+// defaultPackages. They run with --long, or when their package is named on the command line. Including them
+// would make the default run take more than an hour on a machine that is three times slower than average.
 const longOnlyTests = "^(TestWorkloads|TestMonitoring|TestRefusedDeploymentsChangeNothing|" +
 	"TestAPreviewOfAStoppedNodeChangesNothing|TestEveryMutantIsCaught|" +
 	"TestClusterIsBrokenByACommand|TestAWrongPasswordIsReported|TestAMissingPermissionIsReported|" +
@@ -86,8 +86,8 @@ func run(args []string) error {
 	if len(shared) == 0 || ctx.Err() != nil {
 		return standaloneErr
 	}
-	// Run the remaining packages even after a failure, because finding their failures in a second run would
-	// take hours.
+	// Test the packages on the shared cluster even if a standalone package has failed, because finding their
+	// failures in a second run would take hours.
 	printHeading("testing packages on a shared cluster: %s", strings.Join(shared, " "))
 	sharedErr := livestack.WithSharedStack(ctx, func(outputs string) error {
 		// Test one package at a time, because they all inject faults into the same cluster.

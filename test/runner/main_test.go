@@ -42,6 +42,8 @@ func TestTheLongTestsHaveEveryImage(t *testing.T) {
 	require.NoError(t, err)
 	script, err := os.ReadFile("../../images/build")
 	require.NoError(t, err)
+	// Each image is a branch of a shell case statement, such as "rabbitmq:4.3) official=...". The lower bound
+	// below only checks that the pattern still finds the branches.
 	images := regexp.MustCompile(`(?m)^    (\S+:\S+)\) +official=`).FindAllStringSubmatch(string(script), -1)
 	assert.Greater(t, len(images), 7)
 	imageLines := regexp.MustCompile(`(?m)^[A-Z]+_IMAGES :=.*`).FindAllString(string(makefile), -1)
@@ -69,6 +71,7 @@ func TestLongTestsAreRun(t *testing.T) {
 			}
 		}
 	}
+	// longOnlyTests is a list of names separated by "|", and each name must have been found.
 	assert.Len(t, existing, 1+strings.Count(longOnlyTests, "|"), "%v", existing)
 }
 
@@ -107,5 +110,6 @@ func TestEveryPackageWithClusterTestsIsRun(t *testing.T) {
 		}
 		return nil
 	}))
+	// The lower bound only checks that the walk has found the test files.
 	assert.Greater(t, clusterTestFiles, 20)
 }

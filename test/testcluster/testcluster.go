@@ -91,8 +91,9 @@ func (c *Cluster) Names() []plan.NodeName {
 	return names
 }
 
-// Desired returns the desired state for an agent with the given scope. The self argument is the host name
-// of the agent's node, and may be empty.
+// Desired returns the desired state for an agent with the given scope, which selects the agent's task, such
+// as starting a node or running a join job. The self argument is the host name of the node that the task
+// concerns, and may be empty.
 func (c *Cluster) Desired(scope plan.Scope, self string) plan.Desired {
 	d := plan.Desired{Scope: scope, Series: c.Cluster.Series}
 	if self != "" {
@@ -146,8 +147,10 @@ func (c *Cluster) StartJob(host string, desired plan.Desired) {
 	c.start(host, desired, nil, nil)
 }
 
-// start creates a container that runs the agent with the given desired state, copies the agent, the Erlang
-// cookie and files into it, and starts it. args contains additional flags for `docker create`.
+// start creates and starts a container that runs the agent with the given desired state. host is the
+// container's host name, and args contains additional flags for `docker create`. Before the container
+// starts, the agent, the Erlang cookie and the entries of files, which maps paths to contents, are copied
+// into it.
 func (c *Cluster) start(host string, desired plan.Desired, args []string, files map[string]string) {
 	c.t.Helper()
 	text, err := json.Marshal(desired)
@@ -208,7 +211,8 @@ func (c *Cluster) Run(ctx context.Context, command rabbitmq.Command) (string, er
 	return string(out), err
 }
 
-// dial connects to a container's port through the port that it is published on.
+// dial connects to an address inside the Docker network, such as rabbit1:15672, by dialing the port of this
+// machine on which Docker has published it.
 func (c *Cluster) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {

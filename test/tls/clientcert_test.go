@@ -77,6 +77,7 @@ func issueClientCertificate(t *testing.T, pair certificate.Pair, name string) *t
 	t.Helper()
 	authority, err := certificate.ReadAuthority(pair)
 	require.NoError(t, err)
+	// Peer makes the certificate valid as a client certificate.
 	leaf, err := authority.Issue(certificate.Subject{Name: name, Peer: true}, "", time.Now())
 	require.NoError(t, err)
 	clientCert, err := tls.X509KeyPair([]byte(leaf.Chain), []byte(leaf.Key))

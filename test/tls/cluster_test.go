@@ -37,8 +37,8 @@ import (
 )
 
 const (
-	// settleTimeout is how long a cluster may take to become healthy, and messages may take to arrive, on a
-	// busy machine.
+	// settleTimeout is how long a cluster on a busy machine may take to become healthy. It is also how long
+	// messages may take to arrive.
 	settleTimeout = 2 * time.Minute
 	// responseTimeout is how long a port may take to respond.
 	responseTimeout = 5 * time.Second
@@ -48,8 +48,8 @@ const (
 	// is a way to connect: through the load balancer, to any node, or to one particular node.
 	rate = 20
 	// maxGap is the longest acceptable time without a confirm while certificates are renewed. It is generous,
-	// at three times the longest gap that was measured on a machine with a load average of 12 per core. The
-	// stricter test of a renewal is that no connection is closed.
+	// at three times the longest gap that was measured on a machine with a load average of 12 per core.
+	// TestOnlyTLS also requires that no connection is closed, which is the stricter check.
 	maxGap = 3 * time.Second
 )
 
@@ -233,7 +233,8 @@ func writeCA(t *testing.T, out topology.Outputs) string {
 	return file
 }
 
-// requireOpenSSL requires that openssl accepts the certificates of all ports, by address and by name.
+// requireOpenSSL requires that openssl accepts the certificates on the load balancer's ports and on two
+// ports of the nodes, by address and by name. It must reject them for a wrong name.
 func requireOpenSSL(t *testing.T, out topology.Outputs) {
 	t.Helper()
 	ca := writeCA(t, out)

@@ -26,10 +26,10 @@ import (
 	"warren/verify/traffic"
 )
 
-// TestInterNodeTLS deploys a stack whose nodes communicate over TLS. It checks that the nodes reject other
-// peers, and that the CLI tools work. No message may be lost while certificates are renewed, a leader is
-// killed, and the nodes are restarted. Finally it switches back to plain text, which is not possible with a
-// rolling restart.
+// TestInterNodeTLS deploys a stack whose nodes communicate over TLS. It checks that the nodes reject peers
+// without a certificate from the stack's CA, and that the CLI tools work. No message may be lost while
+// certificates are renewed, a leader is killed, and the nodes are restarted. Finally it switches the stack
+// to plain text, which requires stopping all nodes, because a rolling restart cannot make that change.
 func TestInterNodeTLS(t *testing.T) {
 	s := livestack.New(t, map[string]any{"warren:tls": "required", "warren:tlsInterNode": true})
 	out := s.MustUp().AsAdministrator()
@@ -52,6 +52,7 @@ func TestInterNodeTLS(t *testing.T) {
 	before := interNodeSerials(t, s, c)
 	started := startTimes(t, s)
 	verdict := underTraffic(t, c, func() {
+		// Any change to this arbitrary string renews all certificates.
 		s.Configure(map[string]any{"warren:tlsRenew": "a second time"})
 		s.MustUp()
 	})
@@ -70,6 +71,7 @@ func TestInterNodeTLS(t *testing.T) {
 		require.NoError(t, c.Kill(t.Context(), leader.Container))
 		require.NoError(t, c.Start(t.Context(), leader.Container))
 		livetest.WaitHealthyWithin(t, c, settleTimeout)
+		// Changing a node setting causes the rolling restart.
 		s.Configure(map[string]any{"warren:heartbeatSeconds": 30})
 		s.MustUp()
 	})
@@ -92,6 +94,7 @@ func TestInterNodeTLS(t *testing.T) {
 	s.MustUp()
 	livetest.WaitHealthyWithin(t, c, settleTimeout)
 	requireBacklog(t, c)
+	// The distribution port now uses plain text, so a TLS handshake must fail.
 	assert.Error(t, handshake(t, distributionAddress(t, s, first), &tls.Config{InsecureSkipVerify: true}))
 	_, err = c.Run(t.Context(), first, "rabbitmqctl", "cluster_status")
 	assert.NoError(t, err)
@@ -147,8 +150,9 @@ func distributionAddress(t *testing.T, s *livestack.Stack, container string) str
 // certificate, and a peer with a certificate from a CA other than the stack's.
 func requireOnlyPeers(t *testing.T, out topology.Outputs, name, address string) {
 	t.Helper()
-	// The greeting is the first message of the plain-text Erlang distribution handshake, which contains the
-	// node's name.
+	// The greeting is the first message of the plain-text Erlang distribution handshake. It consists of a
+	// two-byte length, the tag "N", the fixed fields below, and a node name. The fixed fields are the
+	// capability flags (8 bytes), the creation number (4 bytes) and the length of the name (2 bytes).
 	const flags = "\x00\x00\x00\x0d\x07\xdf\x7f\xbd\x00\x00\x00\x01\x00\x01"
 	greeting := fmt.Sprintf("\x00%cN%s%s", len("N")+len(flags)+len(name), flags, name)
 	// The only acceptable responses are none at all, or a TLS alert, which starts with the byte 21.
@@ -156,6 +160,8 @@ func requireOnlyPeers(t *testing.T, out topology.Outputs, name, address string) 
 		assert.Failf(t, "the port responds in plain text", "%s: %q", name, response)
 	}
 	config := tlsConfig(t, out)
+	// Use TLS 1.2, because with TLS 1.3 the client's handshake completes before the server checks its
+	// certificate.
 	config.ServerName, config.MaxVersion = name, tls.VersionTLS12
 	assert.Error(t, handshake(t, address, config), "without a certificate")
 	otherCA, err := certificate.NewAuthority("another", time.Now())
@@ -178,8 +184,8 @@ func interNodeSerials(t *testing.T, s *livestack.Stack, c *cluster.Cluster) map[
 	for _, node := range c.Nodes() {
 		config := tlsConfig(t, c.Outputs())
 		config.ServerName = node.Name
-		// Capture the certificate during the handshake, because the node then rejects this client for not having
-		// one.
+		// Capture the node's certificate during the handshake, because the node then rejects this client, which
+		// has no certificate.
 		config.VerifyConnection = func(state tls.ConnectionState) error {
 			serials[node.Name] = state.PeerCertificates[0].SerialNumber.String()
 			_, err := state.PeerCertificates[0].Verify(x509.VerifyOptions{

@@ -22,8 +22,8 @@ import (
 )
 
 // TestARunningStackMovesToTLS switches a stack from plain text to TLS and back while messages flow. Like
-// real clients, the test's clients switch over while warren:tls is "optional", in which the stack accepts
-// both. The MQTT, STOMP and stream ports must switch as well.
+// real clients, the test's clients switch over while warren:tls is "optional", the mode in which the stack
+// accepts both plain text and TLS. The MQTT, STOMP and stream ports must switch as well.
 func TestARunningStackMovesToTLS(t *testing.T) {
 	s := livestack.New(t, map[string]any{
 		"warren:plugins": []string{"rabbitmq_mqtt", "rabbitmq_stomp", "rabbitmq_stream"},
@@ -38,8 +38,8 @@ func TestARunningStackMovesToTLS(t *testing.T) {
 	for _, step := range []struct {
 		// to is the value of warren:tls that the step deploys.
 		to string
-		// clients is the connection that carries the traffic during the step. If it is nil, the traffic uses
-		// the endpoints that the previous step produced.
+		// clients is the cluster handle whose endpoints carry the traffic during the step. If it is nil, the
+		// traffic uses the endpoints that the previous step produced.
 		clients *cluster.Cluster
 	}{{"optional", plainCluster}, {"required", nil}, {"optional", nil}, {"off", plainCluster}} {
 		clients := step.clients
@@ -80,7 +80,8 @@ func greetings(out topology.Outputs) map[string]string {
 }
 
 // requireProtocols requires that every node and the load balancer respond to MQTT, STOMP and stream clients
-// on the ports in the outputs.
+// on the ports in out. initial contains the outputs of the first deployment, which give the expected number
+// of nodes.
 func requireProtocols(t *testing.T, out, initial topology.Outputs) {
 	t.Helper()
 	require.Len(t, out.ProtocolPorts, 3)

@@ -15,8 +15,9 @@ import (
 	"warren/topology"
 )
 
-// TestDataDirectory moves the data of a stack from volumes to a disk and then to another disk. It then
-// loses the volumes, restores a backup, and moves the data back to volumes.
+// TestDataDirectory moves the data of a stack from Docker volumes to a disk, and then to another disk. It
+// then deletes the Docker volumes of two nodes, which must lose no data. Finally, it backs up, destroys and
+// restores the stack, and moves the data back to volumes.
 func TestDataDirectory(t *testing.T) {
 	first := newDisk(t)
 	second := newDisk(t)
@@ -75,6 +76,7 @@ func TestDataDirectory(t *testing.T) {
 	requireClassicMessages(t, c, c.Nodes()...)
 	assert.Len(t, second.glob(t, "*/mnesia/rabbit@rabbit?"), 3)
 
+	// Without a data directory, the data moves back to Docker volumes.
 	deploy(nil)
 	assert.Equal(t, unrelated, second.glob(t, "*"))
 	s.Down()

@@ -67,9 +67,9 @@ func eventually(t *testing.T, goal string, condition func() bool) {
 	t.Logf("%s: after %.0f s", goal, time.Since(start).Seconds())
 }
 
-// underTraffic keeps messages flowing through the load balancer and directly to the nodes while it calls
-// do, and asserts that none is lost. It also leaves some messages unconsumed in a second queue until the
-// end, to check that stored messages survive.
+// underTraffic calls do while messages flow through the load balancer and directly to the nodes, and
+// asserts that no message is lost. It also leaves some messages unconsumed in a second queue, q.Stored(),
+// until the end, to check that messages on disk survive.
 func underTraffic(t *testing.T, c *cluster.Cluster, queue string, do func()) {
 	t.Helper()
 	q := traffic.Queue{Name: queue, Type: topology.QuorumQueue, Replicas: 3}
@@ -107,7 +107,8 @@ func openChannel(t *testing.T, c *cluster.Cluster, endpoint string) (*amqp.Chann
 	return channel, func() { assert.NoError(t, connection.Close()) }
 }
 
-// publish sends persistent messages with a TTL to amq.direct, and waits for their confirms.
+// publish sends count persistent messages to amq.direct, and waits for their confirms. Each has a TTL of
+// one day, and its index as its body.
 func publish(t *testing.T, channel *amqp.Channel, key string, count int) {
 	t.Helper()
 	for i := range count {
@@ -133,8 +134,8 @@ func declareQueue(t *testing.T, channel *amqp.Channel, name, queueType string) {
 // classicMessages is how many messages fillClassicQueues puts into each queue.
 const classicMessages = 100
 
-// fillClassicQueues gives each node a classic queue with messages, which therefore exist only on that
-// node's disk.
+// fillClassicQueues declares a classic queue named "on-<node>" on each node, and publishes messages to it.
+// A classic queue is not replicated, so these messages exist only on that node's disk.
 func fillClassicQueues(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	for i, node := range c.Nodes() {
@@ -205,7 +206,7 @@ func (d disk) glob(t *testing.T, pattern string) []string {
 // webhook is an HTTP server that stands in for two Alertmanager receivers. It records the alerts sent to an
 // ordinary receiver, and the heartbeats (the always-firing Watchdog alert) sent to a dead man's switch.
 type webhook struct {
-	// receivers is the value of warren:alertReceivers.
+	// receivers is the YAML to set as warren:alertReceivers so that Alertmanager notifies this server.
 	receivers string
 
 	mu sync.Mutex
@@ -249,6 +250,7 @@ func (w *webhook) ServeHTTP(response http.ResponseWriter, request *http.Request)
 		case request.URL.Path == "/heartbeat" && name == "Watchdog":
 			w.heartbeats = append(w.heartbeats, time.Now())
 		case alert.Status == "firing":
+			// Use whichever of these labels the alert has to identify what it is about. Absent labels are empty.
 			subject := labels["node"] + labels["balancer"] + labels["monitor"] + labels["queue"] + labels["task"]
 			w.notified = append(w.notified, strings.TrimSpace(name+" "+subject))
 		}

@@ -93,6 +93,7 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 			s.webhook.reset()
 			require.NoError(t, s.lab.PowerOff(t.Context(), host))
 			s.webhook.await(t, "NodeDown "+node.Name)
+			// Only the first two hosts run a Prometheus, and each Prometheus watches the other.
 			if i < len(c.Outputs().Monitors()) {
 				s.webhook.await(t, "PrometheusDown prometheus-"+host.Name)
 			}
@@ -101,6 +102,8 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 			requireRefused(t, s.stack, "ALERT    NodeDown", "status")
 			require.NoError(t, wait.Sleep(t.Context(), 20*time.Second))
 
+			// The second and third hosts boot without their disks. The second host's disk is then mounted, and its
+			// node recovers. The third host's disk stays unmounted until after the loop.
 			if i > 0 {
 				s.disks[i].unmount(t)
 			}
@@ -119,6 +122,7 @@ func TestEveryHostLosesItsPower(t *testing.T) {
 			t.Logf("%s was off: %q", host.Name, notified)
 			slices.Sort(notified)
 			assert.Equal(t, slices.Compact(slices.Clone(notified)), notified, "each alert is notified once")
+			// The watchdog alert always fires, to show that alerting works. It goes to a receiver of its own.
 			assert.NotContains(t, notified, "Watchdog")
 		}
 	})
@@ -179,7 +183,9 @@ func TestMaintenanceOfEveryHost(t *testing.T) {
 	s := newSite(t, "patch", topology.TLSOff)
 	c := s.cluster
 	channel, closeConnection := openChannel(t, c, c.Outputs().AMQPURLs[0])
-	for i := range 12 { // All leaders begin on one node.
+	// The leaders of all twelve queues begin on one node. The test later checks that `warren start` has spread
+	// the leaders evenly.
+	for i := range 12 {
 		declareQueue(t, channel, fmt.Sprint("quorum-", i), topology.QuorumQueue)
 	}
 	_, err := channel.QueueDeclare("stream", true, false, false, false,

@@ -28,8 +28,8 @@ func TestTheWholeClusterStopsQuickly(t *testing.T) {
 		output, err := s.Warren(args...).CombinedOutput()
 		require.NoErrorf(t, err, "%s", output)
 	}
-	// measure stops and starts the cluster the given number of times. Every node must exit cleanly, and the
-	// slowest stop must take less than three times the median.
+	// measure stops the cluster by calling stop and then starts it again, for the given number of rounds.
+	// Every node must exit cleanly, and the slowest stop must take less than three times the median.
 	measure := func(name string, times int, stop func(round int)) {
 		var durations []time.Duration
 		for round := range times {
@@ -41,7 +41,7 @@ func TestTheWholeClusterStopsQuickly(t *testing.T) {
 				condition, err := c.Condition(t.Context(), node.Container)
 				require.NoError(t, err)
 				require.EqualValues(t, "exited", condition.State)
-				assert.Zero(t, condition.ExitCode, "%s was not killed", node.Name)
+				assert.Zero(t, condition.ExitCode, "%s must exit cleanly instead of being killed", node.Name)
 			}
 			run("start", "--all")
 		}
@@ -51,6 +51,7 @@ func TestTheWholeClusterStopsQuickly(t *testing.T) {
 		t.Logf("%s: median %v, longest %v", name, median, longest)
 		assert.Less(t, longest, 3*median, name)
 	}
+	// "stops" is the name of the queue that carries the traffic.
 	underTraffic(t, c, "stops", func() {
 		measure("warren stop --all", 20, func(int) { run("stop", "--all", "--yes") })
 		measure("docker stop", 10, func(round int) {

@@ -43,6 +43,7 @@ func TestTimersAndAlerts(t *testing.T) {
 			"ruleFiles": []string{rules},
 		},
 	})
+	// An invalid custom alert rule must be refused. A valid rule then replaces it.
 	writeRule("sum(")
 	requireRefused(t, s, "is rejected by Prometheus", "preview")
 	writeRule(`rabbitmq_detailed_queue_messages{queue="slow"} > 50`)
@@ -68,7 +69,7 @@ func TestTimersAndAlerts(t *testing.T) {
 		return runService(t, s, filepath.Join(units, fmt.Sprintf("warren-%s-%s.service", s.Name, task)))
 	}
 
-	t.Log("a renewal does not deploy a pending change, and works although jobs were pruned")
+	t.Log("a renewal does not deploy a pending change, and works although the containers of two jobs were removed")
 	s.Configure(map[string]any{"warren:heartbeatSeconds": 17})
 	s.SetSecret("warren:alertReceivers", hook.receivers)
 	s.Remove("haproxy-config", "rabbit2-join")
@@ -88,10 +89,12 @@ func TestTimersAndAlerts(t *testing.T) {
 			require.NoError(t, wait.Sleep(t.Context(), 10*time.Second))
 		}
 	})
+	// A certificate is renewed at least twice per lifetime, and the loop ran for three lifetimes.
 	assert.GreaterOrEqual(t, renewals, 6)
 	assert.Equal(t, containers, startTimes(t, s), "nothing was restarted")
 	// Only the queue "slow" may cause alerts: the built-in backlog alert, and the custom alert "Own". The
-	// webhook joins the node and queue labels of an alert without a separator.
+	// webhook records each alert as its name, a space, and then its node label and queue label without a
+	// separator.
 	assert.ElementsMatch(t, []string{"QueueBacklog slow", "Own " + customAlertNode(t, c) + "slow"},
 		hook.notifications())
 	client, err := prometheus.NewClient(c.Outputs())
@@ -209,8 +212,9 @@ func holdConnections(t *testing.T, c *cluster.Cluster) (end func()) {
 	}
 }
 
-// createBacklogs gives the queue "slow" a consumer that cannot keep up, and the queue "burst" a backlog for
-// 30 seconds. The returned function stops the consumers.
+// createBacklogs publishes 200 messages to each of two queues. The queue "slow" gets a consumer that cannot
+// keep up. The queue "burst" gets a fast consumer after 30 seconds, so its backlog is too short for an
+// alert. The returned function stops the consumers.
 func createBacklogs(t *testing.T, c *cluster.Cluster) (end func()) {
 	t.Helper()
 	channel, closeConnection := openChannel(t, c, c.Outputs().AMQPURL)

@@ -51,14 +51,14 @@ func TestAPasswordChangesWhileMessagesFlow(t *testing.T) {
 
 	traffic := startWorkload(t, out)
 	require.NoError(t, wait.Sleep(t.Context(), trafficMargin))
-	t.Log("longest time without a confirm without a deployment:", traffic.longestGap())
+	t.Log("longest gap between confirms while no deployment runs:", traffic.longestGap())
 	s.MustUp()
-	t.Log("during a deployment without changes:", traffic.longestGap())
+	t.Log("longest gap during a deployment without changes:", traffic.longestGap())
 	s.SetSecret(passwordsSetting+".app", secrets["the second password"])
 	changed := s.MustUp()
 	withNewPassword := livetest.Connect(t, changed)
 	require.NoError(t, wait.Sleep(t.Context(), trafficMargin))
-	t.Log("during the password change:", traffic.longestGap())
+	t.Log("longest gap during the password change:", traffic.longestGap())
 	traffic.stop(t)
 
 	t.Log("new connections need the new password")
@@ -147,6 +147,7 @@ func startWorkload(t *testing.T, out topology.Outputs) *workload {
 	t.Cleanup(stop)
 	w.goroutines.Go(func() { assert.NoError(t, w.consumer.Run(consumerCtx)) })
 	t.Cleanup(cancel)
+	// When publishing is canceled, the consumer keeps running until it has received the confirmed messages.
 	w.goroutines.Go(func() {
 		w.publish(ctx)
 		w.drain(consumerCtx)
@@ -179,7 +180,8 @@ func (w *workload) publish(ctx context.Context) {
 	pending.Wait()
 }
 
-// longestGap returns the longest time without a confirm since the previous call.
+// longestGap returns the longest time without a confirm since the previous call, and starts a new
+// measurement.
 func (w *workload) longestGap() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()

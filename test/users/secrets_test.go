@@ -29,10 +29,10 @@ import (
 	"warren/verify/traffic"
 )
 
-// requireHidden requires that no secret appears in any text that is not access-controlled. This covers the
-// `docker inspect` output, logs and process command lines of the containers, Pulumi's state and outputs
-// without --show-secrets, and the report of a verification run. Private keys and the Erlang cookie are
-// always checked in addition to the given secrets.
+// requireHidden requires that no secret appears in any text that is not meant to hold secrets. This covers
+// the `docker inspect` output, logs and process command lines of the containers, Pulumi's state and outputs
+// without --show-secrets, and the report of a verification run. secrets maps a description to each secret.
+// requireHidden adds the private keys, the Erlang cookie and the agents' password to that map.
 func requireHidden(t *testing.T, s *livestack.Stack, c *cluster.Cluster, secrets map[string]string) {
 	t.Helper()
 	first := c.Nodes()[0].Container
@@ -54,7 +54,8 @@ func requireHidden(t *testing.T, s *livestack.Stack, c *cluster.Cluster, secrets
 			assert.NotContains(t, excerpt(text, secret), secret, "%s is in %s", description, name)
 		}
 	}
-	// Make sure that the searched texts are not empty.
+	// Guard against passing by accident: the searched texts must have their expected content, and the node
+	// must really have a private key.
 	assert.Contains(t, texts["the state"], c.Outputs().Network)
 	assert.Contains(t, texts["index.html of the report"], c.Nodes()[0].Name)
 	count, err := c.Run(t.Context(), first, "grep", "-c", "PRIVATE KEY", topology.CertificatePath)
@@ -143,8 +144,9 @@ func reportFiles(t *testing.T, c *cluster.Cluster) map[string]string {
 	return texts
 }
 
-// exposedTexts returns everything that someone with access to the Docker engine and the stack's files can
-// read, keyed by description.
+// exposedTexts returns the texts that must not contain secrets, keyed by description: what Pulumi prints
+// without --show-secrets, and what `docker inspect`, `docker logs` and `docker top` print for the stack's
+// objects.
 func exposedTexts(t *testing.T, s *livestack.Stack) map[string]string {
 	t.Helper()
 	run := func(args ...string) string {
@@ -161,6 +163,7 @@ func exposedTexts(t *testing.T, s *livestack.Stack) map[string]string {
 		"the state": pulumi("stack", "export"), "the outputs": pulumi("stack", "output", "--json"),
 		"the configuration": pulumi("config"),
 	}
+	// Despite its name, Leftovers lists all Docker objects of the stack, which is still running.
 	containers, volumes, networks := s.Leftovers(t.Context())
 	for _, name := range containers {
 		texts["the inspect output of "+name] = run("inspect", name)
@@ -172,6 +175,7 @@ func exposedTexts(t *testing.T, s *livestack.Stack) map[string]string {
 	for _, name := range append(volumes, networks...) {
 		texts["the inspect output of "+name] = run("inspect", name)
 	}
+	// Guard against an empty export, in which no secret could be found.
 	encoded, err := json.Marshal(texts["the state"])
 	require.NoError(t, err)
 	require.Greater(t, len(encoded), 1000, fmt.Sprint("the state is ", len(encoded), " bytes"))

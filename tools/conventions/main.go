@@ -1,5 +1,5 @@
-// Command conventions is a tool for `go vet` that checks the conventions for error handling which
-// golangci-lint has no linter for. `make lint` runs it.
+// Command conventions is a tool for `go vet`. It checks those of Warren's error handling conventions that
+// golangci-lint cannot check. `make lint` runs it.
 package main
 
 import (
@@ -55,8 +55,8 @@ func checkErrorName(pass *analysis.Pass, name *ast.Ident) {
 	}
 }
 
-// checkCmpOr reports a call that combines errors with cmp.Or. All arguments of cmp.Or are evaluated, so the
-// later steps run even if an earlier step has failed.
+// checkCmpOr reports a call that combines errors with cmp.Or, as in `cmp.Or(stepOne(), stepTwo())`. All
+// arguments are evaluated, so the later steps run even if an earlier step has failed.
 func checkCmpOr(pass *analysis.Pass, call *ast.CallExpr) {
 	callee := typeutil.StaticCallee(pass.TypesInfo, call)
 	if callee != nil && callee.FullName() == "cmp.Or" && isError(pass.TypesInfo.TypeOf(call)) {

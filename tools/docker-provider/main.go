@@ -17,8 +17,8 @@ import (
 	docker "github.com/terraform-providers/terraform-provider-docker/internal/provider"
 )
 
-// version is the version of the public SDK that the plugin serves, with the upstream commit as build
-// metadata. The linker sets it.
+// version is the version of the public SDK that the plugin serves, followed by the commit of
+// terraform-provider-docker as semantic versioning build metadata. The linker sets it.
 var version = "0.0.0-dev"
 
 // packageSchema is the minimal schema that the Pulumi engine needs when the program uses a generated SDK.
@@ -47,7 +47,8 @@ func provider() tfbridge.ProviderInfo {
 			"docker_config": {Tok: resource("ServiceConfig")},
 			"docker_container": {
 				Tok: resource("Container"),
-				// A container's name and ports stay in use until it has been deleted.
+				// The old container must be deleted before its replacement is created, because it holds the name and
+				// the ports until then.
 				DeleteBeforeReplace: true,
 				Fields: map[string]*tfbridge.SchemaInfo{
 					"command":           {Name: "command"},

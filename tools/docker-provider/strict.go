@@ -12,9 +12,10 @@ import (
 	docker "github.com/terraform-providers/terraform-provider-docker/internal/provider"
 )
 
-// strict reverts the upstream changes that have made the provider more lenient since v3.8.0, the version in
-// the official plugin. The numbers in the comments refer to upstream pull requests. Volumes, networks and
-// images behave the same in both versions, except for building images, which Warren does not use.
+// strict makes the Terraform provider behave like v3.8.0, the version in Pulumi's official plugin, by
+// reverting the later upstream changes that made it more lenient. Numbers such as #808 in the comments
+// refer to the upstream pull requests that are reverted. Volumes, networks and images behave the same in
+// both versions, except for building images, which Warren does not use.
 func strict(p *schema.Provider) *schema.Provider {
 	configure := p.ConfigureContextFunc
 	p.ConfigureContextFunc = func(ctx context.Context, d *schema.ResourceData) (any, diag.Diagnostics) {
@@ -48,8 +49,8 @@ func strict(p *schema.Provider) *schema.Provider {
 }
 
 // ping imitates the check that the official plugin makes in its own code, outside the Terraform provider.
-// That check requires every engine to respond unless it is reached over SSH, and ignores
-// disableDockerDaemonCheck.
+// That check requires the engine to respond, unless the engine is reached over SSH. The provider option
+// disableDockerDaemonCheck does not turn it off.
 func ping(ctx context.Context, d *schema.ResourceData) error {
 	host := d.Get("host").(string)
 	if strings.HasPrefix(host, "ssh://") {

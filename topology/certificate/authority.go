@@ -28,8 +28,9 @@ type Authority struct {
 	caCert *x509.Certificate
 }
 
-// NewAuthority generates a CA for a stack. Load the result with [ReadAuthority]. It contains the CA's
-// private key, so it must be stored only in the stack's encrypted state.
+// NewAuthority generates the certificate and private key of a CA for a stack. Pass the result to
+// [ReadAuthority] to get an [Authority]. Because the result contains the CA's private key, it must be
+// stored only in the stack's encrypted state.
 func NewAuthority(stack string, now time.Time) (Pair, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -54,7 +55,7 @@ func NewAuthority(stack string, now time.Time) (Pair, error) {
 }
 
 const (
-	// ClockSkew is how far a client's clock may be behind.
+	// ClockSkew is how far a client's clock may be behind the clock of the machine that issues a certificate.
 	ClockSkew = time.Hour
 	// serialBytes is the length of a serial number. It is long enough to rule out collisions, and within the
 	// limit of 20 bytes.
@@ -105,9 +106,9 @@ type Subject struct {
 	Peer bool
 }
 
-// Issue returns the certificate and key for a subject. Repeated calls return the same certificate until
-// about half of its lifetime has passed. The renewal argument is an arbitrary string; changing it produces
-// a new certificate and key.
+// Issue returns the certificate and key for a subject. Both are derived from the CA key, so repeated calls
+// return the same result until about half of the certificate's lifetime has passed. The renewal argument is
+// an arbitrary string; changing it produces a new certificate and key.
 func (a *Authority) Issue(subject Subject, renewal string, now time.Time) (Pair, error) {
 	notBefore := a.validityStart(now)
 	name := subject.Name
@@ -152,8 +153,8 @@ func (a *Authority) Issue(subject Subject, renewal string, now time.Time) (Pair,
 }
 
 // validityStart returns the NotBefore time for certificates that are issued at the given time. The result
-// advances in steps of 45 % of the lifetime, so certificates that are issued within one step are identical.
-// It always lies in the past, because a client's clock may be behind.
+// advances in steps of 45 % of the lifetime, so certificates that are issued for the same subject within
+// one step are identical. The result always lies in the past, because a client's clock may be behind.
 func (a *Authority) validityStart(now time.Time) time.Time {
 	step := (a.Lifetime / 20 * 9).Truncate(time.Second)
 	skew := min(ClockSkew, a.Lifetime/20)

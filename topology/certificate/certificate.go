@@ -21,9 +21,9 @@ const (
 )
 
 // WarningTime returns the time from which a certificate chain is reported as expiring soon. That is when
-// any of its certificates has less than a fifth of its lifetime and less than 30 days left. For comparison,
-// Warren renews a certificate halfway through its lifetime, and certbot when a third is left. The result is
-// the zero time for an empty chain.
+// any of its certificates has less than a fifth of its lifetime and less than 30 days left. A regular
+// renewal happens before that: Warren renews a certificate halfway through its lifetime, and certbot when a
+// third is left. The result is the zero time for an empty chain.
 func WarningTime(chain []*x509.Certificate) time.Time {
 	const longestWarning = 30 * 24 * time.Hour
 	var earliest time.Time
@@ -51,8 +51,8 @@ type Pair struct {
 }
 
 // PEM returns the key and the certificates as a single file, which RabbitMQ and HAProxy can read and which
-// can be replaced atomically. Everything else is stripped, including empty lines, because HAProxy would
-// stop reading there.
+// can be replaced atomically. Any text between the PEM blocks is stripped, including empty lines, because
+// HAProxy would stop reading at an empty line.
 func (p Pair) PEM() string {
 	return SplitPEM(p.Key).Key + SplitPEM(p.Chain).Chain
 }
@@ -98,7 +98,8 @@ func Parse(text string) ([]*x509.Certificate, error) {
 	return certificates, nil
 }
 
-// SplitPEM separates the certificates in a PEM text from its private key.
+// SplitPEM separates the certificates in a PEM text from its private key. The key may have any type that
+// ends in "PRIVATE KEY", such as "RSA PRIVATE KEY".
 func SplitPEM(text string) Pair {
 	return Pair{
 		Chain: filterBlocks(text, func(kind string) bool { return kind == typeCertificate }),

@@ -39,6 +39,7 @@ func newAuthority(t *testing.T) *Authority {
 }
 
 // issue issues a certificate at the given time, and returns it both as a PEM pair and in parsed form.
+// renewal is an arbitrary string. Changing it forces a new certificate and key.
 func issue(t *testing.T, a *Authority, s Subject, renewal string, at time.Time) (Pair, *x509.Certificate) {
 	t.Helper()
 	pair, err := a.Issue(s, renewal, at)
@@ -52,8 +53,8 @@ func issue(t *testing.T, a *Authority, s Subject, renewal string, at time.Time) 
 func TestCertificatesAreTheSameUntilTheyAreRenewed(t *testing.T) {
 	a := newAuthority(t)
 	first, _ := issue(t, a, rabbit1, "", now)
-	// The period begins an hour before now to allow for clock skew, so two hours are subtracted to stay inside
-	// it.
+	// The first renewal period begins an hour before now, to allow for clock skew. Subtracting two hours
+	// therefore gives a time shortly before the end of that period.
 	second, _ := issue(t, a, rabbit1, "", now.Add(renewalPeriod-2*time.Hour))
 	assert.Equal(t, first, second)
 	for name, other := range map[string]func() (Pair, *x509.Certificate){
@@ -104,7 +105,8 @@ func TestHowLongCertificatesLast(t *testing.T) {
 	for _, caAge := range []time.Duration{0, renewalPeriod - time.Second, renewalPeriod, 5*renewalPeriod +
 		time.Hour} {
 		_, leaf := issue(t, a, rabbit1, "", now.Add(caAge))
-		// The shortest remaining validity is 55 % of the lifetime of 397 days, or about 218 days.
+		// The shortest remaining validity is 55 % of the lifetime of 397 days, or about 218 days. Requiring 216
+		// days leaves a margin.
 		assert.Greater(t, leaf.NotAfter.Sub(now.Add(caAge)), 216*24*time.Hour, caAge)
 		assert.False(t, leaf.NotBefore.After(now.Add(caAge)), caAge)
 	}
@@ -129,7 +131,7 @@ func TestReadAuthorityRejectsInvalidPairs(t *testing.T) {
 	} {
 		_, err := ReadAuthority(broken)
 		require.Error(t, err, name)
-		assert.NotContains(t, err.Error(), "BEGIN")
+		assert.NotContains(t, err.Error(), "BEGIN", "the error must not quote PEM data")
 	}
 }
 
@@ -158,7 +160,7 @@ func TestCustomCertificates(t *testing.T) {
 		"no key": {func(o *Custom) { o.Key = "" }, now, []string{"tlsKey is missing"}},
 		"no CA":  {func(o *Custom) { o.Authority = "" }, now, []string{"tlsCaCertificate is missing"}},
 		"not PEM": {func(o *Custom) {
-			o.Certificate = "MII"
+			o.Certificate = "MII" // the start of a certificate in base64, without a PEM header
 		}, now, []string{"tlsCertificate contains no certificate"}},
 		"key of another certificate": {func(o *Custom) {
 			o.Key = encodePEM("EC PRIVATE KEY", der)

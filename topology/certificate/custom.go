@@ -119,7 +119,7 @@ func (custom Custom) Check(names []string, now time.Time) topology.Problems {
 	return problems
 }
 
-// minRSABits is the minimum size of an RSA key at OpenSSL's usual security level, 2.
+// minRSABits is the smallest RSA key that OpenSSL accepts at security level 2, which is its usual setting.
 const minRSABits = 2048
 
 // reportFunc records a problem with a setting.
@@ -157,8 +157,8 @@ func (custom Custom) readKey(add reportFunc) crypto.Signer {
 	return key
 }
 
-// parseKey returns the private key in a PEM text. Its errors never quote the text, and are worded to follow
-// the name of a setting.
+// parseKey returns the private key in a PEM text. Its errors never quote the text. They have no subject, as
+// in "is encrypted with a passphrase", because the caller puts the name of the setting in front of them.
 func parseKey(text string) (crypto.Signer, error) {
 	for _, block := range decodePEM(text) {
 		if strings.Contains(block.Type, "ENCRYPTED") || block.Headers["DEK-Info"] != "" {
@@ -189,7 +189,8 @@ func samePublicKey(key crypto.Signer, c *x509.Certificate) bool {
 	return ok && public.Equal(c.PublicKey)
 }
 
-// errNoRoot is returned for a chain that ends at an intermediate CA.
+// errNoRoot means that none of the CA certificates is a root. "It" in the message refers to the setting
+// that contains them.
 var errNoRoot = errors.New("it contains no self-signed root certificate, which OpenSSL clients require")
 
 // verifyChain returns an error unless a chain leads to a root among the authorities. Go would accept a chain

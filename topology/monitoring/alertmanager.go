@@ -34,7 +34,8 @@ type receiver struct {
 	Name string `yaml:"name"`
 }
 
-// inhibitRule suppresses the target alerts while a source alert that explains them is firing.
+// inhibitRule suppresses the target alerts while a source alert is firing, because they are mere
+// consequences of it.
 type inhibitRule struct {
 	Source []string `yaml:"source_matchers,flow"`
 	Target []string `yaml:"target_matchers,flow"`
@@ -72,10 +73,10 @@ func alertNameMatchers(names []string) []string {
 	return []string{`alertname=~"` + strings.Join(names, "|") + `"`}
 }
 
-// AlertmanagerConf renders Alertmanager's configuration from the operator's receivers and route, which
-// stackconfig.ValidateReceivers has validated. The watchdog alert goes only to [topology.WatchdogReceiver].
-// All other alerts go to the first of the other receivers, unless the route specifies otherwise. If there
-// is no other receiver, alerts appear only in Alertmanager's web UI.
+// AlertmanagerConf renders Alertmanager's configuration. The receivers argument is the operator's YAML with
+// receivers and a route, which stackconfig.ValidateReceivers has validated. The [Watchdog] alert goes only
+// to [topology.WatchdogReceiver]. All other alerts go to the first of the other receivers, unless the route
+// specifies otherwise. If there is no other receiver, alerts appear only in Alertmanager's web UI.
 func AlertmanagerConf(receivers string) (string, error) {
 	var file alertmanagerFile
 	if err := yaml.Unmarshal([]byte(receivers), &file); err != nil {
@@ -97,7 +98,7 @@ func AlertmanagerConf(receivers string) (string, error) {
 		}
 	}
 	if defaultReceiver == "" {
-		// The operator has no receiver, so add one that sends no notifications.
+		// The operator has no receiver, so add a placeholder. Despite its name, it sends no notifications.
 		defaultReceiver = "page"
 		file.Receivers = append(file.Receivers, yamlNode(receiver{defaultReceiver}))
 	}
@@ -116,9 +117,9 @@ func AlertmanagerConf(receivers string) (string, error) {
 	return renderYAML(file), nil
 }
 
-// watchdogRoute sends the watchdog alert, which always fires to show that alerting works, about once a
-// minute. Alertmanager repeats a notification only at a multiple of the group interval, so the 50 s become
-// 60 s.
+// watchdogRoute sends the watchdog alert about once a minute. That alert always fires, to show that
+// alerting works. Alertmanager repeats a notification only at a multiple of the group interval, so the
+// repeat interval of 50 s is effectively 60 s.
 var watchdogRoute = route{
 	Receiver: topology.WatchdogReceiver, Matchers: alertNameMatchers([]string{Watchdog}),
 	GroupBy:   []string{"alertname"},
@@ -131,6 +132,7 @@ func prependRoute(parent *yaml.Node, first route) {
 	const key = "routes"
 	routes := []*yaml.Node{new(yamlNode(first))}
 	var others []*yaml.Node
+	// The Content of a YAML mapping alternates between keys and values.
 	for pair := range slices.Chunk(parent.Content, 2) {
 		if pair[0].Value == key {
 			routes = append(routes, pair[1].Content...)
@@ -161,7 +163,7 @@ func yamlNode(value any) yaml.Node {
 	return n
 }
 
-// withDefaults returns the YAML mapping m, extended with the entries of defaults whose keys it is missing.
+// withDefaults returns the YAML mapping m, extended with each entry of defaults whose key m does not have.
 func withDefaults(m, defaults yaml.Node) yaml.Node {
 	if m.Kind != yaml.MappingNode {
 		return defaults

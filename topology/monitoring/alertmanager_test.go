@@ -8,7 +8,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// alertmanagerConf renders Alertmanager's configuration, and returns it both as text and as parsed YAML.
+// alertmanagerConf renders Alertmanager's configuration from receivers, the YAML in warren:alertReceivers,
+// which can also contain a route and other sections. It returns the configuration both as text and as
+// parsed YAML.
 func alertmanagerConf(t *testing.T, receivers string) (text string, file map[string]any) {
 	t.Helper()
 	text, err := AlertmanagerConf(receivers)
@@ -19,6 +21,7 @@ func alertmanagerConf(t *testing.T, receivers string) (text string, file map[str
 
 func TestAlertmanagerHasNoExternalReceiverByDefault(t *testing.T) {
 	_, file := alertmanagerConf(t, "")
+	// "page" is the placeholder that Warren adds if the operator has no receiver. It sends no notifications.
 	assert.Equal(t, []any{map[string]any{"name": "page"}, map[string]any{"name": "watchdog"}},
 		file["receivers"])
 	assert.Equal(t, "page", file["route"].(map[string]any)["receiver"])
@@ -47,10 +50,11 @@ inhibit_rules: [{source_matchers: [a=b], target_matchers: [c=d]}]
 	assert.Equal(t, "ops", route["receiver"])
 	assert.Equal(t, "1d", route["repeat_interval"], "the operator's value takes precedence")
 	assert.Equal(t, "1m", route["group_interval"], "other values keep their defaults")
+	// One route is the operator's, and the other is the one that Warren adds for the watchdog alert.
 	assert.Len(t, route["routes"], 2)
 }
 
-// The receivers may contain secrets, for which "hunter2" stands here.
+// The receivers may contain secrets, so an error must not quote them. "hunter2" stands for such a secret.
 func TestParseErrorsDoNotQuoteReceivers(t *testing.T) {
 	for _, text := range []string{"hunter2", "receivers: [hunter2]", "receivers: {a: hunter2}"} {
 		_, err := AlertmanagerConf(text)

@@ -43,8 +43,9 @@ func nodeRules(s Stack) []Rule {
 			Inhibits: []string{"NodeDown", "NothingConfirmed", "NoServers", "QueueWithoutLeader", "QueueDown"},
 		},
 		{
-			// Compare the number of a node's connections to its peers (state 3 means "up") with the number of
-			// running nodes, so that a stopped peer does not count as a partition.
+			// Compare the number of a node's connections to its peers (state 3 means "up") with the number of other
+			// running nodes, so that a stopped peer does not count as a partition. The term that is multiplied by 0
+			// supplies a count of zero for a running node that has no connections.
 			Name: "NodesSeparated",
 			When: "a node is not connected to all running peers",
 			Expr: `(count by (node, container) (erlang_vm_dist_node_state{job="rabbitmq",peer=~"rabbit@.*"} == 3)` +
@@ -130,8 +131,8 @@ const (
 )
 
 // readyBytes is the total size of the messages that are waiting in queues. Unlike readyMessages, it
-// excludes streams. RabbitMQ counts every message that a stream retains as ready, but does not count its
-// bytes.
+// excludes streams, because RabbitMQ counts every message that a stream retains as ready, but does not
+// count the bytes of those messages.
 const readyBytes = `sum(rabbitmq_queue_messages_ready_bytes{job="rabbitmq"})`
 
 // electionsPerGroup returns an expression for the average number of elections per Raft group in the given
@@ -217,8 +218,9 @@ func queueRules(s Stack) []Rule {
 			Fix:         []string{s.doctorCommand()},
 		},
 		{
-			// The expression starts to match soon after the last consumer disconnects, and keeps matching until a
-			// consumer returns.
+			// The alert starts only if there was a consumer in the last 30 minutes. The reference to its own entry
+			// in ALERTS then keeps it active beyond those 30 minutes, until a consumer returns or no messages are
+			// waiting.
 			Name: "ConsumersGone",
 			When: "messages are waiting, and all consumers have disconnected",
 			Expr: consumerCount + ` == 0 and ` + readyBytes + ` > 0 and (max_over_time((` + consumerCount + `)[30m:1m]) > 0` +
@@ -270,7 +272,9 @@ func queueRules(s Stack) []Rule {
 
 // deadLettered returns an expression that counts the messages that were dead-lettered or dropped in the
 // last five minutes for the given reasons. Each reason has its own metric, and some RabbitMQ series do not
-// export all of them. The metrics are summed separately, because their rates would have identical labels.
+// export all of them. One selector cannot cover all the metrics: increase drops the metric name, and
+// Prometheus rejects the resulting series because their labels are identical. Each metric is therefore
+// summed separately.
 func deadLettered(reasons ...string) string {
 	sums := make([]string, len(reasons))
 	for i, reason := range reasons {
@@ -318,6 +322,8 @@ func balancerRules(s Stack) []Rule {
 		{
 			Name: "ServerDown",
 			When: "a node is running, but a load balancer is not using it",
+			// Each server in haproxy.cfg is named after its node, so copy the server label to a node label. Ignore
+			// the fallback servers, whose names end in topology.MinoritySuffix.
 			Expr: `max by (balancer, container, node) (label_replace(` +
 				`haproxy_server_status{job="haproxy",proxy="amqp",state="UP",server!~".*-minority"},` +
 				` "node", "$1", "server", "(.*)")) == 0 and on (node) up{job="rabbitmq"} == 1`,

@@ -29,6 +29,7 @@ func TestDocumentationListsEveryAlert(t *testing.T) {
 	slices.SortStableFunc(rules, func(a, b Rule) int { return cmp.Compare(a.Severity, b.Severity) })
 	want := "\n| alert | severity | fires when | after |\n|---|---|---|---|\n"
 	for _, r := range rules {
+		// Spell out the units of the alert's delay, so that "5m" becomes "5 min" and "30s" becomes "30 s".
 		after := cmp.Or(strings.NewReplacer("s", " s", "m", " min").Replace(formatDuration(r.For)), "at once")
 		want += fmt.Sprintf("| `%s` | %s | %s | %s |\n", r.Name, r.Severity, r.When, after)
 	}

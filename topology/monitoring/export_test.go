@@ -32,6 +32,7 @@ func TestExternalPrometheusScrapesHostAddresses(t *testing.T) {
 	cluster, err := stackconfig.New("test", topology.Config{Hosts: threeHosts})
 	require.NoError(t, err)
 	text := ScrapeFile(FromExternal(cluster.Outputs(topology.Secrets{})), "ca.pem")
+	// Port 15692 serves the metrics of each of the three nodes, and port 8405 those of HAProxy.
 	assert.Equal(t, 3, strings.Count(text, ":15692"))
 	assert.Contains(t, text, "192.0.2.1:15692")
 	assert.Contains(t, text, "192.0.2.2:8405")
@@ -50,6 +51,7 @@ func TestExternalTargetsIncludeTheNetworkName(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, target.Name+".warren-test", host)
 	}
+	// FromExternal is the view of a Prometheus outside the stack, and FromFirstHost that of the stack's own.
 	assert.Equal(t, "rabbit1:15692", FromFirstHost(outputs).Nodes[0].Address,
 		"the stack's own Prometheus is on only one network")
 }
@@ -69,6 +71,7 @@ func TestExternalPrometheusKeepsStacksApart(t *testing.T) {
 	for _, job := range []string{"rabbitmq", "haproxy", "warren", "rabbitmq-queues"} {
 		assert.Contains(t, scrapes, "job_name: warren-test-"+job+"\n")
 	}
+	// The three jobs are rabbitmq, haproxy and warren.
 	assert.Equal(t, 3, strings.Count(scrapes, "scrape_interval: 5s"),
 		"the jobs must override the global scrape interval")
 	assert.Contains(t, scrapes, "scrape_interval: 15s", "the per-queue job has a longer interval")

@@ -27,12 +27,12 @@ func Grafana(s Stack, d Dashboard) string {
 	return renderJSON(dashboard)
 }
 
-// grafanaDashboard builds a Grafana dashboard whose panels query the given data source. Grafana identifies
-// dashboards by a uid of at most 40 characters. Stack names can be longer, so the uid contains a hash of
-// the name.
+// grafanaDashboard builds a Grafana dashboard whose panels query the given data source. Grafana limits a
+// dashboard's uid to 40 characters. A stack's name can be too long for that, so the uid contains a hash of
+// the stack's name instead.
 func grafanaDashboard(s Stack, d Dashboard, source string) object {
 	const columns, height = 2, 8
-	const width = 24 / columns // Grafana's grid is 24 columns wide.
+	const width = 24 / columns // Grafana's grid is 24 units wide.
 	var panels []object
 	for i, p := range d.Panels {
 		var targets []object
@@ -65,7 +65,8 @@ func renderJSON(value any) string {
 	return string(text) + "\n"
 }
 
-// The directories from which the stack's own Grafana loads its data source and dashboards.
+// These are the directories from which the stack's own Grafana loads, in this order: the definition of its
+// data source, the "provider" file that tells it where the dashboards are, and the dashboards themselves.
 const (
 	grafanaSources    = "/etc/grafana/provisioning/datasources"
 	grafanaProviders  = "/etc/grafana/provisioning/dashboards"

@@ -18,7 +18,8 @@ import (
 // With the cluster build tag, all tests in this package use the promtool from the Prometheus image.
 func init() { promtool = promtoolInImage }
 
-// promtoolInImage runs promtool in the default Prometheus image.
+// promtoolInImage returns a function that runs promtool in the default Prometheus image, on the files in
+// dir.
 func promtoolInImage(t *testing.T) func(dir string, args ...string) (string, error) {
 	t.Helper()
 	return func(dir string, args ...string) (string, error) {
@@ -45,10 +46,12 @@ var mutants = map[string]func(Rule) Rule{
 	},
 }
 
-// Every mutation of a rule must make at least one scenario fail.
+// A mutant is an alert rule with a deliberate mistake. Every mutant must make at least one scenario fail,
+// which shows that the scenarios would catch such a mistake.
 func TestEveryMutantIsCaught(t *testing.T) {
 	rules := Rules(testStack(t))
-	// Run only the scenarios that concern the mutated alert. The other scenarios would only cost time.
+	// Run only the scenarios that concern the mutated alert: those in which it fires, or almost fires
+	// (nearMisses). The other scenarios would only cost time.
 	scenariosByAlert := map[string][]scenario{}
 	for _, s := range scenarios {
 		alerts := slices.Concat(slices.Collect(maps.Values(s.firing))...)

@@ -93,6 +93,7 @@ func overviewPanels() []Panel {
 			Unit: Count,
 			Queries: []Query{
 				{nodesUp + ` or vector(0)`, "nodes"},
+				// Servers named "*-minority" are HAProxy's backup entries for the same nodes, so they are not counted.
 				{`sum(min by (server) (haproxy_server_status{job="haproxy",proxy="amqp",state="UP",server!~".*-minority"}))`,
 					"used by all load balancers"},
 			},
@@ -135,6 +136,7 @@ func nodePanels() []Panel {
 			Title: "Links to peers", Help: "Every node should be connected to all other nodes. A lower number " +
 				"indicates a partition.", Unit: Count,
 			Queries: []Query{{
+				// The value 3 means that the connection to the peer is up.
 				`count by (node) (erlang_vm_dist_node_state{job="rabbitmq",peer=~"rabbit@.*"} == 3)`, "{{node}}",
 			}},
 		},
@@ -181,8 +183,9 @@ func queuePanels() []Panel {
 }
 
 func balancerPanels() []Panel {
-	// When TLS is optional, TLS clients use a separate proxy. Its servers track the state of the plain-text
-	// proxy's servers.
+	// When TLS is optional, TLS clients use a separate HAProxy proxy, "amqps". The selector matches both that
+	// proxy and the plain-text proxy "amqp". The panels about the state of servers need only "amqp", because
+	// the servers of "amqps" track its servers.
 	const clientProxySelector = `{job="haproxy",proxy=~"amqps?"}`
 	total := func(counter string) string { return `sum(rate(` + counter + clientProxySelector + `[30s]))` }
 	return []Panel{

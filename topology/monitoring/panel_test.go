@@ -49,8 +49,9 @@ func TestPanelsCountAllClients(t *testing.T) {
 	tool, dir := promtool(t), t.TempDir()
 	require.NoError(t, os.Chmod(dir, 0o755))
 	// Each proxy of each load balancer has 3 sessions, and receives 1 connection and 100 bytes per second. The
-	// values are in promtool's notation, with one sample every five seconds. The panels must count the amqp
-	// and amqps proxies, but not the management proxy.
+	// values are in promtool's notation, with one sample every five seconds: "3x20" repeats 3, and "0+5x20"
+	// starts at 0 and adds 5 twenty times. The panels must count the amqp and amqps proxies, but not the
+	// management proxy.
 	var series []map[string]string
 	for _, balancer := range []string{"haproxy-h1", "haproxy-h2"} {
 		for _, proxy := range []string{"amqp", "amqps", "management"} {
@@ -117,7 +118,8 @@ func TestGrafanaHasEveryPanel(t *testing.T) {
 	}
 }
 
-// Every rate window must adapt to the plotted range, or a plot of a long range would skip most of the data.
+// The window of every rate() must grow with the time range that is plotted. With a fixed window, a plot of
+// a long range would skip most of the data.
 func TestRatesFollowTheRange(t *testing.T) {
 	for _, d := range Dashboards(testStack(t)) {
 		for _, p := range d.Panels {

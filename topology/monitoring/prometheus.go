@@ -12,7 +12,8 @@ import (
 const (
 	PrometheusPath = topology.UploadPath + "/prometheus.yml"
 	RulesPath      = topology.UploadPath + "/rules.yml"
-	// ownRulesDirectory contains the operator's rule files.
+	// ownRulesDirectory contains the alerting rules that the operator has written, as opposed to Warren's
+	// rules in RulesPath.
 	ownRulesDirectory = topology.UploadPath + "/rules.d"
 	// ClusterTLSPath configures TLS between the Alertmanagers. It refers to PeerCertificatePath and
 	// PeerAuthorityPath.
@@ -85,8 +86,9 @@ type staticConfig struct {
 	Labels  map[string]string `yaml:"labels,omitempty"`
 }
 
-// sampleLimit is several times the number of metrics that a node exports. That number does not grow with
-// the load, because the node aggregates over its queues and connections.
+// sampleLimit is the maximum number of samples in one scrape of a target. It is several times the number of
+// samples that a node exports. A node's number of samples does not grow with the load, because the node
+// aggregates over its queues and connections.
 const sampleLimit = 20_000
 
 // scrapeTimeout is shorter than the scrape interval, as Prometheus requires.
@@ -96,8 +98,9 @@ const scrapeTimeout = scrapeInterval - time.Second
 // zero-based index.
 func OwnRulesPath(index int) string { return fmt.Sprintf("%s/%d.yml", ownRulesDirectory, index+1) }
 
-// PrometheusConf renders the configuration of the stack's own Prometheus. It sends its alerts to all
-// Alertmanagers, and scrapes all monitors.
+// PrometheusConf renders the configuration of the stack's own Prometheus. That Prometheus sends its alerts
+// to all Alertmanagers. In addition to the jobs in baseConfig, it scrapes every Prometheus and Alertmanager
+// of the stack.
 func PrometheusConf(s Stack) string {
 	file := baseConfig(s, AuthorityPath)
 	monitorJob := func(job string, targets []Target) scrapeConfig {
@@ -106,6 +109,7 @@ func PrometheusConf(s Stack) string {
 		})
 	}
 	file.RuleFiles = []string{RulesPath, ownRulesDirectory + "/*.yml"}
+	// The alerting section has the same format as a scrape job, but no job name.
 	file.Alerting = &alerting{[]scrapeConfig{monitorJob("", s.Alertmanagers)}}
 	file.ScrapeConfigs = append(file.ScrapeConfigs,
 		monitorJob("prometheus", s.Prometheuses), monitorJob("alertmanager", s.Alertmanagers))
@@ -113,7 +117,7 @@ func PrometheusConf(s Stack) string {
 }
 
 // ScrapeFile renders the stack's scrape jobs for the `scrape_config_files` setting of an external
-// Prometheus. The authority argument is the path of the CA certificate, which is used only if the stack has
+// Prometheus. The second argument is the path of the CA certificate, which is used only if the stack has
 // TLS.
 func ScrapeFile(s Stack, authority string) string {
 	configs := baseConfig(s, authority).ScrapeConfigs
@@ -175,8 +179,9 @@ func baseConfig(s Stack, authority string) prometheusFile {
 func staticConfigs(label string, targets []Target) []staticConfig {
 	var configs []staticConfig
 	for _, t := range targets {
-		// The instance label defaults to the target's address, which depends on the host that Prometheus runs on.
-		// Alertmanager deduplicates alerts from two Prometheus servers only if all of their labels are equal.
+		// Set the instance label to the target's name. By default it would be the target's address, which depends
+		// on the host that Prometheus runs on. Alertmanager deduplicates alerts from two Prometheus servers only
+		// if all of their labels are equal.
 		labels := map[string]string{label: t.Name, "instance": t.Name, "container": t.Container}
 		configs = append(configs, staticConfig{Targets: []string{t.Address}, Labels: labels})
 	}
@@ -200,8 +205,9 @@ func PrometheusCommand(m topology.Monitor, dataDir string) []string {
 	}
 }
 
-// AlertmanagerCommand returns the command line that runs Alertmanager with its data in dataDir, clustered
-// with the other monitors if there are any.
+// AlertmanagerCommand returns the command line that runs Alertmanager with its data in dataDir. A monitor
+// is the Prometheus and the Alertmanager on one host. If the stack has other monitors than m, their
+// Alertmanagers form a cluster with this one.
 func AlertmanagerCommand(m topology.Monitor, dataDir string) []string {
 	command := []string{
 		"alertmanager",
@@ -211,6 +217,7 @@ func AlertmanagerCommand(m topology.Monitor, dataDir string) []string {
 		"--storage.path=" + dataDir,
 	}
 	if len(m.Peers()) == 0 {
+		// An empty address disables clustering.
 		return append(command, "--cluster.listen-address=")
 	}
 	address := func(host string) string {

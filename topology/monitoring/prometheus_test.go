@@ -59,7 +59,8 @@ func TestPasswordHashIsValidBcrypt(t *testing.T) {
 	}
 }
 
-// The hash must be deterministic, or every deployment would replace the containers.
+// The hash of the password must be deterministic. Otherwise every deployment would change the configuration
+// and replace the containers.
 func TestHashIsStable(t *testing.T) {
 	hash := passwordHash("admin", testSecrets)
 	assert.Equal(t, hash, passwordHash("admin", testSecrets))
@@ -82,6 +83,8 @@ func TestFilesHaveNoPassword(t *testing.T) {
 }
 
 func TestEveryNodeAndLoadBalancerIsScraped(t *testing.T) {
+	// The nodes serve metrics on port 15692 (15691 with TLS), the load balancers on 8405 (8406 with TLS), and
+	// the agents on 15700. Prometheus runs on the first host, whose containers it reaches by name.
 	for name, tc := range map[string]struct {
 		config topology.Config
 		want   []string
@@ -135,6 +138,8 @@ func TestScrapingOverTLS(t *testing.T) {
 	text := PrometheusConf(s)
 	assert.Equal(t, 6, strings.Count(text, ":15691"), "three nodes in each of two jobs")
 	assert.Equal(t, 1, strings.Count(text, ":8406"), "the load balancer")
+	// The six configurations with TLS are the jobs for the nodes, the load balancers, the monitored queues,
+	// Prometheus and Alertmanager, and the connection over which alerts are sent to Alertmanager.
 	assert.Equal(t, 6, strings.Count(text, "scheme: https"),
 		"all connections except those to the agents use TLS")
 	assert.Equal(t, 6, strings.Count(text, "server_name: 127.0.0.1"),

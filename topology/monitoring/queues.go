@@ -14,7 +14,8 @@ const jobQueues = "rabbitmq-queues"
 // because a node has to examine all of its queues, which costs far more than reporting totals.
 const queueInterval = 15 * time.Second
 
-// watchedQueues returns the regular expressions for all queues whose individual metrics are scraped.
+// watchedQueues returns the regular expressions for all queues whose individual metrics are scraped. Those
+// are the monitored queues in s.Queues, and the queues that have a backlog alert.
 func (s Stack) watchedQueues() []string { return topology.WatchedQueues(s.Queues, s.Backlogs) }
 
 // queueScrape returns the scrape job for the individually monitored queues. RabbitMQ 4.3 and later return
@@ -41,7 +42,8 @@ func queueMetric(name string, queues ...string) string {
 }
 
 // isNotStream returns an expression that filters out streams, which count all retained messages as ready.
-// It relies on the fact that a stream always reports 0 Erlang process reductions, unlike a queue.
+// It relies on the metric for reductions, Erlang's measure of the work that a process has done. A stream
+// always reports 0, whereas any other queue reports more.
 func isNotStream(queues ...string) string {
 	return queueMetric("process_reductions_total", queues...) + ` > 0`
 }
@@ -101,7 +103,7 @@ func queuesNotReadRule(s Stack) Rule {
 		Name:     "QueuesNotRead",
 		When:     "a node is running, but is not reporting the metrics of the monitored queues",
 		Expr:     `up{job="` + jobQueues + `"} == 0 and on (node) up{job="rabbitmq"} == 1`,
-		For:      afterRestart,
+		For:      afterRestart, // longer than the restart of a node
 		Severity: Warning,
 		Summary: "Node {{ $labels.node }} is running, but is not reporting the metrics of the monitored " +
 			"queues.",

@@ -42,8 +42,9 @@ type Rule struct {
 	Description string
 	// Fix lists the first commands to run, in order.
 	Fix []string
-	// Inhibits lists the alerts that this alert explains, and that Alertmanager suppresses while it is firing.
-	// If InhibitsOn lists labels, only alerts with the same values for these labels are suppressed.
+	// Inhibits lists the alerts that are mere consequences of this alert. Alertmanager suppresses them while
+	// this alert is firing. If InhibitsOn lists labels, an alert is only suppressed if it has the same values
+	// for those labels as this alert.
 	Inhibits, InhibitsOn []string
 }
 
@@ -58,8 +59,9 @@ const (
 	// afterThreeScrapes tolerates a failed scrape, and the few seconds that the parts of a cluster need to
 	// notice the same failure.
 	afterThreeScrapes = 3 * scrapeInterval
-	// afterTwoObservations tolerates a single observation that happened to catch an election. The agent,
-	// Warren's helper process in a node's container, observes the queues every 15 seconds.
+	// afterTwoObservations is for conditions that the agent, Warren's helper process in a node's container,
+	// reports about queues. The agent observes the queues every 15 seconds, and a single observation that
+	// happens to catch an election must not fire an alert.
 	afterTwoObservations = 30 * time.Second
 	// afterRestart is longer than the restart of a node, so a restart does not fire the alert.
 	afterRestart = 2 * time.Minute
@@ -73,7 +75,8 @@ func Rules(s Stack) []Rule {
 	rules := slices.Concat(nodeRules(s), resourceRules(s), queueRules(s), monitoredQueueRules(s),
 		balancerRules(s),
 		agentRules(s), certificateRules(s))
-	if s.Prefix == "" { // An external Prometheus is responsible for monitoring itself.
+	// Only an external Prometheus has a Prefix, and it is responsible for monitoring itself.
+	if s.Prefix == "" {
 		rules = append(rules, selfMonitoringRules(s)...)
 	}
 	for i, r := range rules {

@@ -61,7 +61,9 @@ var promtool = func(t *testing.T) func(dir string, args ...string) (string, erro
 	}
 }
 
-// promtoolTestFile converts scenarios to a promtool test file. The result is JSON, which is also valid YAML.
+// promtoolTestFile converts scenarios to a promtool test file. A scenario (see scenarios_test.go) lists the
+// time series that differ from those of a healthy stack, and the alerts that must be firing at given times.
+// The result is JSON, which is also valid YAML.
 func promtoolTestFile(t *testing.T, selected []scenario) []byte {
 	t.Helper()
 	type sample struct {

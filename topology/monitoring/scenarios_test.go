@@ -12,12 +12,14 @@ type scenario struct {
 	name string
 	// changes contains the series that differ from a healthy stack, by name. The values use promtool's
 	// notation with one value per scrape: "3x12" is 3 followed by 12 repetitions, "0+5x12" starts at 0 and
-	// grows by 5 per scrape, and "_" is a missing sample. An empty string stands for a missing series.
+	// grows by 5 per scrape, "_" is a missing sample, and "stale" marks the end of a series. An empty string
+	// stands for a missing series.
 	changes map[string]string
 	// firing maps times since the start of the scenario to the complete list of alerts that must be firing.
 	firing map[time.Duration][]string
 	// nearMisses lists the alerts whose conditions the scenario comes close to, but which must not fire. The
-	// mutation test uses the list to select the scenarios for an alert.
+	// mutation test, which alters an alert's rule and expects a scenario to notice, uses the list to select
+	// the scenarios for that alert.
 	nearMisses []string
 }
 
@@ -32,7 +34,8 @@ const (
 // nodeNames lists the nodes of the stack in the scenarios.
 var nodeNames = []string{"rabbit1", "rabbit2", "rabbit3"}
 
-// nodeSeries returns the name of a series that a node exports.
+// nodeSeries returns the name of a series that a node exports. labels is either empty or contains
+// additional labels, each preceded by a comma.
 func nodeSeries(metric, node, labels string) string {
 	return fmt.Sprintf(`%s{job="rabbitmq",instance="%s:15692",node="%s",container="warren-test-%s"%s}`,
 		metric, node, node, node, labels)
@@ -89,7 +92,7 @@ func serverUp(node string) string {
 		`proxy="amqp",server="%s",state="UP"}`, node)
 }
 
-// These are the series that the monitors and the load balancer export.
+// These are the series that Prometheus, Alertmanager and the load balancer export.
 const (
 	ruleFailures        = `prometheus_rule_evaluation_failures_total{job="prometheus"}`
 	prometheusUp        = `up{job="prometheus",instance="prometheus-h2"}`
@@ -113,7 +116,8 @@ func stepAfterOneMinute(before, after string) string {
 	return fmt.Sprintf("%sx%d %s", before, samplesIn1Min-1, always(after))
 }
 
-// healthySeries returns the metrics of a healthy three-node stack that handles 100 messages per second.
+// healthySeries returns the metrics of a healthy three-node stack in which each node handles 100 messages
+// per second.
 func healthySeries() map[string]string {
 	series := map[string]string{balancerUp: always("1"), activeServers: always("3"), ruleFailures: always("0"),
 		prometheusUp: always("1"), alertmanagerUp: always("1"), failedNotifications: always("0")}
@@ -152,6 +156,7 @@ func healthySeries() map[string]string {
 		series[queueScrapeUp(node)] = always("1")
 		series[queuesLedBy(node)] = always("10")
 		series[serverUp(node)] = always("1")
+		// HAProxy has a backup server for each node, which it uses only while no node is part of a majority.
 		series[serverUp(node+"-minority")] = always("0")
 		for _, peer := range nodeNames {
 			if peer != node {
@@ -421,6 +426,7 @@ var scenarios = []scenario{
 		name: "nobody reads a monitored stream, which keeps its messages",
 		changes: map[string]string{
 			queueSeries("consumers"):                stepAfterOneMinute("1", "0"),
+			// The alert recognizes a stream by its count of Erlang process reductions, which is always 0.
 			queueSeries("process_reductions_total"): always("0"),
 		},
 		firing:     map[time.Duration][]string{12 * time.Minute: nil},
@@ -453,6 +459,7 @@ var scenarios = []scenario{
 	},
 	{
 		name: "a certificate expires",
+		// The certificate expires 70 seconds into the scenario. Its warning period began before the start.
 		changes: map[string]string{certificateExpiry("rabbit1"): always("70"),
 			certificateWarning("rabbit1"): always("-100")},
 		firing: map[time.Duration][]string{
@@ -471,6 +478,7 @@ var scenarios = []scenario{
 		name: "all readers of a stream leave, which keeps its messages",
 		changes: merge(
 			onEveryNode("rabbitmq_global_consumers", `,protocol="amqp091"`, stepAfterOneMinute("2", "0")),
+			// RabbitMQ counts the messages that a stream retains as ready, but does not count their bytes.
 			onEveryNode("rabbitmq_queue_messages_ready_bytes", "", always("0")),
 		),
 		firing:     map[time.Duration][]string{12 * time.Minute: nil},

@@ -24,8 +24,8 @@ type Stack struct {
 	// TLS reports whether nodes and load balancers are scraped over TLS, and whether Prometheus and
 	// Alertmanager serve their web UIs over TLS.
 	TLS bool
-	// Prefix is prepended to the job names in an external Prometheus, which may also monitor other stacks and
-	// services.
+	// Prefix is prepended to the names of the stack's scrape jobs in an external Prometheus, which may also
+	// monitor other stacks and services. It is empty for the stack's own Prometheus.
 	Prefix string
 	// Queues are regular expressions for the names of the queues that are monitored individually.
 	Queues []string
@@ -39,7 +39,7 @@ type Stack struct {
 	// Nodes and Balancers are the metrics endpoints of the RabbitMQ nodes and of the load balancers.
 	Nodes     []Target
 	Balancers []Target
-	// Agents are the metrics endpoints of Warren's helper processes in the nodes' containers.
+	// Agents are the metrics endpoints of the agents, Warren's programs in the nodes' containers.
 	Agents []Target
 	// Prometheuses and Alertmanagers are the stack's own monitoring servers.
 	Prometheuses, Alertmanagers []Target
@@ -55,8 +55,8 @@ type Target struct {
 	Container string
 }
 
-// FromFirstHost returns the stack as seen by its own Prometheus. If the stack has two, this is the
-// Prometheus on the host of the first load balancer.
+// FromFirstHost returns the stack as seen by its own Prometheus. If the stack has two Prometheus servers,
+// it uses the one on the host of the first load balancer.
 func FromFirstHost(outputs topology.Outputs) Stack {
 	return FromHost(outputs, outputs.LoadBalancer.Host)
 }
@@ -64,8 +64,8 @@ func FromFirstHost(outputs topology.Outputs) Stack {
 // FromHost returns the stack as seen by its own Prometheus on the given host.
 func FromHost(outputs topology.Outputs, host string) Stack { return seenFrom(outputs, host, "") }
 
-// FromOutputs returns the stack as seen by the Prometheus that is named in its outputs, which is either an
-// external Prometheus or its own.
+// FromOutputs returns the stack as seen by the Prometheus that monitors it. That is an external Prometheus
+// if the outputs name one, and otherwise the stack's own, as for [FromFirstHost].
 func FromOutputs(outputs topology.Outputs) Stack {
 	if outputs.Monitoring != nil && outputs.Monitoring.Remote != "" {
 		return FromExternal(outputs)
@@ -74,9 +74,9 @@ func FromOutputs(outputs topology.Outputs) Stack {
 }
 
 // FromExternal returns the stack as seen by an external Prometheus. The targets are reached at the
-// addresses of the stack's hosts or, if it has no hosts, on its Docker network. An external Prometheus may
-// be attached to the networks of several stacks that each have a rabbit1, so the names are qualified with
-// the network name.
+// addresses of the stack's hosts or, if the stack runs on a single Docker engine, by host name on its
+// Docker network. An external Prometheus may be attached to the networks of several stacks that each have a
+// rabbit1, so those host names are qualified with the network name, as in "rabbit1.warren-dev".
 func FromExternal(outputs topology.Outputs) Stack {
 	const nowhere = "-" // This is not a valid host name, so every host counts as remote.
 	s := seenFrom(outputs, nowhere, "."+outputs.Network)
@@ -84,7 +84,7 @@ func FromExternal(outputs topology.Outputs) Stack {
 	return s
 }
 
-// jobs lists the names of the Prometheus jobs that receive Stack.Prefix.
+// jobs lists the names of the scrape jobs to which Stack.Prefix is prepended.
 var jobs = []string{jobNodes, jobBalancers, jobAgents, jobQueues, jobApplications}
 
 // withJobPrefix adds the stack's prefix to the job names in a PromQL expression.
@@ -95,8 +95,9 @@ func (s Stack) withJobPrefix(expr string) string {
 	return expr
 }
 
-// seenFrom returns the stack with the addresses that a container on localHost uses to reach it. The domain
-// is appended to the names of containers on the same Docker network.
+// seenFrom returns the stack with the addresses that a container on the host named localHost uses to reach
+// it. Targets on other hosts are reached at the address of their host. All other targets are reached by
+// their name on the Docker network, with domain appended.
 func seenFrom(outputs topology.Outputs, localHost, domain string) Stack {
 	addressOf := func(host, name string, port int) string {
 		for _, h := range outputs.Hosts {

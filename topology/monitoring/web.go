@@ -31,8 +31,9 @@ var ciphers = []string{
 	"TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
 }
 
-// WebConf renders the web configuration of Prometheus and Alertmanager. It requires a password and, if the
-// stack uses TLS, accepts only TLS connections. The file contains a hash of Secrets.StatsPassword.
+// WebConf renders the web configuration of Prometheus and Alertmanager. The configuration makes both
+// servers require a password and, if the stack uses TLS, accept only TLS connections. The password is
+// Secrets.StatsPassword, the same as for HAProxy's statistics page, and the file contains only its hash.
 func WebConf(stack Stack, s topology.Secrets) string {
 	file := webFile{Users: map[string]string{stack.Username: passwordHash(stack.Username, s)}}
 	if stack.TLS {
@@ -59,6 +60,7 @@ func passwordHash(username string, s topology.Secrets) string {
 	if err != nil {
 		panic("monitoring: " + err.Error()) // HKDF fails only if too many bytes are requested.
 	}
+	// bcrypt includes the terminating NUL byte of the password in the key.
 	key := append([]byte(s.StatsPassword), 0)
 	cipher, err := blowfish.NewSaltedCipher(key, salt)
 	if err != nil {

@@ -32,8 +32,9 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// These tests validate the golden files with the real programs. HAProxy checks every haproxy.cfg, and a
-// node of the matching series boots with every rabbitmq.conf, advanced.config and enabled_plugins.
+// These tests validate the golden files with the real programs. HAProxy checks every haproxy.cfg. Every
+// rabbitmq.conf, advanced.config and enabled_plugins is used to boot a node of the RabbitMQ release series
+// (such as 4.3) for which the file was rendered.
 
 // imageOfSeries maps each series to the image that the tests boot. No image can be built for 3.13, so its
 // files are covered only indirectly, by the tests of the series before and after it.
@@ -113,8 +114,8 @@ func TestNodesRefuseABrokenFile(t *testing.T) {
 	assert.ErrorContains(t, err, "no_such_key")
 }
 
-// Every series must interpret the rendered limits as intended. An idle node must use less memory than the
-// lowest watermark that Warren accepts.
+// Every release series must interpret the rendered memory and disk limits as intended. In addition, an idle
+// node must use less memory than the lowest memory high watermark that Warren accepts.
 func TestNodesApplyTheRenderedLimits(t *testing.T) {
 	docker := newDocker(t)
 	for series, image := range imageOfSeries {
@@ -137,8 +138,8 @@ func TestNodesApplyTheRenderedLimits(t *testing.T) {
 	}
 }
 
-// This test shows why the watermark needs special formatting. A node does not start if the value is
-// rendered in Go's default format.
+// This test shows why Warren does not render the memory high watermark in Go's default format for floats.
+// That format yields values such as "1" and "1e-05", with which a node does not start.
 func TestNodesRejectUnformattedWatermarks(t *testing.T) {
 	docker := newDocker(t)
 	for series, image := range imageOfSeries {
@@ -177,8 +178,11 @@ func effectiveSettingsQuery(c *topology.Cluster) string {
 		topology.AgentUsername, sampleSecrets.AgentPassword())
 }
 
-// wantEffectiveSettings returns the expected result of effectiveSettingsQuery.
+// wantEffectiveSettings returns the expected result of effectiveSettingsQuery, without white space, which
+// bootedNode.run removes from the output.
 func wantEffectiveSettings(c *topology.Cluster) string {
+	// 60 s is Erlang's default net_ticktime. It applies unless the cluster's failure detection settings, which
+	// DetectionOf returns, include a TCP user timeout.
 	ticktime := 60
 	options := "undefined"
 	if d := render.DetectionOf(c); d.UserTimeout > 0 {
@@ -365,8 +369,8 @@ func (n *bootedNode) eval(t *testing.T, expression string) (answer string) {
 // send sends a request to the node's management API as the agent's user, and returns the HTTP status.
 func (n *bootedNode) send(t *testing.T, method, path, password, body string) string {
 	t.Helper()
-	// The request is written with bash's /dev/tcp. The arguments are the port, method, path, credentials and
-	// body.
+	// The script uses bash's /dev/tcp to send the request. Its arguments, $0 to $4, are the port, method,
+	// path, credentials and body.
 	const request = `exec 3<>/dev/tcp/127.0.0.1/"$0"
 		printf '%s %s HTTP/1.0\r\nAuthorization: Basic %s\r\n' "$1" "$2" "$3" >&3
 		printf 'Content-Type: application/json\r\nContent-Length: %s\r\n\r\n%s' "${#4}" "$4" >&3

@@ -29,6 +29,8 @@ func AdvancedConfig(c *topology.Cluster, node topology.Node) string {
 // configure itself.
 func customOnlySettings(c *topology.Cluster) map[string]string {
 	others := maps.Clone(c.AdvancedConfig)
+	// The template always has a section for the application rabbit, and has one for kernel if Warren sets the
+	// tick time. It merges the operator's settings into those sections.
 	delete(others, "rabbit")
 	if detectionOf(c).NetTickTime > 0 {
 		delete(others, "kernel")
@@ -64,6 +66,7 @@ func ErlangArgs(c *topology.Cluster) string {
 // starts, and their arguments. It omits the modules that have failed the self-test, which checks them
 // against the RabbitMQ version in the image.
 func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
+	// QuietLogins keeps the agents' successful logins out of the node's log.
 	modules := map[string]any{erlang.QuietLogins: topology.AgentUsername}
 	if selfTest.Check(topology.FeaturePulse) == nil {
 		// This module sends health reports, called pulses, to the port of Warren's agent.
@@ -76,8 +79,8 @@ func ErlangModules(c *topology.Cluster, selfTest topology.SelfTest) string {
 	if selfTest.Check(topology.FeatureQuickShutdown) == nil {
 		modules[erlang.QuickShutdown] = nil
 	}
-	// A multi-host stack does not need the address cache, because its containers have the peers' addresses in
-	// their hosts files.
+	// This module caches the addresses of the other nodes. A multi-host stack does not need it, because its
+	// containers have those addresses in their hosts files.
 	if !c.HasHosts() && selfTest.Check(topology.FeaturePeerAddresses) == nil {
 		var seeds []string // A node learns about the other nodes when they connect.
 		for _, n := range c.Seeds() {

@@ -12,8 +12,8 @@ import (
 
 const administratorTag = "administrator"
 
-// bootDefinitions is a definitions file in RabbitMQ's import format, limited to what Warren's own users
-// need.
+// bootDefinitions is a definitions file in RabbitMQ's import format. It has only the fields that are needed
+// to create the agent's user and the administrator.
 type bootDefinitions struct {
 	Users       []userDefinition       `json:"users"`
 	VHosts      []vhostDefinition      `json:"vhosts,omitempty"`
@@ -49,14 +49,17 @@ func Definitions(s topology.Secrets) (string, error) {
 	return d.render(s)
 }
 
-// Administrator renders the definitions that create the administrator. A join job imports them into the
-// running cluster, so changing the administrator does not restart any node.
+// Administrator renders the definitions that create the administrator. They are not part of any node's
+// files. A join job (the job that adds a node to the cluster) imports them into the running cluster, so
+// changing the administrator does not restart any node.
 func Administrator(c *topology.Cluster, s topology.Secrets) (string, error) {
 	user := newUser(c.Username, s.AdminPassword)
 	user.Tags = append(user.Tags, s.PasswordTag(c.Username))
 	return definitionsForUser(user).render(s)
 }
 
+// render encodes the definitions as JSON. It fails if s has no Erlang cookie, because the agent's password
+// and the administrator's password tag are derived from the cookie.
 func (d bootDefinitions) render(s topology.Secrets) (string, error) {
 	if s.ErlangCookie == "" {
 		return "", errors.New("rendering the definitions: no Erlang cookie is set")
@@ -68,6 +71,7 @@ func (d bootDefinitions) render(s topology.Secrets) (string, error) {
 	return string(text) + "\n", nil
 }
 
+// newUser returns a user with administrator rights, tagged as created by Warren.
 func newUser(name, password string) userDefinition {
 	return userDefinition{
 		Name:             name,

@@ -48,6 +48,8 @@ func parseDefinitions(t *testing.T, text string) render.DefinitionsFile {
 func TestDefinitionsContainOnlyManagedUsers(t *testing.T) {
 	c, err := stackconfig.New("dev", topology.Config{Username: "operator"})
 	require.NoError(t, err)
+	// Every node imports the boot definitions, which contain the agent's user. The administrator is rendered
+	// separately, and is imported into the running cluster.
 	bootText, err := render.Definitions(sampleSecrets)
 	require.NoError(t, err)
 	boot := parseDefinitions(t, bootText)
@@ -94,7 +96,8 @@ func TestPasswordTagChangesWithTheCredentials(t *testing.T) {
 	assert.NotEqual(t, before, secrets.PasswordTag("admin"))
 }
 
-// Without a cookie, anyone could derive the password of the agent's user, which is an administrator.
+// The password of the agent's user, which is an administrator, is derived from the Erlang cookie. With an
+// empty cookie, anyone could derive it.
 func TestDefinitionsNeedACookie(t *testing.T) {
 	_, err := render.Definitions(topology.Secrets{AdminPassword: "a", StatsPassword: "b"})
 	assert.ErrorContains(t, err, "no Erlang cookie")

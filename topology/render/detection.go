@@ -10,9 +10,10 @@ import (
 // Other values also affect the length of an outage. HAProxy's retries, queue timeout and hard stop are in
 // haproxy.cfg.tmpl, and the client timeouts are in package clients. docs/outages.md lists all of them.
 //
-// Raft's failure detector, aten, deliberately keeps its defaults. Its poll interval of 5 s is also the time
-// that Raft waits before it repeats an election. With 500 ms, 2,000 queues repeated their elections faster
-// than the nodes could vote, and never recovered from the loss of one node.
+// Warren deliberately keeps the defaults of aten, the failure detector of RabbitMQ's Raft library. Aten's
+// poll interval of 5 s is also the time that Raft waits before it repeats an election. With a poll interval
+// of 500 ms, 2,000 queues repeated their elections faster than the nodes could vote, and never recovered
+// from the loss of one node.
 
 // detection contains the timeouts and checks with which the parts of a cluster detect each other's
 // failures.
@@ -25,8 +26,8 @@ type detection struct {
 	// kernel's default of several minutes.
 	UserTimeout time.Duration
 	// NetTickTime is Erlang's net_ticktime, in whole seconds. A node is considered down if it sends nothing
-	// for 0.75 to 1.25 times this long. This detects a hung virtual machine, which the socket timeout cannot.
-	// The lower bound must exceed any harmless pause. Zero keeps Erlang's default of 60 s.
+	// for 0.75 to 1.25 times this long. This detects a hung Erlang virtual machine, which UserTimeout cannot.
+	// The shorter of these two times must exceed any harmless pause. Zero keeps Erlang's default of 60 s.
 	NetTickTime time.Duration
 	// NetSetupTime is Erlang's net_setuptime, the timeout for connecting to another node. A process that calls
 	// an unreachable node, such as a former leader that is still listed in the metadata, waits this long for
@@ -36,8 +37,9 @@ type detection struct {
 	// During that time, the consumer's unacknowledged messages are not redelivered, and a single active
 	// consumer is not replaced. Zero keeps RabbitMQ 4.3's default of 60 s. Older series do not wait.
 	ConsumerDisconnectedTimeout time.Duration
-	// PromptElection makes followers start elections in turn as soon as their leader's node is down. Otherwise
-	// each follower waits a random 0.1 to 0.6 s, and another 5 s if no candidate wins.
+	// PromptElection makes the followers of a queue start elections one after another, beginning as soon as
+	// their leader's node is down. Otherwise each follower waits a random 0.1 to 0.6 s, and another 5 s if no
+	// candidate wins.
 	PromptElection bool
 	// QuietRaft suppresses Ra's info-level log lines, so that only the winner of an election logs a line. A
 	// Raft member blocks until its line has been written, and the suppressed lines accounted for a third of
@@ -49,8 +51,8 @@ type detection struct {
 	// Rise consecutive successes.
 	CheckInterval, CheckTimeout time.Duration
 	Fall, Rise                  int
-	// FastInterval is the time between health checks while a server is changing state, and also the interval
-	// of the agent check.
+	// FastInterval is the time between health checks while a server is changing state. It is also the interval
+	// of HAProxy's agent-check, which asks the node's agent for the node's state.
 	FastInterval time.Duration
 	// ConnectTimeout is how long HAProxy waits for a server to accept a connection before it tries another
 	// server.
@@ -107,7 +109,7 @@ var detections = map[topology.FailureDetection]detection{
 		ConsumerDisconnectedTimeout: 20 * time.Second,
 	},
 	topology.DetectStock: {
-		// These are HAProxy's defaults, and the connect timeout from the tutorial.
+		// These are HAProxy's defaults, and the connect timeout from the original tutorial (docs/tutorial.md).
 		CheckInterval:  2 * time.Second,
 		FastInterval:   2 * time.Second,
 		CheckTimeout:   2 * time.Second,

@@ -24,7 +24,8 @@ func TestPausesAreNotTreatedAsFailures(t *testing.T) {
 				"%s: Erlang's lower bound must exceed the pause by a margin", mode)
 			assert.Zero(t, d.NetTickTime%time.Second, "%s: net_ticktime is in whole seconds", mode)
 		}
-		// timeToMarkDown is how long HAProxy takes to mark a server as down if every check times out.
+		// timeToMarkDown is how long HAProxy takes to mark a server as down if every check times out. That takes
+		// Fall failed checks in a row, with a pause of FastInterval between them.
 		timeToMarkDown := time.Duration(d.Fall)*d.CheckTimeout + time.Duration(d.Fall-1)*d.FastInterval
 		assert.Greater(t, timeToMarkDown, longestPause+time.Second,
 			"%s: HAProxy's checks must outlast the pause by a margin", mode)
@@ -67,7 +68,8 @@ func TestNodesDoNotStartModulesThatFailedTheSelfTest(t *testing.T) {
 	cluster, err := stackconfig.New("test", topology.Config{})
 	require.NoError(t, err)
 	var selfTest topology.SelfTest
-	// The JSON maps each of Warren's Erlang modules that a node starts to the module's argument.
+	// The JSON maps each of Warren's Erlang modules that a node starts to the module's argument. 15700 is the
+	// agent's port, topology.AgentPort.
 	assert.JSONEq(t, `{"quiet_logins": "warren-agent", "node_pulse": 15700, "prompt_election": null,
 		"peer_addresses": ["rabbit1", "rabbit2", "rabbit3"], "quick_shutdown": null}`,
 		render.ErlangModules(cluster, selfTest))

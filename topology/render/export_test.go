@@ -10,7 +10,7 @@ var (
 	PasswordHash = passwordHash
 )
 
-// The types of the rendered definitions.
+// These are the types of the definitions that nodes import at boot, exported for the same tests.
 type (
 	DefinitionsFile      = bootDefinitions
 	PermissionDefinition = permissionDefinition

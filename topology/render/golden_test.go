@@ -112,6 +112,7 @@ func renderAll(t *testing.T, c *topology.Cluster) map[string]string {
 	if c.TLSInterNode {
 		files["inter_node_tls.config"] = render.InterNodeOptions()
 	}
+	// For a node that is not a seed, also render its own rabbitmq.conf.
 	if last := c.Nodes[len(c.Nodes)-1]; !slices.Contains(c.Seeds(), last) {
 		files["rabbitmq.conf-"+last.Name] = render.RabbitMQConf(c, last)
 	}
@@ -156,6 +157,8 @@ func TestRAMNodeJoinsAsRAMNode(t *testing.T) {
 	}
 }
 
+// Rendering the same configuration must always give the same files. The test repeats the comparison because
+// Go iterates over maps in random order.
 func TestRenderingIsStable(t *testing.T) {
 	types := map[string]topology.NodeType{"rabbit1": topology.Disc, "rabbit2": topology.Disc,
 		"rabbit3": topology.Disc}

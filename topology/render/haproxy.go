@@ -40,7 +40,8 @@ func (d haproxyData) StatsCredentials() string {
 	return haproxyQuote(d.Username + ":" + d.secrets.StatsPassword)
 }
 
-// ClientPort returns the load balancer's main AMQP port, which is the TLS port if TLS is required.
+// ClientPort returns the load balancer's main AMQP port, which is the TLS port if TLS is required, and the
+// plain-text port otherwise.
 func (d haproxyData) ClientPort() int {
 	if !d.HasPlainText() {
 		return topology.AMQPTLSPort
@@ -56,7 +57,9 @@ func (d haproxyData) NodeAMQPPort(n topology.Node) int {
 	return d.TLSPort(n)
 }
 
-// NodeProbePort returns the cheapest port for checking whether a node accepts connections.
+// NodeProbePort returns the port on which HAProxy checks whether a node accepts connections. For a node on
+// the same host, this is always the plain-text port, which is cheaper to check than the TLS port. For other
+// nodes, it is the port that clients are forwarded to.
 func (d haproxyData) NodeProbePort(n topology.Node) int {
 	if n.Host == d.host {
 		return topology.AMQPPort
@@ -69,7 +72,7 @@ func (d haproxyData) NodeProbePort(n topology.Node) int {
 // verified.
 //
 // The nodes do not request a client certificate from HAProxy. A client certificate is configured anyway,
-// because HAProxy 2.6 can replace the CA at runtime only for servers that have one.
+// because HAProxy 2.6 can replace a server's CA at runtime only if that server has a client certificate.
 func (d haproxyData) ManagementServer(n topology.Node) string {
 	if n.Host == d.host || !d.NeedsTLSBetweenHosts() {
 		return fmt.Sprintf("%s:%d", d.Address(n), topology.ManagementPort)
@@ -140,8 +143,8 @@ func (d haproxyData) Relays() []relay {
 	return relays
 }
 
-// MinorityServer returns the name of a node's backup server, which is used while no node is part of a
-// majority.
+// MinorityServer returns the name of a node's second server entry in haproxy.cfg. That entry has HAProxy's
+// "backup" option, and is used while no node is part of a majority.
 func (haproxyData) MinorityServer(n topology.Node) string { return n.Name + topology.MinoritySuffix }
 
 // haproxyQuote quotes an argument for haproxy.cfg, where no character is special between single quotes.

@@ -59,6 +59,7 @@ func TestMetricsOfHAProxyOverTLS(t *testing.T) {
 		TLS: topology.TLSRequired, Hosts: sampleHosts("a", "b", "c"), VirtualAddress: "192.0.2.99",
 	})
 	assert.Contains(t, withVirtualAddress, plainTextBind)
+	// ssl_fc is HAProxy's condition for a TLS connection, so the plain-text port does not serve the metrics.
 	assert.Contains(t, withVirtualAddress, "prometheus-exporter if { path /metrics } { ssl_fc }\n")
 }
 
@@ -70,7 +71,8 @@ func TestHAProxyReachesOtherHostsOverTLS(t *testing.T) {
 	})
 	require.NoError(t, err)
 	conf := render.HAProxyConf(c.Balancers()[0], sampleSecrets)
-	// Find the server lines for the node on host h2, and capture the port and the options of each.
+	// Find the server lines for the node on the second host, 192.0.2.2, and capture the port and the options
+	// of each.
 	servers := regexp.MustCompile(`(?m)^    server \S+ 192\.0\.2\.2:(\d+)(.*)$`).FindAllStringSubmatch(conf, -1)
 	require.Len(t, servers, 5, "two servers each for AMQP and management, and one for the connection probe")
 	for _, server := range servers {

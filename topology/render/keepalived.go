@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// KeepalivedCheckPath is the script with which keepalived checks HAProxy. Its arguments are an address, a
-	// port and the name of the check.
+	// KeepalivedCheckPath is the path of the script with which keepalived checks HAProxy. The script's
+	// arguments are an address, a port and the name of the check ("answers" or "takes-clients").
 	KeepalivedCheckPath = topology.UploadPath + "/check-haproxy"
 	// KeepalivedInterface is a placeholder for the network interface that has the host's address. The name of
 	// that interface can only be determined on the host.
@@ -53,7 +53,8 @@ func (d keepalivedData) RouterID() int {
 	return max(1, int(bytes[len(bytes)-1]))
 }
 
-// Bits returns the length of the virtual address in bits.
+// Bits returns the prefix length with which keepalived adds the virtual address to the interface. It covers
+// the whole address: 32 for IPv4, and 128 for IPv6.
 func (d keepalivedData) Bits() int { return d.virtualAddress().BitLen() }
 
 // AdvertisementInterval returns the interval in seconds at which the host that has the virtual address

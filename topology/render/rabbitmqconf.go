@@ -12,15 +12,16 @@ func RabbitMQConf(c *topology.Cluster, n topology.Node) string {
 	return render("rabbitmq.conf.tmpl", rabbitmqConfData{Cluster: c, detection: detectionOf(c), node: n})
 }
 
-// rabbitmqConfData is the data for the rabbitmq.conf template.
+// rabbitmqConfData is the data for the rabbitmq.conf template: the cluster, its timeouts for detecting
+// failures, and the node that the file is for.
 type rabbitmqConfData struct {
 	*topology.Cluster
 	detection
 	node topology.Node
 }
 
-// Peers returns the nodes for peer discovery. These are the seeds and the node itself, which RabbitMQ
-// requires to be listed.
+// Peers returns the nodes for peer discovery: the seeds and the node itself. RabbitMQ requires a node to
+// appear in its own list.
 func (d rabbitmqConfData) Peers() []topology.Node {
 	if slices.Contains(d.Seeds(), d.node) {
 		return d.Seeds()
@@ -44,6 +45,7 @@ var requiredPlugins = []string{"rabbitmq_management", "rabbitmq_prometheus"}
 // EnabledPlugins renders the file enabled_plugins, an Erlang list of atoms.
 func EnabledPlugins(c *topology.Cluster) string {
 	plugins := slices.Concat(requiredPlugins, c.Plugins)
+	// Clients with a certificate from this CA log in without a password, which requires a plugin.
 	if c.TLSClientAuthority != "" {
 		plugins = append(plugins, "rabbitmq_auth_mechanism_ssl")
 	}

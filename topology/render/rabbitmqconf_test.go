@@ -20,6 +20,7 @@ func TestEveryRenderedKeyIsProtected(t *testing.T) {
 		cluster, err := stackconfig.New("test", v.config)
 		require.NoError(t, err)
 		keys := renderedKeys(cluster)
+		// Make sure that renderedKeys has found the keys, so that the loop below tests something.
 		require.Greater(t, len(keys), 20)
 		for _, key := range keys {
 			config := v.config

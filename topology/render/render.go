@@ -1,5 +1,5 @@
 // Package render generates the configuration files of a cluster for its RabbitMQ series. These include
-// rabbitmq.conf, advanced.config, enabled_plugins, the boot definitions, the arguments of the Erlang
+// rabbitmq.conf, advanced.config, enabled_plugins, the definitions that nodes import at boot, the arguments of the Erlang
 // virtual machine, haproxy.cfg and keepalived.conf.
 package render
 
@@ -18,7 +18,8 @@ import (
 var templateFiles embed.FS
 
 // ports and paths contain the constants that templates refer to, as in {{port.AMQP}} and {{path.Stats}}.
-// The ports are those inside the containers.
+// The ports are those inside the containers. paths contains both file paths and URL paths; Alive,
+// AgentCheck, AcceptsClients and Stats are URL paths.
 var (
 	ports = map[string]int{
 		"AMQP": topology.AMQPPort, "AMQPTLS": topology.AMQPTLSPort,

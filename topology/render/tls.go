@@ -65,8 +65,9 @@ func InterNodeArgs(c *topology.Cluster) []string {
 	return []string{"-proto_dist", "inet_tls", "-ssl_dist_optfile", topology.InterNodeOptionsPath}
 }
 
-// ToolEnvironment returns the name and value of the environment variable that makes RabbitMQ's command-line
-// tools connect to the nodes over TLS. It returns nil if the cluster does not use inter-node TLS.
+// ToolEnvironment returns the environment variable that makes RabbitMQ's command-line tools connect to the
+// nodes over TLS, as a slice of two elements: the name and the value. It returns nil if the cluster does
+// not use inter-node TLS.
 func ToolEnvironment(c *topology.Cluster) []string {
 	arguments := InterNodeArgs(c)
 	if len(arguments) == 0 {

@@ -33,6 +33,7 @@ func TestPreviousAdministratorIsStale(t *testing.T) {
 		}
 		assert.Equal(t, []string{"admin"}, topology.StaleUsers(c.ManagedUsers(), tagsByUser))
 
+		// Recreate admin as someone else would, without the tag that marks the users that Warren created.
 		tagsByUser["admin"] = []string{"administrator"}
 		assert.Empty(t, topology.StaleUsers(c.ManagedUsers(), tagsByUser),
 			"a user without Warren's tag must be kept")

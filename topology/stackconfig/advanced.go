@@ -20,9 +20,10 @@ var (
 	literalOrCommentPattern = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|%[^\n]*`)
 )
 
-// checkAdvancedConfig validates the operator's advanced.config settings as far as possible without Erlang.
-// It checks that brackets are balanced and that no reserved key is set. Validating the meaning of the
-// settings is left to RabbitMQ.
+// checkAdvancedConfig validates the user's advanced.config settings as far as possible without Erlang.
+// config maps the name of each Erlang application to its settings, as Erlang terms. checkAdvancedConfig
+// checks that brackets are balanced, and that no key is set that Warren reserves (see reservations).
+// Validating the meaning of the settings is left to RabbitMQ.
 func checkAdvancedConfig(c checker, config map[string]string) {
 	for _, application := range slices.Sorted(maps.Keys(config)) {
 		terms := strings.TrimSpace(config[application])
@@ -77,6 +78,7 @@ func termSyntaxProblem(terms string) string {
 			needsComma = false
 		case r == '.' && len(expectedClosers) == 0:
 			return "ends with a dot, or has one between terms"
+		// The caller has replaced all complete strings and quoted atoms, so this quote has no partner.
 		case r == '"' || r == '\'':
 			return fmt.Sprintf("has a %q that is not closed", r)
 		}

@@ -10,6 +10,8 @@ import (
 )
 
 func TestMistakesInAdvancedConfig(t *testing.T) {
+	// Each case is one entry of warren:advancedConfig: an Erlang application, and the Erlang terms that
+	// configure it. want is a part of the problem that must be reported.
 	for name, test := range map[string]struct{ application, terms, want string }{
 		"invalid application name": {"Rabbit MQ", "{a, 1}", "invalid application name"},
 		"mismatched brackets":      {"rabbit", "{a, [1, 2}", "has an unmatched '}'"},

@@ -89,8 +89,9 @@ func decodeValue(c checker, text string, field reflect.Value) {
 		*value = decodeList[topology.Backlog](c, text, "use a list such as "+backlogsExample)
 	case *topology.NodesConfig:
 		if count, err := strconv.Atoi(trimmed); err == nil {
-			// Set List to an empty, non-nil slice. Otherwise "nodes: 0" would decode to the zero NodesConfig, which
-			// build replaces with the default of three nodes instead of reporting it as invalid.
+			// Set List to an empty, non-nil slice. Otherwise "nodes: 0" would decode to the zero NodesConfig, and
+			// the function [build] would replace that with the default of three nodes instead of reporting it as
+			// invalid.
 			*value = topology.NodesConfig{Count: count, List: []topology.Node{}}
 			return
 		}
@@ -122,8 +123,9 @@ func decodeValue(c checker, text string, field reflect.Value) {
 
 // kindDescriptions describes each kind of value for use in error messages.
 var kindDescriptions = map[reflect.Kind]string{
-	reflect.String:  "a string",
-	reflect.Bool:    "true or false",
+	reflect.String: "a string",
+	reflect.Bool:   "true or false",
+	// The pointer settings are optional booleans.
 	reflect.Pointer: "true or false",
 	reflect.Slice:   "a list, such as [rabbitmq_shovel]",
 	reflect.Map:     "a map, such as {rabbit2: ram}",

@@ -12,6 +12,8 @@ import (
 )
 
 func TestDecodeReadsEveryKey(t *testing.T) {
+	// Decode does not validate the values, so most of them are arbitrary letters and numbers. The secrets at
+	// the end are accepted, but are not part of topology.Config.
 	config, problems := Decode(map[string]string{
 		"nodes": `[{"name":"a","type":"disc","amqpPort":1,"managementPort":2}]`,
 		"image": "i", "series": "4.3", "haproxyImage": "h",

@@ -39,7 +39,7 @@ func TestExamplesInTheDocumentationAreValid(t *testing.T) {
 			assert.NoError(t, err, "%s:\n%s", page, block[1])
 		}
 	}
-	assert.Greater(t, examples, 5)
+	assert.Greater(t, examples, 5, "stackFileExample matched too few examples")
 
 	_, err = Parse("docs", rawConfig(t, "config:\n  warren:nodes: 1\n"))
 	assert.Error(t, err, "an invalid example must be rejected")

@@ -14,6 +14,7 @@ import (
 
 func checkHosts(c checker, hosts []topology.Host) {
 	const uniqueRemedy = "use a different value for each host"
+	// Each map records the index of the first host that has a given value.
 	names, engines, addresses := map[string]int{}, map[string]int{}, map[string]int{}
 	for i, h := range hosts {
 		host := c.index(i)
@@ -56,7 +57,7 @@ func checkHostAddress(c checker, text string) {
 	const remedy = "use the IP address at which clients and the other hosts reach this host"
 	address, err := netip.ParseAddr(text)
 	switch {
-	case err != nil || address.Zone() != "":
+	case err != nil || address.Zone() != "": // This is an IPv6 zone such as %eth0, not the host's zone.
 		c.invalid(text, remedy)
 	case address.IsLoopback():
 		c.add("is "+text+", a loopback address", remedy)
@@ -68,7 +69,8 @@ func checkHostAddress(c checker, text string) {
 }
 
 // checkPlacement checks that there is a host for each node. With three or more zones, it also checks that
-// the cluster keeps a majority when any one zone is lost.
+// the cluster keeps a majority when any one zone is lost. With fewer zones, no placement could achieve
+// that.
 func checkPlacement(c checker, hosts []topology.Host) {
 	if c.HasHosts() && len(hosts) < len(c.Nodes) {
 		c.add("has "+english.Plural(len(hosts), "host")+" for "+english.Plural(len(c.Nodes), "node"),

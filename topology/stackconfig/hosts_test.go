@@ -15,12 +15,14 @@ import (
 
 // hostsWith returns three hosts as JSON, after applying change to the second host.
 func hostsWith(change func(h *topology.Host)) string {
+	// The arguments are the zones of the hosts h1, h2 and h3, which have none.
 	hosts := sampleHosts("", "", "")
 	change(&hosts[1])
 	return mustJSON(hosts)
 }
 
 func TestNodesAndLoadBalancersHaveHosts(t *testing.T) {
+	// The hosts h1 and h2 are both in zone a, so the nodes skip h2 to be in three different zones.
 	c, err := New("dev", topology.Config{Hosts: sampleHosts("a", "a", "b", "c")})
 	require.NoError(t, err)
 	require.Len(t, Warnings(c), 1)
@@ -82,7 +84,8 @@ func TestInvalidHostsAreReported(t *testing.T) {
 		return fmt.Sprintf(`[{"name":"a","host":%q},{"name":"b","host":%q},{"name":"c"}]`, first, second)
 	}
 	for name, test := range map[string]struct {
-		// raw must cause exactly one problem, which is about the setting key and contains the text want.
+		// raw must cause exactly one problem. key is the setting that the problem is about, and want is part of
+		// its text.
 		raw  rawSettings
 		key  string
 		want string
@@ -197,6 +200,7 @@ func mustJSON(value any) string {
 }
 
 func TestAllMistakesAboutHostsAreReportedAtOnce(t *testing.T) {
+	// The settings contain nine independent mistakes, and each must be reported once.
 	_, err := Parse("dev", rawSettings{
 		"hosts": `[{"name":"H","engine":"e","address":"127.0.0.1"},{"name":"h2","engine":"tcp://a:1","address":"x"}]`,
 		"nodes": `[{"name":"a","host":"h9"},{"name":"b"},{"name":"c"}]`, "loadBalancers": "3",

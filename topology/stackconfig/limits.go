@@ -14,7 +14,9 @@ const (
 
 	// noMemoryLimit is the value of warren:memoryLimit that disables the limit.
 	noMemoryLimit = "none"
-	// minMemoryLimit is the lowest limit at which the default watermark reaches MinWatermarkBytes.
+	// minMemoryLimit is the lowest accepted value of warren:memoryLimit, in bytes. The memory high watermark
+	// is a fraction of that limit. With a lower limit, the default fraction would amount to less than
+	// MinWatermarkBytes.
 	minMemoryLimit = 320 << 20
 
 	// minWatermark is the lowest accepted memory high watermark, 1 % of the memory. No machine is so large
@@ -53,6 +55,8 @@ func checkMemoryLimit(c checker, limit topology.Size) {
 	}
 }
 
+// checkWatermark validates warren:memoryHighWatermark, the fraction of its memory at which a node blocks
+// publishers.
 func checkWatermark(c checker, share float64) {
 	remedy := fmt.Sprintf("use a fraction of the memory from %v to 1, such as 0.6", minWatermark)
 	limit := float64(c.MemoryLimit.Bytes())

@@ -79,6 +79,7 @@ func TestTheDefaultClusterFitsAMachineOf4GiB(t *testing.T) {
 	assert.Less(t, limits, 0.8*(4<<30))
 	assert.Less(t, watermarks, 0.5*(4<<30))
 	conf := render.RabbitMQConf(cluster, cluster.Nodes[0])
+	// RabbitMQ is told the default memory limit, 1 GiB, in bytes.
 	assert.Equal(t, "1073741824", settingIn(t, conf, "total_memory_available_override_value"))
 }
 
@@ -100,6 +101,7 @@ func TestNodesWithoutALimitShareTheirMachine(t *testing.T) {
 		cluster, err := Parse("dev", config)
 		require.NoError(t, err, "the suggested value must be accepted")
 		assert.Zero(t, cluster.MemoryLimit.Bytes())
+		// Together, the nodes may use at most three quarters of the machine's memory (maxMemoryShare).
 		assert.LessOrEqual(t, cluster.MemoryHighWatermark*float64(nodes), 0.75)
 		assert.NotContains(t, render.RabbitMQConf(cluster, cluster.Nodes[0]),
 			"total_memory_available_override_value")
@@ -126,8 +128,8 @@ func TestParseSize(t *testing.T) {
 	}
 }
 
-// Every accepted disk free limit must be rendered in bytes. No series supports all units, and RabbitMQ
-// silently falls back to 50 MB when it does not recognise a unit.
+// Every accepted disk free limit must be rendered in bytes. No RabbitMQ release series supports all the
+// units that Warren accepts, and RabbitMQ silently falls back to 50 MB when it does not recognise a unit.
 func TestEveryAcceptedDiskFreeLimitIsRenderedInBytes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		input := rapid.StringMatching(`[0-9]{1,4}(\.[0-9]{1,3})?([kKMGT](i?[bB])?)?`).Draw(t, "written")

@@ -81,6 +81,7 @@ func checkRuleFiles(c checker, files []string) {
 	}
 }
 
+// checkTargets validates the addresses in monitoring.targets, each of which must be a host and a port.
 func checkTargets(c checker, targets []string) {
 	for i, target := range targets {
 		host, text, err := net.SplitHostPort(target)
@@ -92,8 +93,8 @@ func checkTargets(c checker, targets []string) {
 	}
 }
 
-// checkRemote validates the URL of an external Prometheus, and rejects settings for the stack's own
-// Prometheus.
+// checkRemote validates the URL of an external Prometheus. If that URL is set, it also rejects the settings
+// that apply only to the stack's own Prometheus.
 func checkRemote(c checker, remote string) {
 	if remote == "" {
 		return
@@ -104,7 +105,8 @@ func checkRemote(c checker, remote string) {
 			"use the URL of your Prometheus without credentials, such as http://prometheus.example.com:9090")
 	}
 
-	// Clear the settings that also apply to an external Prometheus. Any setting that remains is a conflict.
+	// In a copy of the configuration as the operator wrote it, clear the settings that also apply to an
+	// external Prometheus. Any monitoring setting that remains is a conflict.
 	remaining := c.original
 	remaining.Monitoring.Remote = ""
 	remaining.Monitoring.Targets = nil

@@ -49,8 +49,9 @@ var reservedNames = map[string]string{
 	"ip6-allrouters":  "a multicast group",
 }
 
-// derivedSuffixes lists the suffixes that are appended to a node's name to name other objects. A node name
-// with such a suffix could collide with an object of another node.
+// derivedSuffixes lists the suffixes that are appended to a node's name to name other objects, such as the
+// node's volume. A node whose own name ends in such a suffix could have the same name as an object of
+// another node.
 var derivedSuffixes = []struct{ text, usedFor string }{
 	{topology.JoinJobSuffix, "join jobs"},
 	{topology.VolumeSuffix, "volumes"},
@@ -72,6 +73,7 @@ func checkNodes(c checker, config topology.NodesConfig) {
 		checkNodeName(node.field("name"), n)
 		oneOf(topology.Disc, topology.RAM)(node.field("type"), n.Type)
 	}
+	// A node is pinned if its entry in warren:nodes names the host that it must run on.
 	pins := map[string]int{}
 	for i, n := range config.List {
 		node := c.index(i)
@@ -138,6 +140,7 @@ func checkNodeTypes(c checker, types map[string]topology.NodeType) {
 			c.add("names the unknown node "+quoted(name),
 				"use the name of a node in this stack"+suggest.DidYouMean(name, names))
 		} else if listed := c.Nodes[i].Type; types[name] != "" && listed != types[name] {
+			// The node's entry in warren:nodes can specify a type too, and the two settings must agree.
 			c.add(fmt.Sprintf("sets the type %q for %s, but nodes[%d].type is %q", types[name], name, i, listed),
 				"set the type in only one place")
 		}

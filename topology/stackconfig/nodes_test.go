@@ -11,10 +11,14 @@ import (
 	"warren/topology/render"
 )
 
-// For any accepted node names, all names in the stack must be unique and all host names must be valid.
+// Whatever node names New accepts, the stack must not have two hosts, two containers, two volumes or two
+// HAProxy servers with the same name, and all host names must be valid.
 func TestAcceptedNamesNeverCollide(t *testing.T) {
 	name := rapid.OneOf(
-		rapid.StringMatching(`(a|b)(-(join|minority))?`), // This often yields a name and a name derived from it.
+		// Warren derives other names by adding suffixes to a node's name. The first pattern often yields a pair
+		// such as "a" and "a-join", which could collide. The others yield ordinary names, names that Warren
+		// itself uses, and names near the length limit of a host name.
+		rapid.StringMatching(`(a|b)(-(join|minority))?`),
 		rapid.StringMatching(`[a-z]([a-z0-9-]{0,4}[a-z0-9])?`),
 		rapid.StringMatching(`(a|haproxy|reconcile|localhost)(-(join|data|minority|config))?`),
 		rapid.StringMatching(`[a-z]{50,64}`),

@@ -14,6 +14,7 @@ const monitorCount = 2
 // Alertmanager) to hosts.
 func assignHosts(c *topology.Cluster) {
 	if !c.HasHosts() {
+		// A stack on one machine has a single host, whose name is empty.
 		c.LoadBalancerHosts = []string{""}
 		c.MonitoringHosts = []string{""}
 		return
@@ -21,6 +22,7 @@ func assignHosts(c *topology.Cluster) {
 	for i, host := range spread(c.Hosts, hostsOf(c.Nodes)) {
 		c.Nodes[i].Host = host
 	}
+	// Load balancers and monitors cannot be pinned to a host, so spread gets one empty entry for each.
 	c.LoadBalancerHosts = spread(c.Hosts, make([]string, min(max(c.LoadBalancers, 0), len(c.Hosts))))
 	c.MonitoringHosts = spread(c.Hosts, make([]string, min(monitorCount, len(c.Hosts))))
 }

@@ -45,7 +45,8 @@ func TestSpread(t *testing.T) {
 	}
 }
 
-// A zone is critical if the members in the other zones do not form a majority.
+// A zone is critical if the members in the other zones do not form a majority. The second argument of
+// criticalZonesAmong lists the hosts that have a member.
 func TestCriticalZones(t *testing.T) {
 	threeZones := hostsInZones("a", "b", "c")
 	assert.Empty(t, criticalZonesAmong(threeZones, []string{"h1", "h2", "h3"}))
@@ -56,8 +57,8 @@ func TestCriticalZones(t *testing.T) {
 	assert.Equal(t, []string{""}, criticalZonesAmong(hostsInZones("", ""), []string{"h1", "h2"}))
 }
 
-// Each member must get its own host, and no zone may have two more members than a zone that still has a
-// free host. Replacing a host within its zone must not move members on other hosts.
+// Each member must get its own host. If a zone still has a free host, no other zone may exceed that zone's
+// member count by more than one. Replacing a host within its zone must not move the members on other hosts.
 func TestSpreadProperties(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		hosts := hostsInZones(rapid.SliceOfN(rapid.SampledFrom([]string{"a", "b", "c"}), 3, 9).Draw(t, "zones")...)

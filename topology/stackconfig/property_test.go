@@ -27,6 +27,8 @@ func drawConfig(t *rapid.T) rawSettings {
 	size := rapid.StringMatching(`[1-9][0-9]{0,3}(\.[0-9])?(MB|MiB|GB|GiB|G|T|TiB)`)
 	maybeSet("nodes", rapid.OneOf(number(3, 9), number(1, 16), rapid.SampledFrom([]string{
 		`[{"name":"a"},{"name":"b","amqpPort":7000},{"name":"c"}]`,
+		// These names collide: x-minority is HAProxy's second server name for x, and haproxy is the load
+		// balancer's name.
 		`[{"name":"x"},{"name":"x-minority"},{"name":"haproxy"}]`,
 	})))
 	maybeSet("image", rapid.SampledFrom([]string{
@@ -43,6 +45,7 @@ func drawConfig(t *rapid.T) rawSettings {
 	))
 	maybeSet("diskFreeLimit", size)
 	maybeSet("heartbeatSeconds", number(1, 600))
+	// The second range surrounds the highest value that the kernel's limit on open files allows.
 	maybeSet("connectionMax", rapid.OneOf(number(1, 20_000), number(500_000, 530_000)))
 	maybeSet("plugins", rapid.SampledFrom([]string{`["rabbitmq_shovel"]`, `["rabbitmq_stream","rabbitmq_top"]`}))
 	maybeSet("username", rapid.SampledFrom([]string{"operator", "admin", "ops@example.com", "warren-agent"}))
@@ -97,6 +100,8 @@ func TestAcceptedConfigurationsRenderUsableFiles(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, files, renderFiles(t, explicit))
 
+		// These are the marks that text/template leaves for a missing value, and that fmt leaves for a wrong
+		// verb.
 		for name, text := range files {
 			require.NotContains(t, text, "<no value>", name)
 			require.NotContains(t, text, "%!", name)
@@ -104,7 +109,7 @@ func TestAcceptedConfigurationsRenderUsableFiles(t *testing.T) {
 		conf := files["rabbitmq.conf"]
 		keys, ok := parseLikeRabbitMQ(conf, true)
 		require.True(t, ok)
-		// A key may appear twice only where one of the operator's lines sets it again.
+		// A key may appear twice only if the user's own lines in warren:rabbitmqConf set it again.
 		require.Equal(t, len(slices.Compact(slices.Sorted(slices.Values(keys)))), len(keys)-countOverrides(c))
 		require.Regexp(t, erlangFloatPattern, settingIn(t, conf, "vm_memory_high_watermark.relative"))
 		require.Regexp(t, `^[0-9]+$`, settingIn(t, conf, "disk_free_limit.absolute"))
@@ -116,6 +121,7 @@ func TestAcceptedConfigurationsRenderUsableFiles(t *testing.T) {
 		memory := c.MemoryHighWatermark * float64(c.MemoryLimit.Bytes())
 		share := c.MemoryHighWatermark * float64(len(c.Nodes))
 		require.True(t, memory >= 192<<20 || c.MemoryLimit.Bytes() == 0 && share <= 0.75)
+		// The number of open files must stay within the kernel's limit.
 		require.LessOrEqual(t, c.OpenFiles(), 1<<20)
 		// Each node appears in haproxy.cfg under two distinct names, as a regular server and as a backup server.
 		servers := haproxyServerNames(c)
@@ -125,12 +131,12 @@ func TestAcceptedConfigurationsRenderUsableFiles(t *testing.T) {
 	require.Positive(t, accepted, "no configuration was accepted, so nothing was checked")
 }
 
-// countOverrides returns the number of rendered keys that the operator's lines set again.
+// countOverrides returns the number of keys that Warren renders and that warren:rabbitmqConf sets again.
 func countOverrides(c *topology.Cluster) int {
 	n := 0
 	settings, _ := parseConf(c.RabbitMQConf)
 	for _, s := range settings {
-		repeats := s.Canonical == "heartbeat" // The line was accepted, so it repeats Warren's value.
+		repeats := s.Canonical == "heartbeat" // Parse accepts this key only with Warren's own value.
 		if repeats || slices.Contains(OverridableKeys, s.Canonical) {
 			n++
 		}

@@ -21,7 +21,8 @@ func checkRabbitMQConf(c checker, lines string) {
 
 // confProblems validates the operator's additional rabbitmq.conf lines. The rendered map contains the
 // values that Warren sets itself, by key. The ports map describes the ports that are already in use inside
-// a node's container. Validating any other keys is left to RabbitMQ.
+// a node's container. It reports syntax errors, duplicates and conflicts with Warren's own settings.
+// Whether a key or a value is otherwise valid is left to RabbitMQ.
 func confProblems(lines string, rendered map[string]string, ports map[int]string) topology.Problems {
 	settings, problems := parseConf(lines)
 	firstLine := map[string]int{}
@@ -72,7 +73,8 @@ func renderedValues(c *topology.Cluster) map[string]string {
 	base := *c
 	base.RabbitMQConf = ""
 	values := map[string]string{}
-	if c.HasHosts() { // This range is set through the Erlang virtual machine's arguments.
+	// Warren sets the port range for stream replication through the Erlang virtual machine's arguments.
+	if c.HasHosts() {
 		values["stream.replication.port_range.min"] = ""
 		values["stream.replication.port_range.max"] = ""
 	}
@@ -103,7 +105,8 @@ func AnnotateConfError(c *topology.Cluster, message string) string {
 			s.Value = "(hidden)"
 		}
 		wholeKey := regexp.MustCompile(`(^|[^\w.])` + regexp.QuoteMeta(s.Key) + `\.?($|[^\w.])`)
-		// RabbitMQ reports a renamed key under its new name, so also search for the quoted value.
+		// If RabbitMQ has renamed a key, its message uses the new name, which does not match the operator's line.
+		// So also search the message for the quoted value.
 		if wholeKey.MatchString(message) || strings.Contains(message, `"`+s.Value+`" cannot be converted`) {
 			fmt.Fprintf(&lines, "\nLine %d of warren:rabbitmqConf is: %s = %s", s.Line, s.Key, s.Value)
 		}
@@ -163,6 +166,7 @@ func parseConf(text string) (settings []confSetting, problems topology.Problems)
 		}
 		// The message does not quote the line, because the line may contain a password.
 		report := func(problem string) {
+			// If the line has no key, omit the trailing " for ".
 			location := strings.TrimSuffix(fmt.Sprintf("has an error on line %d for %s", number, key), " for ")
 			problems.Add("rabbitmqConf", location+": the line "+problem,
 				"write key = value on one line, or start a comment with #")
@@ -207,7 +211,7 @@ func parseValue(text string) (value, problem string) {
 }
 
 // canonicalKey normalizes a key for comparison by lower-casing it and unescaping its dots. RabbitMQ itself
-// distinguishes these spellings, and would treat the variants as unknown keys.
+// does not normalize keys, and would treat a key with capitals or escaped dots as a different, unknown key.
 func canonicalKey(key string) string { return strings.ToLower(strings.ReplaceAll(key, `\.`, ".")) }
 
 // numberedLines yields each line of text without its line ending, together with its 1-based number.
@@ -224,4 +228,5 @@ func numberedLines(text string) iter.Seq2[int, string] {
 	}
 }
 
+// isControl reports whether r is an ASCII control character other than a tab.
 func isControl(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }

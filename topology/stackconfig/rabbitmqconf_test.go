@@ -16,7 +16,8 @@ import (
 )
 
 // The lines in warren:rabbitmqConf are validated against the files that Warren renders for the cluster.
-// Each of the three lines has a different problem, and all three must be reported.
+// Each of the three lines has a different problem, and all three must be reported: Warren sets heartbeat
+// itself, port 15692 belongs to the metrics endpoint, and the last line is not a setting.
 func TestExtraLinesAreChecked(t *testing.T) {
 	const lines = "heartbeat = 1\nmqtt.listeners.tcp.1 = 15692\nnonsense"
 	for _, image := range []string{"rabbitmq:3.10", "rabbitmq:4.0", "rabbitmq:4.3"} {
@@ -30,8 +31,8 @@ func TestExtraLinesAreChecked(t *testing.T) {
 	}
 }
 
-// If Warren accepts the additional lines, RabbitMQ must be able to parse them and must not find a reserved
-// key in them, however they are written.
+// If Warren accepts the lines in warren:rabbitmqConf, RabbitMQ must be able to parse them. However the
+// lines are written, RabbitMQ must not find a reserved key in them, which is a key that users may not set.
 func TestReservedKeysCannotBeDisguised(t *testing.T) {
 	key := rapid.SampledFrom([]string{
 		"heartbeat", "listeners.tcp.default", `listeners\.tcp.default`, "Heartbeat", "prometheus.path",
@@ -61,6 +62,7 @@ func TestReservedKeysCannotBeDisguised(t *testing.T) {
 			for i := range keys {
 				keys[i] = strings.ToLower(keys[i])
 			}
+			// Warren renders these keys itself, so each must appear exactly once.
 			for _, rendered := range []string{"heartbeat", "listeners.tcp.default", "definitions.local.path"} {
 				first := slices.Index(keys, rendered)
 				require.GreaterOrEqual(t, first, 0)
@@ -118,6 +120,7 @@ func TestStreamsKeepTheirPortsOnSeveralHosts(t *testing.T) {
 	config := topology.Config{RabbitMQConf: lines}
 	_, err := New("dev", config)
 	require.NoError(t, err, "on a single host the ports are not published, so any range works")
+	// Three hosts without zones.
 	config.Hosts = sampleHosts("", "", "")
 	_, err = New("dev", config)
 	assert.ErrorContains(t, err, "stream.replication.port_range.min on line 1, which Warren sets itself")
@@ -130,6 +133,7 @@ func TestAnnotateConfErrorQuotesLinesAndHidesSecrets(t *testing.T) {
 		AnnotateConfError(c, "bad channel_max_per_node."))
 	assert.Equal(t, "ldap.password is (hidden)\nLine 3 of warren:rabbitmqConf is: ldap.password = (hidden)",
 		AnnotateConfError(c, "ldap.password is s3cret"))
+	// This error does not contain the key as it was written, so the line must be found by its value, "x".
 	assert.Contains(t, AnnotateConfError(c, `renamed: "x" cannot be converted to a(n) integer`), "Line 2 of")
 }
 
@@ -150,7 +154,8 @@ func TestManagedUsersCannotBeRestrictedToLoopback(t *testing.T) {
 }
 
 // sampleRenderedValues stands in for the rabbitmq.conf settings that Warren renders. The made-up key
-// brand.new represents a rendered key that has no entry in reservations.
+// brand.new represents a rendered key that has no entry in reservations, the table of keys that users may
+// not set.
 var sampleRenderedValues = map[string]string{
 	"heartbeat": "60", "log.console": "true", "queue_leader_locator": "balanced", "brand.new": "0",
 }
@@ -295,6 +300,7 @@ auth_backends.1 = ldap
 
 	settings, problems := parseConf(lines)
 	assert.Empty(t, problems)
+	// The fields are the line number, the key as it was written, the normalized key and the value.
 	assert.Contains(t, settings, confSetting{5, "default_queue_type", "default_queue_type", "quorum"})
 	assert.Contains(t, settings, confSetting{15, `default_policies.operator.all\.queues.queue_pattern`,
 		"default_policies.operator.all.queues.queue_pattern", "^a#b$"})

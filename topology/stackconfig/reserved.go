@@ -7,8 +7,9 @@ import (
 
 // reservation describes RabbitMQ settings that Warren depends on, and that an operator must not change.
 type reservation struct {
-	// keys lists the rabbitmq.conf keys, each of which also covers the keys below it. terms lists the
-	// corresponding advanced.config settings, as application.key.
+	// keys lists the rabbitmq.conf keys. Each also covers the keys that extend it with a dot, so "listeners"
+	// covers "listeners.tcp.default". terms lists the corresponding advanced.config settings, in the form
+	// "<Erlang application>.<key>".
 	keys, terms []string
 	// effect describes what changing the setting would do, and follows "which" in the error message. remedy
 	// suggests an alternative, if there is one.
@@ -177,7 +178,8 @@ var OverridableKeys = []string{
 	"stream.advertised_tls_host", "stream.advertised_tls_port",
 }
 
-// reservedKey returns the reservation that covers a canonical rabbitmq.conf key, if there is one.
+// reservedKey returns the reservation that covers a rabbitmq.conf key, if there is one. The key must have
+// been normalized with [canonicalKey].
 func reservedKey(key string) (reservation, bool) {
 	covers := func(reserved string) bool { return strings.HasPrefix(key+".", reserved+".") }
 	for _, r := range reservations {

@@ -97,6 +97,7 @@ func seriesOfImage(image string) (topology.Series, error) {
 // it are skipped.
 func (c checker) isSeriesKnown() bool { return c.Series != topology.Series{} }
 
+// checkImageTag requires that the image's tag indicates the RabbitMQ series, unless warren:series is set.
 func checkImageTag(c checker, image string) {
 	if _, err := seriesOfImage(image); err == nil && c.original.Series == "" && !c.isSeriesKnown() {
 		c.add("is "+quoted(image)+", whose tag does not indicate the RabbitMQ series",
@@ -142,6 +143,7 @@ func checkPlugins(c checker, plugins []string) {
 	for _, name := range plugins {
 		since, shipped := topology.ShippedPlugins[name]
 		switch {
+		// The plugin comes from warren:pluginFiles, so it is valid.
 		case name != "" && slices.Contains(fromFiles, name):
 		case !shipped:
 			c.add("names the unknown plugin "+quoted(name),
@@ -237,7 +239,8 @@ func checkBindAddress(c checker, address string) {
 
 const maxPort = 65535
 
-// checkPorts checks all ports that the stack publishes on a host.
+// checkPorts checks that all ports that the stack publishes on a host are in range, and that no port is
+// used twice.
 func checkPorts(c checker, ports topology.PortsConfig) {
 	var reserved []int // The ports that the nodes use in a multi-host stack.
 	remedy := "change one of the base ports (node i, counting from 0, uses the base port + i)"
@@ -254,6 +257,7 @@ func checkPorts(c checker, ports topology.PortsConfig) {
 	}
 
 	nodes := c.Nodes
+	// In a multi-host stack, all nodes publish the same ports, so one placeholder node stands for all of them.
 	if c.HasHosts() {
 		_, metrics := topology.MetricsPorts(c.HasTLS())
 		reserved = append(c.HostPorts(), topology.AMQPPort, topology.ManagementPort,
@@ -265,6 +269,7 @@ func checkPorts(c checker, ports topology.PortsConfig) {
 	}
 	for _, n := range nodes {
 		for _, p := range c.ClientPorts(n) {
+			// In a multi-host stack, skip the AMQP and management ports, which are already reserved.
 			if !c.HasHosts() || p.ContainerPort != topology.AMQPPort && p.ContainerPort != topology.ManagementPort {
 				publish(p.HostPort, p.Purpose+" of "+n.Name)
 			}

@@ -55,8 +55,8 @@ func nodesNamed(name string) rawSettings {
 	return rawSettings{"nodes": fmt.Sprintf(`[{"name":"a"},{"name":"b"},{"name":%q}]`, name)}
 }
 
-// invalidConfigs lists configurations with exactly one mistake, together with the key and a part of the
-// message that must be reported.
+// invalidConfigs lists configurations with exactly one mistake. In each case, key is the setting that the
+// problem must be reported for, and want is a part of the problem's message.
 var invalidConfigs = map[string]struct {
 	raw  rawSettings
 	key  string
@@ -170,7 +170,8 @@ var invalidConfigs = map[string]struct {
 		"use a host and port"},
 	"target with a path": {rawSettings{"monitoring": `{"targets":["orders/metrics:9100"]}`}, "monitoring.targets[0]",
 		"use a host and port"},
-	// With the ten bytes that anchor it, the pattern is one byte longer than RabbitMQ's limit of 2,000.
+	// Warren adds ten bytes to anchor the pattern. With 1,991 bytes of its own, the pattern is then one byte
+	// longer than RabbitMQ's limit of 2,000.
 	"too many queues": {rawSettings{"monitoring": `{"queues":["` + strings.Repeat("q", 1_991) + `"]}`},
 		"monitoring.queues", "use fewer"},
 	"remote as a name": {rawSettings{"monitoring": `{"remote":"prometheus"}`}, "monitoring.remote", "use the URL"},
@@ -277,6 +278,7 @@ var invalidConfigs = map[string]struct {
 		rawSettings{"connectionMax": "15"}, "connectionMax",
 		"too few for Warren's own clients",
 	},
+	// 520192 is the largest number of connections that fits into the kernel's limit on open files.
 	"more open files than the kernel allows": {
 		rawSettings{"connectionMax": "520193"}, "connectionMax",
 		"from 16 to 520192",
@@ -301,6 +303,7 @@ var invalidConfigs = map[string]struct {
 	},
 	"a volume's name":         {nodesNamed("x-data"), "nodes[2].name", "-data is reserved for volumes"},
 	"a server of haproxy.cfg": {nodesNamed("a-minority"), "nodes[2].name", "servers in haproxy.cfg"},
+	// A host name has at most 63 characters, and the name of the node's join job adds "-join".
 	"a name too long for a job": {
 		nodesNamed(strings.Repeat("x", 59)), "nodes[2].name",
 		"use at most 58 characters",

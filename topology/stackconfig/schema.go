@@ -28,7 +28,7 @@ func FileSchema() *topology.Schema {
 	}
 }
 
-// SettingsSchema returns the schema of the settings. Its keys do not include the namespace.
+// SettingsSchema returns the schema of the settings. Its keys do not include the prefix "warren:".
 func SettingsSchema() *topology.Schema {
 	all := &topology.Schema{Type: "object", Properties: map[string]*topology.Schema{},
 		AdditionalProperties: false}
@@ -47,6 +47,7 @@ func SettingsSchema() *topology.Schema {
 			schema = schemaOf(s.field.Type())
 			all.Properties[outer] = schema
 		default:
+			// This setting has no field in topology.Config from which a type could be derived.
 			schema = &topology.Schema{Type: "string", Secret: strings.Contains(s.description, "secret")}
 			if s.key == "userPasswords" {
 				schema.Type = "object"

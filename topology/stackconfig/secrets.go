@@ -50,12 +50,12 @@ func ValidateSecrets(s topology.Secrets) error {
 // ReceiversSetting is the setting that configures the receivers of alerts. Its value is a secret.
 const ReceiversSetting = "alertReceivers"
 
-// receiversExample is the remedy for an unusable value of ReceiversSetting.
+// receiversExample is the advice that is given for an unusable value of ReceiversSetting.
 const receiversExample = "define receivers and a route in Alertmanager's format, such as " +
 	`{receivers: [{name: ops, webhook_configs: [{url: "https://example.com/alerts"}]}], route: {receiver: ops}}`
 
-// allowedSections lists the sections of Alertmanager's configuration that an operator may set. The other
-// sections refer to files that do not exist in its container.
+// allowedSections lists the sections of Alertmanager's configuration that the user may set. The other
+// sections refer to files that do not exist in Alertmanager's container.
 var allowedSections = []string{"global", "receivers", "route", "inhibit_rules", "time_intervals"}
 
 // receiversFile contains the parts of the operator's Alertmanager configuration that Warren validates. The
@@ -114,6 +114,7 @@ func ValidateReceivers(text string) error {
 		return problems.Err()
 	}
 
+	// The watchdog alert always fires, to show that alerting works. Its receiver is reserved for that alert.
 	if file.Route.uses(topology.WatchdogReceiver) {
 		add("has a route to the receiver "+strconv.Quote(topology.WatchdogReceiver),
 			"remove that route: this receiver is sent the watchdog alert automatically, and must not receive any "+

@@ -13,6 +13,8 @@ import (
 func TestSecretsAreValidated(t *testing.T) {
 	require.NoError(t, ValidateSecrets(sampleSecrets))
 
+	// Each of the three secrets is invalid: the administrator's password contains a newline, StatsPassword is
+	// not set, and the cookie is one byte longer than maxCookieLength.
 	err := ValidateSecrets(topology.Secrets{AdminPassword: "two\nlines", ErlangCookie: strings.Repeat("x", 256)})
 	var problems topology.Problems
 	require.ErrorAs(t, err, &problems)
@@ -26,6 +28,7 @@ func TestSecretsAreValidated(t *testing.T) {
 	assert.ErrorContains(t, ValidateSecrets(cookieWithSpace), "warren:erlangCookie")
 }
 
+// In these cases, "hunter2" stands for a secret, which no error may repeat.
 func TestReceivers(t *testing.T) {
 	for name, tc := range map[string]struct {
 		text string

@@ -165,7 +165,7 @@ func settings(c *topology.Config) []section {
 			"Whether the stack runs Prometheus and Alertmanager. Use `true`, or a map of monitoring settings."),
 		define("monitoring.retention", &monitoring.Retention, "15d",
 			"How long Prometheus keeps its data, as a number followed by `h`, `d`, `w` or `y`.", checkRetention),
-		// Prometheus deletes data in two-hour blocks, and the minimum leaves room for a few of them.
+		// Prometheus deletes data in two-hour blocks, and the minimum of 64 MiB leaves room for a few blocks.
 		define("monitoring.retentionSize", &monitoring.RetentionSize, "2GB",
 			"The maximum size of the Prometheus database. The oldest data is deleted first.",
 			minPrometheusSize(64<<20)),
@@ -251,7 +251,9 @@ func define[T any](key string, field *T, defaultValue T, description string, rul
 }
 
 // secret returns a setting that is not stored in a Config, because the Pulumi program reads it directly.
-// [SettingsSchema] marks it as secret if the description contains the word "secret".
+// Such settings are passwords, keys and the certificates that go with them, so not all of them are
+// confidential. [SettingsSchema] marks a setting as a Pulumi secret only if its description contains the
+// word "secret".
 func secret(key, defaultText, description string) setting {
 	return setting{key: key, description: description, defaultText: defaultText}
 }

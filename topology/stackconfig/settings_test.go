@@ -68,6 +68,8 @@ func TestSettingsAreDeclaredToPulumi(t *testing.T) {
 		}
 		description := markupPattern.ReplaceAllString(s.description, "$1")
 		if len(description) > 90 || strings.Contains(description, ": ") {
+			// Write the description as a folded YAML block, because it is long, or because ": " is not allowed in a
+			// plain YAML string.
 			description = ">-" + wrappedLine.ReplaceAllString(description, "\n      $1")
 		}
 		fmt.Fprintf(&b, "    description: %s\n", description)
@@ -109,8 +111,9 @@ func defaultAsWritten(s setting) any {
 	return s.defaultValue.Interface()
 }
 
-// pulumiType returns Pulumi's name for a type. It returns an empty string for floats and for settings that
-// accept several types, which Pulumi cannot declare.
+// pulumiType returns Pulumi's name for a type. It returns an empty string for the types that Pulumi cannot
+// declare: floats, and settings that accept values of several types. The only pointer type among the
+// settings is *bool.
 func pulumiType(t reflect.Type) string {
 	switch reflect.Zero(t).Interface().(type) {
 	case float64, topology.NodesConfig, topology.MonitoringConfig, topology.FilesConfig:

@@ -42,9 +42,9 @@ func Parse(stack string, raw map[string]string) (*topology.Cluster, error) {
 	return New(stack, config, problems...)
 }
 
-// ForProduction fills in the defaults of an installed Warren where they differ from the defaults in a clone
-// of the repository. An installed Warren uses the official images, publishes RabbitMQ's standard ports on
-// the load balancer, and has no definitions files.
+// ForProduction fills in the defaults of an installed release of Warren, where they differ from the
+// defaults in a clone of the repository. An installed release uses the official images, publishes
+// RabbitMQ's standard ports on the load balancer, and by default loads no definitions files.
 func ForProduction(c topology.Config) topology.Config {
 	c.Image = cmp.Or(c.Image, topology.OfficialImage)
 	c.HAProxyImage = cmp.Or(c.HAProxyImage, topology.OfficialHAProxyImage)
@@ -55,9 +55,9 @@ func ForProduction(c topology.Config) topology.Config {
 		c.Application = topology.FilesConfig{}
 	}
 
-	// Use the standard TLS ports only if the operator has not set the plain-text ports. Otherwise the TLS
-	// ports stay unset here, and the function derive later sets them to the plain-text ports plus the TLS
-	// offset.
+	// Give the load balancer the standard TLS ports only if the operator has not set its plain-text ports.
+	// Otherwise the TLS ports stay unset here, and the function derive later sets them to the plain-text ports
+	// plus Ports.TLSOffset.
 	p := &c.Ports
 	if p.LoadBalancerAMQP == 0 {
 		p.LoadBalancerAMQPTLS = cmp.Or(p.LoadBalancerAMQPTLS, topology.AMQPTLSPort)
@@ -71,6 +71,7 @@ func ForProduction(c topology.Config) topology.Config {
 		p.LoadBalancerManagement = cmp.Or(p.LoadBalancerManagement, 15670)
 		return c
 	}
+	// On one machine, the load balancer gets the standard ports, and the nodes' ports start one higher.
 	p.AMQP = cmp.Or(p.AMQP, topology.AMQPPort+1)
 	p.Management = cmp.Or(p.Management, topology.ManagementPort+1)
 	p.LoadBalancerAMQP = cmp.Or(p.LoadBalancerAMQP, topology.AMQPPort)
@@ -107,7 +108,7 @@ const (
 	defaultLoadBalancers = 2
 
 	// diskPerMemory is the ratio of the default disk free limit to the memory limit. RabbitMQ's production
-	// checklist recommends it, because a node may have to write all of its memory to disk.
+	// checklist recommends this ratio, because a node may have to write all of its memory to disk.
 	diskPerMemory = 1.5
 	// smallestDefaultDiskFreeLimit is the default for nodes with little memory or without a memory limit.
 	smallestDefaultDiskFreeLimit = 2_000_000_000
@@ -213,8 +214,9 @@ func Warnings(c *topology.Cluster) []string {
 // Namespace is the prefix of Warren's configuration keys, as in `pulumi config set warren:nodes 5`.
 const Namespace = "warren:"
 
-// Keys maps the name of each setting in a configuration to its full key. A key in Warren's namespace takes
-// precedence over a key in the project's namespace, which is where `pulumi config set nodes 5` puts it.
+// Keys maps the name of each setting in a configuration, such as "nodes", to its full key, such as
+// "warren:nodes". A key in Warren's namespace takes precedence over a key in the project's namespace, which
+// is where `pulumi config set nodes 5` puts the setting.
 func Keys(project string, configuration map[string]string) map[string]string {
 	keys := map[string]string{}
 	for _, namespace := range []string{project + ":", Namespace} {

@@ -15,6 +15,8 @@ import (
 var hostNamePattern = regexp.MustCompile(`^(\*\.)?[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?` +
 	`(\.[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?)*$`)
 
+// checkTLSNames checks that each name is an IP address or a DNS name. A DNS name has at most 253
+// characters.
 func checkTLSNames(c checker, names []string) {
 	for _, name := range names {
 		if _, err := netip.ParseAddr(name); err != nil && (len(name) > 253 || !hostNamePattern.MatchString(name)) {
@@ -23,6 +25,8 @@ func checkTLSNames(c checker, names []string) {
 	}
 }
 
+// checkTLSRenew checks warren:tlsRenew, an arbitrary text that the operator changes to have all
+// certificates renewed.
 func checkTLSRenew(c checker, text string) {
 	if !isPrintable(text) {
 		c.add("contains a control character", "use printable text, such as a date")
@@ -43,6 +47,8 @@ func checkTLSInterNode(c checker, on bool) {
 	}
 }
 
+// checkTLSOffset checks warren:ports.tlsOffset. An offset of 0 has already been replaced by the default, so
+// any value below 1 is negative.
 func checkTLSOffset(c checker, offset int) {
 	if offset < 1 {
 		c.add("is negative", "use a positive number, which is added to each plain-text port to get its TLS port")

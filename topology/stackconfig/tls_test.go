@@ -22,7 +22,8 @@ func newCACertificate(t *testing.T) string {
 func TestMistakesAboutTLS(t *testing.T) {
 	for name, test := range map[string]struct {
 		config topology.Config
-		key    string
+		// key is the setting for which the first problem must be reported.
+		key string
 	}{
 		"unknown mode": {topology.Config{TLS: "on"}, "tls"},
 		"invalid name": {topology.Config{TLS: topology.TLSRequired,
@@ -31,6 +32,7 @@ func TestMistakesAboutTLS(t *testing.T) {
 		"control character in the renewal string": {topology.Config{TLSRenew: "a\nb"}, "tlsRenew"},
 		"negative offset": {topology.Config{Ports: topology.PortsConfig{TLSOffset: -1}},
 			"ports.tlsOffset"},
+		// With an offset of 1, a TLS port equals the next plain-text port.
 		"colliding ports": {topology.Config{TLS: topology.TLSOptional, Ports: topology.PortsConfig{TLSOffset: 1}},
 			"ports"},
 		"client CA without TLS": {topology.Config{TLSClientAuthority: newCACertificate(t)},
@@ -52,7 +54,8 @@ func TestMistakesAboutTLS(t *testing.T) {
 func TestNodesOnSeveralHostsUseTLS(t *testing.T) {
 	for name, test := range map[string]struct {
 		config topology.Config
-		want   bool
+		// want is whether the connections between the nodes use TLS.
+		want bool
 	}{
 		"off":                  {topology.Config{Hosts: sampleHosts("a", "b", "c")}, false},
 		"one host":             {topology.Config{TLS: topology.TLSOptional}, false},

@@ -46,8 +46,8 @@ type AlertExpectation struct {
 }
 
 // These are the deadlines for alerts. Each is the time that the alerting rule waits before it fires, plus a
-// margin. The margin is a multiple of the additional delay that was measured on two cores under a tenfold
-// overload. docs/monitoring.md lists the measurements.
+// margin. Alerts fire later on an overloaded machine, so the margin is several times the extra delay that
+// was measured on two cores under a tenfold overload. docs/monitoring.md lists the measurements.
 const (
 	// AtOnce is for rules without a waiting period. These were measured to fire after 4 to 7 s.
 	AtOnce = 25 * time.Second
@@ -65,8 +65,8 @@ const (
 	AfterRestartPolled = 200 * time.Second
 )
 
-// LateAlertWindow is how long after a fault an alert can still start to fire. It does not cover rules that
-// wait even longer in order to ignore short peaks.
+// LateAlertWindow is how long after a fault an alert can still start to fire. Some rules wait for longer
+// than this in order to ignore short peaks, and their alerts can start after the window has ended.
 const LateAlertWindow = AfterRestart
 
 // MustFire returns an expectation that requires one alert within a deadline, and allows the alerts in may.
@@ -100,7 +100,8 @@ func (e AlertExpectation) LongestDeadline() time.Duration {
 }
 
 // ScaledTo returns the expectation with its deadlines extended for a machine of the given speed. If a node
-// takes longer to restart than the restart alerts wait, those alerts are allowed too.
+// on that machine takes longer than restartAlertDelay to restart, the alerts in restartAlerts are allowed
+// too.
 func (e AlertExpectation) ScaledTo(speed history.Speed) AlertExpectation {
 	e.Must = slices.Clone(e.Must)
 	for i, required := range e.Must {
@@ -165,7 +166,7 @@ func CheckAlerts(
 	report := func(kind Kind, format string, args ...any) {
 		violations = append(violations, Violation{Kind: kind, Text: fmt.Sprintf(format, args...)})
 	}
-	workload, _ := GuaranteeOf(h.Workload) // Check reports an unknown workload.
+	workload, _ := GuaranteeOf(h.Workload) // An unknown workload is reported by the function Check.
 	for i, f := range h.Faults {
 		if f.Injected == 0 {
 			continue // The fault never took effect, which already fails the run.
@@ -181,6 +182,7 @@ func CheckAlerts(
 		}
 		firstFired := firstFiringTimes(fired, history.Span{From: since, To: until})
 		expectation := expected[f.Fault].ScaledTo(h.Speed)
+		// Besides the alerts that the fault may cause, allow those that the workload or the machine can cause.
 		allowed := slices.Concat(expectation.May, workload.ExplainedAlerts, environmentAlerts)
 		alreadyReported := map[string]bool{}
 

@@ -15,7 +15,8 @@ import (
 
 const sec = time.Second
 
-// historyWithAlertFault returns a history in which a fault takes effect at 10 s and is healed at 100 s.
+// historyWithAlertFault returns the history of a 120 s run with a single fault of the given name, which is
+// in effect from 10 s to 100 s. The history contains no alerts.
 func historyWithAlertFault(name string) history.History {
 	return history.History{
 		Traffic: history.Span{To: 120 * sec},
@@ -76,12 +77,13 @@ func TestCheckAlerts(t *testing.T) {
 }
 
 // A broken alerting rule that is always true starts firing before the first fault. Such early alerts are
-// normally ignored, but they must fail a run whose fault does nothing.
+// normally ignored, but they must fail a run whose only fault is history.Nothing, which does nothing.
 func TestAnyAlertFailsARunWithoutFaults(t *testing.T) {
 	h := historyWithAlertFault(history.Nothing)
 	alwaysFiring := []FiredAlert{fires("NodeDown", 0, 120*sec)}
 	outcomes, violations := CheckAlerts(h, alwaysFiring, nil)
 	assert.Equal(t, []Kind{FalseAlarm}, violationKinds(violations))
+	// The fields are the fault, the alert, the time until it fired, whether it fired, and its deadline.
 	assert.Equal(t, []AlertOutcome{{history.Nothing, "NodeDown", 0, true, 0}}, outcomes)
 	// Put a real fault before the harmless one. The early alert is now ignored.
 	h.Faults = append(historyWithAlertFault("broken").Faults, h.Faults...)
@@ -106,13 +108,13 @@ func TestAlternativeAlertSatisfiesRequirement(t *testing.T) {
 	assert.Contains(t, violations[0].Text, "NodeDown or ServerDown did not fire")
 }
 
-// On a slow machine, alerts may take longer to fire. If a node takes more than two minutes to restart,
-// NodeDown is not a false alarm either.
+// On a slow machine, alerts may take longer to fire. In addition, NodeDown fires once a node has been down
+// for two minutes, so it is not a false alarm on a machine where a restart takes longer than that.
 func TestSlowMachinesGetMoreTime(t *testing.T) {
 	expected := map[string]AlertExpectation{"broken": MustFire("NoMajority", 30*sec)}
 	h := historyWithAlertFault("broken")
-	// check evaluates the alerts on a machine on which a node takes the given time to restart. Deadlines are
-	// written for 15 s, and are doubled at 30 s.
+	// check evaluates the alerts on a machine on which a node takes the given time to restart. Deadlines apply
+	// unchanged if a restart takes 15 s, and are doubled if it takes 30 s.
 	check := func(restart time.Duration, fired ...FiredAlert) []Kind {
 		h.Speed.Restart = restart
 		_, violations := CheckAlerts(h, fired, expected)
@@ -155,6 +157,8 @@ func TestAlertOutcomesAreTimedFromTheInjection(t *testing.T) {
 	}, outcomes)
 }
 
+// A fault is kept in effect until all its required alerts have fired, or until the last deadline has
+// passed. This test checks the two methods that decide this.
 func TestAFaultStaysUntilAllItsAlertsFire(t *testing.T) {
 	both := AlertExpectation{
 		Must: []RequiredAlert{{Alert: "NoMajority", Within: 30 * sec}, {Alert: "NodeDown", Within: 60 * sec}},

@@ -28,6 +28,8 @@ func findLossyFaults(h history.History, g Guarantee, expectations map[string]Exp
 	var lossyFaults []lossyFault
 	for _, f := range h.Faults {
 		e := expectations[f.Fault]
+		// A queue on a single node may lose messages in any fault that can affect a node. A queue that confirms
+		// messages before it syncs them may lose them in a fault that discards unsynced data.
 		mayLoseOnlyCopy := g.Unreplicated && e.Spares != AllNodes
 		mayLoseUnsynced := g.Unsynced && e.UnsyncedLost
 		if !f.Harmless() && (mayLoseOnlyCopy || mayLoseUnsynced) {
@@ -39,6 +41,7 @@ func findLossyFaults(h history.History, g Guarantee, expectations map[string]Exp
 
 // unexplainedLosses returns the lost messages that none of the lossy faults can account for.
 func unexplainedLosses(h history.History, g Guarantee, lossyFaults []lossyFault) (lost Messages) {
+	// If the consumers did not get to empty the queues, a missing message may still be in its queue.
 	if !h.Drained {
 		return lost
 	}

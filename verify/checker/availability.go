@@ -30,7 +30,8 @@ type Availability struct {
 	Down time.Duration `json:"down"`
 }
 
-// measureAvailability summarizes the gaps between a series of events, as returned by the gaps function.
+// measureAvailability summarizes the pauses between events. Its argument is a result of the gaps function,
+// so it has one more gap than there were events.
 func measureAvailability(gaps []history.Span) Availability {
 	a := Availability{Count: len(gaps) - 1}
 	for _, gap := range gaps {
@@ -93,7 +94,8 @@ func findServiceGaps(h history.History) serviceGaps {
 	return s
 }
 
-// since returns the gaps as if traffic had started at the given moment.
+// since returns the gaps as if traffic had started at the given moment. Gaps that end before that moment
+// are kept, with a length of zero.
 func (s serviceGaps) since(moment time.Duration) serviceGaps {
 	clip := func(byPath map[string][]history.Span) map[string][]history.Span {
 		clipped := map[string][]history.Span{}

@@ -9,8 +9,8 @@ import (
 
 // Check evaluates a history against the Guarantee of its workload, and against the expectations of its
 // faults, which are keyed by fault name. A fault without an expectation is checked only against the
-// Guarantee. The same applies to overlapping faults, because each expectation assumes that its fault is the
-// only one. Outage limits are scaled to the machine speed recorded in the history.
+// Guarantee. If the history's faults overlap, all expectations are ignored, because each one assumes that
+// its fault is the only one. Outage limits are scaled to the machine speed recorded in the history.
 func Check(h history.History, expectations map[string]Expectation) Result {
 	result := Result{Scenario: h.Scenario, Workload: h.Workload}
 	if h.Overlapping {
@@ -21,6 +21,7 @@ func Check(h history.History, expectations map[string]Expectation) Result {
 	countDeliveries(&result, h, guarantee)
 
 	gapsByPath := findServiceGaps(h)
+	// The empty path name stands for all paths together.
 	result.Overall = measurePath(h, gapsByPath, "")
 	for _, path := range h.Paths {
 		result.Paths = append(result.Paths, measurePath(h, gapsByPath, path))
@@ -44,6 +45,8 @@ func Check(h history.History, expectations map[string]Expectation) Result {
 		if guarantee.Unreplicated { // Outage limits apply only to replicated queues.
 			expectation = Expectation{}
 		}
+		// Such a fault degrades the cluster for an unknown time before it takes effect. Measure it again, without
+		// the gaps in service from that time.
 		if expectation.SlowOnset {
 			f = measureFault(h, gapsByPath.since(f.Injected), i)
 		}
@@ -73,8 +76,8 @@ func checkEvidence(h history.History, result Result) []Violation {
 }
 
 // pathsWithoutConfirms returns the paths (the ways in which clients connect) on which no message was
-// confirmed, in the order in which the history lists them. The history.Stored path is included if any
-// message was published on it.
+// confirmed, in the order in which the history lists them. It also considers history.Stored, the path of
+// the messages that stay in a queue until the end of the run, if any message was published on that path.
 func pathsWithoutConfirms(h history.History) []string {
 	confirmed := map[string]bool{}
 	paths := slices.Clone(h.Paths)

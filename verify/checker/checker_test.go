@@ -77,6 +77,8 @@ func TestFaultlessRunPasses(t *testing.T) {
 	result := Check(healthyHistory(), nil)
 	assert.True(t, result.Passed(), "%v", result.Violations)
 	assert.Equal(t, 200, result.Attempted)
+	// Acknowledged counts publisher confirms, not the acks of consumers. Delivered counts distinct messages,
+	// and Deliveries counts every delivery.
 	assert.Equal(t, 200, result.Acknowledged)
 	assert.Equal(t, 200, result.Delivered)
 	assert.Equal(t, 200, result.Deliveries)
@@ -92,7 +94,7 @@ func TestFaultlessRunPasses(t *testing.T) {
 
 func TestConfirmedButNeverDeliveredIsLost(t *testing.T) {
 	h := healthyHistory()
-	lost := h.Deliveries[42]
+	lost := h.Deliveries[42] // Any message would do.
 	h.Deliveries = append(h.Deliveries[:42:42], h.Deliveries[43:]...)
 	result := Check(h, nil)
 	require.Equal(t, []Kind{Lost}, kinds(result))
@@ -281,6 +283,8 @@ func TestPathWithoutAnyConfirmIsDownAllTheTime(t *testing.T) {
 }
 
 func TestEventsOutsideTrafficAreIgnored(t *testing.T) {
+	// Only the event at 2 s is within the traffic period. It divides the period into two outages of one
+	// second.
 	a := measureAvailability(gaps([]time.Duration{0, 2 * time.Second, 20 * time.Second},
 		history.Span{From: time.Second, To: 3 * time.Second}))
 	assert.Equal(t, 1, a.Count)
@@ -329,6 +333,8 @@ func TestFaultShorterThanTheGracePeriodIsInconclusive(t *testing.T) {
 func TestOutageBeyondTheBoundIsAViolation(t *testing.T) {
 	h := withOutage(withFault(healthyHistory(), "leader killed"), history.LoadBalancer,
 		history.Span{From: 4 * time.Second, To: 5 * time.Second})
+	// withLimit limits the outage through the load balancer to d. The key "" limits the outage of all paths
+	// together, and that limit is met because the other path keeps working.
 	withLimit := func(d time.Duration) map[string]Expectation {
 		return map[string]Expectation{"leader killed": {MaxOutage: map[string]time.Duration{history.LoadBalancer: d,
 			"": 200 * ms}}}
@@ -349,6 +355,8 @@ func TestSlowOnsetIsReportedButNotLimited(t *testing.T) {
 		return Check(h, map[string]Expectation{"out of memory": e})
 	}
 	e := Expectation{MaxOutage: map[string]time.Duration{"": time.Second}}
+	// The outage lasts from the confirm at 1.905 s to the one at 4.505 s. With a slow onset, only the part
+	// after 4 s counts against the limit.
 	assert.Equal(t, []Kind{OutageTooLong}, kinds(check(4500*ms, e)))
 	result := check(4500*ms, e.WithSlowOnset())
 	assert.Empty(t, result.Violations)
@@ -420,6 +428,8 @@ func TestOutageIsAttributedToTheRightFault(t *testing.T) {
 	h = withOutage(h, "", history.Span{From: 8500 * ms, To: 9500 * ms})
 	result := Check(h, nil)
 	require.Len(t, result.Faults, 2)
+	// The first fault sees only the normal 100 ms between confirms. The second sees the gap from 8.405 s to
+	// 9.505 s.
 	assert.Equal(t, 100*ms, result.Faults[0].Confirms[""])
 	assert.Equal(t, 1100*ms, result.Faults[1].Confirms[""])
 }

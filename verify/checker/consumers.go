@@ -22,11 +22,15 @@ func checkSingleActiveConsumer(h history.History) []Violation {
 	var lastDelivery time.Duration
 	var lastFailover time.Duration // when the active consumer last changed for a legitimate reason
 	for _, d := range h.Deliveries {
+		// Stored messages wait in a separate queue until the end of the run, so this check does not apply to
+		// them.
 		if d.Path == history.Stored {
 			continue
 		}
 		sinceLastDelivery := history.Span{From: lastDelivery - handoverGrace, To: d.At + handoverGrace}
 		switch {
+		// Only the last case is a violation. The same consumer may continue, and another may take over at the
+		// start or after a disruption.
 		case d.Consumer == active:
 		case active == "", wasDisrupted(h, active, sinceLastDelivery):
 			lastFailover = d.At
@@ -115,9 +119,11 @@ func checkPrioritiesFirst(h history.History) []Violation {
 // checkRetries finds messages that were redelivered less than minDelay after a failed delivery attempt.
 //
 // A message that was published twice is in the queue twice, and its copies cannot be told apart. The delay
-// is therefore measured from the first time that any copy failed the previous attempt. If an attempt was
-// retried more often than consumers saw it fail, a connection was lost while the message was in transit.
-// The time of that failure is unknown, so the retry is not checked.
+// is therefore measured from the first time that any copy failed the previous attempt.
+//
+// The queue also counts a failure if a connection is lost while the message is in transit, but no consumer
+// records that failure, so its time is unknown. Such an attempt has more retries than recorded failures,
+// and its retries are not checked.
 func checkRetries(h history.History, minDelay time.Duration) []Violation {
 	type attempt struct {
 		id       string
@@ -130,6 +136,7 @@ func checkRetries(h history.History, minDelay time.Duration) []Violation {
 		if d.Failures > 0 {
 			unobservedFailures[attempt{d.ID, d.Failures - 1}]++
 		}
+		// A delivery is unfinished if the consumer rejected it, or disconnected without acknowledging it.
 		if d.Unfinished {
 			unobservedFailures[attempt{d.ID, d.Failures}]--
 		}
@@ -191,6 +198,8 @@ func checkOffsets(h history.History) []Violation {
 
 	repeats := map[string]Messages{}
 	for _, p := range h.Publishes {
+		// fewest estimates how many copies of the message the stream contains. It is the smallest number of
+		// deliveries to any consumer, but at least 1.
 		fewest := math.MaxInt
 		for consumer := range connectionChanges {
 			fewest = min(fewest, max(1, deliveryCounts[receipt{p.ID, consumer}]))

@@ -16,9 +16,10 @@ import (
 // overlap.
 const searchTimeout = 30 * time.Second
 
-// visibilityDelay is how long after a response a node may still see the previous state. A node reads from
-// its own copy of the metadata (Khepri's projections), which is updated asynchronously. On an overloaded
-// machine, an exchange was still visible 256 ms after its deletion was confirmed.
+// visibilityDelay is how long a node may still see the previous state after a declaration or deletion has
+// been confirmed. A node reads from its own copy of the metadata (Khepri's projections), which is updated
+// asynchronously. On an overloaded machine, an exchange was still visible 256 ms after its deletion was
+// confirmed.
 const visibilityDelay = time.Second
 
 // checkDeclarations checks that the calls on each exchange, queue and policy are linearizable. That is,
@@ -90,9 +91,9 @@ type modelCall struct {
 	mayBeIgnored bool
 }
 
-// mayHaveBeenIgnored reports whether the declaration of an exchange overlapped with its deletion. While a
-// client is deleting an exchange, RabbitMQ ignores declarations of that exchange but still reports success
-// (rabbit_exchange:declare/7).
+// mayHaveBeenIgnored reports whether d is a successful declaration of an exchange that overlapped with a
+// deletion of the same exchange. While a client is deleting an exchange, RabbitMQ ignores declarations of
+// that exchange but still reports success (rabbit_exchange:declare/7).
 func mayHaveBeenIgnored(h history.History, d history.Declaration) bool {
 	if d.Resource != history.Exchange || d.Call != history.Declare || d.Answer != history.Done {
 		return false
@@ -103,9 +104,10 @@ func mayHaveBeenIgnored(h history.History, d history.Declaration) bool {
 	})
 }
 
-// declarationModel models one exchange, queue or policy as its clients see it. The state is the object's
-// type, or "" if it does not exist. Declaring an existing exchange or queue leaves it unchanged, and fails
-// if the type differs. A policy behaves like a register, so declaring it overwrites it.
+// declarationModel models one exchange, queue or policy as its clients see it. The state is the Type with
+// which the object was declared, or "" if it does not exist. For a queue or a policy, Type is the maximum
+// queue length (see history.Declaration). Declaring an existing exchange or queue leaves it unchanged, and
+// fails if the Type differs. Declaring an existing policy overwrites it.
 var declarationModel = (&porcupine.NondeterministicModel{
 	Init: func() []any { return []any{""} },
 	Step: func(state, input, output any) []any {

@@ -9,12 +9,13 @@ import (
 	"warren/verify/history"
 )
 
-// defaultGrace is how long after a fault takes effect a confirm that was already in transit may still
-// arrive.
+// defaultGrace is the time after a fault has taken effect during which confirms that were already in
+// transit may still arrive.
 const defaultGrace = time.Second
 
-// deliveryFactor is how many times longer deliveries may pause than confirms. A consumer that receives
-// nothing cannot tell immediately whether the queue is empty or its connection is broken.
+// deliveryFactor is the ratio of the limit on a pause in deliveries to the limit on a pause in confirms.
+// Deliveries get more time, because a consumer that receives nothing cannot tell immediately whether the
+// queue is empty or its connection is broken.
 const deliveryFactor = 2
 
 // Expectation describes what the cluster must provide while a fault is in effect. It adds to the workload's
@@ -24,8 +25,9 @@ type Expectation struct {
 	// Spares is the part of the cluster that the fault does not affect. A classic queue must not lose messages
 	// if its node is spared.
 	Spares Spared `json:"spares,omitempty"`
-	// UnsyncedLost is true if a majority of the nodes lose their unsynced data. A workload whose Guarantee is
-	// Unsynced may then lose messages.
+	// UnsyncedLost is true if a majority of the nodes lose the data that they have not synced to disk. A
+	// workload whose messages are confirmed before they are synced (Guarantee.Unsynced) may then lose
+	// messages.
 	UnsyncedLost bool `json:"unsyncedLost,omitempty"`
 	// NoConfirms is true if no message may be confirmed during the fault, because no majority could store it.
 	NoConfirms bool `json:"noConfirms,omitempty"`
@@ -38,7 +40,7 @@ type Expectation struct {
 	// listed has no limit.
 	MaxOutage map[string]time.Duration `json:"maxOutage,omitempty"`
 	// SlowOnset is true if the cluster is degraded for an unknown time before the fault takes effect.
-	// MaxOutage then applies only from the moment that it takes effect.
+	// MaxOutage then applies only from the moment that the fault takes effect.
 	SlowOnset bool `json:"slowOnset,omitempty"`
 }
 

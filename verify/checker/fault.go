@@ -9,7 +9,7 @@ import (
 	"warren/verify/history"
 )
 
-// measureFault measures the outages caused by the ith fault in a history. All outages from the start of the
+// measureFault measures the outages caused by the fault h.Faults[i]. All outages from the start of the
 // fault until the start of the next fault are attributed to it.
 func measureFault(h history.History, s serviceGaps, i int) FaultResult {
 	result := FaultResult{
@@ -37,7 +37,8 @@ func attributedSpan(h history.History, f history.FaultWindow) history.Span {
 	return history.Span{From: f.Begun, To: h.Traffic.To}
 }
 
-// longestWithin returns the full length of the longest gap that overlaps the span.
+// longestWithin returns the length of the longest gap that overlaps the span, including any part of that
+// gap that lies outside the span.
 func longestWithin(gaps []history.Span, span history.Span) time.Duration {
 	var longest time.Duration
 	for _, g := range gaps {
@@ -49,8 +50,8 @@ func longestWithin(gaps []history.Span, span history.Span) time.Duration {
 }
 
 // checkFault checks the result of one fault against its expectation, for each path (each way in which
-// clients connect). With a single active consumer, the delivery limit applies only to all paths together,
-// because an individual path may get no deliveries.
+// clients connect). With a single active consumer, the limit on pauses in deliveries applies only to all
+// paths together (the path ""), because an individual path may get no deliveries.
 func checkFault(h history.History, f FaultResult, e Expectation, g Guarantee) []Violation {
 	var violations []Violation
 	if f.Healed == 0 {
@@ -81,7 +82,8 @@ func checkFault(h history.History, f FaultResult, e Expectation, g Guarantee) []
 	return violations
 }
 
-// checkNoConfirms finds the confirms that arrived while no majority could have stored the message.
+// checkNoConfirms reports the confirms that arrived while no majority could have stored the message. That
+// period starts when the fault has been in effect for the grace period, and ends when healing begins.
 func checkNoConfirms(h history.History, f history.FaultWindow, grace time.Duration) []Violation {
 	forbidden := history.Span{From: f.Injected + grace, To: f.Healing}
 	if f.Healing == 0 {

@@ -10,8 +10,9 @@ import (
 	"warren/verify/history"
 )
 
-// Guarantee describes what a workload, which is a queue type and a way of using it, can rely on during any
-// fault. Every workload is guaranteed that each delivered message was actually sent.
+// Guarantee describes what the clients of a workload can rely on during any fault. A workload is a queue
+// type and a way of using it. In addition to what the fields describe, every workload can rely on each
+// delivered message having actually been sent.
 type Guarantee struct {
 	// Workload is the name of the workload, as in history.History.
 	Workload string
@@ -36,7 +37,7 @@ type Guarantee struct {
 	PrioritiesFirst bool
 	// RetryAfter is the minimum time before a message is redelivered after a failed attempt.
 	RetryAfter time.Duration
-	// ExtraDeliveryPause is how much longer deliveries may pause than in other workloads.
+	// ExtraDeliveryPause is added to the longest pause in deliveries that a fault may cause.
 	ExtraDeliveryPause time.Duration
 	// Linearizable is true if declarations are linearizable for the clients of one node. This is not
 	// guaranteed across nodes, because each node reads from its own copy of the metadata.
@@ -44,8 +45,9 @@ type Guarantee struct {
 	// PerQueueLimits is true if the workload has many queues. Outage limits then apply to each queue, and the
 	// cluster must return to its previous rate after the fault.
 	PerQueueLimits bool
-	// ExplainedAlerts may fire because of the workload, regardless of the fault. ImpossibleAlerts are never
-	// required, because the workload has no queue that could trigger them.
+	// ExplainedAlerts lists the alerts that may fire because of the workload, regardless of the fault.
+	// ImpossibleAlerts lists the alerts that need not fire even if the fault normally requires them, because
+	// the workload has no queue that could trigger them.
 	ExplainedAlerts, ImpossibleAlerts []string
 }
 
@@ -75,8 +77,9 @@ var guarantees = []Guarantee{
 const (
 	// deadLetterRetryDelay is the longest time until RabbitMQ retries a dead-lettered message that the target
 	// queue has rejected, for example during a leader election. Every three minutes, RabbitMQ retries the
-	// messages that have waited for at least three minutes (dead_letter_worker_publisher_confirm_timeout).
-	// While 32 messages are waiting, it does not dead-letter any others.
+	// messages that have waited for at least three minutes (dead_letter_worker_publisher_confirm_timeout), so
+	// a message can wait for up to six. Once 32 messages are waiting for a retry, RabbitMQ does not
+	// dead-letter any others, so all deliveries can pause for that long.
 	deadLetterRetryDelay = 6 * time.Minute
 	// consumerFailoverDelay is how long the broker may take to detect, through missed heartbeats, that the
 	// active consumer is gone. It then activates another consumer.
@@ -210,9 +213,12 @@ func finishedMessages(h history.History) map[string]bool {
 }
 
 // checkFanOut finds the consumers that missed a confirmed message that another consumer received. There is
-// one consumer on each path (each way in which clients connect). If there are lossy faults, during which
-// the workload may lose messages, a missed message counts only if the consumer had already received a later
-// message from the same producer before the first lossy fault started.
+// one consumer on each path (each way in which clients connect).
+//
+// A lossy fault is one during which the workload may lose messages. If there are any, a consumer may have
+// missed a message because it was lost before the consumer got to it. The message then only counts as
+// missed if the consumer skipped it: before the first lossy fault, it had already received a later message
+// from the same producer.
 func checkFanOut(h history.History, lossyFaults []lossyFault) []Violation {
 	firstLossyFault := time.Duration(math.MaxInt64)
 	for _, f := range lossyFaults {
@@ -221,6 +227,7 @@ func checkFanOut(h history.History, lossyFaults []lossyFault) []Violation {
 
 	// receivedAt records when the consumer on each path first received each message.
 	receivedAt := make(map[receipt]time.Duration, len(h.Deliveries))
+	// Iterate backward, so that the earliest delivery is written last.
 	for _, d := range slices.Backward(h.Deliveries) {
 		receivedAt[receipt{d.ID, d.Path}] = d.At
 	}

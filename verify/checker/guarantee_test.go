@@ -34,8 +34,7 @@ func workloadHistory(workload string) history.History {
 		}
 	case "priorities":
 		h = addBacklog(h, true)
-	// Every message fails once, and is redelivered after RetryDelay.
-	case "delayed-retry":
+	case "delayed-retry": // Every message fails once, and is redelivered after RetryDelay.
 		for i, d := range h.Deliveries {
 			h.Deliveries[i].Unfinished = true
 			d.At, d.Failures, d.Redelivered = d.At+RetryDelay, 1, true
@@ -63,7 +62,8 @@ func workloadHistory(workload string) history.History {
 	return h
 }
 
-// declaration returns a call on an exchange that starts at the given second and takes one second.
+// declaration returns a call on an exchange that starts at the given second and takes one second. The
+// answer history.Done means success, and history.Differs means that the exchange exists with another type.
 func declaration(client string, call history.Call, exchangeType string, second int, answer history.Answer,
 ) history.Declaration {
 	began := time.Duration(second) * time.Second
@@ -206,6 +206,7 @@ func TestEachWorkloadCanFail(t *testing.T) {
 
 // A classic queue may lose the messages that it contained during a fault, and has no outage limits.
 func TestClassicQueueMayLoseMessagesDuringAFault(t *testing.T) {
+	// The history cannot meet this outage limit, because its confirms are 100 ms apart.
 	strict := map[string]Expectation{"killed": {MaxOutage: map[string]time.Duration{"": ms}}}
 	h := withFault(workloadHistory("classic"), "killed")
 	// Lose the first 50 messages, which were published before the fault.
@@ -348,7 +349,8 @@ func TestActiveConsumerIsReplaced(t *testing.T) {
 		h.Deliveries[100+i].Consumer = "from b"
 	}
 	assert.Equal(t, []Kind{TwoActiveConsumers}, kinds(Check(h, nil)), "there was no disconnect or fault")
-	// Consumer a loses its connection, and handles one more message after b has taken over.
+	// Consumer a loses its connection, which an event of the kind history.Client records. It then handles one
+	// more message after b has taken over.
 	h.Events = []history.Event{{At: 5 * time.Second, Kind: history.Client, Subject: "from a"}}
 	h.Deliveries[101].Consumer = "from a"
 	assert.Empty(t, Check(h, nil).Violations)

@@ -21,12 +21,14 @@ func countPublishes(result *Result, h history.History) {
 	}
 }
 
-// receipt identifies the delivery of a message to a consumer. The consumer is empty if it does not matter
-// which consumer received the message.
+// receipt identifies the delivery of a message to a consumer, in order to detect duplicates. consumer is
+// set only if every consumer should get each message (Guarantee.FanOut). Otherwise a second delivery to any
+// consumer is a duplicate.
 type receipt struct{ id, consumer string }
 
 // countDeliveries compares the deliveries with the publishes, and fills in the lost, unexpected,
-// duplicated, recovered and reordered messages.
+// duplicated, recovered and reordered messages. A recovered message is one that was delivered although it
+// was not confirmed.
 func countDeliveries(result *Result, h history.History, g Guarantee) {
 	result.Deliveries = len(h.Deliveries)
 	publishIndex := make(map[string]int, len(h.Publishes)) // the index of each message in h.Publishes
@@ -35,7 +37,8 @@ func countDeliveries(result *Result, h history.History, g Guarantee) {
 	}
 
 	type flow struct{ producer, consumer string }
-	// newestIndex contains, for each producer and consumer, the highest publish index delivered so far.
+	// newestIndex contains, for each pair of a producer and a consumer, the highest publish index delivered so
+	// far.
 	newestIndex := map[flow]int{}
 	deliveryCounts := make(map[receipt]int, len(h.Publishes))
 	for _, d := range h.Deliveries {

@@ -8,19 +8,21 @@ import (
 )
 
 const (
-	// PlainConfirmTimeout is how long the plain amqp091-go clients of the many-queues workload wait for a
-	// confirm before they reconnect. It is added to the outage limit when that limit is applied to a single
-	// queue.
+	// PlainConfirmTimeout is how long a client of the many-queues workload waits for a confirm before it
+	// reconnects. These clients are "plain" because they use amqp091-go directly instead of Warren's client
+	// library. [checkQueuePauses] adds this timeout to the longest outage that it allows a queue.
 	PlainConfirmTimeout = 10 * time.Second
 	// RateWindow is the period over which the confirm rate is measured before and after the faults.
 	RateWindow = 10 * time.Second
-	// minRecoveredRate is the fraction of its previous rate to which the cluster must return.
+	// minRecoveredRate is the lowest acceptable confirm rate at the end of a run, as a fraction of the rate
+	// before the first fault.
 	minRecoveredRate = 0.8
 )
 
-// queuePauses returns the longest pause of each queue, among the pauses that overlap a span. A pause lasts
-// from a publish until the queue's next confirm, so it does not depend on how often the queue receives a
-// message. Each queue must have its own producer, which publishes one message at a time.
+// queuePauses returns the longest pause of each queue, among the pauses that overlap the span within. A
+// pause lasts from a publish until the queue's next confirm, so its length does not depend on how often the
+// queue receives a message. Each queue must have its own producer, which is named after the queue and
+// publishes one message at a time.
 func queuePauses(h history.History, within history.Span) map[string]time.Duration {
 	longest := map[string]time.Duration{}
 	waitingSince := map[string]time.Duration{}
@@ -36,6 +38,7 @@ func queuePauses(h history.History, within history.Span) map[string]time.Duratio
 			}
 		}
 	}
+	// These queues were still waiting for a confirm at the end, so their pauses last until the traffic stops.
 	for queue, from := range waitingSince {
 		if pause := (history.Span{From: from, To: h.Traffic.To}); pause.Overlaps(within) {
 			longest[queue] = max(longest[queue], pause.Length())

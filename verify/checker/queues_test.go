@@ -11,7 +11,8 @@ import (
 )
 
 // manyQueuesHistory returns a one-minute history of ten queues that each receive a message every second,
-// with a fault from 15 s to 20 s. The confirms function determines which messages are confirmed.
+// with a fault from 15 s to 20 s. The confirms function determines which messages are confirmed. Each
+// confirm takes 5 ms.
 func manyQueuesHistory(confirms func(queue, second int) bool) history.History {
 	h := history.History{
 		Workload: "many-queues", Paths: []string{history.LoadBalancer}, Drained: true,
@@ -41,7 +42,8 @@ func TestOutageLimitAppliesToEachQueue(t *testing.T) {
 	for name, test := range map[string]struct {
 		// confirms reports whether a queue confirms the message that is sent at the given second.
 		confirms func(queue, second int) bool
-		// pause is the expected longest pause of any queue. The limit is 10 s plus PlainConfirmTimeout.
+		// pause is the expected longest pause of any queue, including the 5 ms that the confirm at its end takes.
+		// The limit is 10 s plus PlainConfirmTimeout.
 		pause time.Duration
 		want  []Kind
 	}{
@@ -59,6 +61,8 @@ func TestOutageLimitAppliesToEachQueue(t *testing.T) {
 	}
 }
 
+// The baseline is the confirm rate before the first fault, with which checkRecovery compares the rate at
+// the end of traffic.
 func TestCatchUpBurstDoesNotRaiseTheBaselineRate(t *testing.T) {
 	h := manyQueuesHistory(func(int, int) bool { return true })
 	// Delay the confirms of the first five seconds, so that they all arrive in a burst at 6 s.

@@ -22,8 +22,8 @@ var record = flag.String("record", "", "regenerate testdata from the reports in 
 const maxRecordedMessages = 600
 
 // downsample returns a history with fewer messages. The guarantees for individual messages also hold for
-// any subset of them. Messages are kept in groups of four consecutive IDs, so that one in four of the
-// remaining messages still has a priority in the priorities workload.
+// any subset of them. Messages are kept in groups of four consecutive IDs, because the priorities workload
+// gives every fourth message a priority, and that proportion must be preserved.
 func downsample(h history.History) history.History {
 	stride := max(1, len(h.Publishes)/maxRecordedMessages)
 	shouldKeep := func(id string) bool {
@@ -68,7 +68,7 @@ func TestRecordedHistories(t *testing.T) {
 			require.NoError(t, err)
 			result := Check(h, nil)
 			assert.Empty(t, result.Violations)
-			assert.Greater(t, result.Acknowledged, 100)
+			assert.Greater(t, result.Acknowledged, 100, "the history has too few confirmed messages")
 
 			// The same run must fail if its last message is lost.
 			last := h.Publishes[len(h.Publishes)-1].ID

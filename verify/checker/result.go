@@ -58,17 +58,20 @@ const (
 	ConfirmedWithoutQuorum Kind = "confirmed without quorum"
 	// OutOfOrder means that messages were delivered out of publish order or out of priority order.
 	OutOfOrder Kind = "out of order"
-	// OffsetLost means that a stream consumer received messages again that it had handled long before.
+	// OffsetLost means that a stream consumer lost its position: it received messages again that it had
+	// handled long before.
 	OffsetLost Kind = "offset lost"
 	// TwoActiveConsumers means that a second consumer received messages from a single-active-consumer queue.
 	TwoActiveConsumers Kind = "two active consumers"
 	// RetriedTooSoon means that a failed message was redelivered before its retry delay had passed.
 	RetriedTooSoon Kind = "retried too soon"
-	// NotLinearizable means that no order of the declarations explains their responses.
+	// NotLinearizable concerns the concurrent calls that declare, read and delete an exchange, a queue or a
+	// policy. It means that no sequential order of those calls explains their responses.
 	NotLinearizable Kind = "not linearizable"
 	// OutageTooLong means that confirms or deliveries paused for longer than the limit.
 	OutageTooLong Kind = "outage too long"
-	// NotRecovered means that the cluster did not return to its previous rate.
+	// NotRecovered means that the cluster did not return to the message rate that it had before the fault. It
+	// is unrelated to recovered messages.
 	NotRecovered Kind = "not recovered"
 	// NotHealed means that a fault was still in effect at the end of the run.
 	NotHealed Kind = "not healed"
@@ -144,6 +147,7 @@ type FaultResult struct {
 	// stands for all paths together.
 	Confirms   map[string]time.Duration `json:"confirms"`
 	Deliveries map[string]time.Duration `json:"deliveries"`
-	// QueuePause is the longest pause of any single queue. It is set only for workloads with per-queue limits.
+	// QueuePause is the longest time that any single queue waited for a confirm. It is set only for workloads
+	// with many queues, whose outage limits apply to each queue (see Guarantee.PerQueueLimits).
 	QueuePause time.Duration `json:"queuePause,omitempty"`
 }

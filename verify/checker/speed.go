@@ -29,16 +29,20 @@ func slowdown(speed history.Speed) float64 {
 	return min(max(1, float64(speed.Restart)/float64(referenceRestart)), maxScale)
 }
 
-// ScaleHold returns how long a fault must stay in effect on a machine of the given speed, given its hold
-// time on the reference machine. When the outage limits are extended, the fault must last longer too.
-// Otherwise the fault would be healed before a limit could be exceeded, and the run would miss a client
-// that never fails over, or confirms that continue without a quorum. A fault that already outlasts the
-// extended limits is not extended.
+// ScaleHold returns the hold time of a fault, which is how long the fault stays in effect, for a machine of
+// the given speed. base is the hold time on the reference machine.
+//
+// When the outage limits are extended, the fault must last longer too. Otherwise the fault would be healed
+// before a limit could be exceeded, and the run would fail to notice that a client never fails over, or
+// that messages are still confirmed without a quorum. A fault that already outlasts the extended limits is
+// not extended.
 func (e Expectation) ScaleHold(base time.Duration, speed history.Speed) time.Duration {
 	if !e.HasTimeLimits() {
 		return base
 	}
-	sufficientHold := 30 * time.Second // many times the grace period for confirms
+	// 30 s is many times Expectation.Grace, the time for which confirms may still arrive after a fault that
+	// should stop them.
+	sufficientHold := 30 * time.Second
 	for _, limit := range e.MaxOutage {
 		sufficientHold = max(sufficientHold, limit*3/2)
 	}
@@ -61,6 +65,8 @@ func (e Expectation) ScaledTo(speed history.Speed) Expectation {
 // traffic has gaps of typicalGap. A leader change takes several steps, and each can be delayed by such a
 // gap.
 func Slack(typicalGap time.Duration) time.Duration {
+	// idleGap is the gap that is normal even on an idle machine. Only the time beyond it earns extra outage
+	// time.
 	const (
 		leaderChangeSteps = 4
 		idleGap           = 100 * time.Millisecond

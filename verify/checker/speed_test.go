@@ -10,8 +10,9 @@ import (
 )
 
 func TestLimitsScaleWithMachineSpeed(t *testing.T) {
-	// The limit is written for a machine on which a node restarts in 15 s. It grows in proportion to the
-	// restart time, and by four times the amount by which Gap exceeds 100 ms.
+	// The limit is written for the reference machine, on which a node restarts in 15 s. It grows in proportion
+	// to the restart time. Gap is the typical pause between confirms without a fault, and each millisecond of
+	// Gap above 100 ms adds 4 ms to the limit. The result is at most ten times the base limit.
 	const baseLimit = 5 * time.Second
 	for name, test := range map[string]struct {
 		speed history.Speed
@@ -30,6 +31,7 @@ func TestLimitsScaleWithMachineSpeed(t *testing.T) {
 
 // A slow machine gets longer limits, but never unlimited time.
 func TestOutageCanBeTooLongOnAnyMachine(t *testing.T) {
+	// The key "" stands for all paths together, that is, all the ways in which clients connect.
 	expectations := map[string]Expectation{"leader killed": {MaxOutage: map[string]time.Duration{"": 300 * ms}}}
 	checkOutage := func(length time.Duration, speed history.Speed) []Kind {
 		h := withOutage(withFault(healthyHistory(), "leader killed"), "",
@@ -37,6 +39,7 @@ func TestOutageCanBeTooLongOnAnyMachine(t *testing.T) {
 		h.Speed = speed
 		return kinds(Check(h, expectations))
 	}
+	// The 300 ms limit becomes 1.2 s on the slow machine, and the maximum of 3 s on the very slow one.
 	slow := history.Speed{Restart: time.Minute}
 	verySlow := history.Speed{Restart: time.Hour, Gap: time.Hour}
 	assert.Equal(t, []Kind{OutageTooLong}, checkOutage(time.Second, history.Speed{}))
@@ -52,6 +55,7 @@ func TestOutageCanBeTooLongOnAnyMachine(t *testing.T) {
 func TestFaultsStayLongerOnSlowMachines(t *testing.T) {
 	// This machine is three times slower than the reference machine, on which a restart takes 15 s.
 	slow := history.Speed{Restart: 45 * time.Second}
+	// ScaleHold scales a hold time, which is how long a fault stays in effect.
 	e := Expectation{MaxOutage: map[string]time.Duration{"": 5 * time.Second}}
 	assert.Equal(t, 6*time.Second, e.ScaleHold(6*time.Second, history.Speed{}))
 	assert.Equal(t, 18*time.Second, e.ScaleHold(6*time.Second, slow))
@@ -62,6 +66,8 @@ func TestFaultsStayLongerOnSlowMachines(t *testing.T) {
 	// Only the first 30 s of a hold time are scaled, so the result is three times 30 s.
 	assert.Equal(t, 90*time.Second, e.ScaleHold(time.Minute, slow))
 
+	// If no confirms are allowed during a fault, they are still tolerated for an initial grace period. That
+	// period is scaled too.
 	noConfirms := Expectation{NoConfirms: true}
 	assert.Equal(t, 3*time.Second, noConfirms.ScaledTo(slow).grace())
 	assert.Equal(t, 18*time.Second, noConfirms.ScaleHold(6*time.Second, slow))
@@ -80,7 +86,8 @@ func TestTypicalGap(t *testing.T) {
 	assert.Equal(t, 200*ms, TypicalGap(h))
 }
 
-// A busy machine gets extra time, but an idle machine does not.
+// Slack is the time that is added to a limit because of the typical gap between confirms. A busy machine
+// has long gaps and gets extra time, but an idle machine does not.
 func TestSlack(t *testing.T) {
 	assert.Zero(t, Slack(50*ms))
 	// The slack is four times the amount by which the typical gap exceeds 100 ms.

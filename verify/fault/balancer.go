@@ -73,7 +73,8 @@ func reloadHAProxy(ctx context.Context, c *cluster.Cluster) error {
 	if err != nil {
 		return err
 	}
-	err = await(ctx, effectTimeout, func(ctx context.Context) error { // HAProxy may still be starting.
+	// Retry, because HAProxy may still be starting.
+	err = await(ctx, effectTimeout, func(ctx context.Context) error {
 		_, err := c.Run(ctx, haproxyContainer(c), "sh", "-c", reloadScript)
 		return err
 	})

@@ -44,6 +44,8 @@ func TestReloadIsDetectedByNewHAProxyProcess(t *testing.T) {
 	reloadWorks = false
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
+	// The error lists the PIDs of the haproxy processes: 7, which never changes, and 1001, the worker that the
+	// first reload started.
 	require.ErrorContains(t, reloadHAProxy(ctx, c), "HAProxy has no new process (7, 1001)")
 	assert.NotContains(t, engine.Requests(), "POST /containers/"+haproxyContainer(c)+"/kill",
 		"after a signal through Docker, the engine would no longer restart the container")

@@ -14,8 +14,8 @@ import (
 	"warren/topology"
 )
 
-// If the Docker engine is too busy to run a command in a node's container, the doctor must not report that
-// as a problem of the node, such as an unreadable cookie.
+// If the Docker engine is too busy to run a command in a node's container, `warren doctor` must not blame
+// the node, for example by reporting that its Erlang cookie is unreadable.
 func TestBusyEngineDoesNotMakeNodeLookBroken(t *testing.T) {
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)

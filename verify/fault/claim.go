@@ -11,9 +11,9 @@ import (
 	"warren/operate/cluster"
 )
 
-// Claim locks a stack so that only one process injects or heals faults in it, until release is called. A
-// second process would mistake the faults of the first for leftovers, and would inject its own faults on
-// top of them.
+// Claim locks a stack until release is called, so that only one process at a time injects or heals faults
+// in it. A second process would mistake the faults of the first for the leftovers of an interrupted run,
+// and would inject its own faults on top of them.
 //
 // The lock is a socket in Linux's abstract namespace, so it is released when the process exits for any
 // reason, and it leaves no file behind. Processes on other machines cannot see it.

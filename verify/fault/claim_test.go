@@ -10,6 +10,8 @@ import (
 	"warren/topology"
 )
 
+// A claim is the exclusive right to inject and heal faults in a stack. It must not affect other stacks, and
+// must be available again after its release.
 func TestClaimIsExclusivePerStack(t *testing.T) {
 	owner := rand.Text()
 	claim := func(stack string) (func(), error) {

@@ -15,11 +15,9 @@ import (
 	"warren/topology"
 )
 
-// The faults in this file make a node's clock differ from the clock of its machine.
-//
 // Linux has no namespace for the wall clock, so RabbitMQ's Erlang VM is started with libfaketime, which
 // intercepts requests for the time. The monotonic clock, which Erlang uses to measure durations, is not
-// affected. The same is true when an operator or NTP sets a machine's clock.
+// affected, just as it is not affected when an operator or NTP sets a machine's clock.
 
 // These files and settings exist in a node's container while the node has a fake clock.
 const (
@@ -28,8 +26,9 @@ const (
 	// clockSetting is the file that contains the offset and speed of the clock. libfaketime reads it every
 	// second.
 	clockSetting = "/run/warren-clock"
-	// rabbitmqEnv is a shell script that rabbitmq-server runs at startup. The line that loads the library ends
-	// with clockLineMarker.
+	// rabbitmqEnv is the path of a shell script that rabbitmq-server runs at startup. clockPreload is the line
+	// that is appended to the script to load libfaketime. That line ends with clockLineMarker, so that
+	// restoreClock can find and delete it.
 	rabbitmqEnv     = "/etc/rabbitmq/rabbitmq-env.conf"
 	clockLineMarker = "# warren-clock"
 	clockPreload    = "export LD_PRELOAD=" + clockLibrary + " FAKETIME_TIMESTAMP_FILE=" + clockSetting +
@@ -41,7 +40,9 @@ const (
 type clockChange struct {
 	// description is a format string that describes the change, with a %s for the node.
 	description string
-	setting     string // in the format of libfaketime
+	// setting is written to the file clockSetting, in the format of libfaketime: an offset in seconds,
+	// optionally followed by a speed factor such as "x0.9".
+	setting string
 	// minOffset is how far the node's clock must differ from the machine's for the change to count as in
 	// effect. A negative offset means that the node's clock is behind.
 	minOffset time.Duration
@@ -58,6 +59,8 @@ var (
 	}
 )
 
+// toNodeChange returns the nodeChange with which a fault applies c to a node and later restores the real
+// clock.
 func (c clockChange) toNodeChange() nodeChange {
 	set := func(ctx context.Context, cl *cluster.Cluster, node topology.NodeOutput) error {
 		return setClock(ctx, cl, node, c)
@@ -93,6 +96,8 @@ func setClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 	if err := copyLibrary(ctx, c, node); err != nil {
 		return fmt.Errorf("copying libfaketime to %s: %w", node.Name, err)
 	}
+	// The script starts the fake clock with no offset, and appends clockPreload to rabbitmqEnv. $0, $1 and $2
+	// are the three arguments that follow the script.
 	const prepareScript = `echo "+0" >"$0"; printf '\n%s\n' "$1" >>"$2"`
 	_, err := c.Run(ctx, node.Container, "bash", "-euc", prepareScript, clockSetting, clockPreload, rabbitmqEnv)
 	if err != nil {
@@ -120,6 +125,8 @@ func setClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput,
 // restoreClock removes libfaketime from a node. It restarts the node unless the node is already serving
 // clients with the real clock.
 func restoreClock(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	// The script deletes the line that ends with clockLineMarker ($1) from rabbitmqEnv ($0), if that file
+	// exists.
 	const removePreload = `[[ ! -e $0 ]] || sed -i "/$1\$/d" "$0"`
 	if _, err := c.Run(ctx, node.Container, "bash", "-euc", removePreload, rabbitmqEnv,
 		clockLineMarker); err != nil {

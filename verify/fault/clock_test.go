@@ -16,6 +16,8 @@ import (
 )
 
 func TestClockChangeWithoutEffectIsDetected(t *testing.T) {
+	// The argument of checkOffset is how far the node's clock is ahead of the machine's. clockJump requires it
+	// to be at least 59 minutes ahead, and clockDrift requires it to be at least 2 seconds behind.
 	assert.Error(t, clockJump.checkOffset(0))
 	assert.Error(t, clockJump.checkOffset(-time.Hour))
 	assert.NoError(t, clockJump.checkOffset(time.Hour))
@@ -24,8 +26,8 @@ func TestClockChangeWithoutEffectIsDetected(t *testing.T) {
 	assert.NoError(t, clockDrift.checkOffset(-3*time.Second))
 }
 
-// A run that is killed during a clock fault leaves the line that preloads libfaketime in rabbitmq-env.conf.
-// Healing must remove that line and restart the node.
+// A clock fault adds a line that preloads libfaketime to the node's rabbitmq-env.conf. If `warren verify`
+// is killed during the fault, the line stays there. restoreClock must remove it and restart the node.
 func TestNodeWithFakeClockIsRestarted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var commands []string
@@ -44,6 +46,7 @@ func TestNodeWithFakeClockIsRestarted(t *testing.T) {
 	node := c.Nodes()[0]
 	require.Error(t, restoreClock(ctx, c, node), "the test cancels the wait for the node to serve clients")
 	require.NotEmpty(t, commands)
+	// The command that removes the line is given the path of the file and the text that identifies the line.
 	assert.Contains(t, commands[0], rabbitmqEnv+" "+clockLineMarker)
 	requests := strings.Join(engine.Requests(), "\n")
 	_, after, stopped := strings.Cut(requests, "POST /containers/"+node.Container+"/stop")

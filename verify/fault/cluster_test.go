@@ -102,8 +102,9 @@ func TestHealAllHealsAbandonedFaults(t *testing.T) {
 	}
 }
 
-// This test leaves the nodes on faulty disks, as a killed run would. It also removes the container that
-// serves one of the disks, so that one node cannot access any files. HealAll must unmount all the disks.
+// This test leaves the nodes on faulty disks (FUSE file systems that inject disk faults), as a `warren
+// verify` process would if it were killed. It also removes the container that serves one of the disks, so
+// that one node cannot access any files. HealAll must unmount all the disks.
 func TestFaultyDisksAreUnmounted(t *testing.T) {
 	c := livetest.Open(t)
 	if err := fault.CanMountDisks(t.Context(), c); err != nil {
@@ -140,6 +141,7 @@ func TestInject(t *testing.T) {
 		t.Skip("only for TestKilledRunIsHealed")
 	}
 	c := livetest.Open(t)
+	// The parent process has declared the queue "warren-test" with livetest.DeclareQuorumQueue.
 	f, err := fault.Find(name)
 	require.NoError(t, err)
 	_, err = f.Inject(t.Context(), c, fault.Target{VHost: "/", Queue: "warren-test"})

@@ -37,6 +37,8 @@ var cookieChanged = nodeChange{
 // changeCookie gives a node a different Erlang cookie, both in the cookie file and in the running node. It
 // waits until the node's peers no longer see it running.
 func changeCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	// The script backs up the cookie file ($0) to the marker file ($1), and writes a random cookie to the new
+	// cookie file ($2).
 	const prepareScript = `
 cp --preserve=ownership "$0" "$1.tmp" && chmod 0400 "$1.tmp" && mv "$1.tmp" "$1"
 (umask 077; head -c 16 /dev/urandom | od -A n -t x1 | tr -d ' \n' >"$2")
@@ -68,9 +70,10 @@ func restoreCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 		return nil
 	}
 
-	// A killed run may have changed the cookie of the running node but not the file, or vice versa, and
-	// rabbitmqctl can reach the node only if the two match. So try first with the new cookie in the file, and
-	// then with the original.
+	// A run that was killed halfway may have changed the cookie of the running node but not cookieFile, or
+	// vice versa, and rabbitmqctl can reach the node only if the two match. So try to switch the node back to
+	// the saved cookie twice: first while cookieFile contains the new cookie, and then after the original
+	// cookie has been copied back to cookieFile.
 	const installNewCookie = `[[ ! -e $0 ]] || mv -f "$0" "$1"`
 	_, err = c.Run(ctx, node.Container, "bash", "-c", installNewCookie, newCookieFile, cookieFile)
 	if err != nil {
@@ -88,8 +91,8 @@ func restoreCookie(ctx context.Context, c *cluster.Cluster, node topology.NodeOu
 		return nil
 	}
 
-	// The node is running with a cookie that is no longer in any file. It reads the original cookie when it
-	// restarts.
+	// Both attempts failed, so assume that the node is running with a cookie that is no longer in any file. A
+	// restart makes it read the original cookie from cookieFile.
 	if err := c.Kill(ctx, node.Container); err != nil {
 		return err
 	}

@@ -22,6 +22,7 @@ func CutNothing(ctx context.Context, c *cluster.Cluster) (*Injection, error) {
 // RaiseNoAlarm injects a memory alarm fault that does not change the limit, so that no alarm is raised.
 func RaiseNoAlarm(ctx context.Context, c *cluster.Cluster) (*Injection, error) {
 	ineffective := memoryAlarm
+	// Run a harmless command in place of the one that lowers the limit.
 	ineffective.do = setLimit("memory", true, runCommand("ping"))
 	return ineffective.inject(ctx, c, nodeVictims("", c.Nodes()[0]))
 }

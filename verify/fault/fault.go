@@ -2,9 +2,9 @@
 // packets or slow down, memory and disks fill up, and operators restart and reset nodes. In Jepsen's terms,
 // this package is the nemesis.
 //
-// Each [Fault] is defined as a single value in faults.go. Injecting and healing both measure that they took
-// effect, so a partition that cuts nothing is an error rather than a pass. [Leftovers] finds the faults
-// that a killed process left behind, and [HealAll] heals them.
+// Each [Fault] is defined as a single value in faults.go. Both injecting and healing check that they have
+// taken effect, so a partition that blocks no traffic is an error rather than a passed test. [Leftovers]
+// finds the faults that a killed process left behind, and [HealAll] heals them.
 package fault
 
 import (
@@ -54,22 +54,22 @@ type Fault struct {
 // action, such as a rolling restart, is complete by then.
 //
 // If an Injector fails, it either heals its own changes as far as possible, or returns an Injection along
-// with the error, which the caller must heal.
+// with the error. In the second case, the caller must heal the Injection.
 type Injector = func(context.Context, *cluster.Cluster, Target) (*Injection, error)
 
-// Overlap describes how a fault is used in plans of overlapping faults. Such a fault must not destroy a
-// node's data.
+// Overlap describes how a fault is used in a plan, which here means a random schedule of overlapping faults
+// and is unrelated to internal/plan. A fault that is used in plans must not destroy a node's data.
 type Overlap struct {
-	// OnNode is true if the fault impairs Target.Node, which the plan chooses at random. Other faults do not
-	// impair any particular node.
+	// OnNode is true if the fault impairs Target.Node, which the plan chooses at random. If it is false, the
+	// fault does not impair any particular node.
 	OnNode bool
 	// Group names a resource that the fault needs exclusively, if any. Two faults of the same group are never
 	// in effect at the same time.
 	Group string
 	// Shortest and Longest are the bounds on how long the fault stays in effect.
 	Shortest, Longest time.Duration
-	// WithoutRestart is set for a fault that restarts a container. It names a similar fault that does not,
-	// which is used instead while a soak test checks for memory growth.
+	// WithoutRestart is set for a fault that restarts a container. It names a similar fault that restarts
+	// nothing. That fault is used instead while a soak test checks for memory growth.
 	WithoutRestart string
 }
 
@@ -121,7 +121,8 @@ func Names(faults []Fault) []string {
 	return names
 }
 
-// Find returns the fault with the given name. It searches both All and Overlapping.
+// Find returns the fault with the given name. It searches the faults that [All] returns and those that
+// [Overlapping] returns.
 func Find(name string) (Fault, error) {
 	for _, f := range slices.Concat(All(), plannedNodeFaults) {
 		if f.Name == name {

@@ -32,6 +32,8 @@ func TestFaultsAreComplete(t *testing.T) {
 // The checker allows a classic queue to lose messages unless the fault declares, in Expect.Spares, that it
 // does not affect the queue's node. A missing declaration would therefore hide lost messages.
 func TestFaultsSpareWhatTheyDoNotTouch(t *testing.T) {
+	// These faults affect only a node that does not lead the queue, and therefore spare the queue's own node.
+	// The faults of the load balancer spare all nodes.
 	followerFaults := regexp.MustCompile(`^(follower-killed|node-reset|volume-lost|clock-.*|.*-bit-flipped)$`)
 	for _, f := range All() {
 		var want checker.Spared
@@ -53,6 +55,7 @@ func TestFindReportsUnknownFault(t *testing.T) {
 	assert.ErrorContains(t, err, `unknown fault "earthquake"`)
 }
 
+// The raft-chaos fault uses RabbitMQ's built-in chaos testing, and is not available on release series 4.2.
 func TestRaftChaosNeedsItsSeries(t *testing.T) {
 	f, err := Find("raft-chaos")
 	require.NoError(t, err)

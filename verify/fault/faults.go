@@ -8,7 +8,10 @@ import (
 	"warren/verify/history"
 )
 
-// This file defines all faults, each as a single value.
+// This file defines all faults, each as a single value. These fields and helpers recur throughout: Hold is
+// how long the fault stays in effect. on(selector, action) applies the action to the selected nodes or
+// containers. withChange does the same for a change to nodes that is recorded so that it can be undone.
+// Sparing names the part of the cluster that the fault leaves untouched.
 
 // expectWithin limits the pause in publisher confirms. A path is a way for clients to connect: through the
 // load balancer, to any node, or to one particular node. At least one path must confirm again within
@@ -35,8 +38,9 @@ var expectNoConfirms = checker.Expectation{NoConfirms: true}
 // unsynced data.
 var expectUnsyncedLost = checker.Expectation{NoConfirms: true, UnsyncedLost: true}
 
-// expectOnHosts limits the pause in confirms to withFailover for clients that have several endpoints, and
-// to virtualAddress for clients that use only the virtual address.
+// expectOnHosts is the counterpart of expectWithin for a stack on several hosts. The first argument limits
+// the pause in confirms for clients that have several endpoints. The second limits it for clients that use
+// only the virtual address, the IP address that moves between the load balancers.
 func expectOnHosts(withFailover, virtualAddress time.Duration) checker.Expectation {
 	return checker.Expectation{MaxOutage: map[string]time.Duration{
 		history.AnyNode: withFailover, history.LoadBalancer: withFailover, history.VirtualAddress: virtualAddress,
@@ -44,7 +48,8 @@ func expectOnHosts(withFailover, virtualAddress time.Duration) checker.Expectati
 }
 
 // These alert expectations are shared by several faults. MustFire takes the required alert, its deadline,
-// and then any other alerts that may also fire.
+// and then any other alerts that may also fire. And adds another required alert, and Allowing adds alerts
+// that may fire. Soon, AfterRestart and the similar constants are deadlines.
 var (
 	nodeDown    = checker.MustFire("NodeDown", checker.AfterRestart)
 	partitioned = checker.MustFire("NodesSeparated", checker.Soon, "ServerDown")
@@ -68,11 +73,11 @@ var (
 			{Alert: "ReplicasOffline", Or: []string{"NodeDown"}, Within: checker.AfterRestartPolled},
 		},
 	}
-	// The other nodes can continue without a node whose disk is slow, and a restarted node may not notice a
-	// flipped bit, so no alert is required.
+	// badDiskUnnoticed allows the alerts of badDisk, but requires none of them. The other nodes can continue
+	// without a node whose disk is slow, and a restarted node may not notice a flipped bit.
 	badDiskUnnoticed = badDisk.Lenient()
-	// The other hosts see the nodes of the affected host as down. If that host is only isolated and runs a
-	// Prometheus server, that server also sees the other hosts as down.
+	// The other hosts see the nodes of the affected host as down. If the affected host is isolated but still
+	// up, and runs a Prometheus server, that server in turn sees the other hosts as down.
 	hostDown = nodeDown.Allowing("NodeDown", "NodesSeparated", "NoMajority", "LoadBalancerDown", "NoServers",
 		"VirtualAddressDown", "ServerDown", "NothingConfirmed", "QueueWithoutLeader", "PrometheusDown",
 		"AlertmanagerDown")
@@ -86,6 +91,8 @@ const (
 	usesBalancer = "the load balancer"
 )
 
+// networkOverlap describes how the faults that degrade the network are combined with other faults: only one
+// of them is in effect at a time, for 5 to 20 seconds.
 var networkOverlap = Overlap{Group: usesNetwork, Shortest: 5 * time.Second, Longest: 20 * time.Second}
 
 // processFaults kill, freeze or restart processes.
@@ -349,7 +356,8 @@ var overloadFaults = []Fault{
 		Description: "All processes are paused on as many nodes as the queue can lose without losing its quorum.",
 		Hold:        12 * time.Second,
 		Expect:      expectWithin(15*time.Second, 20*time.Second),
-		// Two of five nodes can be a majority for an application's queue that has three replicas.
+		// This fault pauses two of five nodes. An application's queue with three replicas may have two of them on
+		// those nodes, and then has no leader.
 		Alerts:   nodeDown.Allowing("NodesSeparated", "ServerDown", "QueueWithoutLeader"),
 		Requires: needsNodes(5),
 		Inject:   on(minority, pause),
@@ -493,7 +501,8 @@ var overloadFaults = []Fault{
 	},
 }
 
-// storageFaults are the disk faults. Storage adds the requirements that they have in common.
+// storageFaults are the disk faults. They do not set Requires, because the function Storage adds the
+// requirements that they have in common.
 var storageFaults = []Fault{
 	{
 		Name:        "leader-power-lost",
@@ -719,7 +728,8 @@ var hostFaults = []Fault{
 	},
 }
 
-// plannedNodeFaults are used only in plans of overlapping faults, which choose the node at random.
+// plannedNodeFaults are used only in plans, which are random schedules of overlapping faults and are
+// unrelated to internal/plan. The plan chooses the affected node at random.
 var plannedNodeFaults = []Fault{
 	{
 		Name: "node-killed",
@@ -753,8 +763,8 @@ var plannedNodeFaults = []Fault{
 	},
 }
 
-// Restart returns a graceful restart of the leader, which is used to measure the machine's speed. Injecting
-// it takes as long as one node needs to come back with all its replicas.
+// Restart returns a fault that restarts the leader gracefully, which is used to measure the machine's
+// speed. Injecting the fault takes as long as one node needs to come back with all its replicas.
 func Restart() Fault {
 	return Fault{
 		Name:        "node-restarted",

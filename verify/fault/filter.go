@@ -66,8 +66,9 @@ else
 fi
 `
 
-// flapScript alternately keeps the rules in $1 and $2 for $3 seconds and removes them for $4 seconds, until
-// it is killed. The rules must be installed when it starts.
+// flapScript makes a fault come and go until the script is killed. It keeps the rules installed for $3
+// seconds, removes them for $4 seconds, and repeats. $1 contains the IPv4 rules, and $2 the optional IPv6
+// rules. The rules must already be installed when the script starts.
 const flapScript = `
 while sleep "$3"; do
   iptables -w 5 -F ` + faultChain + `
@@ -222,8 +223,8 @@ func clearFilters(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 	return nil
 }
 
-// removeSidecars removes the containers with the fault role that belong to a node. If node is empty, it
-// removes all of them.
+// removeSidecars removes the sidecars of the named node, which are its containers with the label
+// [topology.RoleFault]. If node is empty, it removes the sidecars of all nodes.
 func removeSidecars(ctx context.Context, c *cluster.Cluster, node string) error {
 	sidecars, err := ContainersByRole(ctx, c, topology.RoleFault, node)
 	if err != nil {
@@ -268,7 +269,8 @@ func (s *sidecar) Connect(ctx context.Context, to endpoint) (time.Duration, erro
 	return longest, nil
 }
 
-// CheckUnreachable returns nil if none of the peers responds.
+// CheckUnreachable returns nil if none of the peers responds. from is the name of the sidecar's node, for
+// use in error messages.
 func (s *sidecar) CheckUnreachable(ctx context.Context, from string, peers []endpoint) error {
 	return parallel.Each(peers, func(peer endpoint) error {
 		took, err := s.Connect(ctx, peer)
@@ -282,7 +284,8 @@ func (s *sidecar) CheckUnreachable(ctx context.Context, from string, peers []end
 	})
 }
 
-// AwaitReachable waits until all of the peers respond.
+// AwaitReachable waits until all of the peers respond. from is the name of the sidecar's node, for use in
+// error messages.
 func (s *sidecar) AwaitReachable(ctx context.Context, from string, peers []endpoint) error {
 	return parallel.Each(peers, func(peer endpoint) error {
 		return await(ctx, effectTimeout, func(ctx context.Context) error {

@@ -52,7 +52,8 @@ func shellcheck(t *testing.T, script string) (string, error) {
 	if err != nil {
 		t.Skip("shellcheck is not installed")
 	}
-	// SC2016 is excluded because the inner shell expands the text in single quotes.
+	// SC2016 warns that variables are not expanded in single quotes. It is excluded because the scripts pass
+	// such text to an inner shell, which expands it.
 	cmd := exec.CommandContext(t.Context(), path, "--shell=bash", "--exclude=SC2016", "-")
 	cmd.Stdin = strings.NewReader(script)
 	out, err := cmd.CombinedOutput()
@@ -69,7 +70,7 @@ func TestScriptsPassShellcheck(t *testing.T) {
 }
 
 // A connection to a closed port is refused, which counts as a response. A connection to the broadcast
-// address fails locally, which does not.
+// address fails locally, which does not count as a response.
 func TestProbeDistinguishesRefusalFromLocalFailure(t *testing.T) {
 	for address, want := range map[string]string{"127.0.0.1": `^\d+\n$`, "255.255.255.255": "^silent\n$"} {
 		// The script's arguments are the address, port 1 and a timeout of one second. It prints the response time

@@ -14,7 +14,8 @@ import (
 // Network faults can be injected on any host, from a container on that host. Power failures and engine
 // restarts work only on simulated hosts. See host_power.go.
 
-// needsHosts is the Requires function of faults that work on any stack with several hosts.
+// needsHosts returns an error unless the stack has several hosts, each with the network tools image. Like
+// the other needs functions in this file, it is used as the Requires field of a Fault.
 func needsHosts(c *cluster.Cluster) error {
 	hosts := c.Outputs().Hosts
 	if len(hosts) < 2 {
@@ -36,7 +37,8 @@ func needsHosts(c *cluster.Cluster) error {
 	})
 }
 
-// needsZones is the Requires function of faults that isolate a zone.
+// needsZones is the Requires function of faults that isolate a zone. They partition hosts, so they have the
+// requirements of needsOutsideMachine, and also need hosts in at least two zones.
 func needsZones(c *cluster.Cluster) error {
 	if err := needsOutsideMachine(c); err != nil {
 		return err

@@ -21,7 +21,8 @@ import (
 	"warren/topology/stackconfig"
 )
 
-// bareHosts opens a stack on three simulated hosts that run a Docker engine and nothing else.
+// bareHosts creates three simulated hosts that run a Docker engine and nothing else. It returns their lab,
+// and a handle to a stack that is configured for those hosts but has not been deployed.
 func bareHosts(t *testing.T) (*hosts.Lab, *cluster.Cluster) {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -119,8 +120,8 @@ func startFakeNodes(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// awaitFakeNode waits until the fake node on a host is listening. A host responds before its containers
-// have started.
+// awaitFakeNode waits until the fake node on a host is listening. The wait is needed because a host that
+// has been powered on responds before its containers have started.
 func awaitFakeNode(t *testing.T, h hosts.Host) {
 	t.Helper()
 	require.NoError(t, await(t.Context(), effectTimeout, func(ctx context.Context) error {
@@ -145,7 +146,7 @@ func TestHostPowerFaults(t *testing.T) {
 	require.Error(t, err, "the host's engine must be down")
 	require.NoError(t, l.Hosts[1].Dial(t.Context(), topology.AgentPort), "the other hosts must stay up")
 	_, err = takeHostOffline(t.Context(), hosts[0], "off", "powered off host h1 again")
-	require.Error(t, err, "the host was already powered off")
+	require.Error(t, err, "powering off a host that is already off must fail")
 	require.NoError(t, powerOff.Heal(t.Context()),
 		"healing succeeds even though the failed injection already healed the host")
 	awaitFakeNode(t, l.Hosts[0])

@@ -18,7 +18,8 @@ import (
 // hostQueueNumber is the netfilter queue that delays packets on a host.
 const hostQueueNumber = 4242
 
-// needsOutsideMachine is the Requires function of faults that partition hosts.
+// needsOutsideMachine is the Fault.Requires function of faults that partition hosts. It requires a stack
+// with several hosts, and a machine from which Warren can still reach all of them during the partition.
 func needsOutsideMachine(c *cluster.Cluster) error {
 	localAddresses, err := net.InterfaceAddrs()
 	if err != nil {
@@ -31,7 +32,8 @@ func needsOutsideMachine(c *cluster.Cluster) error {
 }
 
 // checkOutsideMachine returns an error if this machine, whose addresses are given, is one of the hosts and
-// reaches any engine over the network. It would then be unable to heal a host that is partitioned from it.
+// reaches any engine over the network. A partition could then cut this machine off from a host that it has
+// to heal.
 func checkOutsideMachine(localAddresses []net.Addr, hosts []topology.Host) error {
 	overNetwork := slices.ContainsFunc(hosts, func(h topology.Host) bool {
 		return !strings.HasPrefix(h.Engine, "unix://")
@@ -155,8 +157,8 @@ func hostAddresses(hosts []topology.Host) []string {
 	return list
 }
 
-// eachPair calls do for every pair of different hosts. Pairs with the same source run sequentially, and
-// different sources run in parallel.
+// eachPair calls do for every pair of a host in from and a different host in to. Pairs with the same from
+// host run sequentially, and different from hosts run in parallel.
 func eachPair(from, to []topology.Host, do func(from, to topology.Host) error) error {
 	return parallel.Each(from, func(a topology.Host) error {
 		for _, b := range otherHosts(to, a) {

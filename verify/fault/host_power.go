@@ -18,8 +18,8 @@ import (
 	"warren/topology"
 )
 
-// labProgram is the command that simulates hosts. Faults run it as an external command, much as they would
-// call a real host's management controller. That keeps the simulator's code out of the warren binary.
+// labProgram is the command that simulates hosts. Faults run it as a separate process, much as they would
+// call a real host's management controller, so that the simulator's code stays out of the warren binary.
 const labProgram = "warren-lab"
 
 // runLab runs `warren-lab hosts` and returns its output. It prefers a warren-lab binary in the directory of
@@ -32,7 +32,8 @@ func runLab(ctx context.Context, args ...string) (string, error) {
 		}
 	}
 	cmd := exec.CommandContext(ctx, program, append([]string{"hosts"}, args...)...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not interrupt healing.
+	// Ctrl-C must not interrupt the healing of a fault, so the command gets its own process group.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	output, err := cmd.Output()
 	var exitErr *exec.ExitError
 	if errors.As(err, &exitErr) && len(exitErr.Stderr) > 0 {
@@ -41,7 +42,8 @@ func runLab(ctx context.Context, args ...string) (string, error) {
 	return string(output), err
 }
 
-// labHost is a simulated host on this machine.
+// labHost is a simulated host on this machine. lab names the group of simulated hosts that it belongs to,
+// and address is the host's own address, not a virtual one.
 type labHost struct{ lab, name, address string }
 
 // findLabHost returns the simulated host that has the given address, which may be a virtual address.
@@ -64,8 +66,8 @@ func (h labHost) run(ctx context.Context, command string) error {
 	return err
 }
 
-// ping returns nil if the host responds. A refused connection counts as a response, because the host may
-// have no node, or its node may be stopped.
+// ping returns nil if the host responds to a connection to the agent's port. A refused connection counts as
+// a response, because the host may have no node, or its node may be stopped.
 func (h labHost) ping(ctx context.Context) error {
 	dialer := net.Dialer{Timeout: time.Second}
 	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(h.address, strconv.Itoa(topology.AgentPort)))
@@ -97,7 +99,8 @@ func powerOffLeaderHost(ctx context.Context, c *cluster.Cluster, target Target) 
 			host.Name, describeServices(c, host.Name), target.Queue))
 }
 
-// powerOffVirtualAddressHost powers off the host that has the virtual address.
+// powerOffVirtualAddressHost powers off the host that currently has the virtual address, which is the IP
+// address that keepalived moves between the load balancers.
 func powerOffVirtualAddressHost(ctx context.Context, c *cluster.Cluster, _ Target) (*Injection, error) {
 	outputs := c.Outputs()
 	holder, err := findLabHost(ctx, outputs.VirtualAddress)

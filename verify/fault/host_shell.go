@@ -71,7 +71,8 @@ func (s hostShell) containers(ctx context.Context) ([]container.Summary, error) 
 		engine.Labeled(topology.StackLabel(s.stack), topology.RoleLabel(topology.RoleFault)))
 }
 
-// runRulesScript runs a script that prints the packet filters that faults have left on the host.
+// runRulesScript runs hostFindScript or hostClearScript, and returns the script's output: the packet
+// filters that faults have added and that are still on the host.
 func (s hostShell) runRulesScript(ctx context.Context, script string) (string, error) {
 	if err := checkImage(ctx, s.docker, topology.NetworkToolsImage); errors.Is(err, errNoImage) {
 		return "", nil // Without the image, no fault can have added filters.
@@ -111,6 +112,7 @@ func (s hostShell) leftovers(ctx context.Context) ([]string, error) {
 	defer cancel()
 	containers, err := s.containers(listCtx)
 	if err != nil {
+		// An engine that does not respond is not an error, so this fails only if the caller's context has ended.
 		return nil, ctx.Err()
 	}
 	var leftovers []string
@@ -127,7 +129,8 @@ func (s hostShell) leftovers(ctx context.Context) ([]string, error) {
 	return leftovers, nil
 }
 
-// hostFindScript prints the packet filters that have the comment $1. Hosts have only IPv4 addresses.
+// hostFindScript prints the packet filters that have the comment $1. It does not run ip6tables, because
+// hosts have only IPv4 addresses.
 const hostFindScript = `
 for table in raw mangle; do iptables -w -t $table -S | grep -- "--comment $1" || true; done`
 
@@ -148,9 +151,9 @@ for address; do
 	iptables -w -t mangle -I POSTROUTING -d "$address" -m comment --comment "$mark" -j DROP
 done`
 
-// hostDelayScript delays all packets to some addresses by passing them to the netfault command. Its
-// arguments are the iptables comment for the rules, the netfilter queue number, the delay and the
-// addresses. If netfault is not running, packets pass without delay.
+// hostDelayScript delays all packets to some addresses by passing them to the netfault command through a
+// netfilter queue. The script's arguments are the iptables comment for the rules, the queue number, the
+// delay and the addresses. If netfault is not running, packets pass without delay.
 const hostDelayScript = `
 mark=$1 queue=$2 delay=$3; shift 3
 for address; do

@@ -30,7 +30,8 @@ func TestHostFaultsAreUnavailableWithoutWorkingHosts(t *testing.T) {
 	assert.Error(t, healHosts(t.Context(), multiHost), "hosts that do not respond may still have faults")
 }
 
-// A host that refuses connections is up, even though no agent is listening on it.
+// ping must treat a refused connection as a response: the host is up, even though no agent is listening on
+// it.
 func TestRefusedConnectionCountsAsResponse(t *testing.T) {
 	assert.NoError(t, labHost{address: "127.0.0.1"}.ping(t.Context()))
 }
@@ -60,7 +61,8 @@ func TestPartitionMustNotPreventHealing(t *testing.T) {
 	require.NoError(t, checkOutsideMachine(nil, hosts))
 }
 
-// fakeHostIptables imitates iptables. It stores the rules of each table in a file next to the script.
+// fakeHostIptables imitates `iptables -w -t TABLE ...`. It stores the rules of each table ($3) in a file
+// next to the script, such as iptables-mangle.
 const fakeHostIptables = `#!/bin/bash
 rules=$0-$3
 touch "$rules"
@@ -86,9 +88,11 @@ func TestHostFiltersAreFoundAndCleared(t *testing.T) {
 	}
 	const address = "192.0.2.1"
 	run(hostCutScript, address)
+	// The arguments are the number of the netfilter queue, the delay and the address.
 	run(hostDelayScript, "42", "5ms", address)
 	rules, err := os.ReadFile(filepath.Join(dir, "iptables-mangle"))
 	require.NoError(t, err)
+	// The cut and the delay each add one rule for outgoing packets to the mangle table.
 	assert.Equal(t, 2, strings.Count(string(rules), "-d "+address), "%s", rules)
 	// The cut adds two rules, and the delay adds one.
 	assert.Equal(t, 3, strings.Count(run(hostFindScript), "\n"))

@@ -16,8 +16,10 @@ import (
 type impairment struct {
 	description string
 	rule        filterRule
-	// netfault contains the arguments of the netfault command, if the rule sends packets to it. netem is not
-	// used because it would affect a whole interface, including clients, and not every kernel has it.
+	// netfault contains the arguments of netfault, a helper program that delays or corrupts the packets that
+	// rule sends to it. It is empty if rule does not use that program. Linux's netem is not used instead,
+	// because it would affect a whole interface, including the clients' traffic, and because not every kernel
+	// has it.
 	netfault string
 	probe    probe
 }
@@ -26,8 +28,9 @@ type impairment struct {
 // returns an error if the packets are not impaired as expected.
 type probe func(context.Context, *sidecar, endpoint) error
 
-// toNetfault is the iptables target that passes packets through a netfilter queue to netfault, which runs
-// in the node's sidecar. If netfault is not running, packets pass unchanged.
+// netfaultQueue is the number of the netfilter queue from which the program netfault, which runs in the
+// node's sidecar, reads packets. toNetfault is the iptables target that sends packets to that queue. If
+// netfault is not running, they pass unchanged.
 const (
 	netfaultQueue = "42"
 	toNetfault    = "NFQUEUE --queue-num " + netfaultQueue + " --queue-bypass"
@@ -136,6 +139,7 @@ func reorderPackets(percent float64) impairment {
 		description: fmt.Sprintf("reordered %g %% of the packets between all nodes", percent),
 		rule:        randomly(percent, toNetfault),
 		netfault:    "delay 20ms",
+		// The condition is true if the sequence numbers of the replies are not in ascending order.
 		probe: pingProbe(`! grep -o "icmp_seq=[0-9]*" <<<"$replies" | cut -d= -f2 | sort -nC`,
 			"no packet is overtaken"),
 	}

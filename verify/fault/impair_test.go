@@ -8,8 +8,8 @@ import (
 )
 
 func TestCorruptionCheckCountsOnlyNewErrors(t *testing.T) {
-	// runCheck runs checksumErrorScript against a fake kernel that has already counted seven checksum errors,
-	// and counts growth more errors each second.
+	// runCheck runs checksumErrorScript against a fake kernel whose counter starts at seven checksum errors.
+	// The counter increases by growth each time that the script sleeps.
 	runCheck := func(growth string) error {
 		const kernel = `errors=7; nstat() { echo "TcpInCsumErrors $errors"; }; sleep() { ((errors += $growth)); }`
 		return exec.CommandContext(t.Context(), "bash", "-c",

@@ -24,8 +24,8 @@ type Target struct {
 	VHost, Queue string
 	// Seed is the seed for any random choices that the fault makes.
 	Seed uint64
-	// Node is the node to impair, for a fault with Overlap.OnNode. It is chosen by the plan of overlapping
-	// faults.
+	// Node is the node to impair, for a fault whose Overlap.OnNode is set. When faults overlap, the scenario's
+	// plan chooses this node in advance.
 	Node topology.NodeOutput
 }
 
@@ -59,8 +59,8 @@ var ErrNotHealed = errors.New("the fault may still be in effect")
 var ErrAvailabilityUnknown = errors.New("cannot check whether the fault is available, because the Docker " +
 	"engine did not respond")
 
-// wrapEngineError wraps an error from the Docker engine in ErrAvailabilityUnknown. It returns nil and "not
-// found" errors unchanged, because those are definite responses.
+// wrapEngineError wraps an error from the Docker engine in ErrAvailabilityUnknown. If err is nil or a "not
+// found" error, it is returned unchanged, because the engine has then given a definite response.
 func wrapEngineError(err error) error {
 	if err == nil || errdefs.IsNotFound(err) {
 		return err
@@ -163,7 +163,8 @@ const (
 type speedKey struct{}
 
 // WithMachineSpeed returns a context that carries the machine's speed, which scales the timeouts of all
-// faults that use the context. Unlike a deadline, the speed also applies to healing after an interrupt.
+// faults that use the context. The speed is a context value, so it survives context.WithoutCancel, and also
+// applies to healing after an interrupt.
 func WithMachineSpeed(ctx context.Context, speed history.Speed) context.Context {
 	return context.WithValue(ctx, speedKey{}, speed)
 }

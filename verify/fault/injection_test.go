@@ -16,6 +16,7 @@ import (
 func TestFailedInjectionIsHealed(t *testing.T) {
 	injectErr := errors.New("no effect")
 	healed := false
+	// The arguments are the fault's description, a function that injects it, and a function that heals it.
 	injection, err := Inject(t.Context(), "broke it",
 		func(context.Context) error { return injectErr },
 		func(context.Context) error {
@@ -40,6 +41,8 @@ func TestFailedInjectionThatCannotBeHealedReturnsErrNotHealed(t *testing.T) {
 	assert.ErrorIs(t, err, healErr)
 }
 
+// The heal function below fails if its context is cancelled. Inject must therefore give it a context that
+// is not affected by the interrupt.
 func TestFailedInjectionIsHealedAfterAnInterrupt(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	_, err := Inject(ctx, "broke it",
@@ -78,6 +81,8 @@ func TestAwaitWaitsLongerOnASlowMachine(t *testing.T) {
 		time.Hour: 10 * effectTimeout,
 	} {
 		synctest.Test(t, func(t *testing.T) {
+			// The machine's speed is a value in the context, so it also reaches a context without cancellation, such
+			// as one for healing.
 			healCtx := context.WithoutCancel(WithMachineSpeed(t.Context(), history.Speed{Restart: restart}))
 			began := time.Now()
 			err := await(healCtx, effectTimeout, func(context.Context) error { return errors.New("not yet") })

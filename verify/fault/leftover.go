@@ -27,6 +27,7 @@ func Leftovers(ctx context.Context, c *cluster.Cluster) ([]string, error) {
 		defer mutex.Unlock()
 		lines = append(lines, where+": "+fmt.Sprintf(format, args...))
 	}
+	// A sidecar is a helper container that a fault has started.
 	sidecars, err := ContainersByRole(ctx, c, topology.RoleFault, "")
 	if err != nil {
 		return nil, err
@@ -102,7 +103,8 @@ func leftoversInNode(ctx context.Context, c *cluster.Cluster, node topology.Node
 	if checkErr == nil {
 		return leftovers, nil
 	}
-	// The engine starts rejecting commands shortly before it reports that the container has exited.
+	// The checks may have failed only because the container was exiting. Wait before looking at its state
+	// again, because the engine starts rejecting commands shortly before it reports the exit.
 	if err := wait.Sleep(ctx, time.Second); err != nil {
 		return nil, err
 	}

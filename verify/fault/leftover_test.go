@@ -11,7 +11,8 @@ import (
 	"warren/topology"
 )
 
-// `warren doctor` checks for leftovers, and must still work when the problem is a missing container.
+// `warren doctor` checks for leftovers, which are the remains of faults that were not healed. That check
+// must still work when one of the stack's containers is missing.
 func TestMissingContainersHaveNoLeftovers(t *testing.T) {
 	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"GET /images/":                enginetest.NotFound,
@@ -25,8 +26,8 @@ func TestMissingContainersHaveNoLeftovers(t *testing.T) {
 	assert.Empty(t, leftovers)
 }
 
-// Faulty disks are listed by a helper container that has no node label. A run that is killed at that moment
-// leaves the container behind, and HealAll must remove it.
+// Faulty disks are listed by a helper container that has no node label. If `warren verify` is killed while
+// that container exists, the container is left behind, and HealAll must remove it.
 func TestContainerWithoutNodeIsRemoved(t *testing.T) {
 	engine := enginetest.Fake{Handlers: map[string]http.HandlerFunc{
 		"GET /images/":         enginetest.NotFound,

@@ -14,8 +14,9 @@ import (
 )
 
 // markerDirectory contains the marker files in a node's container. Before a fault changes anything inside a
-// node, it creates a marker that is named after the change. This lets a later run distinguish injected
-// faults from an operator's own settings.
+// node, it creates a marker, which is a file that is named after the change. This lets a later run of
+// `warren verify` distinguish injected faults from an operator's own settings. A change can keep auxiliary
+// files next to its marker. They are named after the marker with an extension, such as "cookie.new".
 const markerDirectory = "/run/warren-fault"
 
 // nodeFunc is an operation on one node.
@@ -32,17 +33,18 @@ type nodeChange struct {
 	do, undo nodeFunc
 }
 
-// withChange returns the fault with an injector that applies a change to the selected nodes. It also
-// records the change, so that HealAll can undo it.
+// withChange returns a copy of f whose Inject function applies change to the nodes that selectVictims
+// chooses. The copy also stores the change, so that HealAll can look it up by its marker and undo it.
 func (f Fault) withChange(selectVictims selector, change nodeChange) Fault {
 	f.Inject = on(selectVictims, change.inject)
 	f.change = change
 	return f
 }
 
-// inject creates the marker and applies the change on all victims in parallel. It ignores an interrupt,
-// because a command that has been started in a container keeps running, and could take effect after the
-// fault was healed. The caller sees the interrupt afterwards, and heals the fault.
+// inject creates the marker and applies the change on all victims in parallel. It does not stop when ctx is
+// canceled, for example by Ctrl-C, because a command that has been started in a container keeps running,
+// and could take effect after the fault was healed. The caller notices the cancellation afterwards, and
+// heals the fault.
 func (n nodeChange) inject(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 	return Inject(ctx, v.describe(n.description),
 		func(ctx context.Context) error {

@@ -14,8 +14,9 @@ import (
 	"warren/topology"
 )
 
-// A change inside a node must run to completion despite an interrupt. Otherwise its command would keep
-// running in the container, and could take effect after the fault was healed.
+// Once a fault has begun to change something inside a node, the change must run to completion even if the
+// user interrupts the run. Otherwise the command that makes the change would keep running in the container,
+// and could take effect after the fault was healed.
 func TestAnInterruptDoesNotCutAnInjectionShort(t *testing.T) {
 	var engine enginetest.Fake
 	engine.Start(t)
@@ -30,9 +31,9 @@ func TestAnInterruptDoesNotCutAnInjectionShort(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// A marker is a file in a node that records which change a fault has made there. A run that is killed while
-// it changes a cookie leaves the new cookie in a file next to the marker. That file must not be listed as a
-// marker.
+// A marker is a file in a node that records which change a fault has made there. If `warren verify` is
+// killed while it changes a node's Erlang cookie, it leaves the new cookie in the file cookie.new, next to
+// the marker. That file must not be listed as a marker.
 func TestAuxiliaryFilesAreNotMarkers(t *testing.T) {
 	engine := enginetest.Fake{Run: func([]string) (string, int) { return "cookie\ncookie.new\n", 0 }}
 	engine.Start(t)
@@ -42,8 +43,8 @@ func TestAuxiliaryFilesAreNotMarkers(t *testing.T) {
 	assert.Equal(t, []string{cookieMarker}, markers)
 }
 
-// A killed run can leave a node running with a cookie that is no longer in any file, so that rabbitmqctl
-// cannot connect to the node. restoreCookie must then restart it.
+// If `warren verify` is killed, it can leave a node running with a cookie that is no longer in any file, so
+// that rabbitmqctl cannot connect to the node. restoreCookie must then restart the node.
 func TestNodeWithUnknownCookieIsRestarted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	engine := enginetest.Fake{

@@ -16,6 +16,8 @@ import (
 	"warren/topology"
 )
 
+// These are the two ways in which a fault makes a node lose its data. They share one marker, the file that
+// records the change in the node, because rejoin undoes both.
 var (
 	nodeReset  = nodeChange{marker: "member-lost", description: "reset %s", do: resetNode, undo: rejoin}
 	volumeLost = nodeChange{
@@ -67,7 +69,7 @@ func emptyVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutp
 	}
 	defer func() { err = errors.Join(err, volumeSidecar.Close(context.WithoutCancel(ctx))) }()
 	// Keep the files that identify a data directory. Without them, the node would wait for its disk to be
-	// mounted.
+	// mounted. The find command runs twice: first to delete all other files, and then to list any that remain.
 	const find = `find "$1" -mindepth 1 ! -name ` + topology.OwnerFile + ` ! -name ` + topology.TokenFile
 	remaining, err := volumeSidecar.Run(ctx, find+" -delete; "+find, topology.DataPath)
 	if err != nil {
@@ -174,6 +176,7 @@ func checkReplicasOnline(ctx context.Context, c *cluster.Cluster, peer, node top
 			return fmt.Errorf("the replica of %s on %s is offline", queue.QueueID, node.Name)
 		}
 	}
+	// Report one virtual host with under-replicated queues, if there is any.
 	for vhost, names := range underReplicatedQueues(queues, len(c.Nodes())) {
 		return fmt.Errorf("queues in vhost %q have too few replicas: %s", vhost, strings.Join(names, ", "))
 	}
@@ -219,9 +222,9 @@ func isMember(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput)
 }
 
 // runJoinJob reruns the node's join job, the container that adds the node to the cluster during a
-// deployment, unless that container was pruned. After a node loses its data, the cluster keeps a record of
-// the node's replicas until the join job has seen them come back. Without this run, the next deployment
-// would have work to do.
+// deployment. It does nothing unless that container exists and has exited. After a node loses its data, the
+// cluster keeps a record of the node's lost replicas until the join job has seen them come back. Without
+// this run, the record would remain for the next deployment to clear.
 func runJoinJob(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 	state, err := c.State(ctx, node.JoinJob)
 	if err != nil {

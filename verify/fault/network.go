@@ -28,9 +28,11 @@ type effectCheck = func(context.Context, *sidecar, filter) error
 func injectFilters(ctx context.Context, c *cluster.Cluster, description string, filters []filter,
 	verify effectCheck) (*Injection, error) {
 	injection := &Injection{Description: description}
+	// inEffect makes Undo look for prematurely ended filters only once, although Undo can be called more than
+	// once.
 	inEffect := false
 	injection.Undo = func(ctx context.Context) error {
-		if inEffect { // Undo can be called more than once.
+		if inEffect {
 			inEffect = false
 			if unfiltered := unfilteredNodes(ctx, c, filters); len(unfiltered) > 0 {
 				injection.HealingNote = fmt.Sprintf("on %s, the fault ended before it was healed, because the node had "+
@@ -102,8 +104,8 @@ func unfilteredNodes(ctx context.Context, c *cluster.Cluster, filters []filter) 
 // networkHealTimeout is how long healing may take, including retries.
 const networkHealTimeout = 3 * time.Minute
 
-// awaitReconnected waits until a node can reach the filter's peers again. It skips containers that are not
-// running, and looks up the addresses again because they may have changed.
+// awaitReconnected waits until the filter's node can reach the filter's peers again. It skips containers
+// that are not running, and looks up the addresses again because they may have changed.
 func awaitReconnected(ctx context.Context, c *cluster.Cluster, f filter) error {
 	state, err := c.State(ctx, f.Node.Container)
 	if err != nil {
@@ -115,6 +117,7 @@ func awaitReconnected(ctx context.Context, c *cluster.Cluster, f filter) error {
 
 	var peers []endpoint
 	for _, peer := range f.Peers {
+		// A peer that is not a node is the load balancer.
 		containerName := haproxyContainer(c)
 		if node, err := c.Node(peer.Name); err == nil {
 			containerName = node.Container
@@ -204,7 +207,8 @@ func ring(n int) [][]int {
 // dropOutgoing drops all packets from a node to its peers. The node still receives their packets.
 func dropOutgoing(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, error) {
 	rule := func(peer netip.Addr) []string {
-		// The second rule has no target, so it only counts incoming packets.
+		// The second iptables rule has no -j action, so it only counts incoming packets. The check below reads
+		// that count.
 		return []string{fmt.Sprintf("-d %s -j DROP", peer), fmt.Sprintf("-s %s", peer)}
 	}
 	node := v.nodes[0]
@@ -261,6 +265,7 @@ func flapLink(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, e
 			if err := s.Launch(ctx, flapScript, ipv4, ipv6, downSeconds, upSeconds); err != nil {
 				return fmt.Errorf("starting the script that flaps the link: %w", err)
 			}
+			// Verify one full cycle: the link must come up, and then go down again.
 			if err := s.AwaitReachable(ctx, node.Name, f.Peers); err != nil {
 				return err
 			}
@@ -268,7 +273,8 @@ func flapLink(ctx context.Context, c *cluster.Cluster, v victims) (*Injection, e
 		})
 }
 
-// dnsTimeoutScript fails if a DNS lookup of $1 gets any response within a second.
+// dnsTimeoutScript fails if a DNS lookup of $1 gets any response within a second. 124 is the exit status
+// with which the timeout command reports that the time ran out.
 const dnsTimeoutScript = `
 status=0
 timeout 1 getent hosts "$1" || status=$?

@@ -59,6 +59,7 @@ func TestFaultEndedByNodeRestartIsReported(t *testing.T) {
 				{"Networks": {"warren-test": {"IPAddress": "192.0.2.3"}}}}`),
 		},
 		Run: func(command []string) (string, int) {
+			// The command is built by the function bash, which puts the script at index 4.
 			switch script := command[4]; {
 			case strings.Contains(script, "/dev/tcp/"): // The script connects to a peer.
 				if filtered.Load() {
@@ -87,6 +88,7 @@ func TestFaultEndedByNodeRestartIsReported(t *testing.T) {
 			[]filter{{Node: node, Peers: peers, Rule: dropAll}}, verifyPartition)
 		require.NoError(t, err)
 		if restarted {
+			// Simulate the restart, which discards the filters.
 			filtered.Store(false)
 		}
 		require.NoError(t, injection.Heal(t.Context()))
@@ -104,6 +106,7 @@ func TestFaultEndedByNodeRestartIsReported(t *testing.T) {
 func TestRingGivesEveryNodeADifferentMajority(t *testing.T) {
 	for _, n := range []int{5, 7, 9} {
 		majorities := map[string]bool{}
+		// ring returns, for each node i, the indexes of the nodes that i cannot reach.
 		for i, blocked := range ring(n) {
 			assert.NotContains(t, blocked, i)
 			assert.GreaterOrEqual(t, n-len(blocked), n/2+1, "node %d of %d", i, n)

@@ -28,7 +28,8 @@ func TestQueuesThatWereJustDeclared(t *testing.T) {
 	const (
 		rounds       = 3
 		queuesPerAge = 4
-		safeAge      = 5 * time.Second
+		// safeAge is the age at which a queue must keep its message. Losses in younger queues are only logged.
+		safeAge = 5 * time.Second
 	)
 	// ages lists how long before the crash the queues are declared, oldest first.
 	ages := []time.Duration{safeAge, 2 * time.Second, time.Second, 500 * time.Millisecond, 0}

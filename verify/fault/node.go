@@ -52,8 +52,8 @@ func awaitServing(ctx context.Context, c *cluster.Cluster, node topology.NodeOut
 	})
 }
 
-// These changes raise an alarm by setting a limit that any node violates. Healing restores the node's
-// configured limit.
+// These changes raise a resource alarm by setting a limit that every node is certain to violate. Healing
+// restores the node's configured limit.
 var (
 	memoryAlarm = nodeChange{
 		marker:      "memory-watermark",
@@ -83,8 +83,9 @@ func callFault(function string, argument any) nodeFunc {
 	}
 }
 
-// setLimit returns a function that changes a limit and waits until the resource's alarm is raised or
-// cleared.
+// setLimit returns a function that calls change to set a limit, and then waits for the alarm of the
+// resource, which is "memory" or "disk". It waits until the alarm is raised if raised is true, and until it
+// is cleared otherwise.
 func setLimit(resource string, raised bool, change nodeFunc) nodeFunc {
 	return func(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 		if err := change(ctx, c, node); err != nil {
@@ -123,8 +124,9 @@ func awaitAlarm(
 }
 
 const (
-	// chaosInterval is the time between two chaos events on a node. It exceeds five seconds, because an Erlang
-	// supervisor stops restarting a process that exits repeatedly within that time.
+	// chaosInterval is the time between two chaos events on a node. A chaos event is an action of RabbitMQ's
+	// rabbit_chaos module, such as killing a Raft process. The interval exceeds five seconds, because an
+	// Erlang supervisor stops restarting a process that exits repeatedly within that time.
 	chaosInterval = 6 * time.Second
 	// chaosTimeout is how long it may take until the first process is killed. It spans many chaos events,
 	// because one in four events floods another node instead of killing a process.
@@ -147,6 +149,7 @@ func beginRaftChaos(ctx context.Context, c *cluster.Cluster, node topology.NodeO
 // more Raft processes exit. It retries, because the node does not respond while it is booting or during a
 // chaos event, which takes up to eleven seconds.
 func endRaftChaos(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
+	// The argument is how long no Raft process may exit. It is longer than the interval between chaos events.
 	end := erlang.Fault("end_raft_chaos", (chaosInterval + time.Second).Milliseconds())
 	return await(ctx, bootTimeout, func(ctx context.Context) error {
 		return c.Call(ctx, node, end, nil)

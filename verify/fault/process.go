@@ -93,6 +93,7 @@ func stopNode(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput)
 	if err != nil {
 		return err
 	}
+	// A process that is killed by a signal exits with 128 plus the signal's number, and SIGKILL is 9.
 	const sigkilled = 128 + 9
 	if inspected.State.ExitCode == sigkilled {
 		return fmt.Errorf("%s did not stop within %s and was killed", node.Name, stopGrace)
@@ -130,9 +131,9 @@ func pauseFor(length time.Duration) action {
 			if err := parallel.Each(v.containers, func(name string) error { return c.Pause(ctx, name) }); err != nil {
 				return err
 			}
-			// Querying the containers' state would take as long as the shortest pauses, so rely on the engine's
-			// response to the pause request. The containers may have been frozen slightly earlier, but the time is
-			// counted from now.
+			// Unlike pause, do not wait for the containers to be reported as paused, because that query would take
+			// as long as the shortest pauses. Rely on the engine's response to the pause request instead. The
+			// containers may have been frozen slightly earlier, but the time is counted from now.
 			pausedAt := time.Now()
 			if err := wait.Sleep(ctx, length); err != nil {
 				return err

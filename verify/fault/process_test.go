@@ -33,6 +33,7 @@ func TestInterruptedKillIsHealedOnceTheNodeHasExited(t *testing.T) {
 			_, _ = io.WriteString(w, `{"StatusCode": 137}`)
 		},
 		"POST /containers/{name}/kill":  func(http.ResponseWriter, *http.Request) { close(killed) },
+		// Like the real engine, this handler starts the container only if it has exited.
 		"POST /containers/{name}/start": func(http.ResponseWriter, *http.Request) { started.Store(exited.Load()) },
 	}}
 	engine.Start(t)
@@ -42,8 +43,8 @@ func TestInterruptedKillIsHealedOnceTheNodeHasExited(t *testing.T) {
 	assert.True(t, started.Load())
 }
 
-// A busy engine can take longer to pause a node than the pause should last. The length of the pause must be
-// counted from the engine's response, not from the request.
+// A busy engine can take longer to respond to a pause request than the whole pause is meant to last. The
+// length of the pause must therefore be counted from the engine's response, not from the request.
 func TestPauseLastsAsLongAsRequested(t *testing.T) {
 	const length = 100 * time.Millisecond
 	var mu sync.Mutex

@@ -146,7 +146,8 @@ const statsTimeout = 10 * time.Second
 //
 // A fault encodes the container's original limit, in hundredths of a CPU, in the last digits of the limit
 // that it sets. The original limit is therefore available for as long as the fault is in effect, even to
-// another process.
+// another process. For example, an original limit of 0.5 CPUs is 50 hundredths. Throttling to 0.1 CPUs then
+// sets either NanoCPUs to 100,000,050, or the period to 100,501 microseconds.
 const (
 	// hundredth is a hundredth of one CPU, in Docker's unit of NanoCPUs.
 	hundredth = 10_000_000
@@ -180,7 +181,8 @@ func throttledLimit(current container.Resources, share float64) container.Resour
 	return container.Resources{CPUPeriod: period, CPUQuota: int64(share * float64(period))}
 }
 
-// isRestorable reports whether a fault can encode a limit exactly.
+// isRestorable reports whether a container's current limit can be encoded exactly in a fault's limit, so
+// that healing the fault can restore it.
 func isRestorable(current container.Resources) bool {
 	if _, throttled := decodeOriginalLimit(current); throttled {
 		return true
@@ -279,6 +281,7 @@ func wasOOMKilled(
 	}
 	until := info.SystemTime
 	stream := docker.Events(ctx, client.EventsListOptions{
+		// Since is given in whole seconds, and starts one second early.
 		Since: strconv.FormatInt(since.Unix()-1, 10), Until: until,
 		Filters: client.Filters{}.Add("container", node.Container).Add("event", "oom", "die"),
 	})

@@ -16,9 +16,10 @@ import (
 
 func TestThrottledLimitEncodesOriginalLimit(t *testing.T) {
 	noLimit := container.Resources{CPUPeriod: 100_000, CPUQuota: -1}
-	// A throttled limit stores the original limit, in hundredths of a CPU, in its last digits. NanoCPUs
-	// 100_000_050 means 0.1 CPUs now and 0.50 originally. CPUPeriod 100_251 means 0.25 CPUs originally, and
-	// its final digit 1 marks it as set by a fault.
+	// A throttled limit stores the original limit, in hundredths of a CPU, in its last digits, so that it can
+	// be restored later. NanoCPUs 100_000_050 means 0.1 CPUs now, and the 50 means 0.50 CPUs originally. In
+	// CPUPeriod 100_251, the 25 means 0.25 CPUs originally, and the final 1 marks the period as set by a
+	// fault. CPUQuota is then a tenth of that period.
 	for name, test := range map[string]struct{ original, throttled, restored container.Resources }{
 		"no limit": {container.Resources{}, container.Resources{CPUPeriod: 100_001, CPUQuota: 10_000}, noLimit},
 		"a limit that was removed": {noLimit,

@@ -20,6 +20,7 @@ var errSeveralHosts = errors.New("needs a single Docker engine, but the stack ru
 	"the host faults instead (--list shows them)")
 
 // checkTools returns nil if all nodes run on one Docker engine, and that engine has the given tools image.
+// A tools image contains the programs with which faults manipulate a node's network or disk.
 func checkTools(ctx context.Context, c *cluster.Cluster, image string) error {
 	if len(c.Outputs().Hosts) > 0 {
 		return errSeveralHosts
@@ -34,8 +35,8 @@ func toolsUnavailable(ctx context.Context, c *cluster.Cluster, image string) boo
 	return errors.Is(err, errNoImage) || errors.Is(err, errSeveralHosts)
 }
 
-// labels returns the labels that identify a fault's container. The node is empty if the container belongs
-// to no node.
+// labels returns the labels that identify a container that a fault starts. Pass an empty node if the
+// container belongs to no node.
 func labels(stack, role, node string) map[string]string {
 	l := map[string]string{topology.LabelStack: stack, topology.LabelRole: role}
 	if node != "" {
@@ -44,7 +45,8 @@ func labels(stack, role, node string) map[string]string {
 	return l
 }
 
-// bash returns the command line that runs a script with arguments, and exits at the first error.
+// bash returns a command line that runs a script with arguments. The script exits at its first error.
+// "warren" becomes the script's $0, so that args start at $1.
 func bash(script string, args ...string) []string {
 	return append([]string{"bash", "-euo", "pipefail", "-c", script, "warren"}, args...)
 }
@@ -102,7 +104,7 @@ func openVolume(ctx context.Context, c *cluster.Cluster, node topology.NodeOutpu
 func startSidecar(
 	ctx context.Context, c *cluster.Cluster, node topology.NodeOutput, host *container.HostConfig,
 ) (*sidecar, error) {
-	host.Init = new(true) // The init process reaps probes that timed out.
+	host.Init = new(true) // The init process reaps the processes of connection tests that timed out.
 	id, err := c.Docker().RunDetached(ctx, &container.Config{
 		Image:  topology.NetworkToolsImage,
 		Cmd:    []string{"sleep", "infinity"},
@@ -142,9 +144,9 @@ func (s *sidecar) Close(ctx context.Context) error {
 	return s.cluster.Docker().Remove(ctx, s.id)
 }
 
-// ContainersByRole returns the running and stopped containers with a role that faults have started for a
-// node. If node is empty, it returns all containers with that role. It returns nothing for a stack on
-// several hosts. Use hostShell.containers for such a stack.
+// ContainersByRole returns the running and stopped containers that faults have started for a node, and
+// whose role label is role. If node is empty, it returns all of the stack's containers with that role. For
+// a stack on several hosts, it returns nothing; use hostShell.containers instead.
 func ContainersByRole(
 	ctx context.Context, c *cluster.Cluster, role, node string,
 ) ([]container.Summary, error) {

@@ -39,8 +39,8 @@ func damageDisks(description string, do diskFault) action {
 }
 
 // healDisks clears the faults of the victims' disks and starts the nodes that are not running. If the
-// cluster does not recover, it restarts the victims, as an operator would, and records that in the
-// injection's HealingNote.
+// cluster does not recover in time, or if a node runs with all its queue replicas stopped, healDisks
+// restarts the victims, as an operator would, and records that in the injection's HealingNote.
 func healDisks(ctx context.Context, c *cluster.Cluster, v victims, i *Injection) error {
 	if err := sendDiskCommands(ctx, c, v.nodes, disk.Command{Do: disk.Clear}); err != nil {
 		return err
@@ -63,8 +63,8 @@ func healDisks(ctx context.Context, c *cluster.Cluster, v victims, i *Injection)
 	return awaitRecovered(ctx, c)
 }
 
-// needsFaultyDisks returns a Requires function that checks for a minimum number of nodes, and that faulty
-// disks can be mounted.
+// needsFaultyDisks returns a function for Fault.Requires. The function checks that the cluster has at least
+// the given number of nodes, and that faulty disks can be mounted.
 func needsFaultyDisks(nodes int) func(*cluster.Cluster) error {
 	return func(c *cluster.Cluster) error {
 		if err := needsNodes(nodes)(c); err != nil {
@@ -101,9 +101,9 @@ var (
 )
 
 // losePower cuts the power of nodes while each has unsynced data in its WAL. If nothing is being written to
-// a quorum queue, any unsynced file is accepted instead. On a slow machine, the command to cut the power
-// can take longer than the sync. If all nodes have synced by then, losePower restores the power and tries
-// again.
+// a quorum queue, unsynced data in any file is enough. On a slow machine, the command to cut the power can
+// take longer than the delayed sync. If all nodes have synced by then, losePower restores the power and
+// tries again.
 func losePower(ctx context.Context, c *cluster.Cluster, v victims) (string, error) {
 	files := walPattern
 	slow := disk.Command{Do: disk.Slow, Op: "fsync", Delay: syncDelay}
@@ -290,15 +290,17 @@ func awaitServingOrCrashLoop(ctx context.Context, c *cluster.Cluster, node topol
 var (
 	flipWAL      = flipBit(walFiles, nil)
 	flipMetadata = flipBit(metadataFiles, nil)
-	// Queue data stays in the node's WAL until the WAL is full, so roll it over first to get segment files.
+	// Queue data stays in the node's WAL until the WAL is full, so roll the WAL over first to get segment
+	// files. Likewise, flipSnapshot forces checkpoints first to get snapshot files.
 	flipSegment = flipBit(segmentFiles, writeFiles("roll_over_wal",
 		"-path", "*/quorum/*", "-name", "*.segment", "-size", "+1"))
 	flipSnapshot = flipBit(snapshotFiles, writeFiles("force_checkpoints",
 		"-path", "*/quorum/*/snapshots/*", "-type", "f", "-size", "+0"))
 )
 
-// writeFiles returns a function that calls a function of warren_fault.erl on a node, and then waits until
-// find(1) with the given options matches files in the node's data directory.
+// writeFiles returns a nodeFunc that makes a node write files. It calls the named Erlang function of
+// warren_fault.erl on the node, and then waits until find(1) with the given options matches files in the
+// node's data directory.
 func writeFiles(function string, findOptions ...string) nodeFunc {
 	return func(ctx context.Context, c *cluster.Cluster, node topology.NodeOutput) error {
 		if err := c.Call(ctx, node, erlang.Fault(function, nil), nil); err != nil {
@@ -322,10 +324,10 @@ func writeFiles(function string, findOptions ...string) nodeFunc {
 // data on a node's disk is never read again.
 const flipTries = 5
 
-// flipBit returns a diskFault that kills a node, flips a bit in one of the matching files, and restarts the
-// node. The fault is in effect once the node has read the bit, and the evidence describes the outcome. The
-// same seed and files give the same bits. If prepare is not nil, it is called first to create matching
-// files.
+// flipBit returns a diskFault that kills a node, flips a bit in one of the files that match the pattern,
+// and restarts the node. The fault is in effect once the node has read the bit, and the evidence describes
+// the outcome. The choice of bits depends only on the victims' random seed and on the files. If prepare is
+// not nil, it is called first to create matching files.
 func flipBit(files string, prepare nodeFunc) diskFault {
 	return func(ctx context.Context, c *cluster.Cluster, v victims) (string, error) {
 		node := v.nodes[0]

@@ -22,8 +22,8 @@ import (
 	"warren/verify/traffic"
 )
 
-// This test runs every disk fault, or the faults named in WARREN_TEST_FAULTS. It needs traffic, because
-// these faults only take effect when a node writes to its disk.
+// This test runs every disk fault, or the faults in the comma-separated list WARREN_TEST_FAULTS. It needs
+// traffic, because these faults only take effect when a node uses its disk.
 func TestFaultyDisksUnderTraffic(t *testing.T) {
 	c := livetest.Open(t)
 	// The rig declares the test queue and generates the traffic for each scenario.
@@ -35,6 +35,7 @@ func TestFaultyDisksUnderTraffic(t *testing.T) {
 	suite := scenario.Suite{
 		Runner: scenario.Runner{Cluster: c, Rig: rig, Limits: scenario.DefaultLimits()},
 		Dir:    filepath.Join(cmp.Or(os.Getenv("WARREN_TEST_REPORT"), t.TempDir()), t.Name()),
+		// The current time is the random seed. rig.Sweep deletes the queues that earlier scenarios left behind.
 		Run:    scenario.NewRun(rig, uint64(time.Now().Unix())), Before: rig.Sweep,
 		Done: func(s report.Scenario) {
 			t.Logf("%s: %s%s\n%s", s.Name, s.Status(), s.Summary(), strings.Join(s.Injected, "\n"))
@@ -46,6 +47,8 @@ func TestFaultyDisksUnderTraffic(t *testing.T) {
 		faults, err = scenario.Select(faults, strings.Split(names, ","))
 		require.NoError(t, err)
 	}
+	// WithCalibration adds a first scenario that measures the speed of the machine. A hold time of 0 keeps
+	// each fault in effect for its default duration.
 	scenarios := scenario.WithCalibration(scenario.OnePerFault(faults, 0), topology.QuorumQueue)
 	run, err := suite.RunAll(t.Context(), slices.Values(scenarios))
 	require.NoError(t, err)

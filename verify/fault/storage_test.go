@@ -51,11 +51,12 @@ func TestPowerIsCutWhileWALIsUnsynced(t *testing.T) {
 }
 
 // On a slow machine, the WAL may have been synced by the time the power is cut. Nothing in the WAL would be
-// lost then, so the fault must restore the power and try again.
+// lost then, so the fault must restore the power and try again. The disk command "cut" cuts the power,
+// "clear" restores it, and "lose" discards the unsynced data.
 func TestPowerIsCutAgainIfWALWasSynced(t *testing.T) {
 	for _, test := range []struct {
 		name string
-		// inTime is the number of the power cut that finds the WAL unsynced, or 0 if none does.
+		// inTime is the number (starting at 1) of the power cut that finds the WAL unsynced, or 0 if none does.
 		inTime  int
 		cuts    int
 		wantErr string
@@ -101,8 +102,10 @@ func TestPowerIsCutAgainIfWALWasSynced(t *testing.T) {
 	}
 }
 
-// flipInWAL runs the WAL bit flip fault against a fake node that reads only the nth flipped bit. It also
-// returns the flip commands that the disk received.
+// flipInWAL runs the fault that flips a bit in the WAL, against a fake node. Each time the node does not
+// read the flipped bit, the fault flips another one. The fake node reads only the nth flipped bit, and
+// reads it twice. If n is 0, it reads none. flipInWAL returns the fault's evidence and the flip commands
+// that the disk received.
 func flipInWAL(t *testing.T, seed uint64, n int) (evidence string, flips []string, err error) {
 	t.Helper()
 	engine := enginetest.Fake{
@@ -119,7 +122,8 @@ func flipInWAL(t *testing.T, seed uint64, n int) (evidence string, flips []strin
 		Handlers: map[string]http.HandlerFunc{
 			"GET /containers/json": enginetest.RespondJSON(
 				`[{"Id": "disk", "Labels": {"` + topology.LabelNode + `": "rabbit1"}}]`),
-			// The restart count makes the fault stop waiting for the node to serve clients.
+			// After a flip, the fault waits for the node to serve clients. Reporting that the container has exited
+			// and been restarted twice ends that wait.
 			"GET /containers/{name}/json": enginetest.RespondJSON(
 				`{"State": {"Status": "exited"}, "HostConfig": {}, "RestartCount": 2}`),
 			"POST /containers/{name}/start": enginetest.RespondJSON(""),

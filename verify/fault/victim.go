@@ -18,7 +18,7 @@ type victims struct {
 	containers []string
 	// nodes is empty if the victim is not a node.
 	nodes []topology.NodeOutput
-	// seed is a copy of Target.Seed.
+	// seed is the seed for the fault's random choices. It is a copy of Target.Seed.
 	seed uint64
 }
 
@@ -49,7 +49,8 @@ func nodeVictims(role string, nodes ...topology.NodeOutput) victims {
 	return v
 }
 
-// describe replaces the %s in format with the victims' name and role.
+// describe replaces the %s in format with the victims' name and role. The role is set off by commas, and
+// the second comma is dropped if it would end the text.
 func (v victims) describe(format string) string {
 	if v.role == "" {
 		return fmt.Sprintf(format, v.name)
@@ -98,6 +99,7 @@ func majority(ctx context.Context, c *cluster.Cluster, target Target) (victims, 
 }
 
 // minority selects the leader and as many followers as the target queue can lose without losing its quorum.
+// It always selects the leader, even if the queue has too few replicas to survive that.
 func minority(ctx context.Context, c *cluster.Cluster, target Target) (victims, error) {
 	v, err := majority(ctx, c, target)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"warren/topology"
 )
 
-// openWithQueue opens a cluster with the named nodes, whose management API responds with the given queue in
-// JSON.
+// openWithQueue opens a cluster with the named nodes. Their management API answers every request with the
+// second argument, which is the JSON description of a queue.
 func openWithQueue(t *testing.T, queue string, names ...string) *cluster.Cluster {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -38,6 +38,7 @@ func openWithQueue(t *testing.T, queue string, names ...string) *cluster.Cluster
 }
 
 func TestFollowerIsNotTheLeader(t *testing.T) {
+	// A classic queue has no followers, so follower must select another node than the queue's own.
 	const classic = `{"name": "q", "type": "classic", "node": "rabbit@a"}`
 	for queue, want := range map[string]string{
 		`{"name": "q", "type": "quorum", "leader": "rabbit@a", "members": ["rabbit@c", "rabbit@a"]}`: "c",

@@ -40,8 +40,8 @@ const backingPath = "/backing"
 // mountableStacks caches the names of the stacks on whose engine a faulty disk was mounted successfully.
 var mountableStacks sync.Map
 
-// CanMountDisks returns nil if the nodes can be put on faulty disks, and the reason why not otherwise. It
-// finds out by mounting a disk.
+// CanMountDisks returns nil if the nodes can be put on faulty disks. Otherwise, it returns an error that
+// explains why they cannot. It finds out by mounting a disk.
 func CanMountDisks(ctx context.Context, c *cluster.Cluster) error {
 	if slices.ContainsFunc(c.Nodes(), func(n topology.NodeOutput) bool { return n.DataDirectory != "" }) {
 		return errors.New("faulty disks only work with volumes, but the stack has a dataDirectory")
@@ -261,7 +261,8 @@ func diskHostConfig(volume string) *container.HostConfig {
 	}
 }
 
-// runDiskTool runs a command in a new container of the disk tools image, and returns its output.
+// runDiskTool runs a command in a new container of the disk tools image, and returns its output. If volume
+// is not empty, that volume is mounted at backingPath.
 func runDiskTool(
 	ctx context.Context, c *cluster.Cluster, volume string, args ...string,
 ) (output string, err error) {
@@ -269,8 +270,9 @@ func runDiskTool(
 		Image: topology.DiskToolsImage, Cmd: args, Labels: labels(c.Stack(), topology.RoleFault, ""),
 	}, diskHostConfig(volume))
 	switch {
-	// If the container cannot be started, for example because /dev/fuse is missing, the engine has given a
-	// definite response. Any other error leaves it unknown whether faulty disks are available.
+	// If the container cannot be started, for example because /dev/fuse is missing, faulty disks are
+	// definitely unavailable, and the error is returned unchanged. Other errors of the engine can leave their
+	// availability unknown, which wrapEngineError records in the error.
 	case err != nil && !errors.Is(err, engine.ErrStart):
 		err = wrapEngineError(err)
 	case err == nil && result.ExitCode != 0:
@@ -332,7 +334,8 @@ func unmountDisks(ctx context.Context, c *cluster.Cluster) error {
 		return err
 	}
 	return parallel.Each(nodes, func(node topology.NodeOutput) error {
-		// This fails if the disk's process has exited, but then there are no faults to clear.
+		// Switch off the disk's faults first. The command fails if the disk's process has exited, but then there
+		// are no faults to clear.
 		_, _ = sendDiskCommand(ctx, c, node, disk.Command{Do: disk.Clear})
 		killErr := killRunning(ctx, c, node)
 		unmountErr := unmountDisk(ctx, c, node)

@@ -11,8 +11,10 @@ type Declaration struct {
 	// Name is the name of the resource.
 	Name string `json:"name"`
 	Call Call   `json:"call"`
-	// Type is the value that Declare requested or Inspect found. It is the type of an exchange, or the maximum
-	// length for a queue or a policy. It is empty if the response does not include the value.
+	// Type is the property that distinguishes two declarations of the same name. For an exchange, it is the
+	// exchange type. For a queue or a policy, it is not a type, but the maximum queue length. A Declare call
+	// records the value that it requested, and an Inspect call the value that it found. Type is empty if the
+	// response does not include the value.
 	Type string `json:"type,omitempty"`
 	// At is when the call started, and Done is when it finished. Done is 0 if the call never finished.
 	At     time.Duration `json:"at"`
@@ -36,7 +38,7 @@ type Call string
 
 // These are the operations on a resource.
 const (
-	// Declare creates the resource, or checks that it exists with the same type.
+	// Declare creates the resource, or checks that it exists with the same [Declaration.Type].
 	Declare Call = "declare"
 	// Inspect checks whether the resource exists.
 	Inspect Call = "inspect"
@@ -56,6 +58,6 @@ const (
 	Done Answer = "done"
 	// NotFound means that the resource does not exist.
 	NotFound Answer = "not found"
-	// Differs means that the resource exists with a different type.
+	// Differs means that the resource exists with a different [Declaration.Type].
 	Differs Answer = "differs"
 )

@@ -14,7 +14,8 @@ import (
 
 // line is one line of a saved history. Exactly one of its pointer fields is set.
 type line struct {
-	// Records is set on the first line to the number of lines that follow. Early versions did not write it.
+	// Records is the number of lines that follow the first line, and is set only on the first line. It is
+	// missing in files that early versions of Warren wrote.
 	Records int `json:"records,omitempty"`
 
 	History     *History     `json:"history,omitempty"`

@@ -37,7 +37,8 @@ type Publish struct {
 	// Producer is the name of the client. The publishes of each producer are recorded in the order in which
 	// they were attempted.
 	Producer string `json:"producer"`
-	// Path is the route to the cluster, such as LoadBalancer, AnyNode, Stored or the name of a node.
+	// Path is the way in which the producer connects to the cluster: one of the constants [LoadBalancer],
+	// [VirtualAddress], [AnyNode] and [Stored], or the name of a node.
 	Path string `json:"path"`
 	// At is when the publish was attempted, and Done is when its outcome became known. Done is 0 until then.
 	At      time.Duration `json:"at"`
@@ -103,8 +104,8 @@ type FaultWindow struct {
 	Healed  time.Duration `json:"healed,omitempty"`
 }
 
-// These are the names of the faults that have no effect. Nothing is used for a Warren stack, and NoFault
-// for a cluster that Warren did not create.
+// These are the names of the placeholder faults that do nothing to the cluster. The constant Nothing is
+// used for a Warren stack, and the constant NoFault for a cluster that Warren did not create.
 const (
 	Nothing = "nothing"
 	NoFault = "no-fault"
@@ -143,7 +144,8 @@ const (
 type Speed struct {
 	// Restart is how long one node took to restart, until its replicas were back.
 	Restart time.Duration `json:"restart"`
-	// Gap is the typical pause between confirms: the 90th percentile of the longest pause in each second.
+	// Gap is how long confirms pause in undisturbed traffic. The longest pause is determined for each second,
+	// and Gap is the 90th percentile of these values.
 	Gap time.Duration `json:"gap"`
 }
 

@@ -67,11 +67,12 @@ func TestMissingCountsConfirmedButUndelivered(t *testing.T) {
 	r.Attempt("p", AnyNode, "d").Done(Unknown, nil)
 	r.Received(Delivery{ID: "b", Consumer: "c", Path: AnyNode})
 	r.Received(Delivery{ID: "b", Consumer: "c", Path: AnyNode, Redelivered: true})
+	// Messages "a" and "c" are missing. "d" does not count, because it was not confirmed.
 	assert.Equal(t, 2, r.Missing())
 
 	late := r.Attempt("p", AnyNode, "e")
-	// Message "e" is delivered before its confirm reaches the producer. Neither it nor the next two deliveries
-	// may change the count.
+	// Message "e" is delivered before its confirm reaches the producer, so it is never missing. The deliveries
+	// of the unconfirmed "d" and of an unknown message must not change the count either.
 	r.Received(Delivery{ID: "e", Consumer: "c", Path: AnyNode})
 	late.Done(Confirmed, nil)
 	r.Received(Delivery{ID: "d", Consumer: "c", Path: AnyNode})
@@ -80,7 +81,8 @@ func TestMissingCountsConfirmedButUndelivered(t *testing.T) {
 }
 
 func TestSilentPathsLackAConfirmOrADelivery(t *testing.T) {
-	// The recorder has three paths. Only "a" gets both a confirm and a delivery.
+	// The recorder has three paths, "a", "b" and "c". Only path "a" gets both a confirm and a delivery. The
+	// consumer also happens to be named "c".
 	r := NewRecorder("test", "a", "b", "c")
 	r.Attempt("p", "a", "1").Done(Confirmed, nil)
 	r.Attempt("p", "b", "2").Done(Confirmed, nil)
@@ -102,7 +104,8 @@ func TestTrafficStopsOnce(t *testing.T) {
 }
 
 func TestMissingDependsOnTheAudience(t *testing.T) {
-	// The audience determines whether a message must reach the consumer on any path or on every path.
+	// The audience determines whether a message must reach the consumers of all paths (Everyone), or just one
+	// consumer. wantCounts lists the expected values of Missing at the three points described below.
 	for audience, wantCounts := range map[Audience][]int{
 		Anyone: {1, 0, 0}, Everyone: {1, 1, 0}, SingleActiveConsumer: {1, 0, 0},
 	} {
@@ -113,8 +116,8 @@ func TestMissingDependsOnTheAudience(t *testing.T) {
 		r.Received(Delivery{ID: "2", Path: "a"})
 		r.Received(Delivery{ID: "2", Path: "b"})
 		r.Received(Delivery{ID: "1", Path: "b", Unfinished: true})
-		// Record the number of missing messages after message 1 has been rejected on path b, finished on path a,
-		// and finished on path b.
+		// Record the number of missing messages three times: after message 1 has been rejected on path b, after
+		// it has been processed on path a, and after it has also been processed on path b.
 		missingCounts := []int{r.Missing()}
 		r.Received(Delivery{ID: "1", Path: "a"})
 		missingCounts = append(missingCounts, r.Missing())

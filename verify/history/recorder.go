@@ -21,16 +21,16 @@ type Recorder struct {
 	activity map[string]pathActivity
 	missing  int // the number of confirmed messages that have not been delivered
 	audience Audience
-	// pathIndexes maps each path to its bit in messageState.receivers. It is set only if the audience is
-	// Everyone.
+	// pathIndexes maps each path to the position of its bit in messageState.receivers. It is set only if the
+	// audience is Everyone. Otherwise every lookup yields 0, so that all paths share bit 0.
 	pathIndexes map[string]int
 }
 
 // Audience specifies which consumers should receive each message.
 type Audience int
 
-// These are the audiences. A message on the Stored path is always for a single consumer, regardless of the
-// audience.
+// These are the audiences. They do not apply to the [Stored] path, whose messages stay in the cluster until
+// the end of the run, and are always for a single consumer.
 const (
 	// Anyone means that each message goes to one consumer, and that every consumer receives some messages.
 	Anyone Audience = iota
@@ -170,6 +170,7 @@ func (r *Recorder) Received(d Delivery) {
 	d.At = r.Now()
 	r.history.Deliveries = append(r.history.Deliveries, d)
 	r.counts.Delivered++
+	// A message that the consumer rejected or did not acknowledge still counts as missing.
 	if d.Unfinished {
 		return
 	}
@@ -177,8 +178,9 @@ func (r *Recorder) Received(d Delivery) {
 	r.activity[d.Path] = pathActivity{confirmed: r.activity[d.Path].confirmed, delivered: true}
 }
 
-// Declare records the start of a call, and returns a function that records its result. For Inspect, found
-// is the type that the broker reported, if any.
+// Declare records the start of a call that declares, inspects or deletes an exchange, a queue or a policy.
+// It returns a function that records the result. If d.Call is Inspect, found is the resource's type as the
+// broker reported it, if any. For other calls, found is ignored.
 func (r *Recorder) Declare(d Declaration) (done func(answer Answer, found string)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -278,7 +280,8 @@ func (r *Recorder) Missing() int {
 }
 
 // SilentPaths returns the paths on which no message has been confirmed, or no message has been delivered.
-// With a single active consumer, a delivery on any path counts for all paths.
+// With a single active consumer, a delivery on any path counts for all paths, because the other consumers
+// are not meant to receive anything.
 func (r *Recorder) SilentPaths() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -17,6 +17,8 @@ func TestReportsShowHowSoonAnAlertFired(t *testing.T) {
 	require.NoError(t, Print(&withoutAlerts, run))
 	assert.NotContains(t, withoutAlerts.String(), "ALERT")
 
+	// NoMajority is a required alert, because it has a deadline (Within). NodeDown fired without being
+	// required.
 	run.Scenarios[0].Alerts = []checker.AlertOutcome{
 		{Fault: "f", Alert: "NoMajority", After: 22 * time.Second, Fired: true, Within: time.Minute},
 		{Fault: "f", Alert: "NodeDown", After: 40 * time.Second, Fired: true},

@@ -13,7 +13,8 @@ const maxBuckets = 320
 
 // Chart contains the data needed to plot a history over time.
 type Chart struct {
-	// Bucket is the width of each time interval. The first interval starts at offset 0.
+	// Bucket is the width of each time interval. The first interval starts at the beginning of the history,
+	// from which all times are measured.
 	Bucket time.Duration `json:"bucket"`
 	// Attempted, Confirmed and Delivered count messages per interval.
 	Attempted []int `json:"attempted"`
@@ -82,7 +83,8 @@ func (c *Chart) end() time.Duration { return time.Duration(len(c.Attempted)) * c
 // perSecond converts a count per interval to a rate.
 func (c *Chart) perSecond(count int) float64 { return float64(count) / c.Bucket.Seconds() }
 
-// bucketFor returns the narrowest round interval that divides length into at most maxBuckets intervals.
+// bucketFor returns the narrowest interval width that is a round number, such as 200 ms or 5 s, and divides
+// length into at most maxBuckets intervals.
 func bucketFor(length time.Duration) time.Duration {
 	for _, millis := range []int{100, 200, 500, 1000, 2000, 5000, 10_000, 30_000} {
 		width := time.Duration(millis) * time.Millisecond

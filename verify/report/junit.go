@@ -82,4 +82,5 @@ func failureDetails(s Scenario) string {
 	return strings.Join(lines, "\n")
 }
 
+// seconds formats a duration as JUnit expects it, as a decimal number of seconds.
 func seconds(d time.Duration) string { return fmt.Sprintf("%.3f", d.Seconds()) }

@@ -9,7 +9,8 @@ import (
 
 // Memory is the memory usage of one process or container over time.
 type Memory struct {
-	// Name identifies a node, the load balancer or the test harness.
+	// Name identifies a node, the load balancer, or the test harness, which is the process that runs the
+	// clients.
 	Name    string        `json:"of"`
 	Samples []MemoryUsage `json:"samples"`
 }
@@ -23,7 +24,8 @@ type MemoryUsage struct {
 	Restarts int `json:"start,omitempty"`
 }
 
-// These constants define the layout of the memory plot.
+// These constants define the layout of the memory plot, in SVG units. memoryTop is the margin above the
+// plot area, and memoryHeight is the height of that area.
 const (
 	memoryTop    = 14.0
 	memoryHeight = 200.0
@@ -79,6 +81,8 @@ func (r Run) MemorySVG() template.HTML {
 		d.text("memoryname", legendX+17, bottom+37, m.Name)
 	}
 
+	// Label the time axis with at most about 12 ticks, at a round number of minutes. The CSS class "second"
+	// only centers a label.
 	step := niceCeiling(end.Minutes()/12, 1, 2, 5)
 	for minute := 0.0; minute <= end.Minutes(); minute += step {
 		tickX := x(time.Duration(minute * float64(time.Minute)))

@@ -15,6 +15,8 @@ func TestMemoryIsPlotted(t *testing.T) {
 	require.NoError(t, err)
 	assert.NotContains(t, string(pageWithoutMemory), "<h2>Memory</h2>")
 
+	// The name "rabbit<1>" tests HTML escaping. "harness" is the report's name for the process that runs the
+	// test clients. It gets no samples here.
 	run.Memory = []Memory{{Name: "rabbit<1>"}, {Name: "harness"}}
 	for i := range 5000 {
 		offset := time.Duration(i) * time.Second
@@ -38,6 +40,7 @@ func TestMemoryIsPlotted(t *testing.T) {
 	_, points, found := strings.Cut(text, `points="`)
 	require.True(t, found)
 	points, _, _ = strings.Cut(points, `">`)
+	// Each point is written as "x,y". downsample reduces the 5000 samples to at most 1000.
 	assert.Less(t, strings.Count(points, ","), 1100, "no more points than a screen can show")
 }
 

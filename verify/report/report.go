@@ -23,7 +23,8 @@ type Run struct {
 	// their rate.
 	Queue   string `json:"queue"`
 	Traffic string `json:"traffic"`
-	// Seed makes a random run reproducible. It is 0 if nothing was random.
+	// Seed is the seed of the random number generator, with which a random run can be reproduced. It is 0 if
+	// nothing was random.
 	Seed uint64 `json:"seed,omitempty"`
 	// Speed is the measured speed of the machine. It is zero if it was not measured.
 	Speed history.Speed `json:"speed,omitzero"`
@@ -70,8 +71,9 @@ type Scenario struct {
 	HistoryFile string `json:"historyFile,omitempty"`
 	// Logs contains the output of the containers during the scenario.
 	Logs []Log `json:"logs,omitempty"`
-	// Smallest describes the smallest subset of the faults that still failed. It is set only if a failed plan
-	// of overlapping faults was rerun with fewer faults.
+	// Smallest is a sentence that names the smallest subset of the faults with which the scenario still
+	// failed. It is set only if a scenario with overlapping faults failed, and was then rerun with fewer
+	// faults.
 	Smallest string `json:"smallest,omitempty"`
 }
 
@@ -81,12 +83,13 @@ type Log struct {
 	Text      string `json:"text"`
 }
 
-// SpeedNote describes the speed of the machine and its effect on the outage limits. It is empty if the
-// speed was not measured.
+// SpeedNote describes the speed of the machine and its effect on the outage limits, which are the longest
+// interruptions of traffic that a scenario tolerates. It is empty if the speed was not measured.
 func (r Run) SpeedNote() string {
 	if r.Speed == (history.Speed{}) {
 		return ""
 	}
+	// The note shows the effect by scaling one limit as an example.
 	const baseLimit = 5 * time.Second
 	limits := "The standard outage limits apply."
 	if limit := checker.ScaleLimit(baseLimit, r.Speed); limit > baseLimit {
@@ -103,8 +106,9 @@ func (r Run) HasAlerts() bool {
 	return slices.ContainsFunc(r.Scenarios, func(s Scenario) bool { return len(s.Alerts) > 0 })
 }
 
-// Alert returns the name of the first required alert, or otherwise of the first alert that fired, along
-// with how long after the fault it fired. It returns "-" if there are no alerts.
+// Alert summarizes the first entry of Alerts, which is an alert that the scenario requires, if there is
+// one. It returns the alert's name, followed by how long after the fault the alert fired, or by "missing"
+// if it did not fire. It returns "-" if there are no alerts.
 func (s Scenario) Alert() string {
 	if len(s.Alerts) == 0 {
 		return "-"
@@ -175,7 +179,8 @@ func (r Run) Count(status Status) int {
 	return n
 }
 
-// Totals returns the message counts, summed over all scenarios.
+// Totals sums three message counts over all scenarios: the messages that the broker confirmed to their
+// publishers (acknowledged), the lost messages and the unexpected messages. See [checker.Result].
 func (r Run) Totals() (acknowledged, lost, unexpected int) {
 	for _, s := range r.Scenarios {
 		acknowledged += s.Verdict.Acknowledged

@@ -23,7 +23,8 @@ const ms = time.Millisecond
 
 // sampleScenario returns a realistic scenario with a fault from 9 s to 17 s. It has five paths, which are
 // ways for clients to connect. The path to the leader, rabbit2, is down for the whole fault, and the other
-// paths only briefly. The drop function selects the confirmed messages that are lost.
+// paths only briefly. The drop function is called with the sequence number of each confirmed message, and
+// reports whether that message is lost.
 func sampleScenario(name string, drop func(i int) bool) Scenario {
 	random := rand.New(rand.NewPCG(1, 2))
 	h := history.History{
@@ -208,6 +209,7 @@ func TestRunLevelProblemsAreReported(t *testing.T) {
 
 	var got junitSuite
 	require.NoError(t, xml.Unmarshal([]byte(readFile(t, writeReport(t, run), JUnitFile)), &got))
+	// The JUnit file has two cases: the scenario, which passed, and a failed case for the problems of the run.
 	require.Equal(t, []int{2, 1}, []int{got.Tests, got.Failures})
 	require.NotNil(t, got.Cases[1].Failure)
 	assert.Equal(t, strings.Join(run.Problems, "\n"), got.Cases[1].Failure.Text)
@@ -217,6 +219,7 @@ func TestRunLevelProblemsAreReported(t *testing.T) {
 func TestMachineSpeedIsReported(t *testing.T) {
 	run := sampleRun()
 	assert.Empty(t, run.SpeedNote())
+	// A restart in 14 s is fast enough for the standard limits. A restart in 45 s triples them.
 	run.Speed = history.Speed{Restart: 14 * time.Second, Gap: 12 * ms}
 	assert.Contains(t, run.SpeedNote(), "The standard outage limits apply")
 	run.Speed.Restart = 45 * time.Second
@@ -284,6 +287,7 @@ func TestDurationAndNumberFormatting(t *testing.T) {
 	assert.Equal(t, "-1,500", Number(-1500))
 }
 
+// With the factors 1, 2 and 5, niceCeiling rounds up to the next number in 0.5, 1, 2, 5, 10, 20 and so on.
 func TestNiceCeiling(t *testing.T) {
 	for x, want := range map[float64]float64{1: 1, 1.1: 2, 2.7: 5, 7: 10, 430: 500, 0.3: 0.5} {
 		assert.InDelta(t, want, niceCeiling(x, 1, 2, 5), 1e-9)

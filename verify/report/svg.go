@@ -10,8 +10,9 @@ import (
 	"warren/verify/history"
 )
 
-// These constants define the layout of a plot, in the units of its view box. The page scales the plot to
-// the width of the window.
+// These constants define the layout of the image, in the units of its SVG view box. From top to bottom, it
+// contains the rate plot, the latency plot, and one lane (a horizontal bar that shows availability) for
+// each path. The page scales the image to the width of the window.
 const (
 	plotWidth     = 1000.0
 	plotLeft      = 112.0
@@ -76,6 +77,7 @@ func (d *drawing) rect(class string, x, y, width, height float64, tip string) {
 // injected or healed.
 func (d *drawing) faults(bottom float64) {
 	for _, f := range d.chart.Faults {
+		// A time of 0 means that the fault never reached that step. Draw such a step at the end of the chart.
 		healed, healing, injected := f.Healed, f.Healing, f.Injected
 		if healed == 0 {
 			healed = d.chart.end()
@@ -115,8 +117,8 @@ func (d *drawing) phases(bottom float64) {
 // rates plots the number of messages per second.
 func (d *drawing) rates() {
 	c := d.chart
-	// The publish rate determines the scale, because a backlog that is delivered at once would flatten the
-	// rest of the plot.
+	// Limit the scale to about 1.3 times the highest publish rate. Otherwise, a backlog that is delivered all
+	// at once would cause a peak that flattens the rest of the plot.
 	published, peak := 1.0, 1.0
 	for i := range c.Attempted {
 		published = max(published, c.perSecond(c.Attempted[i]))
@@ -140,7 +142,8 @@ func (d *drawing) rates() {
 	d.steps("confirmed", c.Confirmed, y)
 }
 
-// steps draws a series of counts as a step function.
+// steps draws a series of message counts, one per interval of the chart, as a step function. y converts a
+// rate per second to a vertical position.
 func (d *drawing) steps(class string, series []int, y func(float64) float64) {
 	fmt.Fprintf(d, `<path class="%s" d="`, class)
 	for i, n := range series {
@@ -214,6 +217,8 @@ func (d *drawing) lanes() {
 	}
 }
 
+// outages draws outages in one half of a lane. event is "confirm" or "delivery", and appears in the
+// tooltip.
 func (d *drawing) outages(path, event string, outages []history.Span, y, height float64) {
 	for _, o := range outages {
 		d.rect("down", d.x(o.From), y, max(1, d.x(o.To)-d.x(o.From)), height,
@@ -223,6 +228,7 @@ func (d *drawing) outages(path, event string, outages []history.Span, y, height 
 
 // timeAxis draws the time axis, labeled in seconds.
 func (d *drawing) timeAxis(bottom float64) {
+	// Choose a round step that divides the axis into at most 12 parts.
 	step := niceCeiling(d.chart.end().Seconds()/12, 1, 2, 5)
 	for s := 0.0; s <= d.chart.end().Seconds(); s += step {
 		x := d.x(time.Duration(s * float64(time.Second)))

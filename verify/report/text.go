@@ -126,8 +126,8 @@ func PrintJSON(w io.Writer, r Run) error {
 	return nil
 }
 
-// Summary returns a one-line summary of the scenario. It starts with a comma, so that it can follow the
-// status.
+// Summary returns a one-line summary of the scenario. It starts with a comma, so that it can be printed
+// directly after the result of Status.
 func (s Scenario) Summary() string {
 	switch s.Status() {
 	case Skipped:
@@ -135,6 +135,8 @@ func (s Scenario) Summary() string {
 	case Failed:
 		return ", " + s.Failures()[0]
 	}
+	// For workloads that limit the pause of each queue, the text in parentheses shows the longest pause of any
+	// single queue. For other workloads, it shows the pause through the load balancer.
 	var longest time.Duration
 	for _, f := range s.Verdict.Faults {
 		longest = max(longest, f.QueuePause)
@@ -171,7 +173,8 @@ func (r Run) Headline() string {
 		verdict, Number(acknowledged), Number(lost), Number(unexpected))
 }
 
-// formatIDs lists message IDs, followed by the number of messages that are not listed.
+// formatIDs lists the given message IDs, which are a sample of count messages, followed by the number of
+// messages that are not listed.
 func formatIDs(count int, ids []string) string {
 	list := strings.Join(ids, ", ")
 	if more := count - len(ids); more > 0 {
@@ -180,7 +183,8 @@ func formatIDs(count int, ids []string) string {
 	return list
 }
 
-// These are the two kinds of pauses that the table shows.
+// These are the two kinds of pauses that the table shows: a time without any confirm, and a time without
+// any delivery.
 const (
 	confirmPause = iota
 	deliveryPause

@@ -44,10 +44,13 @@ var page = template.Must(template.New("page").Funcs(template.FuncMap{
 		p, _ := s.path(history.LoadBalancer)
 		return Duration(p.ConfirmLatency.P99)
 	},
+	// more returns how many messages are counted but not listed by ID.
 	"more":   func(m checker.Messages) int { return m.Count - len(m.IDs) },
 	"offset": func(d time.Duration) string { return fmt.Sprintf("%.3f", d.Seconds()) },
 	"lines":  func(text string) int { return strings.Count(text, "\n") },
 	"columns": func(r Run) int { // the number of columns after the verdict in the summary table
+		// The eight fixed columns are the five message counts, the longest time without a delivery, the p99 of
+		// confirms and the recovery time.
 		columns := 8 + len(r.Paths())
 		if r.HasAlerts() {
 			columns++
@@ -63,7 +66,7 @@ type cell struct {
 }
 
 // cell returns the table cell for the longest pause on a path, which is a way for clients to connect. The
-// availability function selects either confirms or deliveries.
+// availability function selects whether that is a pause in confirms or in deliveries.
 func (s Scenario) cell(path string, availability func(checker.PathResult) checker.Availability) cell {
 	p, ok := s.path(path)
 	if !ok {

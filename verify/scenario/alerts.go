@@ -37,7 +37,8 @@ func AlertsFrom(client *prometheus.Client, stack string) AlertSource {
 	}
 }
 
-// firedAlerts converts time series to alerts. A gap of more than two steps between samples ends an alert.
+// firedAlerts converts time series to alerts, with times relative to started. If two samples of a series
+// are more than twice AlertStep apart, the alert ended in between and then fired again.
 func firedAlerts(series model.Matrix, started time.Time) []checker.FiredAlert {
 	var fired []checker.FiredAlert
 	for _, s := range series {
@@ -83,8 +84,10 @@ func (r Runner) hold(ctx context.Context, step Step) error {
 	return nil
 }
 
-// coolDown returns how long traffic runs undisturbed at the end of a scenario. If alerts are checked
-// strictly and the faults require none, it is long enough to catch a false alarm that fires late.
+// coolDown returns how long traffic runs undisturbed at the end of a scenario. If RequireAlerts is set and
+// none of the scenario's faults is expected to cause an alert, the time is extended so that a false alarm
+// is caught even if it fires late. That does not apply to overlapping faults, or to the scenario that
+// measures the machine's speed.
 func (r Runner) coolDown(s Scenario) time.Duration {
 	expectsAlerts := slices.ContainsFunc(s.Steps, func(step Step) bool {
 		return len(step.Fault.Alerts.Must) > 0
@@ -95,9 +98,10 @@ func (r Runner) coolDown(s Scenario) time.Duration {
 	return max(r.Limits.CoolDown, checker.LateAlertWindow)
 }
 
-// checkAlerts records in result which alerts fired and when. An unexpected alert is always a violation. A
-// missing alert is a violation only if the faults were held long enough for it to fire. For overlapping
-// faults, alerts are only recorded, because it is not known which alerts the combination explains.
+// checkAlerts records in result which alerts fired and when. An unexpected alert is a violation. A missing
+// alert is a violation only with RequireAlerts, because otherwise the faults are not held long enough for
+// it to fire. For overlapping faults, alerts are only recorded and are never violations, because it is not
+// known which alerts a combination of faults should cause.
 func (r Runner) checkAlerts(ctx context.Context, s Scenario, h history.History, result *report.Scenario) {
 	if r.Alerts == nil {
 		return

@@ -53,6 +53,7 @@ func TestFailingDiskRequiresNodeOrReplicaAlert(t *testing.T) {
 	serverDown := fires("ServerDown", 140*s, 230*s)
 	outcomes, violations := check(nodeDown)
 	assert.Empty(t, violations)
+	// The alert fired at 140 s, which is 130 s after the fault was injected.
 	assert.Equal(t, []checker.AlertOutcome{
 		{Fault: f.Name, Alert: "NodeDown", After: 130 * s, Fired: true, Within: checker.AfterRestart},
 	}, outcomes, "an alert that satisfies two requirements is listed once")
@@ -79,6 +80,8 @@ func TestFaultsNameExistingAlerts(t *testing.T) {
 		}
 		for _, m := range f.Alerts.Must {
 			for _, alert := range append([]string{m.Alert}, m.Or...) {
+				// m.Within is the time by which the alert must have fired. It must exceed the rule's own waiting time
+				// (For) plus two evaluations of the rule.
 				assert.Greater(t, m.Within, alerts[alert].For+2*AlertStep, "%s must leave %s time to fire", f.Name, alert)
 			}
 		}

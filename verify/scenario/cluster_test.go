@@ -36,8 +36,8 @@ func newClusterRig(c *cluster.Cluster) ClusterRig {
 	}
 }
 
-// busyMachineLimits returns limits for a machine that is running other tests at the same time. These tests
-// check what happens to messages, not how fast a node boots.
+// busyMachineLimits returns generous time limits for a machine that is running other tests at the same
+// time. The tests in this file check what happens to messages, not how fast a node boots.
 func busyMachineLimits() Limits {
 	limits := DefaultLimits()
 	limits.Healthy, limits.Flow = 6*time.Minute, time.Minute
@@ -78,6 +78,7 @@ func TestShortSelectionPasses(t *testing.T) {
 		Before: rig.Sweep,
 		Done:   func(s report.Scenario) { t.Logf("%s: %s%s", s.Name, s.Status(), s.Summary()) },
 	}
+	// A hold time of 0 keeps each fault in effect for its default duration.
 	run, err := suite.RunAll(t.Context(),
 		slices.Values(WithCalibration(OnePerFault(faults, 0), topology.QuorumQueue)))
 	require.NoError(t, err)
@@ -174,6 +175,7 @@ func messageStoreLostFault() fault.Fault {
 	}
 }
 
+// This test and the next one lose messages on purpose, to show that the checker detects the loss.
 func TestClassicQueueWhoseDiskIsLostLosesMessages(t *testing.T) {
 	c := livetest.Open(t)
 	rig := newClusterRig(c)
@@ -230,6 +232,7 @@ func TestFaultWithoutEffectIsAnErrorOnTheCluster(t *testing.T) {
 // engine is stopping a node, because the engine goes on stopping the node after the request is canceled.
 func TestInterruptedScenarioLeavesAHealthyCluster(t *testing.T) {
 	c := livetest.Open(t)
+	// Each entry names a fault, and the phase of its scenario in which the interrupt arrives.
 	for name, phase := range map[string]string{"pair-cut": "hold", "rolling-restart": "inject"} {
 		t.Run(name, func(t *testing.T) {
 			faults, err := Select(fault.All(), []string{name})
@@ -237,7 +240,7 @@ func TestInterruptedScenarioLeavesAHealthyCluster(t *testing.T) {
 			ctx, interrupt := context.WithCancelCause(t.Context())
 			runner := Runner{Cluster: c, Rig: newClusterRig(c), Limits: busyMachineLimits(),
 				Progress: func(p Progress) {
-					if p.Phase == phase && !p.PhaseChanged { // The phase started a moment ago.
+					if p.Phase == phase && !p.PhaseChanged { // Skip the report that announces the phase.
 						interrupt(errors.New("the user pressed Ctrl-C"))
 					}
 				}}

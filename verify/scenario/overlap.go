@@ -27,9 +27,10 @@ type Plan struct {
 	ReplayCommand string
 }
 
-// Overlapping returns a scenario with a random plan of overlapping faults. The rig provides the cluster and
-// the traffic settings. The plan uses the faults that are available on that cluster, and impairs at most
-// maxImpaired nodes at once. The same seed and cluster give the same plan.
+// Overlapping returns a scenario with a random plan of overlapping faults that lasts for the given length
+// of time. The rig provides the cluster and the traffic settings. The plan uses the faults that are
+// available on that cluster, and impairs at most maxImpaired nodes at once. The same seed and cluster give
+// the same plan.
 func Overlapping(
 	ctx context.Context, rig ClusterRig, maxImpaired int, length time.Duration, seed uint64,
 ) (Scenario, error) {
@@ -167,8 +168,8 @@ func (p *planExecution) runEntry(ctx context.Context, entry Entry) (err error) {
 	if err := wait.Sleep(ctx, time.Until(p.began.Add(entry.From))); err != nil {
 		return nil // runPlan reports why the plan was canceled.
 	}
-	// The schedule does not account for how long healing and restarting take, so wait until the fault's
-	// resources are really free.
+	// The schedule does not account for how long healing and restarting take, so wait until the resources that
+	// the fault needs, such as its node, are really free. See resourcesFor.
 	for _, resource := range p.resourcesFor(entry, f) {
 		release, err := p.reserve(ctx, resource)
 		if err != nil {
@@ -223,7 +224,8 @@ func (p *planExecution) runEntry(ctx context.Context, entry Entry) (err error) {
 // reserves one slot.
 const impairedSlot = "a slot for an impaired node"
 
-// resourcesFor returns the resources that a fault must reserve. All faults reserve them in the same order,
+// resourcesFor returns the resources that a fault must reserve: its node, a slot for an impaired node, and
+// its group of mutually exclusive faults, as far as these apply. All faults reserve them in the same order,
 // which prevents deadlocks.
 func (p *planExecution) resourcesFor(entry Entry, f fault.Fault) []string {
 	var resources []string

@@ -24,8 +24,9 @@ import (
 	"warren/verify/traffic"
 )
 
-// twoFaultPlan returns a scenario of two overlapping faults, "first" and "second", which are injected by
-// the given functions. The tests run it on a fakeRig, which stands in for the cluster and its traffic.
+// twoFaultPlan returns a scenario whose plan (its schedule of faults) consists of two overlapping faults,
+// "first" and "second", which are injected by the given functions. The tests run the scenario on a fakeRig,
+// which stands in for the cluster and its traffic.
 func twoFaultPlan(injections map[string]func() (*fault.Injection, error)) Scenario {
 	s := FromSchedule("overlap", Schedule{
 		{Fault: "first", From: 0, To: 60 * time.Millisecond},
@@ -70,6 +71,7 @@ func TestAFaultThatIsSlowToInjectStaysAsLongAsPlanned(t *testing.T) {
 		_, h := fastRunner(&fakeRig{}).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
 			"first": slow, "second": injecting(&fakeInjection{})}))
 		require.Len(t, h.Faults, 2)
+		// "first" is planned to last 60 ms. The 100 ms that its injection takes must not be deducted from that.
 		assert.Equal(t, 60*time.Millisecond, h.Faults[0].Healing-h.Faults[0].Injected)
 	})
 }
@@ -109,8 +111,8 @@ func TestOverlappingFaultWithoutEffectIsReported(t *testing.T) {
 	assert.Contains(t, result.Error, "none of the faults took effect")
 }
 
-// In a plan, a fault that has no effect does not normally fail the scenario. It does fail the scenario if
-// its changes could not be undone.
+// In a plan, a fault that cannot be injected does not normally fail the scenario. It does fail the scenario
+// if the attempt left changes behind that could not be undone.
 func TestOverlappingFaultWithoutEffectMustBeHealed(t *testing.T) {
 	rig := &fakeRig{}
 	result, h := fastRunner(rig).Run(t.Context(), twoFaultPlan(map[string]func() (*fault.Injection, error){
@@ -190,6 +192,7 @@ func TestShrinkIgnoresDifferentFailures(t *testing.T) {
 
 // If the cluster has not recovered, every subset of the plan fails, so no fault can be blamed.
 func TestNoFaultIsBlamedInAClusterThatDoesNotRecover(t *testing.T) {
+	// The rig loses a message, which fails the plan, and is unhealthy from its second health check on.
 	rig := &fakeRig{healthErr: errors.New("rabbit2 is not running"), dropsFirst: true}
 	run, err := Suite{Runner: fastRunner(rig), Dir: t.TempDir(), Shrink: true}.RunAll(t.Context(),
 		slices.Values([]Scenario{twoFaultPlan(map[string]func() (*fault.Injection, error){

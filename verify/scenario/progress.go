@@ -23,6 +23,7 @@ type Progress struct {
 // tickInterval is how often progress is reported between phase changes.
 const tickInterval = 250 * time.Millisecond
 
+// reportProgress passes a snapshot to the Progress callback, if there is one.
 func (e *execution) reportProgress(changed bool) {
 	if e.Progress == nil {
 		return
@@ -89,6 +90,7 @@ func (p *Printer) Show(update Progress) {
 		p.samples = nil
 	}
 	p.samples = append(p.samples, confirmSample{update.Elapsed, update.Counts.Confirmed})
+	// Keep only the samples of the last second, but at least two, so that a rate can be computed.
 	for len(p.samples) > 2 && update.Elapsed-p.samples[0].at > time.Second {
 		p.samples = p.samples[1:]
 	}

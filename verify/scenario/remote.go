@@ -28,8 +28,7 @@ import (
 	"warren/verify/traffic"
 )
 
-// remoteStallTimeout is how long a remote cluster may have the same problem before it counts as not
-// recovering.
+// remoteStallTimeout is how long a wait for a remote cluster may go without progress before it fails.
 const remoteStallTimeout = 5 * time.Minute
 
 // RemoteRig is a Rig, the environment in which scenarios run, for a cluster that Warren did not create. It
@@ -40,7 +39,7 @@ type RemoteRig struct {
 	URIs []string
 	// TLS configures how clients verify the servers of amqps URIs. If it is nil, the system's CAs are used.
 	TLS *tls.Config
-	// Rate and Size have the same meaning as in traffic.Config.
+	// Rate and Size are the publishing rate and the message size. They are passed on to traffic.Config.
 	Rate float64
 	Size int
 	// Workload determines the queue type and how the queues are used.
@@ -92,6 +91,7 @@ func withoutURI(err error) error {
 // Available returns an error if the cluster rejects the credentials or does not support the workload. It
 // ignores addresses that are unreachable, and versions that it does not recognize.
 func (r RemoteRig) Available() error {
+	// A Count above 0 means that the workload uses many identical queues.
 	if r.Workload.Queue.Count > 0 {
 		return fmt.Errorf("workload %s needs a Warren stack and its faults: choose another workload, or "+
 			"leave out --url and --no-faults", r.Workload.Name)
@@ -131,7 +131,8 @@ func (r RemoteRig) traffic() traffic.Config {
 	return traffic.Config{Paths: r.paths(), Rate: r.Rate, Size: r.Size, TLS: r.TLS, Workload: r.Workload}
 }
 
-// Run returns a report that describes the cluster and has no scenarios yet.
+// Run does not run anything. It returns the initial report.Run, which describes the cluster and has no
+// scenarios yet.
 func (r RemoteRig) Run() report.Run {
 	run := report.Run{
 		Stack: "at " + r.paths()[1].Name, Queue: r.Workload.Queue.String(),
@@ -156,6 +157,7 @@ func (r RemoteRig) WaitHealthy(ctx context.Context) error {
 				reachable.Add(1)
 				return connection.Close()
 			})
+			// The number of reachable addresses is the stage of the wait, so a new number counts as progress.
 			return wait.AtStage(reachable.Load(), err)
 		})
 }
@@ -170,8 +172,8 @@ func (RemoteRig) UseFaultyDisks(context.Context) error {
 	return errors.New("faulty disks cannot be used on a cluster that Warren did not create")
 }
 
-// remoteQueue is the name of the queue that carries the traffic. It is the same for every run, because AMQP
-// offers no way to list the queues that a killed run left behind.
+// remoteQueue is the name of the queue that carries the traffic. It is the same for every run, so that a
+// run can delete the queues that a killed run left behind. AMQP offers no way to list queues.
 const remoteQueue = QueuePrefix + "by-url"
 
 // Prepare implements Rig. It first deletes any queues from an earlier run.
@@ -199,6 +201,8 @@ func (r RemoteRig) Clear(ctx context.Context, _ fault.Target) error {
 // deleteResources deletes everything that a run with any workload creates. Deleting a queue that does not
 // exist succeeds.
 func (r RemoteRig) deleteResources(ctx context.Context, channel *amqp.Channel) error {
+	// Family returns the queue and its companion queues. Setting DeadLetters includes the dead-letter queue,
+	// in case an earlier workload had one.
 	for _, q := range (traffic.Queue{Name: remoteQueue, DeadLetters: true}).Family() {
 		if _, err := channel.QueueDelete(q.Name, false, false, false); err != nil {
 			return err
@@ -217,7 +221,7 @@ func (r RemoteRig) queue() traffic.Queue {
 }
 
 // retryOnAnyAddress calls do with a channel to each address in turn, until one call succeeds. It retries
-// until ctx is done or the errors stop changing. It gives up immediately if the user is missing a
+// until ctx is done or remoteStallTimeout has passed. It gives up immediately if the user is missing a
 // permission.
 func (r RemoteRig) retryOnAnyAddress(ctx context.Context, do func(*amqp.Channel) error) error {
 	return wait.WhileProgressing(ctx, remoteStallTimeout, time.Second, "a response from the cluster",
@@ -258,6 +262,8 @@ func (r RemoteRig) Paths() []string { return traffic.PathNames(r.paths()) }
 func (r RemoteRig) Start(target fault.Target, recorder *history.Recorder) (RunningTraffic, error) {
 	config := r.traffic()
 	config.Queue = target.Queue
+	// The "stored" queue is a companion queue that accumulates messages, and is consumed only at the end of
+	// the run.
 	config.Stored = traffic.Stored{Queue: r.queue().Stored().Name, Endpoints: r.URIs}
 	return traffic.Start(config, recorder)
 }
@@ -269,9 +275,9 @@ func (RemoteRig) HealAll(context.Context) error { return nil }
 // Logs implements Rig. The logs of a remote cluster are not available.
 func (RemoteRig) Logs(context.Context, time.Time, time.Time) []report.Log { return nil }
 
-// interruptGrace is how long the inject command may keep running after an interrupt. If it were killed
-// immediately, an action that it had started on another machine could take effect after the cluster was
-// healed.
+// interruptGrace is how long the inject command of a CommandFault may keep running after an interrupt. If
+// the command were killed immediately, an action that it had started on another machine could take effect
+// after the cluster was healed.
 const interruptGrace = time.Minute
 
 // cannotRunStatuses are the exit statuses of a shell when a command is not executable or not found.

@@ -32,6 +32,7 @@ func TestClusterIsBrokenByACommand(t *testing.T) {
 	result, h := runner.Run(t.Context(), Single(fault, 10*time.Second))
 	require.Equal(t, report.Passed, result.Status(), "%v", result.Failures())
 	assert.Zero(t, result.Verdict.Lost.Count)
+	// The threshold only shows that a substantial amount of traffic flowed.
 	assert.Greater(t, result.Verdict.Acknowledged, 1000)
 	require.Len(t, h.Faults, 1)
 	t.Logf("%d confirmed, %d lost; no confirm for %s", result.Verdict.Acknowledged, result.Verdict.Lost.Count,
@@ -84,6 +85,7 @@ func TestQueuesOfAKilledRunAreDeleted(t *testing.T) {
 		}
 		return names
 	}
+	// Simulate a killed run: Prepare declares the queues, and Clear is never called.
 	_, err = killedRun.Prepare(t.Context(), "command")
 	require.NoError(t, err)
 	// The dead-letters workload has a main queue, a dead-letter queue, and a queue that stores messages until

@@ -67,6 +67,8 @@ func TestAnInterruptLetsTheCommandFinish(t *testing.T) {
 	assert.FileExists(t, broken)
 }
 
+// Injecting must not wait for a process that the command leaves in the background, here for 20 s. That
+// process must also be outside Warren's process group.
 func TestACommandMayLeaveSomethingInTheBackground(t *testing.T) {
 	began := time.Now()
 	file := filepath.Join(t.TempDir(), "pid")
@@ -119,6 +121,7 @@ func TestPathsAreNamedWithoutCredentials(t *testing.T) {
 	assert.NotContains(t, rig.Run().Stack, "secret")
 }
 
+// Errors and descriptions must not repeat a URL or a command, because either could contain a password.
 func TestPasswordsAreNotQuoted(t *testing.T) {
 	err := RemoteRig{URIs: []string{"amqp://user:secret/%@host"}}.Validate()
 	require.Error(t, err)

@@ -23,8 +23,8 @@ import (
 // can be found and deleted.
 const QueuePrefix = "warren-verify-"
 
-// ClusterRig is a Rig, the environment in which scenarios run, for a running Warren stack. It manages the
-// queues and the traffic, and checks and heals the cluster.
+// ClusterRig implements [Rig] for a running Warren stack. A rig is the environment in which scenarios run.
+// It manages the queues and the traffic, and checks and heals the cluster.
 type ClusterRig struct {
 	Cluster *cluster.Cluster
 	// Queue is a template for the queue that carries the traffic. Its Name is ignored, because every scenario
@@ -41,13 +41,15 @@ func (r ClusterRig) WithWorkload(w traffic.Workload) ClusterRig {
 	r.Queue = w.Queue
 	r.Traffic.Workload = w
 	if w.Queue.Count > 0 {
-		r.Traffic.Paths = r.Traffic.Paths[:1] // Use only the load balancer.
+		// Queue.Count is set only for a workload with many queues. Such a workload uses only the first path,
+		// which is the load balancer.
+		r.Traffic.Paths = r.Traffic.Paths[:1]
 	}
 	return r
 }
 
-// Limits returns the default limits, extended by the time needed to measure the rate of a workload with
-// many queues.
+// Limits returns the default limits. For a workload with many queues, the warm-up and the cool-down are
+// extended by the time needed to measure the confirm rate.
 func (r ClusterRig) Limits() Limits {
 	limits := DefaultLimits()
 	if r.Queue.Count > 0 {
@@ -112,8 +114,8 @@ func (r ClusterRig) Clear(ctx context.Context, target fault.Target) error {
 	return r.eachQueue(ctx, target, traffic.Queue.Delete)
 }
 
-// eachQueue calls do for every queue of a scenario. If there are many queues, it processes up to eight in
-// parallel.
+// eachQueue calls do for every queue of a scenario. It processes one queue at a time, plus one more in
+// parallel for every hundred queues, up to eight in total.
 func (r ClusterRig) eachQueue(
 	ctx context.Context, target fault.Target, do func(traffic.Queue, context.Context, *cluster.Cluster) error,
 ) error {
@@ -137,8 +139,8 @@ func (r ClusterRig) retry(ctx context.Context, do func(context.Context) error) e
 }
 
 // queue returns the queue that carries the traffic. By default, a quorum queue gets a replica on every
-// node. A fault that takes down a majority of its replicas then also takes down a majority of the cluster
-// and of the companion queues.
+// node. A fault that takes down a majority of the queue's replicas then also takes down a majority of the
+// cluster's nodes, and a majority of the replicas of each companion queue (see Prepare).
 func (r ClusterRig) queue(name string) traffic.Queue {
 	q := r.Queue
 	q.Name = name
@@ -207,12 +209,12 @@ func shorten(text string, limit int) string {
 	return fmt.Sprintf("%s[... %d bytes omitted ...]\n%s", head, len(text)-len(head)-len(tail), tail)
 }
 
-// Heal heals all faults in a rig's cluster, including those injected by other processes. It retries until
-// it succeeds or the same error has persisted for a minute, because the engine may still be stopping a node
-// at the request of a run that was killed.
+// Heal heals all faults in a rig's cluster, including those injected by other processes. A first attempt
+// may fail because the Docker engine is still stopping a node at the request of a run that was killed. Heal
+// therefore retries until it succeeds or the same error has persisted for a minute.
 //
-// Only the timeout can cut an attempt short. Heal ignores interrupts, because nodes that are being taken
-// off faulty disks would otherwise stay down.
+// Only the timeout can cut an attempt short. Heal ignores the cancellation of ctx, because nodes that are
+// being taken off faulty disks would otherwise stay down.
 func Heal(ctx context.Context, rig Rig, timeout time.Duration) error {
 	const (
 		stallTimeout = time.Minute

@@ -28,7 +28,8 @@ func TestQuorumQueuesHaveAReplicaOnEachNode(t *testing.T) {
 	require.NoError(t, err)
 	defer c.Close()
 	rig := ClusterRig{Cluster: c, Queue: traffic.Queue{Type: topology.QuorumQueue, DeadLetters: true}}
-	// The family consists of the main queue, the queue for stored messages and the dead-letter queue.
+	// The family consists of the main queue, the queue whose messages are not consumed until the end of the
+	// run, and the dead-letter queue.
 	family := rig.queue("x").Family()
 	require.Len(t, family, 3)
 	for _, q := range family {
@@ -42,6 +43,7 @@ func TestQuorumQueuesHaveAReplicaOnEachNode(t *testing.T) {
 
 func TestUnreachableHostDoesNotPreventHealingOthers(t *testing.T) {
 	var engine enginetest.Fake
+	// Only the engine of the first host, h1, is reachable.
 	c := enginetest.Open(t, topology.Config{Hosts: enginetest.Hosts(engine.Start(t))})
 	require.Error(t, ClusterRig{Cluster: c}.HealAll(t.Context()))
 	require.Equal(t, "h1", c.Nodes()[0].Host)
@@ -49,8 +51,8 @@ func TestUnreachableHostDoesNotPreventHealingOthers(t *testing.T) {
 }
 
 // slowRig is a fake Rig (the environment in which scenarios run) whose HealAll takes three minutes. That is
-// longer than the minute for which Heal tolerates an unchanging error. If HealAll is canceled, it reports
-// that the nodes were left down.
+// longer than Heal's stall timeout, the one minute after which Heal gives up if the error has not changed.
+// If HealAll is canceled, it reports that the nodes were left down.
 type slowRig struct {
 	fakeRig
 	attemptsNeeded int // the number of attempts until healing succeeds
@@ -78,6 +80,7 @@ func TestHealingAllIsNotCutShort(t *testing.T) {
 			} else {
 				assert.ErrorContains(t, err, "the engine does not respond")
 			}
+			// There are at most two attempts, because the second one alone outlasts the stall timeout.
 			assert.Equal(t, min(attemptsNeeded, 2), rig.callCount("heal all"),
 				"healing gives up when the same error persists for a minute")
 		})
@@ -143,6 +146,8 @@ func TestInterruptDoesNotCancelHealing(t *testing.T) {
 // that were lost meanwhile must still be reported.
 func TestLossUnderAFaultWithoutEffectIsFound(t *testing.T) {
 	for _, healthErr := range []error{nil, errors.New("rabbit2 is not running")} {
+		// The fake rig loses the first message. The loss can only be established if the cluster recovers, which
+		// it does not if healthErr is set.
 		rig := &fakeRig{healthErr: healthErr, dropsFirst: true}
 		result, _ := fastRunner(rig).Run(t.Context(),
 			Single(fakeFault("bit-flipped", nil, errors.New("the bit was not read")), shortHold))

@@ -28,8 +28,9 @@ type Limits struct {
 	Flow time.Duration
 	// WarmUp and CoolDown are how long traffic runs undisturbed before the first fault and after the recovery.
 	WarmUp, CoolDown time.Duration
-	// Inject and Heal are the timeouts for injecting and healing a fault. A fault that is a long action, such
-	// as a rolling restart, must complete within Inject, and has its own timeout for each step.
+	// Inject and Heal are the timeouts for injecting and healing a fault. Some faults, such as a rolling
+	// restart, are a long sequence of steps. The whole sequence must complete within Inject, and the fault
+	// applies its own timeout to each step.
 	Inject, Heal time.Duration
 	// Clear is the timeout for deleting the scenario's queues.
 	Clear time.Duration
@@ -58,7 +59,8 @@ func DefaultLimits() Limits {
 }
 
 // scaledTo extends the timeouts for a machine of the given speed. It does not extend WarmUp, CoolDown,
-// Settle and Drain, because a scenario may wait for the whole of these durations.
+// Settle and Drain, because a scenario may wait for these durations in full, so extending them would slow
+// it down.
 func (l Limits) scaledTo(speed history.Speed) Limits {
 	l.Healthy = checker.ScaleLimit(l.Healthy, speed)
 	l.Flow = checker.ScaleLimit(l.Flow, speed)
@@ -75,7 +77,7 @@ type Runner struct {
 	// Rig manages the queues and the traffic, and checks the cluster's health.
 	Rig    Rig
 	Limits Limits
-	// Seed is the seed of the run, from which all random choices of faults are derived.
+	// Seed is the random seed of the run, from which the faults derive all their random choices.
 	Seed uint64
 	// Speed is the speed of the machine, which scales the outage limits. If it is zero, the standard limits
 	// apply.
@@ -134,7 +136,7 @@ func (r Runner) Run(ctx context.Context, s Scenario) (report.Scenario, history.H
 	result := report.Scenario{Name: s.Name, Description: s.Description, Started: time.Now()}
 	for _, step := range s.Steps {
 		availabilityErr := step.Fault.Available(r.Cluster)
-		// If availability is unknown, try the fault anyway.
+		// If it is unknown whether the fault can be injected into this cluster, try it anyway.
 		if availabilityErr != nil && !errors.Is(availabilityErr, fault.ErrAvailabilityUnknown) {
 			result.Skipped = availabilityErr.Error()
 			return result, history.History{}
@@ -172,8 +174,9 @@ func (r Runner) Run(ctx context.Context, s Scenario) (report.Scenario, history.H
 	logsCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	result.Logs = r.Rig.Logs(logsCtx, result.Started, time.Now())
-	// Set the error only after the check, because result.Error already reports it and the checker would add a
-	// duplicate violation. The history records the error so that checking the saved history fails too.
+	// Set h.Error only after checker.Check has run. The report already shows the error through result.Error,
+	// and the checker would report it a second time, as a violation. The history records the error so that
+	// checking the saved history fails too.
 	h.Error = result.Error
 	return result, h
 }
@@ -231,7 +234,8 @@ func (e *execution) run(ctx context.Context) (err error) {
 		return err
 	}
 	e.recorder.TrafficStarts()
-	// This covers an interrupt. Normally, the finish method records the stop earlier.
+	// This records the end of the traffic if the scenario is interrupted. Normally, the finish method records
+	// it earlier.
 	defer e.recorder.TrafficStops()
 
 	err = e.runFaults(ctx, target)
@@ -344,8 +348,8 @@ func (e *execution) injectAndHeal(ctx context.Context, step Step, target fault.T
 	return e.hold(ctx, step)
 }
 
-// record adds an event about a fault to the history and the report. For a plan, the report also names the
-// fault.
+// record adds an event about a fault to the history and the report. If the scenario runs a Plan, whose
+// faults can overlap, the text in the report starts with the name of the fault.
 func (e *execution) record(fault, text string) {
 	e.recorder.Event(history.Fault, fault, text)
 	if e.scenario.Plan != nil {

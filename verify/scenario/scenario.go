@@ -18,8 +18,8 @@ import (
 	"warren/verify/history"
 )
 
-// defaultHold is how long a fault stays in effect unless it needs longer. It gives clients enough time to
-// give up on an unresponsive node and fail over.
+// defaultHold is how long a fault stays in effect, unless its Fault.Hold asks for longer. This time is
+// enough for clients to give up on an unresponsive node and fail over.
 const defaultHold = 6 * time.Second
 
 // Scenario is a sequence of one or more faults, or a plan of overlapping faults.
@@ -111,9 +111,10 @@ const (
 	shortestPause, longestPause = 500 * time.Millisecond, 5 * time.Second
 )
 
-// Random returns a scenario of n random faults in sequence. No fault occurs twice in a row, unless there is
-// only one. The same seed and faults give the same scenario. If length is not 0, the pauses and hold times
-// are scaled to add up to it, not counting the time for recovery.
+// Random returns a scenario of n random faults in sequence. No fault occurs twice in a row, unless faults
+// has only one element. The same seed and faults give the same scenario. If length is not 0, the pauses and
+// hold times are scaled so that they add up to length, not counting the time for recovery. A fault is never
+// held for less than its own Fault.Hold.
 func Random(faults []fault.Fault, n int, seed uint64, length time.Duration) Scenario {
 	random := rand.New(rand.NewPCG(seed, 0))
 	between := func(low, high time.Duration) time.Duration {
@@ -152,7 +153,8 @@ func Random(faults []fault.Fault, n int, seed uint64, length time.Duration) Scen
 	}
 }
 
-// needsFaultyDisks reports whether one of the faults needs the nodes on faulty disks.
+// needsFaultyDisks reports whether one of the faults needs the nodes' volumes to be on simulated disks that
+// can fail.
 func (s Scenario) needsFaultyDisks() bool {
 	return slices.ContainsFunc(s.Steps, func(step Step) bool { return step.Fault.FaultyDisks })
 }

@@ -246,8 +246,8 @@ func (r *busyRig) HealAll(ctx context.Context) error {
 	return errors.New("the engine does not respond")
 }
 
-// If HealAll fails, the scenario must retry it. The scenario may be the last of its run, and cannot rely on
-// a later scenario to heal its faults.
+// When a fault cannot be undone, the scenario falls back to HealAll, and must retry that call if it fails
+// too. The scenario may be the last of its run, and cannot rely on a later scenario to heal its faults.
 func TestHealingAllIsRetried(t *testing.T) {
 	stuck := &fakeInjection{healErr: errors.New("cannot")}
 	for _, s := range []Scenario{
@@ -302,7 +302,9 @@ func TestNothingIsLostInAClusterThatDoesNotRecover(t *testing.T) {
 	}
 }
 
-// A false alarm may fire minutes after a fault that requires no alerts.
+// If a scenario's faults are not expected to trigger any alert, a false alarm may still fire minutes later.
+// With RequireAlerts, the cool-down of such a scenario is therefore extended. "rolling-restart" is such a
+// fault, whereas "leader-killed" must trigger an alert.
 func TestCoolDownIsExtendedToCatchLateAlerts(t *testing.T) {
 	runner := fastRunner(&fakeRig{})
 	coolDownFor := func(name string) time.Duration {
@@ -310,7 +312,7 @@ func TestCoolDownIsExtendedToCatchLateAlerts(t *testing.T) {
 		require.NoError(t, err)
 		return runner.coolDown(Single(f, shortHold))
 	}
-	assert.Equal(t, runner.Limits.CoolDown, coolDownFor("rolling-restart"), "alerts are not required")
+	assert.Equal(t, runner.Limits.CoolDown, coolDownFor("rolling-restart"), "RequireAlerts is not set")
 	runner.RequireAlerts = true
 	assert.Equal(t, checker.LateAlertWindow, coolDownFor("rolling-restart"))
 	assert.Equal(t, runner.Limits.CoolDown, coolDownFor("leader-killed"))
@@ -361,6 +363,7 @@ func TestUnavailableFaultIsSkipped(t *testing.T) {
 
 func TestViolationFailsTheScenario(t *testing.T) {
 	f := fakeFault("quorum-lost", &fakeInjection{}, nil)
+	// The fault forbids confirms, but the fake traffic keeps getting them.
 	f.Expect = checker.Expectation{NoConfirms: true, Grace: time.Millisecond}
 	result, _ := fastRunner(&fakeRig{}).Run(t.Context(), Single(f, shortHold))
 	require.Equal(t, report.Failed, result.Status())
@@ -441,8 +444,9 @@ func TestSuiteEndsWithAnInterrupt(t *testing.T) {
 	assert.Contains(t, run.Scenarios[0].Error, "interrupted")
 }
 
-// An interrupt after the drain does not fail the current scenario. If scenarios remain, RunAll must return
-// an error, because the report alone would look like a complete run that passed.
+// A scenario does not fail if it is interrupted after its drain phase, in which the consumers receive the
+// remaining messages. If other scenarios remain, RunAll must return an error, because the report alone
+// would look like a complete run that passed.
 func TestInterruptedSuiteReturnsAnError(t *testing.T) {
 	runSuite := func(scenarios ...Scenario) (report.Run, error) {
 		ctx, interrupt := context.WithCancelCause(t.Context())
@@ -480,10 +484,11 @@ func TestSuiteHealsAfterAScenarioThatFailed(t *testing.T) {
 		slices.Values([]Scenario{stuck, good}))
 	require.NoError(t, err)
 	assert.Equal(t, 4, rig.callCount("heal all"),
-		"also within the failed scenario, and before the next scenario")
+		"before the first scenario, within it when it fails, before the second, and after the second")
 }
 
-// Nodes stay on faulty disks between consecutive scenarios that need them, but no longer.
+// Faulty disks are disks on which a fault can inject failures. Nodes stay on them between consecutive
+// scenarios that need them, and are taken off them before any other scenario.
 func TestSuitePutsNodesOnFaultyDisksAndTakesThemOff(t *testing.T) {
 	standard := Single(fakeFault("standard", &fakeInjection{}, nil), shortHold)
 	faulty := Single(fakeFault("faulty", &fakeInjection{}, nil), shortHold)
@@ -519,7 +524,8 @@ func TestSuiteDoesNotStartOnALeftoverThatCannotBeHealed(t *testing.T) {
 }
 
 func TestRandomIsReproducible(t *testing.T) {
-	// The arguments are the faults, the number of steps, the seed, and 0 for no fixed length.
+	// The arguments are the faults, the number of steps, the random seed, and the total duration (0 leaves it
+	// open).
 	one := Random(someFaults(), 20, 7, 0)
 	same := Random(someFaults(), 20, 7, 0)
 	other := Random(someFaults(), 20, 8, 0)
@@ -571,6 +577,7 @@ func TestSelectNamesEveryUnknownFault(t *testing.T) {
 
 func TestPrinterOnATerminalKeepsToOneLine(t *testing.T) {
 	var b strings.Builder
+	// The printer writes to a terminal, and the run has two scenarios.
 	p := NewPrinter(&b, true, 2)
 	p.Show(Progress{Scenario: "leader-killed", Phase: "warm-up", PhaseChanged: true})
 	p.Show(Progress{Scenario: "leader-killed", Phase: "hold", Elapsed: 2 * time.Second,

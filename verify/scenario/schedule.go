@@ -43,8 +43,9 @@ func (s Schedule) String() string {
 	return strings.Join(lines, "; ")
 }
 
-// recoveryTime is how long a healed node still counts as impaired while it boots and catches up. When the
-// plan is run, the runner waits longer if the node needs more time.
+// recoveryTime is how long a node still counts as impaired after its fault has ended, to let it boot and
+// catch up. This is only an estimate for building a schedule. When the schedule is run, the runner waits
+// longer if the node needs more time.
 const recoveryTime = 20 * time.Second
 
 // These are the bounds on the time between the starts of two faults.
@@ -85,8 +86,8 @@ func randomSchedule(
 	return plan
 }
 
-// inUseAt returns the nodes that are impaired or recovering at a given time, and the groups that are in
-// use.
+// inUseAt returns the nodes that are impaired or recovering at a given time, and the exclusive resources
+// (see Entry.group) that faults are using then. All entries of s must start at or before that time.
 func (s Schedule) inUseAt(now time.Duration) (impaired, busy []string) {
 	for _, e := range s {
 		if e.Node != "" && now < e.To+recoveryTime {
@@ -115,8 +116,8 @@ func (s Schedule) startingAtZero() Schedule {
 
 // shrinkSchedule searches for a minimal subset of a failing schedule that still fails, using delta
 // debugging. It tests subsets with the fails function, and continues with any subset that fails. It stops
-// when no single fault can be removed. If fails returns an error, it returns the smallest failing schedule
-// so far.
+// when no single fault can be removed. If fails returns an error, shrinkSchedule returns that error
+// together with the smallest failing schedule found so far.
 //
 // If the failure is intermittent, the result may not be minimal, but it has always failed at least once.
 func shrinkSchedule(failing Schedule, fails func(Schedule) (bool, error)) (Schedule, error) {

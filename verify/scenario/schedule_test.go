@@ -76,6 +76,8 @@ func violatedBounds(plan Schedule, args scheduleArgs) []string {
 		add(e.To > args.length, "a fault ends after the plan")
 		add(i > 0 && e.From < plan[i-1].From, "the faults are not ordered by start time")
 		add(overlap.OnNode != (e.Node != ""), "a fault's node does not match OnNode")
+		// Examine the moment at which e starts. A node counts as impaired until recoveryTime after its fault has
+		// ended.
 		impaired := map[string]bool{}
 		for j, o := range plan {
 			if o.Node != "" && o.From <= e.From && e.From < o.To+recoveryTime {
@@ -102,6 +104,7 @@ func TestViolatedBoundsAreFound(t *testing.T) {
 		"a fault ends after the plan":      {entry("node-killed", "rabbit1", 50, 65)},
 		"the faults are not ordered by start time": {entry("balancer-killed", "", 9, 12),
 			entry("packet-loss", "", 2, 8)},
+		// The faults do not overlap, but the second starts within recoveryTime of the end of the first.
 		"a node has two faults at once": {entry("node-killed", "rabbit1", 1, 5),
 			entry("node-cut", "rabbit1", 12, 18)},
 		"two faults of a group at once": {entry("node-cut", "rabbit1", 1, 9),
@@ -115,6 +118,7 @@ func TestViolatedBoundsAreFound(t *testing.T) {
 }
 
 func TestPlansOverlap(t *testing.T) {
+	// At most two nodes are impaired at once, and 7 is an arbitrary seed.
 	plan := randomSchedule(testFaults, []string{"rabbit1", "rabbit2", "rabbit3"}, 2, 10*time.Minute, 7)
 	require.Greater(t, len(plan), 20)
 	overlaps := 0
@@ -161,7 +165,8 @@ func TestShrinkFindsTheCause(t *testing.T) {
 		assert.Len(t, smallest, max(len(causes), 1), "%s", smallest)
 		failed, _ := fails(smallest)
 		assert.True(t, failed)
-		// Either the schedule starts at 0, or no fault was removed from it.
+		// The minimum is zero if the shrunk schedule starts at time 0, or if no fault was removed from the
+		// original.
 		assert.Zero(t, min(smallest[0].From, time.Duration(len(plan)-len(smallest))),
 			"a shrunk schedule starts immediately")
 		// The number of attempts is at most quadratic in the number of faults.
@@ -170,6 +175,7 @@ func TestShrinkFindsTheCause(t *testing.T) {
 }
 
 func TestShrinkEndsWithTheSmallestSoFar(t *testing.T) {
+	// At most one node is impaired at once, and 7 is an arbitrary seed.
 	plan := randomSchedule(testFaults, []string{"rabbit1", "rabbit2", "rabbit3"}, 1, 10*time.Minute, 7)
 	tries := 0
 	errInterrupted := errors.New("interrupted")

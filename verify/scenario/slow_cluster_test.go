@@ -20,10 +20,10 @@ import (
 	"warren/verify/report"
 )
 
-// This test runs faults that have outage limits, with each node limited first to half a CPU and then to a
-// quarter. It checks that the limits scale with the measured speed, and that throttled containers get their
-// original CPU limit back. WARREN_TEST_FAULTS selects other faults, as a comma-separated list or "all",
-// which takes hours.
+// This test runs faults for which the outage may only last a limited time, with each node restricted first
+// to half a CPU and then to a quarter. It checks that the allowed outages scale with the measured speed,
+// and that a container that a fault has throttled gets its previous CPU quota back. WARREN_TEST_FAULTS
+// selects other faults, as a comma-separated list or "all". Running all of them takes hours.
 func TestSlowMachines(t *testing.T) {
 	c := livetest.Open(t)
 	faults := fault.Standard()
@@ -33,6 +33,7 @@ func TestSlowMachines(t *testing.T) {
 		faults, err = Select(fault.All(), strings.Split(wanted, ","))
 		require.NoError(t, err)
 	}
+	// period is Docker's CPU period in microseconds. A quota of one period equals one CPU.
 	const period = 100_000
 	setCPUQuota := func(ctx context.Context, quota int64) {
 		for _, node := range c.Nodes() {

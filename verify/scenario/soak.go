@@ -15,8 +15,8 @@ import (
 )
 
 // A soak test runs one plan of overlapping faults after another for a configurable time, and checks that
-// the memory usage of the nodes and clients does not keep growing. Each plan is called a round. A long soak
-// test ends with calm rounds, in which no container is restarted.
+// the memory usage of the nodes and clients does not keep growing. The run of one plan is called a round. A
+// long soak test ends with calm rounds, which still inject faults, but none that restart a container.
 
 // SoakConfig configures a soak test.
 type SoakConfig struct {
@@ -67,6 +67,7 @@ func Soak(ctx context.Context, cfg SoakConfig) (report.Run, error) {
 		return cfg.round(plan, seed, time.Since(began)), err == nil
 	}
 	run, err := suite.RunAll(ctx, func(yield func(Scenario) bool) {
+		// The first scenario measures the speed of the machine, and does not count towards cfg.Duration.
 		if yield(calibrationScenario()) {
 			began = time.Now()
 			rounds(began.Add(cfg.Duration), cfg.Seed, generate)(yield)
@@ -86,8 +87,10 @@ func availableWorkloads(series string) []traffic.Workload {
 	})
 }
 
-// round returns the scenario for a round that starts at the given time after the start of the soak test. It
-// combines the plan with the next workload, and adds the workload's name to the scenario's name.
+// round returns the scenario for one round. elapsed is the time from the start of the soak test to the
+// start of the round. The result is the given scenario with the next workload in turn, and with that
+// workload's name appended to its name. The seed increases by one in each round, so it determines whose
+// turn it is.
 func (cfg SoakConfig) round(plan Scenario, seed uint64, elapsed time.Duration) Scenario {
 	if plan.Plan != nil && cfg.isCalm(elapsed) {
 		plan = withoutRestarts(plan)
@@ -157,8 +160,8 @@ func calmTime(rounds []report.Scenario) time.Duration {
 	return last.Started.Add(last.Took).Sub(rounds[first].Started)
 }
 
-// withoutRestarts returns a plan in which each fault that restarts a container is replaced by one that does
-// not.
+// withoutRestarts returns a scenario in which each fault that restarts a container is replaced by one that
+// does not. It modifies the schedule of s in place.
 func withoutRestarts(s Scenario) Scenario {
 	plan := s.Plan.Schedule
 	maxImpaired := s.Plan.MaxImpaired

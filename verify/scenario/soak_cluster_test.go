@@ -21,9 +21,10 @@ import (
 	"warren/verify/traffic"
 )
 
-// Each case introduces a deliberate bug that loses messages. The loss must be found under overlapping
-// faults, and the plan must be shrunk, by rerunning subsets of it, to the fault that triggers the loss. The
-// plans are short and start with that fault, so that shrinking needs few runs.
+// Each case introduces a deliberate bug that loses messages. The loss must be found under a plan of three
+// overlapping faults. The plan must then be shrunk to the one fault that triggers the loss, which the suite
+// does by rerunning subsets of the plan. The plans are short and start with that fault, so that shrinking
+// needs few runs.
 func TestSeededBugsAreFoundAndShrunk(t *testing.T) {
 	c := livetest.Open(t)
 	victim, other := c.Nodes()[1], c.Nodes()[2]
@@ -134,8 +135,8 @@ func TestRoundsLoseNothing(t *testing.T) {
 	assert.Empty(t, run.Problems)
 }
 
-// findWithVolumeSwap is like fault.Find, with an additional fault that restarts a node without its message
-// store.
+// findWithVolumeSwap is like fault.Find, but also knows the fault "volume-swapped". That fault restarts a
+// node without its message store for classic queues, as if its volume had been swapped for an empty one.
 func findWithVolumeSwap(name string) (fault.Fault, error) {
 	if name != "volume-swapped" {
 		return fault.Find(name)

@@ -28,7 +28,8 @@ type memoryWatch struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	mu         sync.Mutex
+	mu sync.Mutex
+	// series contains the samples of each node, then of the load balancer, and last of this process.
 	series     []report.Memory
 	startTimes []string // the last start time of each container, as reported by Docker
 }
@@ -57,7 +58,8 @@ func (w *memoryWatch) stop() {
 	w.running.Wait()
 }
 
-// sample takes one sample of each process. It skips containers that are not running or cannot be queried.
+// sample takes one sample of each container and of this process. It skips containers that are not running
+// or cannot be queried. A container's sample excludes its inactive file cache.
 func (w *memoryWatch) sample(ctx context.Context) {
 	var containers []string
 	for _, node := range w.cluster.Nodes() {
@@ -84,8 +86,8 @@ func (w *memoryWatch) sample(ctx context.Context) {
 	}
 }
 
-// add appends a sample to the ith series. It counts a restart if the container's start time has changed
-// since the previous sample.
+// add appends a sample to w.series[i]. It counts a restart if the container's start time has changed since
+// the previous sample.
 func (w *memoryWatch) add(i int, startTime string, bytes uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -147,11 +149,11 @@ func enoughSamples(samples []report.MemoryUsage) bool {
 	return n >= minSamples && samples[n-1].At-samples[0].At >= minWatchTime
 }
 
-// findGrowth returns a message for each process whose memory usage grew between the second and the last
-// quarter of its samples. It compares the minimum of each quarter, because memory that traffic uses
-// temporarily is freed again, whereas leaked memory is not. The first quarter is ignored, because caches
-// are still filling. Each period between two restarts is checked separately, and periods that are too short
-// are skipped.
+// findGrowth returns a message for each process whose memory usage grew between the second quarter and the
+// last quarter of its samples. It compares the minima of these two quarters, because memory that traffic
+// uses temporarily is freed again, whereas leaked memory is not. The first quarter is ignored, because
+// caches are still filling. Each period between two restarts is checked separately, and periods that are
+// too short are skipped.
 func findGrowth(series []report.Memory) []string {
 	var problems []string
 	for _, m := range series {
@@ -191,6 +193,7 @@ func describeUnchecked(series []report.Memory) string {
 // could not be checked is a problem if hadEnoughTime is true, which means that the soak test ran without
 // restarts for long enough to check every process. Otherwise it is only a note.
 func checkMemory(series []report.Memory, hadEnoughTime bool) (problems, notes []string) {
+	// If no container has any samples, the engine does not report memory usage. Check only this process then.
 	hasNoSamples := func(m report.Memory) bool { return m.Name != harnessName && len(m.Samples) == 0 }
 	sampled := slices.DeleteFunc(slices.Clone(series), hasNoSamples)
 	if len(sampled) == 1 && sampled[0].Name == harnessName {

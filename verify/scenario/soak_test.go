@@ -25,7 +25,7 @@ func memorySeries(name string, mebibytes func(i int) int) report.Memory {
 
 func TestGrowth(t *testing.T) {
 	// None of these series is a leak: usage is constant, fluctuates, levels off, or grows by less than
-	// memorySlack.
+	// memorySlack. "harness" is the process that runs the soak test and its clients.
 	assert.Empty(t, findGrowth([]report.Memory{
 		memorySeries("rabbit1", func(int) int { return 400 }),
 		memorySeries("rabbit2", func(i int) int { return 300 + 200*(i%5) }), // fluctuates
@@ -78,6 +78,8 @@ func TestUncheckedMemoryIsReported(t *testing.T) {
 		balancer.Samples[i].Restarts = i / 25
 	}
 	series := []report.Memory{memorySeries("rabbit1", func(int) int { return 400 }), balancer, {Name: "rabbit2"}}
+	// The second argument says whether the soak test ran without restarts for long enough to check every
+	// process. If it did not, an unchecked process is only a note. If it did, the same text is a problem.
 	problems, notes := checkMemory(series, false)
 	assert.Empty(t, problems, "the soak was too short")
 	require.Len(t, notes, 1)
@@ -116,6 +118,7 @@ func TestLongSoaksEndWithCalmRounds(t *testing.T) {
 		assert.Equal(t, "calm-0-quorum", roundNameAt(calmFrom), length)
 		assert.Equal(t, "calm-0-quorum", roundNameAt(length), length)
 	}
+	// A soak test of less than 30 minutes has no calm rounds.
 	assert.False(t, SoakConfig{Duration: 29 * time.Minute}.isCalm(29*time.Minute))
 }
 
@@ -128,11 +131,12 @@ func TestCalmRoundsAreTimed(t *testing.T) {
 	}
 	assert.Zero(t, calmTime(rounds[:2]))
 	assert.Equal(t, 50*time.Minute, calmTime(rounds[:3]))
+	// The time runs from the start of the first calm round to the end of the last one: 60 + 50 minutes.
 	assert.Equal(t, 110*time.Minute, calmTime(rounds))
 }
 
-// A calm round keeps the plan that was generated for it, but replaces each fault that restarts a container
-// with a similar fault that does not.
+// A calm round keeps the schedule of faults that was generated for it, but replaces each fault that
+// restarts a container with a similar fault that does not.
 func TestCalmRoundsRestartNothing(t *testing.T) {
 	plan := func(faults ...string) (p Schedule) {
 		for i, f := range faults {
@@ -165,6 +169,8 @@ func TestCalmRoundsRestartNothing(t *testing.T) {
 
 func TestRestartsAreCounted(t *testing.T) {
 	w := memoryWatch{series: make([]report.Memory, 1), startTimes: make([]string, 1)}
+	// Each sample comes with the container's start time. A new start time means that the container has
+	// restarted.
 	for _, started := range []string{"12:00", "12:00", "12:07", "12:07", "12:09"} {
 		w.add(0, started, 1)
 	}

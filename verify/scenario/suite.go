@@ -16,7 +16,8 @@ import (
 	"warren/verify/report"
 )
 
-// historyDir is the subdirectory of the report that contains the histories.
+// historyDir is the subdirectory of the report that contains each scenario's history, which is the record
+// of its publishes, deliveries and faults.
 const historyDir = "history"
 
 // Suite runs scenarios in sequence and writes a report of their results.
@@ -33,13 +34,13 @@ type Suite struct {
 	// Annotate is called before the report is written, to add information that does not belong to a scenario.
 	// It may be nil.
 	Annotate func(*report.Run)
-	// Shrink enables shrinking. When a plan of overlapping faults fails, the suite runs subsets of it to find
-	// the fewest faults that still fail.
+	// Shrink enables shrinking. When a scenario with a [Plan] of overlapping faults fails, the suite runs
+	// subsets of those faults to find the fewest that still make it fail.
 	Shrink bool
 }
 
 // NewRun returns a report that describes the cluster, the queue and the traffic of a ClusterRig, and has no
-// scenarios yet.
+// scenarios yet. seed is the run's random seed.
 func NewRun(rig ClusterRig, seed uint64) report.Run {
 	outputs := rig.Cluster.Outputs()
 	run := report.Run{
@@ -69,7 +70,8 @@ func (s Suite) RunAll(ctx context.Context, scenarios iter.Seq[Scenario]) (run re
 	if interrupted(ctx) {
 		return run, fmt.Errorf("the run ended before its first scenario: %w", context.Cause(ctx))
 	}
-	// The final healing also removes the faulty disks and the helper containers of faults.
+	// The final healing also takes the nodes off the faulty disks, on which disk faults are injected, and
+	// removes the helper containers that faults have started.
 	defer func() { err = errors.Join(err, s.Runner.healAll(ctx)) }()
 
 	onFaultyDisks := false
@@ -189,10 +191,10 @@ func failureModes(s report.Scenario) []string {
 	return modes
 }
 
-// WithCalibration inserts a scenario that measures the machine's speed before the first scenario whose
-// limits depend on that speed. It inserts nothing for an unreplicated workload, which has no such limits,
-// or for a workload with many queues, whose restart time depends on the number of queues rather than on the
-// machine.
+// WithCalibration inserts a scenario that measures the machine's speed before the first scenario whose time
+// limits depend on that speed. Two kinds of workload get no such scenario: an unreplicated workload has no
+// time limits of that kind, and with many queues, the restart time depends on the number of queues rather
+// than on the machine.
 func WithCalibration(scenarios []Scenario, workload string) []Scenario {
 	first := slices.IndexFunc(scenarios, Scenario.dependsOnSpeed)
 	guarantee, _ := checker.GuaranteeOf(workload)
@@ -209,15 +211,16 @@ func calibrationScenario() Scenario {
 	return s
 }
 
-// dependsOnSpeed reports whether a scenario depends on the machine's speed. A plan always does, because its
-// faults slow each other down.
+// dependsOnSpeed reports whether a scenario's time limits depend on the machine's speed. That is always
+// true for a scenario with a [Plan], because its overlapping faults slow each other down.
 func (s Scenario) dependsOnSpeed() bool {
 	return s.Plan != nil ||
 		slices.ContainsFunc(s.Steps, func(step Step) bool { return step.Fault.Expect.HasTimeLimits() })
 }
 
-// measuredSpeed returns the machine's speed from the history of the calibration scenario. It returns zero
-// if the node did not come back.
+// measuredSpeed returns the machine's speed from the history of the calibration scenario. That scenario's
+// only fault is a restart, which counts as injected once the node is back. The result is zero if the node
+// did not come back.
 func measuredSpeed(h history.History) history.Speed {
 	if len(h.Faults) == 0 || h.Faults[0].Injected == 0 {
 		return history.Speed{}

@@ -42,6 +42,7 @@ func TestFaultSeedsAreDerivedFromTheRunSeed(t *testing.T) {
 	slices.Sort(first)
 	assert.Len(t, slices.Compact(slices.Clone(first)), 4,
 		"every step gets a distinct seed, even in a repeated scenario")
+	// The seeds do not depend on the order of the scenarios.
 	reordered := seedsOf(7, "a-2", "a")
 	slices.Sort(reordered)
 	assert.Equal(t, first, reordered)
@@ -51,6 +52,7 @@ func TestFaultSeedsAreDerivedFromTheRunSeed(t *testing.T) {
 // scenarioWithOutageLimit returns a scenario whose fault limits the pause in confirms to five seconds.
 func scenarioWithOutageLimit() Scenario {
 	f := fakeFault("limited", &fakeInjection{}, nil)
+	// The key "" stands for all client paths together.
 	f.Expect = checker.Expectation{MaxOutage: map[string]time.Duration{"": 5 * time.Second}}
 	return Single(f, shortHold)
 }
@@ -72,7 +74,9 @@ func TestMachineIsMeasuredBeforeTheFirstLimit(t *testing.T) {
 		"a classic queue has no limits")
 }
 
-// If a node takes twice as long to restart as on the reference machine, an outage may be twice as long.
+// If a node takes twice as long to restart as on the reference machine, for which the limits are written,
+// an outage may be twice as long. Here a restart takes 30 s instead of 15 s, so the limit of 5 s becomes 10
+// s.
 func TestLimitsScaleWithMeasuredSpeed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		scenarios := WithCalibration([]Scenario{scenarioWithOutageLimit()}, "quorum")

@@ -14,12 +14,14 @@ type Background struct {
 	Config
 	// Name is the scenario name that is recorded in the history.
 	Name string
-	// Before and After are how long the traffic runs before and after the operation, so that a gap at either
-	// end can be detected.
+	// Before and After are how long the traffic runs before and after the operation. They ensure that a pause
+	// in the traffic is detected even at the very start or end of the operation.
 	Before, After time.Duration
-	// Timeout limits how long starting the clients and stopping the producers can take.
+	// Timeout limits the wait for the clients to become ready and, separately, the wait for the producers to
+	// stop. It does not limit the operation.
 	Timeout time.Duration
-	// Drain is how long to wait for missing messages after the last delivery.
+	// Drain limits the final wait for confirmed messages that have not been delivered yet. That wait ends once
+	// no message has arrived for this long.
 	Drain time.Duration
 }
 

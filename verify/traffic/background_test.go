@@ -7,8 +7,9 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// Do must not run the operation unless traffic is flowing. Without traffic, the operation's effect on
-// messages could not be observed.
+// Background.Do must not run the operation that it is given unless traffic is flowing. Without traffic, the
+// operation's effect on messages could not be observed. Here no traffic can flow, because nothing listens
+// on port 1.
 func TestOperationDoesNotRunWithoutTraffic(t *testing.T) {
 	background := Background{
 		Config: Config{

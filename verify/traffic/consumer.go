@@ -18,9 +18,9 @@ import (
 // separate queue until the end of the run.
 const storedPrefetch = 500
 
-// startConsumer starts a consumer for a queue, which connects by the given path (route to the cluster). In
-// a dead-letter workload, that consumer rejects every message, and a second consumer reads the messages
-// from the dead-letter queue.
+// startConsumer starts a consumer for a queue. The consumer connects by the given path, which is a route to
+// the cluster. In a dead-letter workload, that consumer rejects every message, and a second consumer reads
+// the messages from the dead-letter queue. The stored messages are never rejected.
 func (t *Traffic) startConsumer(path Path, queue string) error {
 	name := "consumer " + path.Name
 	if !t.config.Workload.Queue.DeadLetters || path.Name == history.Stored {
@@ -51,7 +51,8 @@ func (t *Traffic) newHandler(name string, path Path) clients.Handler {
 	}
 }
 
-// recordDelivery adds a delivery to the history.
+// recordDelivery adds a delivery to the history. name identifies the consumer. unfinished is true if the
+// consumer will reject the message, or disconnect without acknowledging it.
 func (t *Traffic) recordDelivery(name string, path Path, d clients.Delivery, unfinished bool) {
 	t.recorder.Received(history.Delivery{
 		ID: historyID(d.Message), Consumer: name, Path: path.Name, Redelivered: d.Redelivered,
@@ -116,7 +117,8 @@ func (t *Traffic) stateRecorder(name string) func(state string, err error) {
 }
 
 // earlyAckWorkTime is how long a consumer with automatic acknowledgements spends on each message. That is
-// too slow for the default rate, so the consumer always has a backlog of unprocessed messages.
+// too slow to keep up with the default publishing rate, so the consumer always has a backlog of unprocessed
+// messages.
 const earlyAckWorkTime = 12 * time.Millisecond
 
 // startEarlyAckConsumer starts a consumer that uses automatic acknowledgements (basic.consume with no-ack),

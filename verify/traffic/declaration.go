@@ -41,8 +41,9 @@ func (conn *plainConn) declare(d history.Declaration) (history.Answer, error) {
 	return classifyAnswer(err)
 }
 
-// declareQueue performs a call on a classic queue. The queue is created on the connected node, because
-// other nodes can lag behind the node that hosts the queue.
+// declareQueue declares, inspects or deletes a classic queue. For a queue, d.Type is the maximum length.
+// The queue is created on the connected node, because other nodes can lag behind the node that hosts the
+// queue.
 func (conn *plainConn) declareQueue(d history.Declaration) (err error) {
 	switch d.Call {
 	case history.Declare:
@@ -72,7 +73,8 @@ func classifyAnswer(err error) (history.Answer, error) {
 		return history.Done, nil
 	case !errors.As(err, &amqpErr) || !amqpErr.Server:
 		return history.NoAnswer, err
-	// The same reply code is also used for a queue that exists but is unreachable.
+	// The reason is checked too, because RabbitMQ also replies with NotFound for a queue that exists but is
+	// unreachable.
 	case amqpErr.Code == amqp.NotFound && strings.HasPrefix(amqpErr.Reason, "NOT_FOUND - no "):
 		return history.NotFound, err
 	case amqpErr.Code == amqp.PreconditionFailed:
@@ -81,8 +83,9 @@ func classifyAnswer(err error) (history.Answer, error) {
 	return history.NoAnswer, err
 }
 
-// declarePolicy performs a call on a policy, through the management API of the node that the path connects
-// to. For Inspect, it also returns the policy's max-length. An error means that the outcome is unknown.
+// declarePolicy declares, inspects or deletes a policy, through the management API of the node that the
+// path connects to. For a policy, d.Type is the max-length to declare. For Inspect, declarePolicy also
+// returns the policy's current max-length. An error means that the outcome is unknown.
 func (t *Traffic) declarePolicy(ctx context.Context, path Path, d history.Declaration) (
 	answer history.Answer, maxLength string, err error,
 ) {
@@ -135,8 +138,9 @@ func deletePolicy(ctx context.Context, c *cluster.Cluster, name string) error {
 const (
 	// contenders is the number of clients that concurrently declare and delete the same resources.
 	contenders = 3
-	// maxContests limits how many contests (sets of resources that clients compete for) are started through
-	// one address, which is one for each connection. Further connections to that address declare nothing.
+	// maxContests limits how many contests (sets of resources that clients compete for) are started through an
+	// address that is not known to be a node of a stack. Each connection to such an address starts a new
+	// contest. Once the limit is reached, further connections declare nothing.
 	maxContests = 10
 	// declareInterval is the delay between two calls of a client.
 	declareInterval = 100 * time.Millisecond
@@ -159,9 +163,9 @@ type contest struct {
 	number int
 }
 
-// contests returns every contest that the traffic can use. The path to a node of a stack has a single
-// contest. Any other address may be a load balancer that routes each connection to a different node, so
-// each connection starts a new contest.
+// contests returns every contest that the traffic can use. If the traffic runs against a stack, the path to
+// each node has a single contest. Without a stack (config.Cluster is nil), an address may be a load
+// balancer that routes each connection to a different node, so each connection starts a new contest.
 func (t *Traffic) contests() []contest {
 	perPath := 1
 	if t.config.Cluster == nil {
@@ -292,13 +296,14 @@ func (t *Traffic) declareRandomly(
 	}
 }
 
-// DeleteDeclared deletes the resources that were left behind by a killed run with the same queue and paths.
+// DeleteDeclared deletes the resources that an earlier run left behind when it was killed. config must have
+// the same queue and paths as that run.
 func DeleteDeclared(ctx context.Context, config Config) error {
 	return (&Traffic{config: config}).deleteDeclared(ctx)
 }
 
-// deleteDeclared deletes the resources that the clients have declared. It uses the first path and the first
-// management API that work.
+// deleteDeclared deletes the resources that the clients have declared. It deletes the queues and exchanges
+// through the first path that works, and the policies through the first node whose management API responds.
 func (t *Traffic) deleteDeclared(ctx context.Context) error {
 	var failures []error
 	for _, path := range t.config.Paths {
@@ -339,7 +344,8 @@ func (t *Traffic) deleteQueuesAndExchanges(path Path) error {
 	return errors.Join(failures...)
 }
 
-// randomDeclaration returns a random call on the given kind of resource.
+// randomDeclaration returns a random call on the given kind of resource. Half of the calls are
+// declarations, a quarter are deletions and a quarter are inspections.
 func randomDeclaration(resource history.Resource) history.Declaration {
 	d := history.Declaration{Resource: resource, Call: history.Inspect}
 	switch rand.IntN(4) {

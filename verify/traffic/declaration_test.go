@@ -79,7 +79,7 @@ func TestPolicyIsDeclaredOverTheManagementAPI(t *testing.T) {
 	}
 	for _, step := range []struct {
 		call history.Call
-		// kind is the max-length to declare.
+		// kind is the max-length that the declared policy sets. It is passed as history.Declaration.Type.
 		kind   string
 		answer history.Answer
 		// found is the max-length that Inspect must return.
@@ -133,6 +133,8 @@ const (
 // 0-9-1 to complete the handshake and to answer declarations and deletions.
 func (l *fakeLoadBalancer) serve(connection net.Conn, node int) {
 	defer connection.Close()
+	// send writes a method frame: the frame type (1), the channel, the payload size, the payload, and the
+	// frame-end byte (0xCE).
 	send := func(channel []byte, method uint32, arguments string) {
 		frame := append([]byte{1}, channel...)
 		frame = binary.BigEndian.AppendUint32(frame, uint32(4+len(arguments)))
@@ -142,7 +144,7 @@ func (l *fakeLoadBalancer) serve(connection net.Conn, node int) {
 	if _, err := io.ReadFull(connection, make([]byte, len("AMQP0091"))); err != nil {
 		return
 	}
-	// Send connection.start.
+	// Send connection.start with version 0-9, no server properties, the mechanism PLAIN and the locale en_US.
 	send([]byte{0, 0}, 10<<16|10, "\x00\x09\x00\x00\x00\x00\x00\x00\x00\x05PLAIN\x00\x00\x00\x05en_US")
 	for calls := 0; calls < callsPerNode; {
 		// A frame header contains the type (1 byte), the channel (2) and the payload size (4). The payload is
@@ -155,9 +157,10 @@ func (l *fakeLoadBalancer) serve(connection net.Conn, node int) {
 		if _, err := io.ReadFull(connection, body); err != nil {
 			return
 		}
-		if header[0] != 1 { // a heartbeat
+		if header[0] != 1 { // not a method frame, so a heartbeat
 			continue
 		}
+		// All arguments of the responses are empty strings or zero counts.
 		responseArguments := ""
 		method := binary.BigEndian.Uint32(body)
 		switch method {
@@ -191,9 +194,10 @@ func (l *fakeLoadBalancer) serve(connection net.Conn, node int) {
 	}
 }
 
-// Each node answers from its own copy of the metadata, and an address may be a load balancer. Each resource
-// that clients concurrently declare and delete must therefore be used on only one node, even after a
-// reconnect.
+// A contested resource is an exchange or queue that several clients declare and delete concurrently. Each
+// node answers from its own copy of the metadata, so all calls for such a resource must go to the same
+// node. This must hold even if the address is a load balancer, which can route a reconnecting client to
+// another node.
 func TestContestedResourcesAreDeclaredOnOneNode(t *testing.T) {
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)

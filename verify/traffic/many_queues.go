@@ -16,8 +16,8 @@ import (
 	"warren/verify/history"
 )
 
-// maxManyQueuesConnections is the maximum number of producers, and of consumers, that the queues are
-// divided among.
+// maxManyQueuesConnections is the maximum number of groups into which the queues are divided. Each group
+// has one producer connection and one consumer connection.
 const maxManyQueuesConnections = 20
 
 // ManyQueues returns the workload that spreads the configured message rate over n quorum queues.
@@ -30,8 +30,9 @@ func ManyQueues(n int) Workload {
 	}
 }
 
-// MinRate returns the rate, in messages per second, at which each of n queues gets a message every five
-// seconds. An outage cannot be detected for a queue that gets no messages during the fault.
+// MinRate returns the total rate, in messages per second, at which each of n queues gets a message every
+// five seconds. A lower rate could hide an outage, which cannot be detected for a queue that gets no
+// messages during the fault.
 func MinRate(n int) float64 { return float64(n) / 5 }
 
 // startMany starts the clients of the ManyQueues workload. The queues are divided into groups, each with
@@ -42,6 +43,7 @@ func (t *Traffic) startMany(producerCtx context.Context, path Path) {
 	interval := time.Duration(float64(len(queues)) * float64(time.Second) / t.config.Rate)
 	var all []*pacedQueue
 	for i, q := range queues {
+		// Spread the queues' first messages evenly over one interval.
 		due := time.Now().Add(interval * time.Duration(i) / time.Duration(len(queues)))
 		all = append(all, &pacedQueue{queue: q.Name, due: due, interval: interval})
 	}
@@ -56,6 +58,7 @@ func (t *Traffic) startMany(producerCtx context.Context, path Path) {
 			})
 		}
 		t.consumers.Go(func() {
+			// Every group but the first starts consuming only when the producers stop.
 			if group[0] != all[0] {
 				<-producerCtx.Done()
 			}
@@ -73,8 +76,8 @@ func (t *Traffic) startMany(producerCtx context.Context, path Path) {
 	}
 }
 
-// runForEachQueue calls work concurrently for every queue. When the first call returns, it drops the
-// connection, which stops the other calls.
+// runForEachQueue calls work concurrently for every queue. As soon as any call returns, runForEachQueue
+// drops the connection, which stops the other calls.
 func runForEachQueue(
 	ctx context.Context, conn *plainConn, queues []*pacedQueue, work func(context.Context, *pacedQueue) error,
 ) error {
@@ -102,8 +105,8 @@ type pacedQueue struct {
 var errNoConfirm = errors.New("no confirm")
 
 // publishPaced publishes one message at a time until ctx is done or a confirm times out. After a message
-// that is not confirmed, the next message is sent soon, so that the end of the outage is measured
-// accurately.
+// that is not confirmed, the next message is sent without waiting for the queue's next interval, so that
+// the end of the outage is measured accurately.
 func (t *Traffic) publishPaced(ctx context.Context, conn *plainConn, path Path, q *pacedQueue) error {
 	for next := q.due; wait.Sleep(ctx, time.Until(next)) == nil; {
 		q.sent++

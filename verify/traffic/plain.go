@@ -23,8 +23,9 @@ const (
 	retryInterval = 100 * time.Millisecond
 )
 
-// plainConn is a plain amqp091-go connection with one channel. Unlike package clients, it does not retry,
-// and does not detect an unresponsive queue.
+// plainConn is a connection with one channel that uses amqp091-go directly. "Plain" does not refer to TLS,
+// which the connection may use. Unlike package clients, plainConn does not retry, and does not detect an
+// unresponsive queue.
 type plainConn struct {
 	*amqp.Channel
 	connection *amqp.Connection
@@ -64,8 +65,9 @@ func (conn *plainConn) abort() {
 }
 
 // runWithReconnect starts a goroutine that connects to one of the path's endpoints and calls work. Whenever
-// work returns, it reconnects to the next endpoint, until ctx is done. It then closes the connection, which
-// interrupts any pending call.
+// work returns, the goroutine reconnects to the next endpoint. When ctx is done, it closes the connection,
+// which interrupts any pending call, and exits. The goroutine is added to running, and its state changes
+// are recorded under name.
 func (t *Traffic) runWithReconnect(
 	ctx context.Context, running *sync.WaitGroup, name string, path Path, work func(*plainConn) error,
 ) {

@@ -45,6 +45,8 @@ func TestSlowHandshakeIsWaitedFor(t *testing.T) {
 func TestDeletingDeclaredResourcesIsRetried(t *testing.T) {
 	path, connections := startClosingServer(t, 0)
 	traffic := Traffic{
+		// With Declaring set, StopProducers must delete the resources that the workload has declared. The server
+		// closes every connection, so each attempt fails, and a second connection proves that there was a retry.
 		config: Config{Paths: []Path{path}, Workload: Workload{Declaring: true}},
 		// StopProducers deletes the declared resources only if publishers is not nil.
 		stopProducers: func() {}, publishers: []publisher{},

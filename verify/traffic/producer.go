@@ -19,8 +19,8 @@ import (
 	"warren/verify/history"
 )
 
-// startProducer starts a producer that connects by the given path (route to the cluster), and publishes to
-// a queue until ctx is done.
+// startProducer starts a producer that connects by the given path (the way in which clients connect, such
+// as through the load balancer), and publishes to a queue until ctx is done.
 func (t *Traffic) startProducer(ctx context.Context, path Path, queue string) error {
 	name := "producer " + path.Name
 	p, err := t.newPublisher(name, path)
@@ -50,7 +50,8 @@ func (t *Traffic) newPublisher(name string, path Path) (publisher, error) {
 // that are missed while the caller is blocked are skipped, so that an outage is not followed by a burst of
 // messages, which would change the load under test.
 func atRate(ctx context.Context, perSecond float64) iter.Seq[int] {
-	// Timers fire a millisecond or more late. At high rates, a small burst compensates for that.
+	// Timers fire a millisecond or more late, which would lower a high rate. To compensate, the limiter may
+	// catch up on this much time in a burst.
 	const slack = 10 * time.Millisecond
 	limit := cmp.Or(rate.Limit(perSecond), rate.Inf)
 	burst := max(1, int(perSecond*slack.Seconds()))
@@ -61,7 +62,8 @@ func atRate(ctx context.Context, perSecond float64) iter.Seq[int] {
 	}
 }
 
-// produce publishes at the configured rate.
+// produce publishes at the configured rate until ctx is done. In the flood workload, it instead publishes
+// one large burst per second, except for the messages that stay stored until the end of the run.
 func (t *Traffic) produce(ctx context.Context, name string, path Path, queue string, p publisher) {
 	perSecond := t.config.Rate
 	burst := 1
@@ -130,8 +132,9 @@ func (c *confirmingPublisher) close(ctx context.Context) error {
 	return err
 }
 
-// classifyOutcome maps the result of Publish to an Outcome. If the message may be in the queue, the outcome
-// is Unknown regardless of any other error.
+// classifyOutcome maps the error of a publish to an Outcome. An error can match several cases, so their
+// order matters: ErrUnconfirmed means that the message may be in the queue, and takes precedence over
+// ErrNacked and ErrUnroutable.
 func classifyOutcome(err error) history.Outcome {
 	var publishErr *clients.PublishError
 	switch {

@@ -52,7 +52,8 @@ func TestAtRateSkipsMissedTicks(t *testing.T) {
 				stop()
 			}
 		}
-		// The times are in milliseconds. After the outage, the values continue 10 ms apart, without a burst.
+		// The times are in milliseconds, and a rate of 100 per second means one tick every 10 ms. After the
+		// outage, the ticks are again 10 ms apart, without a burst to make up for the missed ones.
 		assert.Equal(t, []time.Duration{0, 10, 20, 1020, 1030, 1040}, times)
 		for range atRate(ctx, 0) {
 			t.Fatal("atRate yielded a value after its context was cancelled")

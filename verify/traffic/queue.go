@@ -45,8 +45,9 @@ const (
 	deadSuffix   = "-dead"
 )
 
-// Stored returns the companion queue that is not consumed until the end of the run. It has the same type as
-// q, but none of its additional arguments, so it accepts every message.
+// Stored returns the companion queue whose messages are not consumed until the end of the run, so that the
+// cluster holds data that it could lose. The companion has the same type as q, but none of q's Arguments,
+// such as a length limit, so it accepts every message.
 func (q Queue) Stored() Queue {
 	q.Name += storedSuffix
 	q.DeadLetters = false
@@ -94,6 +95,8 @@ func (q Queue) Declare(ctx context.Context, c *cluster.Cluster) error {
 		return fmt.Errorf("declaring queue %q: stack output rabbitmqSeries: %w", q.Name, err)
 	}
 	arguments := q.Table()
+	// With "client-local", RabbitMQ places the queue on the node that receives the request, and callAPI sends
+	// the request to q.Node.
 	if q.Node != "" {
 		arguments[q.locatorArgument(series)] = "client-local"
 	}

@@ -15,8 +15,9 @@ import (
 // computed from a uniform random sample.
 const maxLatencies = 1 << 20
 
-// Summary is the result of Produce. Requested is the sum of Confirmed, Returned, Nacked, ChannelExceptions,
-// Unconfirmed and NotPublished.
+// Summary is the result of Produce. Requested is the number of messages that were to be published. It is
+// the sum of NotPublished and of the outcomes in ProducerStats: Confirmed, Returned, Nacked,
+// ChannelExceptions and Unconfirmed.
 type Summary struct {
 	Requested int64 `json:"asked"`
 	clients.ProducerStats
@@ -35,8 +36,8 @@ type Summary struct {
 }
 
 // Produce publishes count messages at the given rate, waits for their outcomes, and returns a summary. It
-// stops early if ctx is done. If count is 0, it runs until then. It returns an error only for a problem
-// that would affect every further message.
+// calls message to build the nth message, counting from 1. It stops early if ctx is done. If count is 0, it
+// runs until ctx is done. It returns an error only for a problem that would affect every further message.
 func Produce(
 	ctx context.Context, producer *clients.Producer, count int, perSecond float64,
 	message func(n int) clients.Message,
@@ -71,6 +72,8 @@ func (s *Summary) add(err error, latency time.Duration) {
 	}
 	s.Confirmed++
 	s.slowest = max(s.slowest, latency)
+	// Reservoir sampling: once the sample is full, a new latency replaces a random one, with a probability
+	// that keeps the sample uniform.
 	if len(s.latencies) < maxLatencies {
 		s.latencies = append(s.latencies, latency)
 	} else if i := rand.Int64N(s.Confirmed); i < maxLatencies {

@@ -11,6 +11,7 @@ import (
 
 func TestProducerSummaryAddsUp(t *testing.T) {
 	s := &Summary{}
+	// Add 100 confirmed messages, with latencies from 1 ms to 100 ms, and one nacked message.
 	for i := range 100 {
 		s.add(nil, time.Duration(i+1)*time.Millisecond)
 	}
@@ -28,6 +29,7 @@ func TestProducerSummaryAddsUp(t *testing.T) {
 	s = &Summary{}
 	s.finalize(2, clients.ProducerStats{Accepted: 1, Confirmed: 1})
 	require.ErrorContains(t, s.Err(), "interrupted: 1 of 2")
+	// Requesting 0 messages means that their number is unlimited.
 	s = &Summary{}
 	s.finalize(0, clients.ProducerStats{Accepted: 5, Confirmed: 5})
 	require.NoError(t, s.Err(), "an interrupt is the normal end of an unlimited run")

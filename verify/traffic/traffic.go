@@ -50,6 +50,7 @@ type Config struct {
 
 // String describes the traffic in a sentence.
 func (c Config) String() string {
+	// Only the ManyQueues workload sets Count.
 	if c.Workload.Queue.Count > 0 {
 		return fmt.Sprintf("%g messages a second. %s", c.Rate, strings.TrimSuffix(c.Workload.Description, "."))
 	}
@@ -69,7 +70,8 @@ func (c Config) String() string {
 	return text
 }
 
-// Stored describes a queue that accumulates messages until the drain.
+// Stored describes a queue that accumulates messages until Traffic.Drain consumes them at the end of the
+// run.
 type Stored struct {
 	// Queue is the name of an existing queue.
 	Queue string
@@ -120,6 +122,7 @@ func Start(config Config, recorder *history.Recorder) (*Traffic, error) {
 }
 
 func (t *Traffic) start(producerCtx context.Context) error {
+	// Only the ManyQueues workload sets Count.
 	if t.config.Workload.Queue.Count > 0 {
 		t.startMany(producerCtx, t.config.Paths[0])
 		return nil
@@ -170,6 +173,7 @@ func (t *Traffic) StopProducers(ctx context.Context) error {
 	for _, p := range t.publishers {
 		failures = append(failures, p.close(ctx))
 	}
+	// Delete what the declaring clients have left behind. publishers is nil if this is a repeated call.
 	if t.config.Workload.Declaring && t.publishers != nil {
 		failures = append(failures, wait.Until(ctx, retryInterval, "the cluster", t.deleteDeclared))
 	}
@@ -177,7 +181,8 @@ func (t *Traffic) StopProducers(ctx context.Context) error {
 	return errors.Join(failures...)
 }
 
-// drainQuietPeriod is how long no message must arrive before the queue is considered empty.
+// drainQuietPeriod is how long the consumers must go without a delivery before the queue is considered
+// empty.
 const drainQuietPeriod = 300 * time.Millisecond
 
 // Drain starts consuming the stored messages, and waits until every confirmed message has been delivered

@@ -37,7 +37,7 @@ func TestMessageCarriesItsID(t *testing.T) {
 	// historyID returns the message's ID only if the body matches that ID.
 	assert.Equal(t, "any-node/000001", historyID(m))
 	assert.Equal(t, "any-node/000001", historyID(newMessage("q", "any-node/000001", 0)),
-		"the size is smaller than the ID")
+		"a requested size that is too small for the ID must still work")
 }
 
 func TestCorruptBodyIsDetected(t *testing.T) {
@@ -65,7 +65,7 @@ func TestOutcomeOfAPublish(t *testing.T) {
 		{fmt.Errorf("publish: %w", clients.ErrNacked), history.Nacked},
 		{clients.ErrUnroutable, history.Returned},
 		{clients.ErrUnconfirmed, history.Unknown},
-		// An earlier attempt may have reached the queue.
+		// The message was nacked, but an earlier, unconfirmed attempt to publish it may have reached the queue.
 		{errors.Join(clients.ErrNacked, clients.ErrUnconfirmed), history.Unknown},
 		{clients.ErrClosed, history.Unknown},
 		{&clients.PublishError{Attempts: 2, Err: clients.ErrUnconfirmed, Unknown: true}, history.Unknown},
@@ -100,7 +100,8 @@ func TestWorkloadsNeedTheirSeries(t *testing.T) {
 	assert.NoError(t, DefaultWorkload().CheckSupported("3.10"))
 }
 
-// RabbitMQ can take six minutes to retry a dead-lettered message.
+// Drain waits for a confirmed message that is never delivered. With the dead-letters workload it must wait
+// longer than the given minute, because RabbitMQ can take six minutes to retry a dead-lettered message.
 func TestDrainWaitsLongerForDeadLettering(t *testing.T) {
 	for name, minWait := range map[string]time.Duration{"quorum": time.Minute, "dead-letters": 6 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {

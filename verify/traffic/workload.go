@@ -10,7 +10,8 @@ import (
 	"warren/verify/history"
 )
 
-// Workload is a pattern of using a queue. Package checker defines its guarantees under the same name.
+// Workload is a pattern of using a queue. Its guarantees are defined in package checker, which looks them
+// up by the workload's Name.
 type Workload struct {
 	Name string
 	// Description is a sentence that describes what the clients do. It is empty for the "quorum" and "classic"
@@ -42,7 +43,8 @@ const (
 	urgentPriority = 9
 )
 
-// Workloads returns the workloads that a soak test rotates through, starting with the default workload.
+// Workloads returns the workloads that a soak test (`warren soak`) rotates through, starting with the
+// default workload. Unlike [AllWorkloads], it omits the [ManyQueues] workload.
 func Workloads() []Workload {
 	quorum := Queue{Type: topology.QuorumQueue}
 	return []Workload{

@@ -28,18 +28,20 @@ type Channel struct {
 	release        func() // removes the channel from the connection's counts of channels and users
 }
 
-// Open opens a channel. If a call on the channel has not completed when its context is done, the connection
-// is aborted, unless another user of the connection has received a response within silenceTimeout.
+// Open opens a channel, which counts as one user of the connection until it is closed. If a later call on
+// the channel has not completed when its context is done, the connection may be aborted. silenceTimeout is
+// how recently the connection must have received a response in order to be kept for its other users after
+// such a call has timed out. See abortIfUnresponsive for the full rules.
 func (c *Conn) Open(ctx context.Context, silenceTimeout time.Duration) (*Channel, error) {
 	if err := c.limit.check(int(c.channels.Add(1))); err != nil {
 		c.channels.Add(-1)
 		return nil, fmt.Errorf("open a channel: %w", err)
 	}
-	// Count this user before the channel is open. If the caller gives up, the connection then stays open even
-	// if it has only one other user.
+	// Count the channel as a user before it is open. If the caller gives up while one other channel is open,
+	// abortIfUnresponsive then sees two users, and does not mistake the other channel for the caller's own.
 	removeUser := c.addUser()
 	release := sync.OnceFunc(func() {
-		if !c.amqp.IsClosed() { // after a close, ChannelLimit.learn needs the final count
+		if !c.amqp.IsClosed() { // ChannelLimit.learn needs the count at the time the connection closed
 			c.channels.Add(-1)
 		}
 		removeUser()
@@ -71,7 +73,8 @@ func (c *Conn) IsFull() bool { return c.limit.isReached(int(c.channels.Load())) 
 
 // Listen runs f in a goroutine that Close waits for. f must receive from an amqp091-go notification channel
 // until that Go channel is closed, which happens when the AMQP channel or the connection closes. If f
-// stopped receiving, it would block amqp091-go's only reader for 5 s.
+// stopped receiving, amqp091-go's only goroutine that reads from the connection would block for 5 s while
+// trying to send it a notification.
 func (ch *Channel) Listen(f func()) { ch.listeners.Go(f) }
 
 // Done returns a Go channel that is closed when the AMQP channel ends.
@@ -102,7 +105,7 @@ func (ch *Channel) ReportSilence(cause error, silence time.Duration) (aborted bo
 
 // Abandon ends the channel after an amqp091-go call has failed with err. It first waits briefly for the
 // close notification, whose reason is more useful than the call's own error, which is often just "not
-// open".
+// open". If no notification arrives within abandonTimeout, it aborts the whole connection.
 func (ch *Channel) Abandon(err error) {
 	timer := time.NewTimer(abandonTimeout)
 	defer timer.Stop()
@@ -151,15 +154,16 @@ func (ch *Channel) Close(ctx context.Context) error {
 }
 
 // Abandoned reports whether the channel is still open after Close, because the broker did not respond and
-// the connection was kept for its other users. Outstanding confirmations then complete only when the
-// connection ends.
+// the connection was kept for its other users. Outstanding publisher confirms then complete only when the
+// connection ends. Despite its name, it does not report whether Abandon was called.
 func (ch *Channel) Abandoned() bool { return !ch.IsClosed() && !ch.Conn.IsDone() }
 
 // limitTTL is how long a learned channel limit is trusted, since an operator may raise it.
 const limitTTL = 5 * time.Minute
 
 // ChannelLimit remembers the maximum number of channels that the broker allows on a connection. The broker
-// reveals a user's max-channels limit only when a client exceeds it, by closing the whole connection.
+// reveals the max-channels limit of a RabbitMQ user only when a client exceeds it, by closing the whole
+// connection.
 type ChannelLimit struct {
 	mu        sync.Mutex
 	limit     int // 0 if unknown

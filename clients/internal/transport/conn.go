@@ -30,7 +30,7 @@ type Conn struct {
 
 	amqp         *amqp.Connection
 	socket       *socket
-	shared       bool            // see Config.Shared
+	shared       bool            // whether it is meant for several users, and stays open without any
 	users        atomic.Int32    // callers of Open that have not closed their channel yet
 	channels     atomic.Int32    // channels that are open or being opened
 	limit        *ChannelLimit   // the broker's limit on channels
@@ -39,7 +39,8 @@ type Conn struct {
 	openSlots    chan struct{}   // a semaphore that limits concurrent attempts to open a channel
 	ctx          context.Context // cancelled, with the cause, when the connection ends
 	cancel       context.CancelCauseFunc
-	listeners    sync.WaitGroup
+	// listeners tracks the goroutines that receive amqp091-go's close and blocked notifications.
+	listeners sync.WaitGroup
 
 	mu              sync.Mutex
 	blocking        Blocking
@@ -54,7 +55,8 @@ type Blocking struct {
 }
 
 func newConn(e Endpoint, conn *amqp.Connection, s *socket, cfg Config) *Conn {
-	// The handshake is complete, so stop recording the time of each read.
+	// The socket records the time of each read only so that dialing can detect a silent endpoint. The
+	// handshake is complete, so turn that off.
 	s.lastRead.Store(nil)
 	c := &Conn{
 		Endpoint: e, amqp: conn, socket: s, shared: cfg.Shared, limit: cfg.Channels,
@@ -163,9 +165,10 @@ func (c *Conn) WasHealthy() bool { return c.healthy.Load() }
 // Touch records that the broker has responded.
 func (c *Conn) Touch() { c.lastResponse.Touch() }
 
-// ReportSilence is called by a user that has received no response for the given duration. It aborts the
-// connection and returns true, unless the connection has other users and either is blocked or has received
-// a response within that duration.
+// ReportSilence is called by a user that has received no response for the duration silence. It aborts the
+// connection and returns true, except that it keeps a connection that has other users if the silence does
+// not show that the connection is dead: either the broker has blocked the connection, or some user has
+// received a response within that duration.
 func (c *Conn) ReportSilence(cause error, silence time.Duration) (aborted bool) {
 	if c.users.Load() > 1 && (c.IsBlocked() || c.lastResponse.Since() < silence) {
 		return false
@@ -175,9 +178,10 @@ func (c *Conn) ReportSilence(cause error, silence time.Duration) (aborted bool) 
 }
 
 // abortIfUnresponsive decides whether to abort the connection when a caller stops waiting for a call. The
-// connection is kept if it has other users and the call was ended by the caller's context rather than by a
-// Timeout. A shared connection is also kept if its only user was cancelled, because the next user will need
-// it. In all other cases, ReportSilence decides.
+// connection is kept if it has other users and the call was ended by the caller's context rather than by
+// one of the library's own time limits (see [Timeout]). A connection opened with Config.Shared is also kept
+// if the context of its only user was cancelled, because the next user will need the connection. In all
+// other cases, ReportSilence decides.
 func (c *Conn) abortIfUnresponsive(cause error, silence time.Duration) (aborted bool) {
 	timedOut := errors.As(cause, new(Timeout))
 	hasOtherUsers := c.users.Load() > 1

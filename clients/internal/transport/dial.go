@@ -40,11 +40,11 @@ const DefaultHedgeDelay = 250 * time.Millisecond
 // the endpoint sends nothing for cfg.Timeout. It does not give up on a slow endpoint that is still sending
 // data.
 //
-// If nothing at all is received within cfg.HedgeDelay, Dial starts a single second attempt in parallel (a
-// hedge). A packet that is lost on its way to a starting load balancer is retransmitted only after a
-// second, whereas a new connection succeeds immediately. There is no hedge if the endpoint has sent any
-// data or is accepting other clients, because it is then slow rather than starting, and a hedge would add
-// to its load.
+// If nothing at all is received within cfg.HedgeDelay, Dial starts one more attempt in parallel (a hedge).
+// This helps while a load balancer is starting: a packet that is lost on the way to it is retransmitted
+// only after a second, whereas a new connection succeeds immediately. There is no hedge if the endpoint has
+// sent any data or is accepting other clients. Such an endpoint is slow rather than starting, and a hedge
+// would add to its load.
 //
 // The first connection to succeed is returned, and the other is closed. hedged reports whether a second
 // attempt was started, and hedgeWon reports whether it was the attempt that succeeded.
@@ -107,6 +107,7 @@ func Dial(ctx context.Context, e Endpoint, cfg Config) (c *Conn, hedged, hedgeWo
 				o.conn.Abort(amqp.ErrClosed)
 				o.conn.wait()
 			}
+			// Once an attempt has ended, do not start a hedge.
 			hedge = nil
 		}
 	}

@@ -8,16 +8,17 @@ import (
 
 // When a node fails, hundreds of clients in one process can reconnect to the next node at the same moment.
 // Each new connection costs the broker milliseconds of CPU time, so all of them get a slow response, and
-// clients that time out and retry elsewhere make the problem worse. A process therefore limits its
-// concurrent attempts per endpoint. The other clients wait for a slot, which is faster than competing for
-// the broker.
+// clients that time out and retry elsewhere make the problem worse. A process therefore allows only a fixed
+// number of concurrent attempts per endpoint, each of which occupies a "slot". The other clients wait for a
+// free slot, which is faster than competing for the broker.
 
 const (
 	// maxHandshakes is the maximum number of concurrent attempts per endpoint.
 	maxHandshakes = 16
-	// maxSlotTime is the maximum time for which an attempt occupies a slot. A healthy broker responds much
-	// faster. Some of the brokers behind a load balancer may be unhealthy, and they must not delay the
-	// attempts to reach the others.
+	// maxSlotTime is the maximum time for which an attempt occupies a slot. After that, the attempt continues
+	// without one. A healthy broker responds much faster, but some of the brokers behind a load balancer may
+	// be unhealthy, and attempts that hang on those must not delay the attempts that would reach a healthy
+	// one.
 	maxSlotTime = 250 * time.Millisecond
 )
 
@@ -104,7 +105,8 @@ func (l *DialLimiter) grant(address string, q *dialQueue) (release func(connecte
 	}
 }
 
-// passSlot passes a released slot to the attempt that has been waiting the longest.
+// passSlot passes a released slot to the attempt that has been waiting the longest. If none is waiting, the
+// slot becomes free.
 func (l *DialLimiter) passSlot(address string, q *dialQueue) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

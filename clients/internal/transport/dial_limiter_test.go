@@ -62,8 +62,8 @@ func TestDialLimiterWithADeadEndpoint(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		// A slot is released after maxSlotTime, so fewer than 100 of the 500 attempts get a slot within the
-		// timeout.
+		// A slow attempt loses its slot after maxSlotTime (250 ms), so 16 new attempts get a slot every 250 ms.
+		// That makes fewer than 100 of the 500 attempts within the timeout of one second.
 		require.Greater(t, timedOut.Load(), int32(400))
 		require.LessOrEqual(t, time.Since(began), 2*time.Second)
 		require.Empty(t, limiter.queues)
@@ -118,8 +118,8 @@ func TestBusyEndpoint(t *testing.T) {
 	})
 }
 
-// AcquireOpenSlot grants a limited number of slots, and fails when the context is done or the connection
-// ends.
+// AcquireOpenSlot limits how many channels are being opened at once to maxOpening. It fails when the
+// context is done or the connection ends.
 func TestAcquireOpenSlot(t *testing.T) {
 	c := &Conn{openSlots: make(chan struct{}, maxOpening)}
 	c.ctx, c.cancel = context.WithCancelCause(t.Context())

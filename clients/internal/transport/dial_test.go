@@ -60,7 +60,8 @@ func startStallingProxy(t *testing.T, broker string, stallCount int32) *stalling
 	return proxy
 }
 
-// dial connects to the proxy with the given hedge delay.
+// dial connects to the proxy. hedgeDelay is how long Dial waits for a silent endpoint before it starts a
+// second, parallel attempt (a hedge).
 func (proxy *stallingProxy) dial(ctx context.Context, t *testing.T, hedgeDelay time.Duration) (
 	c *Conn, hedged, hedgeWon bool, err error,
 ) {
@@ -83,6 +84,7 @@ func listen(t testing.TB) net.Listener {
 // If an endpoint accepts the connection but sends nothing, Dial starts exactly one more attempt in parallel
 // (a hedge).
 func TestSilentEndpointIsHedgedOnce(t *testing.T) {
+	// The proxy stalls far more connections than the test opens, so it needs no broker address.
 	proxy := startStallingProxy(t, "", 1000)
 	const timeout = Timeout(time.Second)
 	_, hedged, hedgeWon, err := proxy.dial(t.Context(), t, time.Millisecond)
@@ -134,8 +136,8 @@ func TestSlowBrokerIsNotHedged(t *testing.T) {
 	_ = listener.Close()
 }
 
-// The timeout limits silence rather than the total duration, so Dial keeps waiting while the broker sends
-// data.
+// The connect timeout limits how long the broker may be silent, not the total duration, so Dial keeps
+// waiting while the broker sends data.
 func TestSlowStepsAreWaitedFor(t *testing.T) {
 	listener := listen(t)
 	defer listener.Close()

@@ -91,7 +91,8 @@ func (e Endpoint) String() string {
 // GoString keeps the password out of %#v too.
 func (e Endpoint) GoString() string { return e.String() }
 
-// authentication returns the SASL mechanisms that the URI specifies. The default is PLAIN.
+// authentication returns the SASL mechanisms that the URI specifies. The default is PLAIN. properties is
+// the connection's table of client properties, which the mechanisms modify (see withFailureClose).
 func (e Endpoint) authentication(properties amqp.Table) []amqp.Authentication {
 	var mechanisms []amqp.Authentication
 	for _, name := range e.uri.AuthMechanism {
@@ -117,11 +118,13 @@ func mechanism(name string, u amqp.URI) amqp.Authentication {
 	}
 }
 
-// withFailureClose adds the authentication_failure_close capability to the client properties. With this
-// capability, the broker responds to a wrong password with 403 ACCESS_REFUSED. Without it, the broker just
-// closes the socket, and a wrong password looks like a node that failed during the handshake (amqp091-go
-// reports ErrCredentials for both). The capability has to be added this late because amqp091-go overwrites
-// the capabilities that it is given.
+// withFailureClose is a SASL mechanism that, as a side effect, adds the authentication_failure_close
+// capability to the client properties. With this capability, the broker responds to a wrong password with
+// 403 ACCESS_REFUSED. Without it, the broker just closes the socket, and a wrong password looks like a node
+// that failed during the handshake (amqp091-go reports ErrCredentials for both).
+//
+// The capability cannot simply be set before dialing, because amqp091-go overwrites the capabilities that
+// it is given. It is therefore added during the handshake, in Response.
 type withFailureClose struct {
 	amqp.Authentication
 	properties amqp.Table

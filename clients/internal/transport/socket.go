@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// writeTimeout is the timeout for a single write to the socket, accurate to about a second. A write blocks
-// only if the kernel's buffer is full because the peer has stopped reading or is gone.
+// writeTimeout is the timeout for a single write to the socket. A write may time out up to a second early,
+// because the deadline is extended only once per second. A write blocks only if the kernel's buffer is full
+// because the peer has stopped reading or is gone.
 const writeTimeout = 5 * time.Second
 
 // corkSize is the maximum number of bytes that a socket buffers while it is corked, that is, while it
@@ -23,7 +24,9 @@ const corkSize = 32 << 10
 // and the broker, so a socket can be corked to batch them.
 type socket struct {
 	net.Conn
-	lastRead atomic.Pointer[Timestamp] // updated on every read during the handshake; nil afterwards
+	// lastRead points to the time at which data last arrived. It is updated on every read during the
+	// handshake, and is nil afterwards.
+	lastRead atomic.Pointer[Timestamp]
 
 	mu            sync.Mutex
 	blocked       bool      // whether the broker has blocked the connection
@@ -84,8 +87,8 @@ func (s *socket) flushLocked() error {
 	return err
 }
 
-// write writes p with a deadline. The deadline is extended at most once per second, which is accurate
-// enough, because setting it costs as much as a short write.
+// write writes p with a deadline. Setting the deadline costs as much as a short write, so it is extended at
+// most once per second, which is accurate enough.
 func (s *socket) write(p []byte) (int, error) {
 	s.mu.Lock()
 	if now := time.Now(); !s.blocked && now.Sub(s.deadlineSetAt) > time.Second {
@@ -95,7 +98,8 @@ func (s *socket) write(p []byte) (int, error) {
 	return s.Conn.Write(p)
 }
 
-// SetDeadline is called by amqp091-go, which clears the deadline after the handshake.
+// SetDeadline is called by amqp091-go, which clears the deadline after the handshake. It resets
+// deadlineSetAt, so that the next write sets the write deadline again.
 func (s *socket) SetDeadline(t time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -24,8 +24,8 @@ func WithTimeout(ctx context.Context, d time.Duration) (context.Context, context
 }
 
 // await runs an amqp091-go call, which does not accept a context. If ctx is done before the call returns,
-// await calls giveUp with the cause. If giveUp aborts the connection, which unblocks the call, await also
-// waits for the call to return.
+// await calls giveUp with the cause, and returns an error. giveUp reports whether it has aborted the
+// connection. That unblocks the call, so in that case await waits for the call to end before it returns.
 func await[T any](
 	ctx context.Context, operation string, giveUp func(error) (aborted bool), call func() (T, error),
 ) (T, error) {

@@ -44,7 +44,8 @@ type Call struct {
 func (c Call) String() string { return c.module.name + ":" + c.function }
 
 // Evaluator passes a script to `rabbitmqctl eval` on its standard input, and returns the command's output.
-// RabbitMQ's wrapper script only reads standard input if "eval" is its only argument.
+// It must not pass any other argument, because the rabbitmqctl shell script only reads standard input if
+// "eval" is its only argument.
 type Evaluator func(ctx context.Context, script string) (output string, err error)
 
 // answerPrefix starts the line on which loader.erl prints its result, as base64-encoded JSON.
@@ -123,7 +124,8 @@ type module struct{ name, source string }
 
 var commentLines = regexp.MustCompile(`(?m)^[ \t]*(%.*)?\n`)
 
-// checksum identifies the version of a module. It ignores comments, because the agent is built without them.
+// checksum identifies the version of a module. It ignores comment lines and blank lines, because the agent
+// is built with copies of the modules that have no comments, and both forms must get the same checksum.
 func (m module) checksum() uint32 {
 	return crc32.ChecksumIEEE([]byte(commentLines.ReplaceAllString(m.source, "")))
 }

@@ -24,6 +24,7 @@ func fakeEvaluator(answer string) Evaluator {
 }
 
 func TestRunDecodesResults(t *testing.T) {
+	// Node returns a call to a function of the Erlang module warren_node.
 	call := Node("report", nil)
 	var result struct{ Members int }
 	require.NoError(t, call.Run(t.Context(), fakeEvaluator(`{"result": {"members": 3}}`), &result))
@@ -44,6 +45,7 @@ func TestAnArgumentCannotBecomeCode(t *testing.T) {
 	assert.Equal(t, loader, rest)
 }
 
+// A module's version is the checksum of its source.
 func TestCommentsDoNotChangeTheVersionOfAModule(t *testing.T) {
 	plain := module{source: "a() -> ok.\n"}
 	assert.Equal(t, plain.checksum(), module{source: "%% Comment\n\na() -> ok.\n"}.checksum())

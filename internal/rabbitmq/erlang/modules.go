@@ -9,7 +9,8 @@ import (
 )
 
 // Each source file has its own variable, so that the linker only includes the modules that a binary uses.
-// Otherwise a change to any module would change the agent, and so restart all nodes.
+// Otherwise a change to any module would change the agent binary, and the next deployment would restart all
+// nodes.
 var (
 	//go:embed warren_node.erl
 	nodeSource string
@@ -55,8 +56,8 @@ func Fault(function string, argument any) Call {
 }
 
 // BootSandbox returns the call that boots RabbitMQ in a mode in which no message expires; see
-// warren_sandbox.erl. Use it in the [StartupScript] of an Erlang VM that does not boot RabbitMQ
-// automatically.
+// warren_sandbox.erl. A sandbox is a temporary node that opens the data in a backup. Use the call in the
+// [StartupScript] of an Erlang VM that does not boot RabbitMQ automatically.
 func BootSandbox() Call {
 	return Call{module: module{"warren_sandbox", sandboxSource}, function: "boot"}
 }

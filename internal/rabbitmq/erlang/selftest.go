@@ -20,11 +20,13 @@ type testedModule struct {
 	features []topology.Feature
 }
 
-// testedModules returns the modules in the order in which they are tested. The sandbox and replicas modules
-// must come last, because their tests modify RabbitMQ's own modules and stop RabbitMQ.
+// testedModules returns the modules in the order in which they are tested. The modules of BootSandbox and
+// Replicas must come last, because their tests modify RabbitMQ's own modules and stop RabbitMQ.
 func testedModules() []testedModule {
 	resident := residentModules()
 	return []testedModule{
+		// Functions such as Node return a Call. Only the call's module is needed here, so the function name and
+		// the argument are left empty.
 		{Node("", nil).module, []topology.Feature{topology.FeatureDeployment}},
 		{Transfer("", nil).module, []topology.Feature{topology.FeatureMessages, topology.FeatureBackup}},
 		{resident[NodePulse], []topology.Feature{topology.FeaturePulse}},
@@ -54,6 +56,8 @@ func Version() string {
 // A failing module does not cause an error. Instead, the result lists the features that depend on it.
 func SelfTest(ctx context.Context, evaluate Evaluator, series topology.Series) (topology.SelfTest, error) {
 	tested := slices.DeleteFunc(testedModules(), func(m testedModule) bool {
+		// A module counts as a backup module only if backup is its first feature. The module of Transfer, which
+		// also moves messages outside backups, is therefore always tested.
 		return m.features[0] == topology.FeatureBackup && !series.HasBackups()
 	})
 	call := Call{module: module{"warren_self_test", selfTestSource}, function: "run"}

@@ -1,12 +1,13 @@
-// Command peer is a producer or consumer for the outage benchmarks. It uses github.com/wagslane/go-rabbitmq
-// in the same way as that library's examples. It is a separate module so that only the benchmarks depend on
-// the library.
+// Command peer is a producer or consumer for the outage benchmarks. It is built on a peer of Warren's
+// client library, github.com/wagslane/go-rabbitmq, and uses that library in the same way as the library's
+// examples. It is a separate module so that only the benchmarks depend on the library.
 //
 //	peer produce QUEUE PREFIX RATE
 //	peer consume QUEUE
 //
-// RABBITMQ_URLS contains the AMQP URIs of the endpoints, separated by spaces. The command prints one event
-// per line to standard output: "attempt ID", "confirmed ID", "failed ID REASON" or "delivered ID".
+// PREFIX is the beginning of each message ID, and RATE is the number of messages per second. RABBITMQ_URLS
+// contains the AMQP URIs of the endpoints, separated by spaces. The command prints one event per line to
+// standard output: "attempt ID", "confirmed ID", "failed ID REASON" or "delivered ID".
 package main
 
 import (
@@ -32,6 +33,7 @@ func main() {
 }
 
 func run(args []string) error {
+	// The argument false makes the resolver try the URLs in order, without shuffling them.
 	conn, err := rabbitmq.NewClusterConn(rabbitmq.NewStaticResolver(strings.Fields(os.Getenv("RABBITMQ_URLS")),
 		false))
 	if err != nil {

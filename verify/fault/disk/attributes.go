@@ -14,7 +14,8 @@ type Attributes struct {
 	Accessed, Modified *time.Time
 }
 
-// Set changes an inode's attributes. The change is durable immediately.
+// Set changes an inode's attributes. The change is durable immediately, so a simulated power failure does
+// not undo it. For a symbolic link, only the owner and group are changed.
 func (d *Disk) Set(n *Inode, change Attributes) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -4,7 +4,7 @@ import "time"
 
 // A disk receives a Command and responds with a Report. Each is encoded as one line of JSON.
 
-// These names are visible outside the disk's process.
+// These names appear in the host's mount table and file system, so other processes can see them.
 const (
 	// MountType is the file system type of a faulty disk in the mount table.
 	MountType = "fuse.faultydisk"
@@ -52,8 +52,8 @@ const (
 	Fail = "fail"
 	// Full limits the available space to Free bytes.
 	Full = "full"
-	// Strict makes directory entries durable only when their directory is synced, as on a PosixOnly disk. It
-	// applies until DiscardUnsynced or Clear.
+	// Strict makes directory entries durable only when their own directory is synced, which is all that POSIX
+	// guarantees (see [PosixOnly]). It applies until DiscardUnsynced or Clear.
 	Strict = "strict"
 	// Clear cancels Slow, Hang, Fail and Full, and restores flipped bits that have not been overwritten. It
 	// also restores the power, without losing any data.
@@ -83,7 +83,7 @@ type Report struct {
 	Unsynced []string `json:"unsynced,omitempty"`
 	// Lost describes what the last DiscardUnsynced command discarded.
 	Lost *Loss `json:"lost,omitempty"`
-	// Flips lists the bits that are currently flipped or were overwritten since they were flipped.
+	// Flips lists the bits that Flip has flipped, including those whose byte has since been overwritten.
 	Flips []FlippedBit `json:"flips,omitempty"`
 }
 

@@ -19,7 +19,8 @@ const blockSize = 4096
 type undoLog struct {
 	// size is the size of the file when it was last synced.
 	size int64
-	// blocks contains the synced contents of each changed block, by block number, up to size.
+	// blocks contains the synced contents of each changed block, by block number. Data beyond the synced size
+	// is not saved, because a revert truncates the file.
 	blocks map[int64][]byte
 	// written is the number of bytes written since the last sync.
 	written int64
@@ -87,6 +88,7 @@ func (h *Handle) ReadAt(p []byte, offset int64, cancel <-chan struct{}) (int, er
 	if errors.Is(err, io.EOF) {
 		err = nil
 	}
+	// Count the read for each deliberately flipped bit that it has returned.
 	for _, f := range d.flips {
 		if f.within(h.inode, offset, count) {
 			f.ReadCount++
@@ -126,6 +128,7 @@ func (h *Handle) write(p []byte, offset int64) error {
 	if err := h.saveBlocks(offset, offset+int64(len(p))); err != nil {
 		return err
 	}
+	// Record which of the deliberately flipped bits this write overwrites.
 	for _, f := range d.flips {
 		if f.within(h.inode, offset, len(p)) {
 			f.Overwritten = true
@@ -150,7 +153,8 @@ func (h *Handle) tear(p []byte, offset int64, cancel <-chan struct{}) error {
 	if err := d.impede(opWrite, h.inode, cancel); err != nil {
 		return err
 	}
-	return syscall.EIO // The power was restored by Clear.
+	// Disk.Clear has restored the power, but the write is still incomplete.
+	return syscall.EIO
 }
 
 // saveBlocks saves the synced contents of a byte range before the range is changed.
@@ -223,6 +227,8 @@ func (h *Handle) Allocate(mode uint32, offset, length int64) error {
 	if mode == unix.FALLOC_FL_KEEP_SIZE {
 		return nil
 	}
+	// The range is empty, so no block is overwritten. The call starts the undo log, which records the synced
+	// size before the file grows.
 	if err := h.saveBlocks(offset, offset); err != nil {
 		return err
 	}

@@ -44,8 +44,9 @@ func (d *Disk) List(dir *Inode) []Entry {
 	return list
 }
 
-// Stat returns the status of an inode in the backing directory, with the disk's own inode number and link
-// count.
+// Stat returns the status of an inode, as read from the backing directory, which is the real directory that
+// stores the disk's contents. The inode number and a file's link count are replaced with those of the
+// simulated disk.
 func (d *Disk) Stat(n *Inode) (syscall.Stat_t, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -154,6 +155,8 @@ func (d *Disk) Unlink(dir *Inode, entry string) error {
 	if n.dir != nil {
 		return syscall.EISDIR
 	}
+	// Removing the last name of a regular file also frees the space of its contents. Only regular files have
+	// an undo log.
 	size := int64(0)
 	if n.undo != nil && len(n.names) == 1 {
 		size = d.fileSize(n)

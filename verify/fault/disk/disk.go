@@ -17,10 +17,10 @@
 //   - On a [PosixOnly] disk, the entries of a directory become durable only when that directory is synced,
 //     which is all that POSIX guarantees. A new file that was synced is lost if its directory was not. A
 //     rename between two directories becomes durable in both as soon as either is synced.
-//   - In both modes, a rename does not make the file's contents durable. ext4 is more forgiving.
+//   - In both modes, a rename does not make the file's contents durable. Real ext4 often does.
 //   - Modes, owners and timestamps are durable immediately.
 //   - Nothing becomes durable because time passes or a file is closed.
-//   - A failed sync makes nothing durable, but a later successful sync does. Linux is less forgiving.
+//   - A failed sync makes nothing durable, but a later successful sync does. Real Linux may lose the data.
 package disk
 
 import (
@@ -73,8 +73,9 @@ type Inode struct {
 	// Kind is the file type, such as syscall.S_IFREG.
 	Kind uint32
 
-	names       map[dirEntry]bool // the directory entries that currently refer to the inode
-	durableRefs int               // the number of durable directory entries that refer to the inode
+	// names contains the directory entries that currently refer to the inode, that is, its hard links.
+	names       map[dirEntry]bool
+	durableRefs int // the number of durable directory entries that refer to the inode
 	// handles is the number of open handles of the file.
 	handles int
 	// deleted is true once the inode has been removed for good, so that a power failure cannot bring it back.
@@ -128,8 +129,9 @@ func (d *Disk) Close() error {
 // Root returns the root directory.
 func (d *Disk) Root() *Inode { return d.root }
 
-// scan recursively loads the entries of a directory from the backing directory, and marks them durable. To
-// recognize hard links, links maps the real inode numbers seen so far to their inodes.
+// scan recursively loads the entries of a directory from the backing directory, and marks them durable.
+// links maps the real inode numbers seen so far to their simulated inodes, so that scan can recognize hard
+// links.
 func (d *Disk) scan(dir *Inode, links map[uint64]*Inode) error {
 	list, err := os.ReadDir(d.path(dir))
 	if err != nil {
@@ -200,7 +202,8 @@ func (d *Disk) relativePath(n *Inode) string {
 	return strings.TrimPrefix(d.path(n), d.backing+"/")
 }
 
-// needed reports whether an inode must be kept even if it has no name.
+// needed reports whether an inode must be kept even if it has no name: either it is open, or a power
+// failure would restore a directory entry that refers to it.
 func (n *Inode) needed() bool { return n.durableRefs > 0 || n.handles > 0 }
 
 // addEntry records a directory entry in memory. It does not change the backing directory.
@@ -319,8 +322,10 @@ func (d *Disk) commitDir(dir *Inode) error {
 	return d.release(before)
 }
 
-// commitEntries makes directory entries durable after a sync of n. Which entries these are depends on the
-// disk's durability mode.
+// commitEntries makes directory entries durable after a sync of n. On a Journaled disk, these are the
+// entries of all directories. On a PosixOnly disk, or while the strict fault makes the disk behave like
+// one, they are only the entries of n and of the directories that are tied to it, and none if n is not a
+// directory.
 func (d *Disk) commitEntries(n *Inode) error {
 	var dirs []*Inode
 	switch {

@@ -20,7 +20,8 @@ const (
 	opRead  = "read"
 	opWrite = "write"
 	opSync  = "fsync"
-	// opNames is any change to directory entries or attributes. Only a power cut affects it.
+	// opNames is any change to directory entries (file names) or to attributes such as a file's size. Only a
+	// power cut affects it.
 	opNames = "names"
 )
 
@@ -32,7 +33,8 @@ type impairment struct {
 	// tear selects the files whose next write is torn, which means that the power is cut halfway through it.
 	// It is nil if no write is to be torn.
 	tear *regexp.Regexp
-	// strict makes the disk behave as PosixOnly, regardless of its durability mode.
+	// strict makes the disk behave like a [PosixOnly] disk, whichever [Durability] it was created with: a
+	// directory entry only becomes durable when its own directory is synced.
 	strict bool
 	// free is the remaining space in bytes. It is nil if there is no limit.
 	free *int64
@@ -40,8 +42,9 @@ type impairment struct {
 	changed chan struct{}
 }
 
-// rule impairs an operation on the matching files. The operation is delayed if delay is set, fails if fail
-// is set, and blocks otherwise.
+// rule impairs the operation op on the matching files, or reads, writes and syncs alike if op is empty. The
+// operation is delayed if delay is set, fails if fail is set, and otherwise blocks until the rule is
+// removed.
 type rule struct {
 	op    string
 	files *regexp.Regexp
@@ -55,7 +58,8 @@ type flip struct {
 	inode *Inode
 }
 
-// within reports whether the flipped bit is still intact and lies in the given byte range of n.
+// within reports whether the flipped bit has not been overwritten since, and lies in the given byte range
+// of the file n.
 func (f *flip) within(n *Inode, offset int64, length int) bool {
 	return f.inode == n && !f.Overwritten && offset <= f.Offset && f.Offset < offset+int64(length)
 }
@@ -99,8 +103,9 @@ func (d *Disk) impede(op string, n *Inode, cancel <-chan struct{}) error {
 	}
 }
 
-// nextRule returns the next rule that applies to an operation, skipping the delays that it has already
-// waited for. While the power is cut, it returns a rule that blocks.
+// nextRule returns the next rule that applies to an operation on the file n. It skips the rules in waited,
+// whose delays the operation has already served. While the power is cut, it returns the zero rule, which
+// blocks.
 func (d *Disk) nextRule(op string, n *Inode, waited map[rule]bool) (rule, bool) {
 	if !d.impaired.powerOn {
 		return rule{}, true
@@ -313,6 +318,7 @@ func (d *Disk) collect(dir *Inode, files *regexp.Regexp, matches map[*Inode]bool
 		switch {
 		case n.dir != nil:
 			d.collect(n, files, matches)
+		// Only regular files have an undo log.
 		case n.undo != nil && files.MatchString(d.relativePath(n)) && d.fileSize(n) > 0:
 			matches[n] = true
 		}

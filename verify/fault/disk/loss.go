@@ -11,7 +11,8 @@ import (
 )
 
 // discardUnsynced simulates the effect of a power failure by discarding all unsynced changes. It fails
-// while files are open, because a process that survived the power failure would notice the change.
+// while files are open, because a process that has a file open would see the file revert, which no process
+// can see in a real power failure.
 func (d *Disk) discardUnsynced() (Loss, error) {
 	var loss Loss
 	if d.report.OpenFiles > 0 {
@@ -78,6 +79,7 @@ func (d *Disk) revertDirs(loss *Loss) error {
 				return err
 			}
 		}
+		// No unsynced rename links this directory to another one any more.
 		clear(dir.dir.tied)
 	}
 	clear(d.dirtyDirs)
@@ -88,6 +90,8 @@ func (d *Disk) revertDirs(loss *Loss) error {
 func (d *Disk) restore(dir *Inode, entry string, n *Inode) error {
 	path := filepath.Join(d.path(dir), entry)
 	var err error
+	// If no entry refers to the inode any more, move it back from where deleted files are kept. Otherwise, add
+	// a hard link to it.
 	if len(n.names) == 0 {
 		err = os.Rename(d.deletedFilePath(n), path)
 	} else {

@@ -29,8 +29,9 @@ type modelInode struct {
 	// current and synced are the contents of a file now and as of its last sync.
 	current, synced []byte
 
-	// entries and durable are the entries of a directory now and as of its last sync. tied contains the
-	// directories that share an unsynced rename with this directory.
+	// entries and durable are the entries of a directory now and as of its last sync. tied contains the other
+	// directories to or from which an entry was moved by a rename that is not durable yet. Syncing one of the
+	// directories makes the entries of both durable.
 	entries, durable map[string]*modelInode
 	tied             map[*modelInode]bool
 }
@@ -40,7 +41,9 @@ func newDirectory() *modelInode {
 		tied: map[*modelInode]bool{}}
 }
 
-// commitEntries makes directory entries durable after a sync of the given file or directory.
+// commitEntries makes directory entries durable after a sync of the given file or directory. On a Journaled
+// disk, any sync does so for all directories. On a PosixOnly disk, only the sync of a directory does, for
+// that directory and those tied to it.
 func (m *model) commitEntries(synced *modelInode) {
 	switch {
 	case m.durability == Journaled:
@@ -359,7 +362,7 @@ func (r *stateMachine) enableStrictMode(t *rapid.T) {
 func (r *stateMachine) losePower(t *rapid.T) {
 	require.Empty(t, r.disk.Execute(Command{Do: DiscardUnsynced}).Error)
 	r.model.losePower()
-	r.model.durability = r.disk.durability
+	r.model.durability = r.disk.durability // A power failure ends strict mode.
 }
 
 func currentOwner() Owner { return Owner{uint32(os.Getuid()), uint32(os.Getgid())} }

@@ -8,9 +8,9 @@
 //	faultydisk unmount TARGET                                     unmount a disk, even if its process is gone
 //	faultydisk probe                                              exit with 0 if disks can be mounted
 //
-// TARGET is a directory on the Docker host, and BACKING is a directory in the container. The command runs
-// in a container that shares the host's PID namespace and has /dev/fuse, CAP_SYS_ADMIN and CAP_SYS_PTRACE.
-// images/build adds it to the disktools image.
+// TARGET is the mount point on the Docker host. BACKING is the directory in the container that stores the
+// data. The command runs in a container that shares the host's PID namespace and has /dev/fuse,
+// CAP_SYS_ADMIN and CAP_SYS_PTRACE. images/build adds it to the disktools image.
 package main
 
 import (
@@ -80,8 +80,8 @@ func serve(ctx context.Context, backing, target, source string, durability disk.
 	if err != nil {
 		return err
 	}
-	// If the engine's directories are shared mounts, the disk would also be mounted over its own backing
-	// directory, and would deadlock.
+	// Make the mount of the backing directory private. If it were a shared mount, mounting the disk at the
+	// target would propagate to it. The disk would then cover its own backing directory, and would deadlock.
 	if err := unix.Mount("", backing, "", unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("making the mount at %s private: %w", backing, err)
 	}
@@ -110,7 +110,8 @@ func serve(ctx context.Context, backing, target, source string, durability disk.
 	return errors.Join(err, listener.Close(), d.Close())
 }
 
-// sendCommand sends a JSON command to this container's disk and prints the report.
+// sendCommand sends a JSON command to the disk that `faultydisk mount` serves in this container, and prints
+// the disk's reply (its report) as JSON.
 func sendCommand(ctx context.Context, text string) error {
 	var cmd disk.Command
 	if err := json.Unmarshal([]byte(text), &cmd); err != nil {
@@ -142,6 +143,7 @@ func probe() error {
 	if _, err := EngineNamespace(); err != nil {
 		return err
 	}
+	// Listing the mounts tests access to the host's mount namespace.
 	if err := printMounts(); err != nil {
 		return err
 	}
@@ -160,6 +162,7 @@ func probe() error {
 	if err != nil {
 		return err
 	}
+	// The empty namespace selects this container's own mount namespace.
 	m, err := Mount(d, target, "", "faultydisk-probe")
 	if err != nil {
 		return err

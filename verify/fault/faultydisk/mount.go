@@ -39,6 +39,7 @@ func Mount(d *disk.Disk, target, namespace, source string) (*Mounted, error) {
 	if err != nil {
 		return nil, fmt.Errorf("opening /dev/fuse: %w", err)
 	}
+	// rootmode is an octal file mode, and 40000 (S_IFDIR) makes the root a directory.
 	options := fmt.Sprintf(
 		"fd=%d,rootmode=40000,user_id=0,group_id=0,allow_other,default_permissions,max_read=%d",
 		device, maxWrite)
@@ -70,8 +71,9 @@ func Mount(d *disk.Disk, target, namespace, source string) (*Mounted, error) {
 
 // disablePolling triggers one poll request, from which the kernel learns that files on this disk cannot be
 // polled. The Go runtime polls every file that it opens, in a way that blocks all other goroutines. Without
-// this function, a process that opened a file on the disk that it serves would deadlock. go-fuse handles
-// requests for this special file name itself.
+// this function, a process would deadlock when it opened a file on a disk that it serves itself. The file
+// that is polled here does not exist on the disk: go-fuse recognizes its name, and answers the requests for
+// it.
 func disablePolling(target string) error {
 	file, err := unix.Open(filepath.Join(target, ".go-fuse-epoll-hack"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -132,9 +134,9 @@ func inNamespace(namespace string, do func() error) error {
 	return <-result
 }
 
-// init reserves the main thread for the main goroutine, so that it never enters another namespace. Go never
-// terminates the main thread, and its namespaces count as the namespaces of the process. If they changed,
-// `docker exec` would run commands on the host.
+// init reserves the main thread for the main goroutine, so that inNamespace never moves that thread into
+// another namespace. Go never terminates the main thread, and the main thread's namespaces count as those
+// of the whole process. If they changed, `docker exec` would run commands on the host.
 func init() { runtime.LockOSThread() }
 
 // EngineNamespace returns the path of the mount namespace in which the Docker engine creates containers. It

@@ -39,9 +39,11 @@ func mountTestDisk(t *testing.T, durability disk.Durability) testDisk {
 	dir := t.TempDir()
 	d, err := disk.New(t.TempDir(), durability)
 	require.NoError(t, err)
+	// Mount the disk in the mount namespace of this process, under the name "warren-test".
 	m, err := Mount(d, dir, "", "warren-test")
 	require.NoError(t, err)
 	t.Cleanup(func() {
+		// Cancel any injected fault, so that no operation is blocked during the unmount.
 		d.Execute(disk.Command{Do: disk.Clear})
 		require.NoError(t, m.Close())
 		m.Wait()

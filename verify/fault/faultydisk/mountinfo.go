@@ -16,7 +16,8 @@ type MountEntry struct {
 	Source, Target string
 }
 
-// List returns the faulty disks that are mounted in a namespace.
+// List returns the faulty disks that are mounted in a mount namespace. namespace is a path such as
+// /proc/1/ns/mnt, or is empty for the namespace of this process.
 func List(namespace string) ([]MountEntry, error) {
 	var list []MountEntry
 	err := inNamespace(namespace, func() error {
@@ -32,6 +33,8 @@ func List(namespace string) ([]MountEntry, error) {
 func parseMountInfo(mountinfo string) []MountEntry {
 	var list []MountEntry
 	for line := range strings.Lines(mountinfo) {
+		// The fifth field before " - " is the mount point. The first two fields after it are the file system type
+		// and the source.
 		before, after, found := strings.Cut(strings.TrimSpace(line), " - ")
 		mountFields, fsFields := strings.Fields(before), strings.Fields(after)
 		if found && len(mountFields) > 4 && len(fsFields) > 1 && fsFields[0] == disk.MountType {

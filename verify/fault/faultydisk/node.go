@@ -15,10 +15,14 @@ import (
 	"warren/verify/fault/disk"
 )
 
-// node exposes an inode of the disk to the kernel through FUSE.
+// node exposes an inode of the disk to the kernel through FUSE. "Node" is go-fuse's term for a file or
+// directory, and does not mean a RabbitMQ node here. The embedded fs.Inode is go-fuse's record of the file,
+// and the field inode is the disk's.
 //
 // The kernel caches nothing, because attributes and entries expire immediately and files use direct I/O. As
 // a result, lost data is lost for every reader, and an injected read error affects every read.
+//
+// The methods that call AwaitPower block while the disk's simulated power is cut.
 type node struct {
 	fs.Inode
 	disk  *disk.Disk
@@ -248,6 +252,7 @@ func (p *node) Open(ctx context.Context, flags uint32) (fs.FileHandle, uint32, s
 	return h, fuse.FOPEN_DIRECT_IO, 0
 }
 
+// Fsync syncs a file or a directory. Only a file has a disk.Handle.
 func (p *node) Fsync(ctx context.Context, f fs.FileHandle, _ uint32) syscall.Errno {
 	if h, ok := f.(*disk.Handle); ok {
 		return disk.Errno(h.Sync(ctx.Done()))

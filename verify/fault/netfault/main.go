@@ -50,7 +50,8 @@ func run(args []string) error {
 }
 
 // delay holds every packet for the same duration, which preserves their order. It does not need the
-// packets' contents, so the kernel does not have to split large segments.
+// packets' contents, so it requests only their metadata. It also sets the GSO flag, which saves the kernel
+// from splitting large segments before it queues them.
 func delay(number uint16, duration time.Duration) error {
 	config := nfqueue.Config{NfQueue: number, Copymode: nfqueue.NfQnlCopyMeta, Flags: nfqueue.NfQaCfgFlagGSO}
 	return serve(config, func(queue *nfqueue.Nfqueue, p packet) error {

@@ -12,7 +12,8 @@ import (
 	"github.com/florianl/go-nfqueue/v2"
 )
 
-// maxPackets is the capacity of the queue. It is far more than a test sends in a tenth of a second.
+// maxPackets is the capacity of the netfilter queue, in which the kernel holds packets for this program. It
+// is far more than the number of packets that a test sends in a tenth of a second.
 const maxPackets = 1 << 14
 
 // packet is a packet that the kernel holds until it receives a verdict.
@@ -21,8 +22,9 @@ type packet struct {
 	arrived time.Time
 }
 
-// serve passes the packets in a queue to release, one at a time, until an error occurs. When the queue is
-// full, further packets pass unchanged.
+// serve passes the packets in a netfilter queue to release, one at a time, until an error occurs. release
+// must give the kernel its verdict on the packet. While the queue is full, the kernel lets further packets
+// through unchanged.
 func serve(config nfqueue.Config, release func(*nfqueue.Nfqueue, packet) error) error {
 	config.MaxQueueLen = maxPackets
 	config.Flags |= nfqueue.NfQaCfgFlagFailOpen
@@ -62,8 +64,8 @@ func serve(config nfqueue.Config, release func(*nfqueue.Nfqueue, packet) error) 
 	}
 }
 
-// bind opens a queue and registers the callbacks. It retries, because the library fails if a packet arrives
-// between two of its configuration steps.
+// bind opens a netfilter queue and registers the callbacks. It retries, because go-nfqueue fails if a
+// packet arrives between two of the steps with which it configures the queue.
 func bind(
 	config nfqueue.Config, onPacket nfqueue.HookFunc, onError nfqueue.ErrorFunc,
 ) (queue *nfqueue.Nfqueue, err error) {

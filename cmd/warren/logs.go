@@ -45,6 +45,7 @@ is lost.`,
 			}
 
 			out := bufio.NewWriter(cmd.OutOrStdout())
+			// The names of the stack's containers start with the name of its network, which is left out.
 			printLine := logPrinter(out, c.Outputs().Network+"-", containers)
 			if opts.json {
 				encoder := json.NewEncoder(out)
